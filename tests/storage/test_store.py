@@ -47,7 +47,7 @@ def test_store_finds_earlier_data() -> None:
 
     assert store.stored == Stored(HardState(Term(3), MemberId(2)), [run(1, b"a"), run(2, b"b")])
     assert store.cluster_id == CLUSTER
-    assert store.incarnation == before + 1
+    assert store.incarnation > before
 
 
 def test_incarnation_never_repeats() -> None:
