@@ -21,6 +21,8 @@ answers reads when the chain goes on without it. A new leader first waits for th
     SYNCING    a newer version                         as from OUT. Uncommitted writes are kept
     SERVING    a newer version                         as from OUT. So each version begins at the head, and its members
                                                        follow one after another
+    any        a version with a former successor       SYNCING: a copy replaces its data, because the other one may lack
+               before this process                     its uncommitted writes
     any        a version without this process          OUT: clients that wait for a write are disconnected
     any        the process starts                      OUT: it joins behind the tail, as a new process. If all processes
                                                        of the chain have ended, one member begins the next version

@@ -7,10 +7,10 @@
     added      a process that is not in the chain, behind the tail; one at a time, when all others are complete
     begun      if no process of the chain has all data any more: by a member whose disk has all data of this version.
                If there is none, the leader waits until a majority has told what it has, and chooses the newest. Writes
-               are committed only by chains that contain a majority, so one of these members has them all
+               are committed only by chains that contain a majority of the voters, so one of them has all
 
-If the head is lost before any other process has completed the version, no write was committed in it. Then a process
-that was complete in the version before can take its place.
+A version commits no write until all of its processes have completed it. So a process that has completed any version
+since it joined has all committed writes, and can take the place of a lost head.
 """
 
 from collections.abc import Collection
@@ -53,29 +53,28 @@ class Arrangement:
             return None
         return Granted(renew.number)
 
-    def is_kept_without(self, chain: Chain, leaving: Collection[int], quorum: int) -> bool:
-        """Return whether enough members have all data, also if the cluster removes those in `leaving`."""
-        version, order, _ = chain
-        staying = [process for process in order if process.member not in leaving]
-        return len([process for process in staying if self._was_complete_in(process, version, version)]) >= quorum
+    def is_kept_by(self, chain: Chain, voters: Collection[int]) -> bool:
+        """Return whether a majority of these members has all data."""
+        complete = {process.member for process in chain.order if self._complete_in(process, chain) == chain.version}
+        return len(complete.intersection(voters)) > len(voters) // 2
 
     def next_order(
         self, chain: Chain, voters: Collection[int], members: Collection[int], leaving: Collection[int], now: float
     ) -> Order | None:
         """Return the order of the next version, or None if the present one remains. `members`: voters and learners.
         `leaving`: those that the cluster is about to remove."""
-        version, order, _ = chain
+        version, order = chain.version, chain.order
         present = {
             member: heard.renew
             for member, heard in self._heard.items()
             if now - heard.at < self._duration and member in members
         }
         stay = [process for process in order if self._remains(process, now)]
-        complete = [process for process in stay if self._was_complete_in(process, version, version)]
+        complete = [process for process in stay if self._complete_in(process, chain) == version]
         self._dismissed = set(leaving) if any(process.member not in leaving for process in complete) else set()
-        is_head_lost = not stay or stay[0] != order[0] or self._was_complete_in(stay[0], version, NONE)
+        is_head_lost = not stay or stay[0] != order[0] or self._complete_in(stay[0], chain) == NONE
         if is_head_lost:
-            able = complete or [process for process in stay if self._was_complete_in(process, version, version - 1)]
+            able = complete or [process for process in stay if self._has_all_commits(process, chain)]
             if not able:
                 return self._begin(version, voters, present)
             return (able[0], *[process for process in stay if process != able[0]])
@@ -90,7 +89,7 @@ class Arrangement:
         """Return the first process of a new chain."""
         able = [member for member in voters if member in present]
         informed = [member for member in able if present[member].complete_in != NONE or not version]
-        has_all = any(renew.complete_in == version for renew in present.values())
+        has_all = version and any(renew.complete_in == version for renew in present.values())
         if not has_all and len(informed) <= len(voters) // 2 and len(able) < len(voters):
             return None  # a member that is missing may have the newest data
         best = max(present, key=lambda member: (present[member].complete_in, present[member].received, -member))
@@ -105,13 +104,14 @@ class Arrangement:
             return False
         return now - max(self._granted_at.get(process.member, -inf), self._since) < self._duration
 
-    def _was_complete_in(self, process: Process, version: int, in_version: int) -> bool:
-        """Return whether a process has said, since it knows `version`, that `in_version` is the last one in which it
-        had all data. NONE: it has lost data."""
+    def _has_all_commits(self, process: Process, chain: Chain) -> bool:
+        complete_in = self._complete_in(process, chain)
+        return complete_in is not None and complete_in >= chain.joined_in(process)
+
+    def _complete_in(self, process: Process, chain: Chain) -> int | None:
+        """Return the last version in which a process had all data, or NONE if it has lost data. Return None if it has
+        not reported since it knows this version of the chain."""
         heard = self._heard.get(process.member)
-        return (
-            heard is not None
-            and heard.renew.incarnation == process.incarnation
-            and heard.renew.version == version
-            and heard.renew.complete_in == in_version
-        )
+        if heard is None or (heard.renew.incarnation, heard.renew.version) != (process.incarnation, chain.version):
+            return None
+        return heard.renew.complete_in

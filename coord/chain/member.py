@@ -3,6 +3,7 @@
 from collections import deque
 from collections.abc import Callable, Sequence
 from enum import Enum
+from itertools import takewhile
 from math import inf
 from typing import Final, Protocol
 
@@ -124,14 +125,19 @@ class ChainMember:
         position = self.order.index(self.me) + distance
         return self.order[position].member if 0 <= position < len(self.order) else 0
 
+    def _predecessors(self, order: Order) -> set[Process]:
+        return set(takewhile(lambda process: process != self.me, order))
+
     # Versions.
 
     def configure(self, chain: Chain) -> None:
         """Begin a version of the chain."""
-        version, order, self._quorum = chain
+        version, order, self._quorum, _ = chain
         assert version > self.version, "versions are numbered in the order of the log"
+        # A former successor may lack updates that this process has, and would use their numbers for other writes.
+        is_overtaken = not self._predecessors(order) <= self._predecessors(self.order)
+        self._is_usable = self.phase is not Phase.OUT and self.complete_in == version - 1 and not is_overtaken
         self.version, self.order = version, order
-        self._is_usable = self.phase is not Phase.OUT and self.complete_in == version - 1
         self._is_linked = False
         self._reported = 0
         self._report_at = -inf

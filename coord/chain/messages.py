@@ -1,5 +1,6 @@
 """Messages between the processes of a chain, and between them and the leader."""
 
+from collections.abc import Collection
 from typing import Annotated, Final, NamedTuple, TypeAlias
 
 import msgspec
@@ -19,7 +20,7 @@ Order: TypeAlias = tuple[Process, ...]
 """Processes of a chain, from the head to the tail."""
 
 NONE: Final = -1
-"""Instead of a version, for a process without data."""
+"""Instead of a version, for a process that has lost data."""
 
 
 class Chain(NamedTuple):
@@ -28,7 +29,19 @@ class Chain(NamedTuple):
     version: int = 0
     order: Order = ()
     quorum: int = 1
-    """Number of processes that a chain must have to commit writes: a majority of the voters."""
+    """Number of processes that a chain must have to commit writes: a majority of the voters, and its learners."""
+    joined: tuple[int, ...] = ()
+    """For each process of `order`, the version since which it is in the chain without a gap."""
+
+    def joined_in(self, process: Process) -> int:
+        """Return the version since which a process is in the chain; the next version if it is not."""
+        return dict(zip(self.order, self.joined, strict=False)).get(process, self.version + 1)
+
+    def next_version(self, order: Order, voters: Collection[int]) -> "Chain":
+        """Return the version that follows this one."""
+        learners = [process for process in order if process.member not in voters]
+        quorum = len(voters) // 2 + 1 + len(learners)
+        return Chain(self.version + 1, order, quorum, tuple(map(self.joined_in, order)))
 
 
 encode: Final = msgspec.msgpack.Encoder().encode
@@ -114,7 +127,7 @@ class Renew(msgspec.Struct, frozen=True, array_like=True, tag=5):
     version: int
     """Newest version that the sender knows."""
     complete_in: int
-    """Last version in which the sender had all data; -1 for none, or if its data is lost."""
+    """Last version in which the sender had all data; 0 if it never had any, NONE if its data is lost."""
     received: int
     """`Update.last` of the last update on its disk."""
 

@@ -73,6 +73,8 @@ class Background:
             messages.append((raft.leader, NoRoom()))
         commands, contributions = self._exchange.tick(now)
         messages += contributions
+        if raft.integrity:
+            self.chained.record_loss()
         is_chained = self.chained.is_active
         if is_chained:
             arranged, sent = self.chained.turn(now)

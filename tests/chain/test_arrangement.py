@@ -15,7 +15,7 @@ class Leadership:
 
     def __init__(self, version: int, *order: Process) -> None:
         self.arrangement = Arrangement(DURATION, 0.0)
-        self.chain = Chain(version, order, 2)
+        self.chain = Chain(version - 1).next_version(order, ALL)
 
     def hear(
         self,
@@ -93,12 +93,20 @@ def test_head_that_has_lost_its_data_is_replaced() -> None:
 
 
 def test_head_is_lost_before_another_process_has_completed_the_version() -> None:
-    """No write was committed in version 5, so a process that was complete in version 4 has all of them."""
-    leader = Leadership(5, ONE, TWO, THREE)
-    leader.hear(TWO, 1.9, complete_in=3)
-    leader.hear(THREE, 1.9, complete_in=4)
+    """Member 2 was in versions 3 and 4 without completing them, so they committed no write."""
+    leader = Leadership(2, ONE, TWO)
+    leader.chain = leader.chain.next_version((ONE, TWO, THREE), ALL).next_version((ONE, TWO), ALL)
+    leader.hear(TWO, 1.9, complete_in=2)
 
-    assert leader.order(2.0) == (THREE, TWO)
+    assert leader.order(2.0) == (TWO,)
+
+
+def test_process_that_has_missed_a_version_does_not_become_head() -> None:
+    leader = Leadership(2, ONE, TWO, THREE)
+    leader.chain = leader.chain.next_version((ONE, THREE), ALL).next_version((ONE, THREE, TWO), ALL)
+    leader.hear(TWO, 1.9, complete_in=2)
+
+    assert leader.order(2.0) is None
 
 
 def test_chain_begins_with_a_disk_that_has_all_data_of_the_version() -> None:
@@ -152,5 +160,13 @@ def test_chain_is_kept_without_members_that_leave() -> None:
     for process in (ONE, TWO):
         leader.hear(process, 0.1)
 
-    assert leader.arrangement.is_kept_without(leader.chain, [3], 2)
-    assert not leader.arrangement.is_kept_without(leader.chain, [2], 2)
+    assert leader.arrangement.is_kept_by(leader.chain, [1, 2])
+    assert not leader.arrangement.is_kept_by(leader.chain, [1, 3])
+
+
+def test_learner_does_not_replace_a_voter() -> None:
+    """Voters 2 and 3 may begin the next version without the others, so one of them must have each committed write."""
+    learner = Process(4, 1)
+
+    assert Chain().next_version((ONE, learner), ALL).quorum > 2
+    assert Chain().next_version((ONE, learner, TWO), ALL).quorum == 3

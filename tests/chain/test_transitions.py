@@ -238,3 +238,18 @@ def test_short_chain_commits_nothing() -> None:
     line.configure(2, ONE, TWO, quorum=2)
     line.run()
     assert line.texts() == {b"state:a"}
+
+
+def test_member_behind_its_former_successor_drops_what_that_one_lacks() -> None:
+    """The leader chooses the new head from reports that may be old. Member 2 must not commit its own last update."""
+    line = serving(ONE, TWO, THREE)
+    line.dropped = lambda sender, receiver, message: receiver == 3
+    line.write(1, b"lost")
+    line.run(0.1)
+
+    line.dropped = lambda sender, receiver, message: 1 in (sender, receiver)
+    line.configure(2, THREE, TWO)
+    line.write(3, b"a")
+    line.run()
+
+    assert line.data[2].applied == line.data[3].applied == b"state:a"

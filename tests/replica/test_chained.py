@@ -2,8 +2,10 @@
 
 import pytest
 
+from coord.chain.messages import NONE
 from coord.raft.types import MemberId
 from coord.replica.chained.data import MAX_BYTES
+from coord.replica.inputs import DataLost
 from coord.tree.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.extensions import EXTENSIONS_VERSION, ExtensionFailure
@@ -110,6 +112,31 @@ def test_data_can_be_read_again_when_the_subtree_is_chained_again() -> None:
 
     assert one.ask(OpCode.CREATE, CreateRequest(POLICY, b"kind=chain", OPEN, 0))[0] == Code.OK
     assert [read(client, "/c/a") for client in (one, other)] == [b"late"] * 2
+
+
+def test_chain_begins_again_if_its_only_process_is_lost() -> None:
+    """Members that never had chained data have lost none, so they count for the majority. Seed 710994."""
+    world = World(3)
+    client = joined(world, 2)
+    for path, data in (("/c", b""), (POLICY_PATH, b""), (POLICY, b"kind=chain")):
+        assert client.ask(OpCode.CREATE, CreateRequest(path, data, OPEN, 0))[0] == Code.OK
+    while not world.leader.machine.chain.order:
+        world.pass_time(0.01)
+    (head,) = world.leader.machine.chain.order
+
+    world.cut_off.add(MemberId(head.member))
+    world.pass_time(6.0)
+
+    assert joined(world, world.leader.member).ask(OpCode.CREATE, CreateRequest("/c/a", b"", OPEN, 0))[0] == Code.OK
+
+
+def test_loss_of_data_is_stored_before_the_member_knows_the_chain() -> None:
+    world = World(3)
+
+    world.give(MemberId(3), DataLost())
+    world.pass_time(0.1)
+
+    assert [replica.background.chained.data.complete_in for replica in world.replicas.values()] == [0, 0, NONE]
 
 
 def test_removed_member_serves_no_reads_while_it_catches_up() -> None:

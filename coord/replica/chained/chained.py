@@ -119,11 +119,15 @@ class Chained:
         count = commands.block_head(write.block)[3]
         self.member.number(write, count, self._machine.applied_index, self._machine.wall_ms)
 
+    def record_loss(self) -> None:
+        """Store that the disk has lost data. Also needed without a chain: the member may not know of it yet."""
+        if self.member.complete_in != NONE or self.data.complete_in != NONE:
+            self.member.lose_data()
+            self._store()
+
     def turn(self, now: float) -> tuple[list[bytes], list[tuple[MemberId, PeerMessage]]]:
         """End a turn. Return commands to propose, and messages for other members."""
         member, chain = self.member, self._machine.chain
-        if self._raft.integrity and member.complete_in != NONE:
-            member.lose_data()
         if chain.version > member.version:
             member.configure(chain)
             self._resend_at = now
@@ -241,14 +245,13 @@ class Chained:
         leaving = set(members).difference(desired.voters, desired.learners) if desired is not None else ()
         voters = raft.configuration.voters
         order = self._arrangement.next_order(chain, voters, members, leaving, now)
-        quorum = len(voters) // 2 + 1
-        if desired is not None and self._arrangement.is_kept_without(chain, leaving, len(desired.voters) // 2 + 1):
+        if desired is not None and self._arrangement.is_kept_by(chain, desired.voters):
             self._machine.departures.chained = desired.index
-        if order is None and chain.order and chain.quorum != quorum:
+        if order is None and chain.order and chain.quorum != chain.next_version(chain.order, voters).quorum:
             order = chain.order
         if order is None or self._proposed.version == chain.version + 1 or not raft.can_propose:
             return []
-        self._proposed = Chain(chain.version + 1, order, quorum)
+        self._proposed = chain.next_version(order, voters)
         return [commands.plain(CommandKind.ARRANGE, encode(self._proposed))]
 
 

@@ -5,7 +5,7 @@ from typing import Final
 
 import msgspec
 
-from coord.chain.messages import NONE, Update
+from coord.chain.messages import Update
 from coord.raft import MalformedMessage
 from coord.raft.types import EntryBatch, Index, Term
 from coord.tree import commands
@@ -51,7 +51,7 @@ class ChainData:
         self._watches = watches
         self.machine = Machine(watches)
         self.machine.leases.add(Lease(SESSION, FOR_EVER_MS, epoch=SESSION, identities=(SUPER,)), 0)
-        self.complete_in = int(values.get(_COMPLETE, b"%d" % NONE))
+        self.complete_in = int(values.get(_COMPLETE, b"0"))  # version 0 has no data
         self._stored_bytes = self._bytes = 0
         """Size of the stored data, and of the updates since."""
         self.changes: dict[bytes, bytes] = {}
