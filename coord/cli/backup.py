@@ -14,6 +14,7 @@ from coord.backup.errors import DATA_ERRORS
 from coord.backup.manifest import Manifest
 from coord.cli.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.exit_codes import errors_as_exit_codes
+from coord_protocol.printable import printable
 
 
 @click.command()
@@ -33,7 +34,8 @@ def backup(cluster: ClusterOptions, *, directory: Path, full: bool, as_json: boo
     Only operators may make one: the server's user and root on its machine; elsewhere, set
     COORD_AUTH=digest:super:PASSWORD.
 
-    Exits with 1 if DIRECTORY holds something else, another cluster's backup or a damaged one.
+    The data of chained subtrees is not saved. Exits with 1 if DIRECTORY holds something else, another cluster's
+    backup or a damaged one.
     """
     with (
         errors_as_exit_codes(*DATA_ERRORS),
@@ -41,6 +43,12 @@ def backup(cluster: ClusterOptions, *, directory: Path, full: bool, as_json: boo
         Console(stderr=True).status("saving"),
     ):
         done = cluster.run(lambda client: back_up(client, archive, is_whole=full), endless=True)
+    for subtree in cluster.run(lambda client: client.status()).subtrees:
+        if "kind=chain" in subtree.policy:
+            path = printable(subtree.path)
+            click.echo(
+                f"warning: {path} is chained, and its data is not in the backup: copy it with a client", err=True
+            )
     if as_json:
         saved = "nothing" if not done.size else "new" if done.whole is None else "all"
         click.echo(json.dumps(_document(done.manifest) | {"saved": saved, "saved_bytes": done.size}))

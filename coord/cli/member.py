@@ -32,6 +32,9 @@ address_argument = click.argument(
     "address", type=Parsed("HOST:PEERPORT", lambda text: str(Address.parse(text)), LocalProtocolError)
 )
 wait_option = click.option("--no-wait", is_flag=True, help="Return when the change has started.")
+force_option = click.option(
+    "--force", is_flag=True, help="Also if the old member is down: writes to merged subtrees that only it has are lost."
+)
 
 
 @click.group()
@@ -96,13 +99,16 @@ def add(cluster: ClusterOptions, *, id: int, address: str, learner: bool, no_wai
 @member.command()
 @click.argument("id", type=MEMBER)
 @wait_option
+@force_option
 @cluster_options
-def remove(cluster: ClusterOptions, *, id: int, no_wait: bool) -> None:
+def remove(cluster: ClusterOptions, *, id: int, no_wait: bool, force: bool) -> None:
     """Remove member ID. If it is the leader, it transfers leadership first.
 
     Stop its server afterwards. Its data directory cannot be used again: to add the member again, start with an empty
     one.
     """
+    if not force:
+        _require_hand_over(cluster, id)
     _change(cluster, [], [id], no_wait=no_wait, done=f"member {id} is removed; stop its server")
 
 
@@ -111,12 +117,15 @@ def remove(cluster: ClusterOptions, *, id: int, no_wait: bool) -> None:
 @click.argument("new", type=MEMBER)
 @address_argument
 @wait_option
+@force_option
 @cluster_options
-def replace(cluster: ClusterOptions, *, old: int, new: int, address: str, no_wait: bool) -> None:
+def replace(cluster: ClusterOptions, *, old: int, new: int, address: str, no_wait: bool, force: bool) -> None:
     """Replace member OLD with member NEW at HOST:PEERPORT, in one step, once NEW has caught up.
 
     Start NEW with an empty data directory and --join, as for `coord member add`. OLD may already be down.
     """
+    if not force:
+        _require_hand_over(cluster, old)
     done = f"member {new} has taken the place of member {old}"
     _change(cluster, [JoiningMember(new, address, False)], [old], no_wait=no_wait, done=done)
 
@@ -168,6 +177,21 @@ def transfer(cluster: ClusterOptions, *, to: int | None) -> None:
 
     now_leads = ClusterOptions(str(address), cluster.auth, cluster.timeout).run(hand_over, writes=True)
     click.echo(f"member {now_leads} leads")
+
+
+def _require_hand_over(cluster: ClusterOptions, leaving: int) -> None:
+    """Raise `Failure` if a member may have writes to merged subtrees, and cannot pass them to the others."""
+    status = cluster.run(lambda client: client.status())
+    has_merged = status.more_subtrees or any("kind=crdt" in subtree.policy for subtree in status.subtrees)
+    if not has_merged or leaving not in status.members:
+        return
+    statuses = statuses_of(trio.run(ask_cluster, parse_hosts(cluster.servers)[0]))
+    if not any(one.member == leaving and one.leader is not None for one in statuses):
+        raise Failure(
+            f"member {leaving} is down or cut off, and may have writes to merged subtrees that no other member has:"
+            " start it first, or give up these writes with --force",
+            ExitCode.NO,
+        )
 
 
 def _change(

@@ -2,7 +2,8 @@
 
 import json
 import sys
-from typing import IO
+from collections.abc import Awaitable, Callable
+from typing import IO, TypeVar
 
 import click
 
@@ -12,9 +13,12 @@ from coord.cli.lines import print_lines
 from coord.cli.znode_documents import stat_document
 from coord.cli.znode_paths import ZnodePath, path_argument
 from coord.replica.config import MAX_FRAME_BYTES
-from coord_client import ACL
+from coord_client import ACL, Client
+from coord_protocol.errors import NotReadOnly
 from coord_protocol.paths import validate_path
 from coord_protocol.requests import ANY_VERSION
+
+T = TypeVar("T")
 
 
 def parse_new_path(text: str) -> str:
@@ -42,6 +46,19 @@ def _value_of(value: str | None, file: IO[bytes] | None) -> bytes | None:
     return data
 
 
+def _write(cluster: ClusterOptions, write: Callable[[Client], Awaitable[T]]) -> T:
+    """Write at any server, because merged subtrees need no quorum. If that one refuses, find one with a quorum."""
+
+    async def at_any_server(client: Client) -> T | None:
+        try:
+            return await write(client)
+        except NotReadOnly:
+            return None
+
+    written = cluster.run(at_any_server, writes=True, read_only=True)
+    return cluster.run(write, writes=True) if written is None else written
+
+
 @click.command(name="set")
 @path_argument
 @click.argument("value", required=False)
@@ -62,7 +79,7 @@ def set_(
     if data is None:
         raise click.UsageError("give a VALUE, - for stdin, or --file")
     expected = ANY_VERSION if version is None else version
-    stat = cluster.run(lambda client: client.set(path, data, expected), writes=True)
+    stat = _write(cluster, lambda client: client.set(path, data, expected))
     click.echo(json.dumps({"path": path, **stat_document(stat)}) if as_json else stat.version)
 
 
@@ -116,7 +133,8 @@ def create(
     if path.endswith("/") and not sequence:
         path = path.rstrip("/") or "/"
     data = _value_of(value, file) or b""
-    created, stat = cluster.run(
+    created, stat = _write(
+        cluster,
         lambda client: client.create(
             path,
             data,
@@ -127,6 +145,5 @@ def create(
             ttl=ttl,
             include_stat=True,
         ),
-        writes=True,
     )
     print_lines([json.dumps({"path": created, **stat_document(stat)}) if as_json else created])

@@ -1,10 +1,12 @@
 """`coord policy`, with real servers."""
 
 import json
+from pathlib import Path
 
 import pytest
 
 from coord.cli.exit_codes import ExitCode
+from coord.local.blocking import Cluster
 from tests.cli.commands import Shell
 
 pytestmark = pytest.mark.e2e
@@ -114,3 +116,27 @@ def test_one_read_has_its_own_level(coord_address: str) -> None:
     newer = shell.ask("get", "/level-test", "--at-least", str(1 << 60))
     assert newer.code == ExitCode.USAGE
     assert "is not of this cluster" in newer.stderr
+
+
+def test_member_without_a_quorum_counts_and_is_removed_only_by_force(coord_cluster: Cluster) -> None:
+    leader = coord_cluster.leader()
+    alone = leader % 3 + 1
+    majority, minority = Shell(coord_cluster.address(leader)), Shell(coord_cluster.address(alone))
+    assert minority.ask("create", "/visits").code == 0
+    assert minority.ask("policy", "set", "/visits", "kind=crdt", "type=counter").code == 0
+    coord_cluster.isolate(alone)
+
+    refused = majority.ask("member", "remove", str(alone))
+    assert refused.code == ExitCode.NO
+    assert "--force" in refused.stderr
+    assert minority.ask("set", "/visits", "+5").code == 0
+    assert minority.ask("create", "/plain", "--timeout", "0.5").code == ExitCode.UNREACHABLE
+    assert majority.ask("member", "remove", str(alone), "--force").code == 0
+
+
+def test_backup_names_the_chained_subtrees_that_it_lacks(coord_cluster: Cluster, tmp_path: Path) -> None:
+    shell = Shell(coord_cluster.address(1))
+    shell.ask("create", "/fast")
+    assert shell.ask("policy", "set", "/fast", "kind=chain").code == 0
+
+    assert "/fast is chained" in shell.ask("backup", str(tmp_path / "saved")).stderr

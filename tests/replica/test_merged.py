@@ -6,6 +6,7 @@ from coord.crdt.contribution import MAX_OPEN, ContributionId, Part
 from coord.crdt.entries import Sum, Text
 from coord.raft.types import MemberId
 from coord.replica.inputs import Contributions, FromPeer
+from coord.replica.merged.exchange import INTERVAL
 from coord.tree.acl import OPEN, WRITE
 from coord.tree.levels import LEVEL, MERGES
 from coord_protocol.errors import Code
@@ -108,6 +109,17 @@ def test_servers_without_a_quorum_accept_writes() -> None:
     assert (read(alone), read(other)) == (b"3", b"7")
     reconnected(world)
     assert agreed(world) == {b"10"}
+
+
+def test_members_agree_within_three_exchanges_after_a_partition() -> None:
+    world = merged_world("counter")
+    alone, other = cut_off(world)
+    assert write(alone, b"+5") == write(other, b"+7") == Code.OK
+
+    world.cut_off.clear()
+    world.pass_time(3 * INTERVAL)
+
+    assert agreed(world) == {b"12"}
 
 
 def test_members_without_a_leader_exchange_their_writes() -> None:
@@ -269,11 +281,12 @@ def test_operations_that_cannot_be_merged_are_refused(
     assert reason in refusal(joined(world, 1, EXTENSIONS_VERSION), opcode, request_)
 
 
-def test_size_does_not_depend_on_the_number_of_writes() -> None:
+@pytest.mark.parametrize("writes", [10_000, pytest.param(100_000, marks=pytest.mark.slow)])
+def test_size_does_not_depend_on_the_number_of_writes(writes: int) -> None:
     world = merged_world("counter")
     alone, _ = cut_off(world)
     sizes = []
-    for count in (10, 10_000):
+    for count in (10, writes):
         for _ in range(count):
             alone.request(OpCode.SET_DATA, ADD_ONE)
         world.settle()
@@ -281,7 +294,7 @@ def test_size_does_not_depend_on_the_number_of_writes() -> None:
         sizes.append(len(pending.held[pending.own].contribution.encode()))
     assert sizes[1] <= sizes[0] + 8
     reconnected(world)
-    assert agreed(world) == {b"10010"}
+    assert agreed(world) == {b"%d" % (10 + writes)}
 
 
 def test_previous_release_prevents_merged_subtrees() -> None:
