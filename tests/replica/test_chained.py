@@ -12,7 +12,7 @@ from coord_protocol.extensions import EXTENSIONS_VERSION, ExtensionFailure
 from coord_protocol.jute import Record
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.policies import POLICY_PATH
-from coord_protocol.records import ACL
+from coord_protocol.records import ACL, EventType, WatcherEvent
 from coord_protocol.requests import (
     AddWatchMode,
     AddWatchRequest,
@@ -137,6 +137,33 @@ def test_loss_of_data_is_stored_before_the_member_knows_the_chain() -> None:
     world.pass_time(0.1)
 
     assert [replica.background.chained.data.complete_in for replica in world.replicas.values()] == [0, 0, NONE]
+
+
+def test_watches_fire_for_writes_that_a_returning_member_has_missed() -> None:
+    world = chained_world()
+    far = world.leader.machine.chain.order[-1].member
+    reader, writer = joined(world, far), joined(world, world.leader.member)
+    for path in ("/c/changed", "/c/deleted", "/c/same"):
+        assert writer.ask(OpCode.CREATE, CreateRequest(path, b"", OPEN, 0))[0] == Code.OK
+    assert reader.ask(OpCode.ADD_WATCH, AddWatchRequest("/c", AddWatchMode.PERSISTENT_RECURSIVE))[0] == Code.OK
+
+    world.cut_off.add(MemberId(far))
+    world.pass_time(2.5)
+    writer.request(OpCode.SET_DATA, SetDataRequest("/c/changed", b"new", -1))
+    writer.request(OpCode.DELETE, DeleteRequest("/c/deleted", -1))
+    writer.request(OpCode.CREATE, CreateRequest("/c/created", b"", OPEN, 0))
+    world.pass_time(0.5)
+    world.cut_off.clear()
+    world.pass_time(1.0)
+    reader.request(OpCode.EXISTS, GetDataRequest("/", False))  # events wait for a sign of life
+    world.pass_time(0.2)
+
+    events = [WatcherEvent.decode(reader.take()[3]) for _ in range(len(reader.frames) - 1)]
+    assert [(event.type, event.path) for event in events] == [
+        (EventType.DELETED, "/c/deleted"),
+        (EventType.DATA_CHANGED, "/c/changed"),
+        (EventType.CREATED, "/c/created"),
+    ]
 
 
 def test_removed_member_serves_no_reads_while_it_catches_up() -> None:

@@ -54,7 +54,7 @@ class Chained:
         """`values`: what the member's disk contains."""
         self._raft = raft
         self._machine = machine
-        self.data = ChainData(watches, values)
+        self.data = ChainData(watches, values, self._is_chained)
         duration = LEASE * raft.config.election_timeout
         complete_in = NONE if raft.integrity else self.data.complete_in
         self.member = ChainMember(me, duration, self.data, complete_in, self.data.applied, self.data.updates)
@@ -84,6 +84,10 @@ class Chained:
         """Whether the cluster has chained subtrees, or a chain from before."""
         policies = self._machine.tree.policies
         return (policies is not None and bool(policies.chained)) or self._machine.chain.version > 0
+
+    def _is_chained(self, path: str) -> bool:
+        policies = self._machine.tree.policies
+        return policies is not None and policies.chain_root(path) is not None
 
     def is_clean(self, path: str) -> bool:
         """Return whether no update that is not applied here can change what a read of the znode shows."""

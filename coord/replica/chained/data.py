@@ -1,6 +1,6 @@
 """Data of the chain on one member: a state machine of its own, which applies the same commands as the main one."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 import msgspec
@@ -46,8 +46,9 @@ _decode_update: Final = msgspec.msgpack.Decoder(Update).decode
 class ChainData:
     """`copy` and `replace` are for `coord.chain.member`."""
 
-    def __init__(self, watches: Watches, values: dict[bytes, bytes]) -> None:
-        """`values`: what the member's disk contains."""
+    def __init__(self, watches: Watches, values: dict[bytes, bytes], is_chained: Callable[[str], bool]) -> None:
+        """`values`: what the member's disk contains. `is_chained`: whether a path is in a chained subtree."""
+        self._is_chained = is_chained
         self._watches = watches
         self.machine = Machine(watches)
         self.machine.leases.add(Lease(SESSION, FOR_EVER_MS, epoch=SESSION, identities=(SUPER,)), 0)
@@ -81,6 +82,9 @@ class ChainData:
         data = commands.batch_data(0, update.wall_ms, [update.write.block])
         count = update.last - update.number + 1
         machine.apply(EntryBatch(Index(update.number), count, Term(1), data), origin, on_outcome)
+        self._tell_rest()
+
+    def _tell_rest(self) -> None:
         if self._watches.told > MAX_TOLD:
             for _ in self._watches.tell_rest():
                 pass
@@ -104,11 +108,30 @@ class ChainData:
         return _encode(pieces)
 
     def replace(self, state: bytes) -> None:
+        before = self.machine.znodes
         try:
             self._load(state)
         except (DamagedState, NewerLevel, msgspec.MsgspecError) as error:
             raise MalformedMessage(f"a copy of the chain's data: {error}") from error
         self._store(state, [])
+        if self._watches.connections:
+            self._fire_differences(before, self.machine.znodes)
+
+    def _fire_differences(self, before: dict[str, Znode], after: dict[str, Znode]) -> None:
+        """Fire watches for the writes that a copy contains: deletions first, then the others in their order."""
+        for path in sorted(before, reverse=True):
+            if self._is_chained(path) and (path not in after or after[path].czxid != before[path].czxid):
+                self._watches.fire_deleted(path, parent_of(path), self.applied, OPEN, OPEN)
+        for path, znode in sorted(after.items(), key=lambda item: (item[1].mzxid, item[0])):
+            old = before.get(path)
+            if not self._is_chained(path) or (old is not None and old.mzxid == znode.mzxid):
+                continue
+            is_root = not self._is_chained(parent_of(path))  # it has existed in the main tree
+            if not is_root and (old is None or old.czxid != znode.czxid):
+                self._watches.fire_created(path, parent_of(path), znode.mzxid, OPEN, OPEN)
+            elif znode.version:
+                self._watches.fire_data_changed(path, znode.mzxid, OPEN)
+        self._tell_rest()
 
     def _load(self, state: bytes) -> None:
         loader = Loader()
