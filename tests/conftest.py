@@ -21,7 +21,7 @@ from tests.bench.kinds import ZOOKEEPER_JAR
 from tests.e2e.clusters import PATIENCE
 from tests.java import SHORT_LIVED
 
-LONGEST = ("tests/suites/", "tests/e2e/", "tests/docs/")
+LONGEST = ("tests/suites/", "tests/e2e/", "tests/docs/", "tests/sim/")
 """Directories with the slowest tests. They run first, because otherwise one of several processes would still run them
 alone at the end."""
 

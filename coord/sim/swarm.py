@@ -61,6 +61,9 @@ MERGED = 1
 CHAINED = 2
 """Remainders of the seeds, divided by 4, whose clients use merged or chained subtrees."""
 
+LOST = 11
+"""Remainder of the seeds, divided by 12, in which the cluster is lost and a new one is made of its disks."""
+
 CREATED_WITHIN = 1.5
 """Seconds without faults in these seeds, so that the subtrees are created before most of the faults. They have no
 upgrades either: the subtrees can only be created after them."""
@@ -192,7 +195,7 @@ def _draw(seed: int, duration: float, chance: Random) -> tuple[Profile, list[Fau
         snapshot_log_bytes=chance.choice((300, 300, 1000, 5000, 20_000, NEVER)),
         snapshot_piece_znodes=chance.choice((1, 10, 1000)),
         snapshot_piece_bytes=chance.choice((100, 2000, 1 << 17)),
-        is_lost=seed % 12 == 11 and not is_calm,
+        is_lost=seed % 12 == LOST and not is_calm,
         lease_reads=keeps_drift and seed % 3 == 0,  # not drawn from `chance`, so that old seeds do not change
         change_patience=chance.choice((0.5, 1.0, 2.0)),
         retained_log_bytes=chance.choice((0, 0, 1000, 10_000)),

@@ -3,22 +3,19 @@
 import pytest
 
 from tests.sim.bugs import BUGS, HIDING
-from tests.sim.bugs.search import FOUND_BY, SEEDS, SEEDS_FOR_HIDING, search, seeds_for
+from tests.sim.bugs.search import SEEDS, search
+
+OTHER_SEEDS = 4
+"""Seeds to try if the recorded one is out of date. A long search would time out on slow machines only."""
 
 
 @pytest.mark.parametrize("name", [name for name in BUGS if name not in HIDING])
-def test_simulator_finds_bug(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    find(name, SEEDS, monkeypatch)
+def test_simulator_finds_bug(name: str) -> None:
+    assert search(name, OTHER_SEEDS) is not None, "its seed is out of date: run `python -m tests.sim.bugs`"
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("name", HIDING)
-def test_simulator_finds_rare_bug(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    find(name, SEEDS_FOR_HIDING, monkeypatch)
-
-
-def find(name: str, seeds: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    first = FOUND_BY.get(name, 0)
-    found = search(name, [first, *seeds_for(name, seeds)], monkeypatch)
-    assert found is not None, f"{name} hides from {seeds} seeds"
+def test_simulator_finds_rare_bug(name: str) -> None:
+    assert search(name, SEEDS) is not None, f"{name} hides from {SEEDS} seeds"

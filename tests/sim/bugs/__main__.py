@@ -2,19 +2,17 @@
 
 `python -m tests.sim.bugs chains oldest_disk_is_taken` searches only for the bugs of one module, and for another one.
 
-The tests try that seed first. If it fails to find the bug, they search for another seed. After a change to the
-simulator or to the code under test, some seeds no longer find their bug. The tests then take minutes longer until this
-is run again.
+The tests use these seeds. After a change to the simulator or to the code under test, some no longer find their bug, and
+their tests fail until this is run again. Seeds that still find their bug are kept.
 """
 
 import json
 import sys
 from multiprocessing import Pool
 
-import pytest
-
+from coord.sim.run import run_seed
 from tests.sim.bugs import BUGS, HIDING
-from tests.sim.bugs.search import FOUND_BY, SEEDS_FILE, search, seeds_for
+from tests.sim.bugs.search import FOUND_BY, SECONDS, SEEDS, SEEDS_FILE, search
 
 
 def main() -> int:
@@ -36,8 +34,9 @@ def main() -> int:
 
 def first_seed(name: str) -> tuple[str, int | None]:
     """Return the name of a bug, and the first seed that finds it."""
-    with pytest.MonkeyPatch.context() as patch:
-        return name, search(name, seeds_for(name), patch)
+    seed = search(name, SEEDS)
+    assert seed is None or run_seed(seed, SECONDS).failure is None, f"seed {seed} also fails without {name}"
+    return name, seed
 
 
 if __name__ == "__main__":
