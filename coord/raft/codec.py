@@ -77,10 +77,16 @@ def encode_message(message: Message) -> bytes:
     match message:  # the most frequent first
         case Append():
             return _encode_append(message)
-        case AppendReply(term, round_, match_index, lease_ms):
-            if lease_ms:
-                return _LENDING_APPEND_REPLY.pack(12, term, round_, match_index, lease_ms)
-            return _APPEND_REPLY.pack(1, term, round_, match_index)
+        case AppendReply():
+            if message.lease_ms:
+                return _LENDING_APPEND_REPLY.pack(
+                    12, message.term, message.round, message.match_index, message.lease_ms
+                )
+            return _APPEND_REPLY.pack(1, message.term, message.round, message.match_index)
+        case ReadIndex():
+            return _READ_INDEX.pack(8, message.term, message.read_batch)
+        case ReadIndexReply():
+            return _READ_INDEX_REPLY.pack(9, message.term, message.read_batch, message.index)
         case AppendRejected(term, round_, prev_index, hint_index, hint_term):
             return _APPEND_REJECTED.pack(2, term, round_, prev_index, hint_index, hint_term)
         case RequestPreVote(term, last_index, last_term):
@@ -93,10 +99,6 @@ def encode_message(message: Message) -> bytes:
             return _VOTE_REPLY.pack(6, term, granted)
         case TimeoutNow(term):
             return _TIMEOUT_NOW.pack(7, term)
-        case ReadIndex(term, read_batch):
-            return _READ_INDEX.pack(8, term, read_batch)
-        case ReadIndexReply(term, read_batch, index):
-            return _READ_INDEX_REPLY.pack(9, term, read_batch, index)
         case NewerTerm(term):
             return _NEWER_TERM.pack(10, term)
         case OfferSnapshot(term, round_, index, snapshot_term):
@@ -159,7 +161,7 @@ def _decode_append(body: bytes) -> Append:
         offset = start + length
         if length > MAX_BATCH_BYTES or offset > len(body):
             raise MalformedMessage(f"an entry batch of {entries} entries and {length} bytes after index {last_index}")
-        if entries > max(1, length):  # otherwise a few messages could use up all indexes
+        if entries > (length or 1):  # otherwise a few messages could use up all indexes
             raise MalformedMessage(f"an entry batch of {entries} entries in {length} bytes")
         if not last_term <= batch_term <= term:
             raise MalformedMessage(f"an entry batch of term {batch_term} between terms {last_term} and {term}")
@@ -267,8 +269,9 @@ def _integrity(value: int) -> Integrity:
 def _check_numbers(term: int, *others: int) -> None:
     if not 0 < term <= MAX_NUMBER:  # only a member that refuses a vote may still be in term 0: these callers add 1
         raise MalformedMessage(f"term {term} is out of range")
-    if others and max(others) > MAX_NUMBER:
-        raise MalformedMessage(f"{max(others)} is out of range")
+    for number in others:
+        if number > MAX_NUMBER:
+            raise MalformedMessage(f"{number} is out of range")
 
 
 def _check_log_id(index: int, term: int, max_term: int) -> None:

@@ -101,8 +101,10 @@ class Follower:
                 if missing[0].first <= log.last_index:
                     self._truncate(raft, missing[0].first)
                 log.extend(missing)
-        self.match_index = max(self.match_index, last)
-        self.round = max(self.round, message.round)
+        if last > self.match_index:
+            self.match_index = last
+        if message.round > self.round:
+            self.round = message.round
         # After match_index our log may still differ from the leader's, so that the leader's commit index says nothing
         # about it.
         raft.commit(min(message.commit_index, self.match_index))

@@ -62,7 +62,7 @@ class Majority:
     def agrees_on(self, ours: Value, of: Callable[[Progress], Value]) -> Value:
         """Return the highest value that more than half of the voters have reached. `ours` counts if this member is a
         voter."""
-        values = [of(peer) for peer in self._others]
+        values = list(map(of, self._others))
         if self._with_us:
             values.append(ours)
         if self._integrities is None:

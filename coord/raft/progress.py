@@ -101,7 +101,8 @@ class Progress:
         """Record that the peer followed this leader in this round."""
         self.contact = now
         self.is_reachable = True
-        self.acked_round = max(self.acked_round, round_)
+        if round_ > self.acked_round:
+            self.acked_round = round_
 
     def acknowledge(self, index: Index) -> bool:
         """Record that the peer's disk contains all entries up to `index`.

@@ -84,6 +84,7 @@ class Raft:
         "commit_index",
         "config",
         "integrity",
+        "is_leader",
         "jitter",
         "leader",
         "log",
@@ -114,6 +115,8 @@ class Raft:
 
         self.commit_index = max(self.snapshot.index, self.log.committed_in(stored.values))
         self.leader: MemberId | None = None
+        self.is_leader = False
+        """Whether this member is the leader, as far as it knows. Not a property: each turn asks several times."""
         self.now = now
         """Time of this turn."""
         self._commit_taken = self.snapshot.index
@@ -146,11 +149,6 @@ class Raft:
             self.become_candidate(now, pre=True)
 
     # State.
-
-    @property
-    def is_leader(self) -> bool:
-        """Whether this member is the leader, as far as it knows."""
-        return isinstance(self.role, Leader)
 
     @property
     def can_propose(self) -> bool:
@@ -513,7 +511,7 @@ class Raft:
             if wait is None:
                 # No leader is known, and a pre-vote does not disturb the cluster.
                 wait = self.config.pre_vote_interval * (1 + self.jitter())
-        self.leader = leader
+        self.leader, self.is_leader = leader, False
         self.role = role = Follower(now, wait, contact)
         self.happen(BecameFollower(term, leader))
         return role
@@ -523,7 +521,7 @@ class Raft:
         role = self.role
         was_asking = isinstance(role, Candidate) and role.pre
         silence = now - role.contact if isinstance(role, Follower) and self.leader is not None else None
-        self.leader = None
+        self.leader, self.is_leader = None, False
         if not pre:
             self._set_hard_state(Term(self.term + 1), self.member)
         if not pre or not was_asking:
@@ -537,7 +535,7 @@ class Raft:
         assert isinstance(self.role, Candidate)
         if self.integrity:  # all voters took part, and none has a more up-to-date log
             self._set_integrity(Integrity.INTACT)
-        self.leader = self.member
+        self.leader, self.is_leader = self.member, True
         self.role = Leader(self, now)
         self.happen(BecameLeader(self.term))
 

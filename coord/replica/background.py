@@ -33,7 +33,10 @@ from coord.replica.snapshots.installer import SnapshotInstaller
 from coord.tree.machine import Machine
 
 PAUSE: Final = 0.005
-"""Seconds between two turns that do the tasks. Leases end later by up to this time."""
+"""Shortest time between two turns that do the tasks, in seconds. Leases end later by up to this time."""
+
+LONG_PAUSE: Final = 0.04
+"""Seconds after which a turn does the tasks although none of them is known to be due."""
 
 
 class Background:
@@ -62,6 +65,7 @@ class Background:
         """Time from which a turn does the tasks."""
         self.next_deadline = now
         """Time at which there must be such a turn, even without input."""
+        self._rests_until = now
 
     def run(self, now: float, proposer: Proposer | None) -> tuple[list[bytes], list[tuple[MemberId, PeerMessage]]]:
         """Do the tasks. Return commands to propose, and messages for other members. Raises `StateDiverged`."""
@@ -91,13 +95,16 @@ class Background:
                 deadline = min(deadline, proposer.next_deadline(now))
         if is_chained:
             deadline = min(deadline, self.chained.next_deadline())
-        self.due_at = now if comparison.is_freezing or is_chained else now + PAUSE
-        self.next_deadline = max(deadline, self.due_at)
+        has_no_pause = comparison.is_freezing or is_chained
+        self._rests_until = now if has_no_pause else now + PAUSE
+        self.next_deadline = max(deadline, self._rests_until)
+        self.due_at = now if has_no_pause else min(self.next_deadline, now + LONG_PAUSE)
         return commands, messages
 
     def on_message(self, sender: MemberId, message: ReplicaMessage, now: float) -> None:
         """Handle a message about disks or about comparisons. Raises `StateDiverged`."""
         comparison, log_comparison = self.comparison, self.log_comparison
+        self.due_at = self._rests_until
         match message:
             case NoRoom():
                 self.disk_space.on_report(sender, now)
@@ -125,9 +132,9 @@ class Background:
         return work
 
     def _wake(self) -> None:
-        """Do the tasks after the usual pause."""
-        self.next_deadline = min(self.next_deadline, self.due_at)
+        """Do the tasks after the shortest pause."""
+        self.due_at = self.next_deadline = self._rests_until
 
     def hurry(self, now: float) -> None:
         """Do the tasks in the next turn, without a pause."""
-        self.due_at = self.next_deadline = now
+        self.due_at = self.next_deadline = self._rests_until = now

@@ -41,6 +41,8 @@ class CommandQueue:
         """One slot per command that is not applied yet, in order of the command numbers."""
         self.outstanding_bytes = 0
         """Memory of all sealed blocks in bytes, including the slots of their commands."""
+        self.is_full = False
+        """Whether `outstanding_bytes` is above `max_bytes`."""
         self._max_bytes = max_bytes
         self._fresh: list[bytes] = []
         self._sealed: deque[Sealed] = deque()
@@ -59,10 +61,6 @@ class CommandQueue:
         """Whether `seal` has something to do."""
         return bool(self._fresh) and not self.is_full
 
-    @property
-    def is_full(self) -> bool:
-        return self.outstanding_bytes > self._max_bytes
-
     def seal(self) -> list[bytes]:
         """Seal the added commands into blocks, as far as there is room, and return the new blocks. They are kept until
         applied. After `MAX_SEALED_BYTES`, the rest follows in the next turn."""
@@ -78,6 +76,7 @@ class CommandQueue:
             sealed = Sealed(block, self._next - 1, len(block) + SLOT_BYTES * count)
             self._sealed.append(sealed)
             self.outstanding_bytes += sealed.size
+            self.is_full = self.outstanding_bytes > self._max_bytes
             blocks.append(block)
         self.has_rest = bool(self._fresh)
         assert len(self.slots) == self._next - 1 - self.applied + len(self._fresh), "each command has a slot"
@@ -119,9 +118,11 @@ class CommandQueue:
     def trim(self) -> bool:
         """Drop applied blocks. Return whether there were any."""
         sealed = self._sealed
-        before = len(sealed)
+        if not sealed or sealed[0].last > self.applied:
+            return False
         while sealed and sealed[0].last <= self.applied:
             self.outstanding_bytes -= sealed.popleft().size
         assert self.outstanding_bytes >= 0, "a block is dropped once"
         assert bool(sealed) == bool(self.outstanding_bytes), "only blocks that are kept are outstanding"
-        return len(sealed) < before
+        self.is_full = self.outstanding_bytes > self._max_bytes
+        return True

@@ -6,7 +6,7 @@ ready socket and turn, not per request.
 """
 
 from collections.abc import Sequence
-from typing import NewType
+from typing import NewType, final
 
 import msgspec
 
@@ -130,6 +130,7 @@ class Opened(msgspec.Struct, frozen=True, gc=False):
     """Whether the connection was made through the server's operator socket."""
 
 
+@final
 class Received(msgspec.Struct, frozen=True, gc=False):
     """Bytes from a client, in order, split at any position. Empty if the client has read everything that it was sent
     (`Replies.full`)."""
@@ -144,6 +145,7 @@ class Closed(msgspec.Struct, frozen=True, gc=False):
     connection: ConnectionId
 
 
+@final
 class FromPeer(msgspec.Struct, frozen=True, gc=False):
     """All messages of one frame from another member, in the order in which they were sent."""
 
@@ -163,6 +165,7 @@ class PeerLost(msgspec.Struct, frozen=True, gc=False):
     member: MemberId
 
 
+@final
 class Persisted(msgspec.Struct, frozen=True, gc=False):
     """Everything handed to the disk up to and including this token is durable."""
 
@@ -183,19 +186,8 @@ class DiskRoom(msgspec.Struct, frozen=True, gc=False):
     has_room: bool
 
 
-Input = (
-    Received
-    | FromPeer
-    | Persisted
-    | Opened
-    | Closed
-    | PeerUp
-    | PeerLost
-    | HandOver
-    | DataLost
-    | DiskRoom
-    | SnapshotAnswer
-)
+RareInput = Opened | Closed | PeerUp | PeerLost | HandOver | DataLost | DiskRoom | SnapshotAnswer
+Input = Received | FromPeer | Persisted | RareInput
 
 
 class ClusterKnown(msgspec.Struct, frozen=True, gc=False):

@@ -8,6 +8,7 @@ Raft drops ReadIndex requests when the leader changes, so an unanswered round is
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from math import inf
 
 from coord.raft import Raft
 from coord.raft.types import Index
@@ -85,7 +86,7 @@ class ReadIndexWaiters:
                 break
 
     def next_deadline(self) -> float:
-        return self._oldest() + RETRY_AFTER if self._asked else float("inf")
+        return self._oldest() + RETRY_AFTER if self._asked else inf
 
     def _oldest(self) -> float:
         return next(iter(self._asked.values())).asked_at

@@ -60,6 +60,7 @@ from coord.replica.inputs import (
     PeerRefused,
     PeerUp,
     Persisted,
+    RareInput,
     Received,
     ReplicaMessage,
     ReplicaReady,
@@ -70,7 +71,7 @@ from coord.replica.inputs import (
 from coord.replica.leadership.proposer import Proposer
 from coord.replica.merged.pending import Pending
 from coord.replica.read_index import ReadIndexWaiters
-from coord.replica.restart import AddedAgain
+from coord.replica.restart import check_not_added_again
 from coord.replica.snapshots.disk_work import (
     ChainRead,
     ChunkRead,
@@ -203,23 +204,28 @@ class Replica:
         self.requests.intake.begin(self._applier.is_interrupted)
 
     def handle(self, item: Input) -> None:
-        match item:  # the most frequent first
-            case Received():
-                connection = self.connections.table.get(item.connection)
-                if connection is not None:
-                    self.requests.intake.receive(connection, item.data)
-            case FromPeer():
-                try:
-                    for message in item.messages:
-                        if isinstance(message, ReplicaMessage):
-                            self._on_replica_message(item.sender, message)
-                        else:
-                            self.raft.step(item.sender, message, self.now)
-                except MalformedMessage as error:
-                    self._on_event(PeerRefused(item.sender, str(error)))
-            case Persisted():
-                self.raft.persisted(item.token, self.now)
-                self.requests.saved()
+        # Not `match` for the frequent inputs: each class pattern takes as long as a tenth of a read.
+        if type(item) is Received:
+            connection = self.connections.table.get(item.connection)
+            if connection is not None:
+                self.requests.intake.receive(connection, item.data)
+        elif type(item) is FromPeer:
+            try:
+                for message in item.messages:
+                    if isinstance(message, ReplicaMessage):
+                        self._on_replica_message(item.sender, message)
+                    else:
+                        self.raft.step(item.sender, message, self.now)
+            except MalformedMessage as error:
+                self._on_event(PeerRefused(item.sender, str(error)))
+        elif type(item) is Persisted:
+            self.raft.persisted(item.token, self.now)
+            self.requests.saved()
+        else:
+            self._handle_rare(item)
+
+    def _handle_rare(self, item: RareInput) -> None:
+        match item:
             case Opened():
                 self.connections.open(item)
             case Closed():
@@ -309,7 +315,8 @@ class Replica:
         self.raft.advance_time(self.now)
         if self.installation.is_read:
             self._install_snapshot()
-        self._follow_leader()
+        if (self.raft.term, self.raft.leader) != self._led_by:
+            self._follow_leader()
         if self.raft.leader is None:
             self.requests.read_only.tick()
 
@@ -348,9 +355,12 @@ class Replica:
                 messages.setdefault(self.installation.source, []).append(fetch)
         for to, announcement in announcements:
             messages.setdefault(to, []).append(announcement)
-        for to, chunk in self.snapshots.take_chunks():
-            messages.setdefault(to, []).append(chunk)
-        notices: list[tuple[MemberId, Sequence[PeerMessage]]] = [(to, [notice]) for to, notice in ready.notices]
+        if self.snapshots.chunks:
+            for to, chunk in self.snapshots.take_chunks():
+                messages.setdefault(to, []).append(chunk)
+        notices: list[tuple[MemberId, Sequence[PeerMessage]]] = []
+        for to, notice in ready.notices:
+            notices.append((to, [notice]))
         return ReplicaReady(list(messages.items()), notices, ready.persist, ready.committed, ready.reads)
 
     def apply(self, turn: ReplicaReady) -> Replies:
@@ -419,7 +429,7 @@ class Replica:
         taken = self.machine.origins.get(self.member)
         if taken is not None and taken.incarnation == self.command_queue.incarnation:
             self.command_queue.skip(taken.last_seq)
-        self._check_not_added_again()
+        check_not_added_again(self.machine, self.command_queue)
         self.snapshots.installed(log_id)
         self.background.comparison.cancel()
         self._on_event(SnapshotInstalled(log_id.index, before))
@@ -430,17 +440,15 @@ class Replica:
     def _follow_leader(self) -> None:
         """React to a new leader: resend commands that the previous one may have lost, and stop proposing if it was
         us."""
-        led_by = (self.raft.term, self.raft.leader)
-        if led_by != self._led_by:
-            self._led_by = led_by
-            self.led_since = self.now
-            self._must_resend = True
-            self._proposer = None
-            self._early = []
-            self.requests.read_only.leader_is(self.raft.leader)
-            self.connections.leader_is(self.raft.leader is not None)
-            if self.raft.leader is not None:
-                self._announce()
+        self._led_by = (self.raft.term, self.raft.leader)
+        self.led_since = self.now
+        self._must_resend = True
+        self._proposer = None
+        self._early = []
+        self.requests.read_only.leader_is(self.raft.leader)
+        self.connections.leader_is(self.raft.leader is not None)
+        if self.raft.leader is not None:
+            self._announce()
 
     def _send_commands(self) -> list[Forward]:
         """Pass the commands of our clients to the leader. Returns the messages for it, if it is another member."""
@@ -456,7 +464,7 @@ class Replica:
             self._moved_at = self.now
         proposer = self._proposer
         if proposer is None:
-            return [Forward(block) for block in blocks]
+            return list(map(Forward, blocks)) if blocks else []
         for block in blocks:
             proposer.accept(block)
         proposer.propose(self.now, self.wall_ms)
@@ -528,14 +536,15 @@ class Replica:
 
     def _on_applied(self, batch: EntryBatch) -> bool:
         """Return whether no more batches may be applied in this turn."""
-        machine = self.machine
-        assert machine.applied_index == batch.last, "the whole batch is applied"
+        machine, last = self.machine, batch.last
+        assert machine.applied_index == last, "the whole batch is applied"
         reported = self._reported
         if machine.levels.in_force != reported.level:
             reported.level = machine.levels.in_force
             self._on_event(LevelRaised(reported.level))
         self.snapshots.applied(len(batch.data))
-        self._report_ended()
+        if machine.departed or machine.ended:
+            self._report_ended()
         alerts = machine.tree.alerts
         if alerts:
             for alert in alerts:
@@ -553,13 +562,13 @@ class Replica:
         levels = machine.levels
         if levels.in_force < levels.known and not levels.behind(self.raft.configuration.members):
             self.background.hurry(self.now)  # the first clients of a new cluster may need the newest level
-        if self.background.comparison.on_applied(batch.last, self.now):
+        if self.background.comparison.on_applied(last, self.now):
             self.background.hurry(self.now)
             return True
         return False
 
     def _on_configuration(self) -> None:
-        self._check_not_added_again()
+        check_not_added_again(self.machine, self.command_queue)
         if self._proposer is not None:
             self._proposer.members_are((0, *self.machine.members.membership.configuration.members))
 
@@ -568,16 +577,6 @@ class Replica:
         config = self.config
         addresses = config.client_address, config.peer_address
         self._propose_own(commands.announce(self.member, *addresses, config.directory_id, config.level))
-
-    def _check_not_added_again(self) -> None:
-        """Raise `AddedAgain` if the cluster has forgotten the numbers of our commands: it would ignore all new ones."""
-        taken = self.machine.origins.get(self.member)
-        is_counted = taken is not None and (
-            taken.incarnation > self.command_queue.incarnation
-            or (taken.incarnation == self.command_queue.incarnation and taken.last_seq >= self.command_queue.applied)
-        )
-        if self.command_queue.applied and not is_counted and self.machine.members.knows(self.member):
-            raise AddedAgain(self.member)
 
     def _propose_own(self, command: bytes) -> None:
         """Propose a command of this server itself."""

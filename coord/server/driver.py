@@ -21,6 +21,7 @@ The order of the steps at the end of `drive` matters (see `coord.raft`):
 """
 
 from collections.abc import Sequence
+from math import inf
 from typing import NoReturn, Protocol
 
 from coord.raft import Persist
@@ -55,8 +56,8 @@ class DiskQueue(Protocol):
 
     def submit(self, persist: Persist | None) -> None: ...
 
-    def flush(self) -> None:
-        """Start writing what was submitted in this turn, or finish it, before returning."""
+    def flush(self) -> bool:
+        """Start writing what was submitted in this turn, or finish it. Return whether the hub has the answer now."""
         ...
 
     def work(self, items: Sequence[SnapshotWork]) -> None:
@@ -76,8 +77,9 @@ class Clock(Protocol):
 
 async def drive(replica: Replica, hub: Hub, disk: DiskQueue, clock: Clock) -> NoReturn:
     """Run the replica's turns. All changes of its state happen here, in order."""
+    has_input = False
     while True:
-        batch = await hub.gather(replica.next_deadline(), take_clients=not replica.is_congested)
+        batch = await hub.gather(-inf if has_input else replica.next_deadline(), not replica.is_congested)
         replica.advance_time(clock.now(), clock.wall_ms())
         for item in batch:
             replica.handle(item)
@@ -86,5 +88,5 @@ async def drive(replica: Replica, hub: Hub, disk: DiskQueue, clock: Clock) -> No
         disk.submit(ready.persist)
         hub.reply(replica.apply(ready))
         hub.send(ready.notices)
-        disk.flush()
+        has_input = disk.flush()
         disk.work(replica.take_snapshot_work())

@@ -61,7 +61,7 @@ MAX_TURN_BYTES = 1024 * 1024
 MAX_AHEAD_BYTES = 1024 * 1024
 
 LINGER = 0.003
-SHARE = 0.010
+SHARE = 0.020
 
 # Connections accepted at once. Thousands may arrive when another member stops, or in an attack.
 MAX_ACCEPTED = 64
@@ -127,10 +127,11 @@ class SocketHub:
         if now - self._shared_at > SHARE:
             await trio.lowlevel.checkpoint()
             self._shared_at = now
-        until = min(until, self._tidy_up(now))
+        if self._expiring or self._resting or self._unread.look_at < math.inf:
+            until = min(until, self._tidy_up(now))
         self._gate.is_open = take_clients
-        if now < self._busy_until:
-            self._linger(batch, min(until - now, LINGER))
+        if now < self._busy_until and now < until:
+            self._linger(batch, until - now if until - now < LINGER else LINGER)
         else:
             self._collect(batch, 0.0)
         if not batch and until > monotonic():
@@ -453,7 +454,7 @@ class SocketHub:
         checked, so no posted input is missed."""
         self._is_waiting = True
         try:
-            self._collect(batch, 0.0 if self._posted else max(0.0, wait))
+            self._collect(batch, 0.0 if self._posted else wait)
         finally:
             self._is_waiting = False
 

@@ -76,8 +76,7 @@ HAND_OVER_POLL = 0.005
 
 
 class MonotonicClock:
-    def now(self) -> float:
-        return monotonic()
+    now = staticmethod(monotonic)
 
     def wall_ms(self) -> int:
         return time.time_ns() // 1_000_000

@@ -68,9 +68,10 @@ class VirtualDisk:
         if not self._under_way and not self._is_inline:
             self._begin()
 
-    def flush(self) -> None:
+    def flush(self) -> bool:
         if self._queue and not self._under_way:
             self._begin()
+        return False  # each write takes virtual time
 
     @property
     def _is_inline(self) -> bool:

@@ -132,17 +132,18 @@ class Disk:
         else:
             self._give(persist)
 
-    def flush(self) -> None:
-        """Do the inline write, if there is one. Call this at the end of a turn; it blocks for as long as the disk
-        takes."""
+    def flush(self) -> bool:
+        """Do the inline write, and return whether there was one. Call this at the end of a turn; it blocks for as long
+        as the disk takes."""
         due = self._due
         if due is None:
-            return
+            return False
         self._due = None
         if self._answered == self._given and self._store.is_quick(due):
             self._write([due])
-        else:  # the worker got new work in this turn, or the write may have to wait for space
-            self._give(due)
+            return True
+        self._give(due)  # the worker got new work in this turn, or the write may have to wait for space
+        return False
 
     def work(self, items: Sequence[SnapshotWork]) -> None:
         """Start snapshot work (`coord.replica.snapshots.disk_work`). Raises an earlier disk error, like `submit`."""

@@ -70,7 +70,7 @@ class HashChain:
         self._firsts.append(first)
         self._terms.append(self.term)
         self._chains += self.chain
-        self.next_index = Index(first + count)
+        self.next_index = first + count  # type: ignore[assignment]  # hot path: saves the call of the NewType
         self.term = term
         self.chain = chain
 

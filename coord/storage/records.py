@@ -157,8 +157,11 @@ def follows(record: LogRecord, chain: bytes) -> bool:
     return next_chain(chain, fields, record.data) == record.chain
 
 
+_ENTRY_BATCH = RecordKind.ENTRY_BATCH  # access to a member of an Enum is slow
+
+
 def encode_batch(batch: EntryBatch, chain: bytes) -> tuple[bytes, bytes]:
-    kind = RecordKind.CONFIGURATION if batch.is_configuration else RecordKind.ENTRY_BATCH
+    kind = RecordKind.CONFIGURATION if batch.is_configuration else _ENTRY_BATCH
     return encode_record(kind, batch.data, chain, first=batch.first, count=batch.count, term=batch.term)
 
 

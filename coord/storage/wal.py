@@ -201,8 +201,9 @@ class Wal:
         end = self._offset + OTHER_RECORDS_BYTES
         for batch in persist.batches:
             end += RECORD_HEAD.size + len(batch.data)
-        for key, value in (persist.values or {}).items():
-            end += RECORD_HEAD.size + len(key) + len(value)
+        if persist.values:
+            for key, value in persist.values.items():
+                end += RECORD_HEAD.size + len(key) + len(value)
         return end <= self._size
 
     def mark(self) -> None:

@@ -73,9 +73,9 @@ def create(
         holder = leases.lease(lease_id)
         if holder is None:
             return NO_LEASE
-    slash = path.rfind("/")
+    above, slash, _ = path.rpartition("/")
     is_plain = path.isascii() and path.isprintable()
-    if slash < 0 or (not is_plain and "\0" in path):
+    if not slash or (not is_plain and "\0" in path):
         return BAD_ARGUMENTS
     if acl is not OPEN:
         fixed = fix_up(acl, session.identities)
@@ -83,7 +83,7 @@ def create(
             return INVALID_ACL
         acl = fixed
     znodes = tree.znodes
-    parent_path = path[:slash] or "/"
+    parent_path = above or "/"
     parent = znodes.get(parent_path)
     if parent is None:
         return NO_NODE
@@ -94,7 +94,7 @@ def create(
     # The parent exists, so only the name must be checked. For most names these quick conditions suffice (0.5 µs less
     # than `is_valid_path`). The exceptions: names that end like "", "." or ".."; "//name", whose parent seems to be the
     # root; and paths that are long enough to be too deep.
-    if (not is_plain or slash == 1 or path[-1] in "/." or len(path) > MAX_DEPTH) and not is_valid_path(path):
+    if (not is_plain or above == "/" or path[-1] in "/." or len(path) > MAX_DEPTH) and not is_valid_path(path):
         return BAD_ARGUMENTS
     if path in znodes:
         return NODE_EXISTS

@@ -127,7 +127,7 @@ class Tree:
         data = znode.data
         size = ZNODE + len(data) if data else ZNODE
         self.sizes.noted[parent_path] += size
-        if size > self.largest:  # noqa: PLR1730  # in half the time of max()
+        if size > self.largest:
             self.largest = size
         creates = parent.creates + 1
         znodes[parent_path] = Znode(  # in two thirds of the time of `replace`

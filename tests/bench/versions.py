@@ -99,12 +99,17 @@ def compare(pool: Pool, old: Path, loads: Sequence[str], duration: float, *, our
             ensemble.start()
             ensemble.await_all()
         for name in loads:
-            jobs = [(ensemble.addresses, ensemble.pids, LOADS[name], duration) for ensemble in ensembles]
+            jobs = [(leader_first(ensemble), ensemble.pids, LOADS[name], duration) for ensemble in ensembles]
             first, second = pool.starmap(processor_time, jobs, chunksize=1)
             new_time, old_time = (first, second) if ours_first else (second, first)
             ratios.append(old_time / new_time)
             tell(f"{name}: {new_time * 1e6:.1f} µs per operation, {old_time * 1e6:.1f} µs in the old version")
     return ratios
+
+
+def leader_first(ensemble: Ensemble) -> list[Address]:
+    """Return the addresses of the servers. A single session uses the first, and costs 20 % more at a follower."""
+    return sorted(ensemble.addresses, key=ensemble.kind.is_leading, reverse=True)
 
 
 def processor_time(addresses: Sequence[Address], pids: Sequence[int], scenario: Scenario, duration: float) -> float:

@@ -39,8 +39,9 @@ class Surroundings:
         assert persist is not None, "a single member votes for itself at once"
         self.asked.append("submit")
 
-    def flush(self) -> None:
+    def flush(self) -> bool:
         self.asked.append("flush")
+        return False
 
     def work(self, items: Sequence[SnapshotWork]) -> None:
         self.asked.append("work")

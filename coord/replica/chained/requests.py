@@ -100,23 +100,16 @@ class ChainedRequests:
 
     def read_later(self, connection: Connection, xid: int, local: Local, frame: bytes) -> None:
         """Answer a read as soon as this server has everything that the tail has committed."""
-        slot = self._expect(connection, xid, len(frame))
+        slot = self._replies.expect(connection, xid, frame=frame, weight=len(frame))
         member = self._chained.member
 
         def answer() -> None:
             if member.may_serve(self._replies.now):
-                self._replies.settle(slot, lambda connection, xid, _: local(connection, xid, frame))
+                self._replies.settle(slot, local)
             else:
                 member.ask_tail(answer)
 
         member.ask_tail(answer)
-
-    def _expect(self, connection: Connection, xid: int, size: int) -> Slot:
-        """Return the slot of a request that keeps `size` bytes in memory until it is answered."""
-        slot = self._replies.expect(connection, xid)
-        slot.weight += size
-        self._replies.count_queued(connection, size)
-        return slot
 
     # Writes.
 
@@ -134,7 +127,7 @@ class ChainedRequests:
             self._replies.refuse(connection, xid, int(code), reason)
             return
         paths = paths_written(op, frame)
-        slot = self._expect(connection, xid, len(command))
+        slot = self._replies.expect(connection, xid, weight=len(command))
         slot.encode = WRITES[op][1]
         roots = {root for path in paths if (root := self._root(path))}
         # Other writes change the parent's list of children, too, and sequential ones create another child than `path`.

@@ -6,6 +6,7 @@ server, with which session, and whether a reply may be sent (see `coord.replica.
 
 from collections import deque
 from collections.abc import Callable
+from math import inf
 
 from coord.replica.command_queue import CommandQueue
 from coord.replica.config import ReplicaConfig
@@ -36,6 +37,8 @@ answers."""
 # Real session ids are zxids, hence positive. ZooKeeper uses this value itself as ephemeral owner of containers, and a
 # first byte of 0xff for znodes with a TTL.
 READ_ONLY_SESSIONS = -(1 << 63)
+
+_NO_REPLIES = Replies([])
 
 
 class Connections:
@@ -139,10 +142,9 @@ class Connections:
 
     def close_strangers(self) -> None:
         """Close connections that have not sent a handshake in time."""
-        deadline = self.now - self._config.handshake_deadline
         while self._strangers:
             first = next(iter(self._strangers.values()))
-            if first.opened_at > deadline:
+            if first.opened_at > self.now - self._config.handshake_deadline:
                 break
             self.close(first)
 
@@ -351,21 +353,21 @@ class Connections:
                 return
             for connection, touched_at, pings in promises:
                 if connection.phase is Phase.OPEN:
-                    self.cover(connection, touched_at)
+                    connection.covered_at = max(connection.covered_at, touched_at)
+                    self.release(connection)
                     if pings:
                         self.say(connection, reply_encoding.ok(PING_XID, zxid) * pings)
 
         alive = [(one.session, one.epoch) for one, _, _ in promises if one.session]
         self._command_queue.add(commands.keep_alive(alive), Slot(None, 0, self.now, finish=keep))
 
-    def cover(self, connection: Connection, heard_at: float) -> None:
-        """Record that a keep-alive for a message that arrived at `heard_at` is committed."""
-        connection.covered_at = max(connection.covered_at, heard_at)
-        if self.held and self.held.pop(connection.id, None) is not None:
+    def release(self, connection: Connection) -> None:
+        """Try again to send the held replies of a connection, because its `covered_at` has advanced."""
+        if self.held.pop(connection.id, None) is not None:
             self._speaking.append(connection)
 
     def next_deadline(self) -> float:
-        flush_at = float("inf")
+        flush_at = inf
         if self._touched and self._has_leader:
             flush_at = self.now if self._is_flush_urgent else self._flush_at
         if not self._strangers:
@@ -376,12 +378,11 @@ class Connections:
     # -- replies
 
     def say(self, connection: Connection, data: bytes) -> None:
-        size = len(data)
-        is_held = self.held and connection.id in self.held
-        if size > SMALL_BYTES or is_held:
-            connection.owe(size)
-        if is_held:
-            self.held_bytes += size
+        if self.held and connection.id in self.held:
+            connection.owe(len(data))
+            self.held_bytes += len(data)
+        elif len(data) > SMALL_BYTES:
+            connection.owe(len(data))
         connection.out.append(data)
         connection.sent += 1
         if not connection.is_speaking:
@@ -402,6 +403,8 @@ class Connections:
         now = self.now
         if self._watches.dropped:
             self._watches.drop_some()
+        if not (self._speaking or self._closing or self._reading):
+            return _NO_REPLIES
         speaking, self._speaking = self._speaking, []
         if len(speaking) > MAX_CHUNKS:
             speaking, self._speaking = speaking[:MAX_CHUNKS], speaking[MAX_CHUNKS:]
@@ -416,7 +419,7 @@ class Connections:
                     full.append(connection.id)
             else:
                 self._hold(connection)
-        replies = Replies(chunks, full=full)
+        replies = Replies(chunks, [], full)
         if self._closing:
             waiting = {connection.id for connection in self._speaking}  # those receive their last replies first
             replies.closing = [closing for closing in self._closing if closing not in waiting]

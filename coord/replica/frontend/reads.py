@@ -10,11 +10,13 @@ from collections.abc import Callable, Generator, Iterator, Sequence
 from functools import partial
 from itertools import count
 from struct import Struct
+from struct import error as struct_error
 from typing import Final
 
 from coord.replica.frontend import reply_encoding
 from coord.replica.frontend.connection import BODY, MAX_QUEUED_BYTES, Connection, Local, Steps
 from coord.replica.frontend.listings import MIN_CACHED_CHILDREN, Listings, encode_names
+from coord.replica.frontend.reply_encoding import HEAD_BYTES, pack_head
 from coord.replica.inputs import Event, ReplyTooLong
 from coord.tree.acl import ADMIN, OPEN, READ, permits, shown_to
 from coord.tree.leases import Lease
@@ -54,7 +56,7 @@ from coord_protocol.status import ServerStatus, encode_json
 _NO_NODE = int(Code.NO_NODE)
 _NO_AUTH = int(Code.NO_AUTH)
 
-_unpack_length = Struct(">i").unpack_from
+_unpack_size = Struct(">I").unpack_from
 
 _NO_ZXID = -1
 
@@ -181,12 +183,12 @@ class Reads:
     def _get_data(self, connection: Connection, xid: int, frame: bytes, find: Find | None = None) -> bytes:
         """`find`: returns the znode, if it is not in the main tree."""
         # The most frequent request: decoded by hand, in half the time that its record takes.
-        end = 12 + _unpack_length(frame, 8)[0] if len(frame) > 12 else 0
-        if not 12 <= end < len(frame):
-            request = GetDataRequest.decode(frame, BODY)  # a null path, or a truncated one
+        try:
+            end = 12 + _unpack_size(frame, 8)[0]
+            path, watch = frame[12:end].decode(), frame[end]
+        except (struct_error, IndexError, UnicodeDecodeError):  # a null path, a truncated one, or invalid UTF-8
+            request = GetDataRequest.decode(frame, BODY)
             path, watch = request.path, request.watch
-        else:
-            path, watch = frame[12:end].decode(errors="replace"), frame[end] != 0
         znode = self._machine.znodes.get(path or "/") if find is None else find(path or "/")
         zxid = self._machine.applied_index
         if znode is None:
@@ -198,7 +200,7 @@ class Reads:
         body = znode.body
         if body is None:
             return self._maybe_long(connection, path, reply_encoding.ok(xid, zxid, znode.get_data_body()))
-        return reply_encoding.ok(xid, zxid, body)
+        return pack_head(HEAD_BYTES + len(body), xid, zxid, 0) + body  # as `reply_encoding.ok`, without a call
 
     def _exists(self, connection: Connection, xid: int, frame: bytes) -> bytes:
         request = ExistsRequest.decode(frame, BODY)

@@ -38,6 +38,8 @@ COUNTED_BYTES: Final = 8192
 """Requests that wait are counted against `limits.max_waiting_bytes` in steps of this size."""
 
 _OPEN: Final = Phase.OPEN
+_CLOSING: Final = Phase.CLOSING
+_SERVED: Final = (Phase.OPEN, Phase.READ_ONLY)
 _MARSHALLING_ERROR = int(Code.MARSHALLING_ERROR)
 _SESSION_MOVED = int(Code.SESSION_MOVED)
 _SESSION_EXPIRED = int(Code.SESSION_EXPIRED)
@@ -101,18 +103,22 @@ class ReplyQueue:
         xid: int,
         command: bytes | None = None,
         finish: Callable[[Slot, int, Outcome], None] | None = None,
+        *,
+        frame: bytes = b"",
+        weight: int = 0,
     ) -> Slot:
         """Return the slot of a request whose reply is given to `settle` later. Writes behind it wait until then.
 
-        If there is a `command`, it is proposed, and `finish` is called with its outcome.
+        If there is a `command`, it is proposed, and `finish` is called with its outcome. `frame`, `weight`: see
+        `Slot`.
         """
-        assert connection.phase in (_OPEN, Phase.READ_ONLY), "other connections have no pending requests"
-        slot = Slot(connection, xid, self._connections.now, None, finish, weight=SLOT_BYTES)
+        assert connection.phase in _SERVED, "other connections have no pending requests"
+        slot = Slot(connection, xid, self._connections.now, None, finish, None, frame, SLOT_BYTES + weight)
         connection.pending.append(slot)
         if command is not None:
             self.submit(slot, command)
         connection.held.append((slot, None))
-        self.count_queued(connection, SLOT_BYTES)
+        self.count_queued(connection, slot.weight)
         return slot
 
     def on_outcome(self, zxid: int, outcome: Outcome) -> None:
@@ -130,7 +136,9 @@ class ReplyQueue:
             return
         self._newest = slot
         if slot.received_at > connection.covered_at:
-            self._connections.cover(connection, slot.received_at)
+            connection.covered_at = slot.received_at
+            if self._connections.held:
+                self._connections.release(connection)
         pending = connection.pending
         first = pending.popleft()
         assert first is slot, "what is before a write is answered before it is applied"
@@ -153,7 +161,7 @@ class ReplyQueue:
         assert slot.local is None, "a request is answered once"
         connection = slot.connection
         assert connection is not None
-        if connection.phase is Phase.CLOSING:
+        if connection.phase is _CLOSING:
             return
         slot.local = answer
         held = connection.held
@@ -192,7 +200,7 @@ class ReplyQueue:
                 self.answer_failed(connection, first.xid, error)
             else:
                 if isinstance(reply, bytes):
-                    if reply:  # empty after `Requests._catch_up`
+                    if reply:  # empty after `Requests._follow`
                         self._connections.say(connection, reply)
                 else:  # before the next write changes what it reads
                     for _ in self._answer_in_steps(connection, first.xid, reply):

@@ -17,8 +17,9 @@ from coord_protocol.records import STAT_STRUCT, KeeperState, WatcherEvent
 from coord_protocol.requests import OpCode, SetSASLResponse
 
 _HEAD = struct.Struct(">iiqi")  # frame length, then the reply header: xid, zxid, err
-_pack_head = _HEAD.pack
-_HEAD_BYTES = 16  # the reply header alone, without a body, as in most error replies
+pack_head = _HEAD.pack
+HEAD_BYTES = 16  # the reply header alone, without a body, as in most error replies
+_STAT_REPLY_BYTES = HEAD_BYTES + STAT_STRUCT.size
 _pack_length = struct.Struct(">i").pack
 
 _CREATE, _CREATE2, _SET_DATA = int(OpCode.CREATE), int(OpCode.CREATE2), int(OpCode.SET_DATA)
@@ -34,23 +35,23 @@ _TEXTS = {
 def ok(xid: int, zxid: int, body: bytes = b"", rest: bytes = b"") -> bytes:
     """Encode a successful reply. `rest` follows the body; it may be long, and is copied only once."""
     if rest:
-        return b"".join((_pack_head(_HEAD_BYTES + len(body) + len(rest), xid, zxid, 0), body, rest))
-    return _pack_head(_HEAD_BYTES + len(body), xid, zxid, 0) + body
+        return b"".join((pack_head(HEAD_BYTES + len(body) + len(rest), xid, zxid, 0), body, rest))
+    return pack_head(HEAD_BYTES + len(body), xid, zxid, 0) + body
 
 
 def error(xid: int, zxid: int, code: int, text: str = "", leader_hint: str = "") -> bytes:
     """Encode an error reply. `text` is used only with coord's own error codes; the others have no room for it."""
     if code > _FIRST_OF_OURS:
-        return _pack_head(_HEAD_BYTES, xid, zxid, code)
+        return pack_head(HEAD_BYTES, xid, zxid, code)
     failure = ExtensionFailure(code, text or _TEXTS.get(Code(code), ""), leader_hint, zxid).encode()
-    return _pack_head(_HEAD_BYTES + len(failure), xid, zxid, code) + failure
+    return pack_head(HEAD_BYTES + len(failure), xid, zxid, code) + failure
 
 
 def sasl_failed(xid: int) -> bytes:
     """Encode the answer to a failed SASL exchange. As in ZooKeeper, it is the only standard error with a body: an empty
     token."""
     body = SetSASLResponse(None).encode()
-    return _pack_head(_HEAD_BYTES + len(body), xid, 0, Code.AUTH_FAILED) + body
+    return pack_head(HEAD_BYTES + len(body), xid, 0, Code.AUTH_FAILED) + body
 
 
 @lru_cache(maxsize=1)
@@ -60,12 +61,12 @@ def notification(zxid: int, event_type: int, path: str) -> bytes:
     The last result is cached, because one change may cause the same event for thousands of clients.
     """
     body = WatcherEvent(event_type, KeeperState.SYNC_CONNECTED, path).encode()
-    return _pack_head(_HEAD_BYTES + len(body), -1, zxid, 0) + body
+    return pack_head(HEAD_BYTES + len(body), -1, zxid, 0) + body
 
 
 def done(xid: int, zxid: int, outcome: Outcome) -> bytes:
     """Encode the reply to delete and other requests that are answered with a header only."""
-    return error(xid, zxid, outcome) if type(outcome) is int else _pack_head(_HEAD_BYTES, xid, zxid, 0)
+    return error(xid, zxid, outcome) if type(outcome) is int else pack_head(HEAD_BYTES, xid, zxid, 0)
 
 
 def stat(xid: int, zxid: int, outcome: Outcome) -> bytes:
@@ -73,7 +74,7 @@ def stat(xid: int, zxid: int, outcome: Outcome) -> bytes:
     if type(outcome) is int:
         return error(xid, zxid, outcome)
     assert isinstance(outcome, Znode)
-    return _pack_head(_HEAD_BYTES + STAT_STRUCT.size, xid, zxid, 0) + outcome.stat_bytes()
+    return pack_head(_STAT_REPLY_BYTES, xid, zxid, 0) + outcome.stat_bytes()
 
 
 def created(xid: int, zxid: int, outcome: Outcome) -> bytes:
@@ -81,7 +82,7 @@ def created(xid: int, zxid: int, outcome: Outcome) -> bytes:
         return error(xid, zxid, outcome)
     assert isinstance(outcome, Created)
     path = outcome.path.encode()
-    return _pack_head(_HEAD_BYTES + 4 + len(path), xid, zxid, 0) + _pack_length(len(path)) + path
+    return pack_head(HEAD_BYTES + 4 + len(path), xid, zxid, 0) + _pack_length(len(path)) + path
 
 
 def created2(xid: int, zxid: int, outcome: Outcome) -> bytes:

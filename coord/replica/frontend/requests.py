@@ -82,6 +82,9 @@ _unpack_header: Final = Struct(">ii").unpack_from
 
 # Constants for the hot path: access to a member of an Enum takes 0.1 µs.
 _OPEN: Final = Phase.OPEN
+_PLAIN: Final = PlanKind.PLAIN
+_CHAINED: Final = PlanKind.CHAINED
+_MERGED: Final = PlanKind.MERGED
 
 LONG_MULTI_BYTES: Final = 32 * 1024
 """Length from which on a multi is decoded in steps. A shorter one takes up to 5 ms."""
@@ -239,7 +242,7 @@ class Requests:
         policies = self._machine.tree.policies
         if policies is not None:
             plan = policies.plans.get(frame[_OP:]) or self._plan(policies, op, frame)
-            if plan.kind is not PlanKind.PLAIN:
+            if plan.kind is not _PLAIN:
                 follow = self._follow(plan, connection, op, local, xid, frame)
                 if isinstance(follow, bool):
                     return follow
@@ -296,7 +299,7 @@ class Requests:
     ) -> Local | bool:
         """Serve a read of a subtree with a policy. Return what answers it now; or, if it has to wait, the result of
         `_serve`."""
-        if plan.kind is PlanKind.CHAINED:
+        if plan.kind is _CHAINED:
             local = plan.answer or self._chained.reads.handlers[op]
             if not connection.pending and self._chained.is_current(plan.paths, self._connections.now):
                 return local
@@ -304,7 +307,7 @@ class Requests:
                 return self._block(connection)
             self._chained.read_later(connection, xid, local, frame)
             return False
-        if plan.kind is PlanKind.MERGED:
+        if plan.kind is _MERGED:
             return self._merged_reads.handlers[op]
         if connection.is_current:
             connection.is_current = False
@@ -313,15 +316,14 @@ class Requests:
         if connection.queued_bytes + weight > MAX_QUEUED_BYTES:
             if not connection.pending:  # a long answer: it is not encoded in the middle of a turn
                 connection.is_current = True
-                slot = self.replies.expect(connection, xid)
-                self._read_waiters.add(lambda index: self.replies.settle(slot, lambda *_: b""))
+                self._read_when_current(self.replies.expect(connection, xid), lambda *_: b"")
             return self._block(connection)
-        slot = self.replies.expect(connection, xid)
-        slot.frame = frame
-        slot.weight += weight
-        self._count_queued(connection, weight)
-        self._read_waiters.add(lambda index: self.replies.settle(slot, local))
+        self._read_when_current(self.replies.expect(connection, xid, frame=frame, weight=weight), local)
         return False
+
+    def _read_when_current(self, slot: Slot, local: Local) -> None:
+        """Answer a read when this server has applied everything that is committed now."""
+        self._read_waiters.add(lambda index: self.replies.settle(slot, local))
 
     def _serve_write(self, connection: Connection, write: Write, xid: int, frame: bytes) -> bool:
         """Propose the command of a write."""

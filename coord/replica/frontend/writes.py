@@ -37,7 +37,8 @@ _unpack_int: Final = Struct(">i").unpack_from
 
 _CONTAINER: Final = int(CreateMode.CONTAINER)
 
-_OPEN_ACL_AND_FLAGS: Final = len(OPEN_ACL_BYTES) + 4
+_PLAIN_MODES: Final = {OPEN_ACL_BYTES + mode.to_bytes(4, "big"): mode for mode in range(CreateMode.CONTAINER)}
+"""Modes of creates with the open ACL, by the last two fields of the request."""
 
 Write = tuple[Callable[[Connection, bytes], bytes], Encode]
 """The function that creates the command from a frame, and the one that encodes the reply from its outcome."""
@@ -75,10 +76,8 @@ def _create(connection: Connection, frame: bytes) -> bytes:
     """Create a znode. As in ZooKeeper, the container flag creates a plain znode with this opcode, and TTL flags are
     invalid."""
     path, data, rest = _path_and_data(frame)
-    if path and frame.startswith(OPEN_ACL_BYTES, rest) and len(frame) >= rest + _OPEN_ACL_AND_FLAGS:
-        mode = _unpack_int(frame, rest + len(OPEN_ACL_BYTES))[0]
-        if 0 <= mode < _CONTAINER:
-            return commands.create_ascii(connection.session, connection.epoch, path, data, mode)
+    if path and (plain_mode := _PLAIN_MODES.get(frame[rest:])) is not None:
+        return commands.create_ascii(connection.session, connection.epoch, path, data, plain_mode)
     request = CreateRequest.decode(frame, BODY)
     mode = request.flags
     if mode >= _CONTAINER:

@@ -15,6 +15,7 @@ exist when the transfer is complete. The exception: the log has grown to four ti
 
 from collections.abc import Callable
 from itertools import islice
+from math import inf
 
 from coord.raft import Raft
 from coord.raft.types import BEFORE_FIRST, BEGINNING, Index, LogId, MemberId
@@ -71,9 +72,9 @@ class SnapshotWriter:
         self.is_freezing = False
         """Whether the view is being copied. No entry batch may be applied meanwhile."""
         self._pieces_under_way = 0
-        self._next_piece_at = float("-inf")
+        self._next_piece_at = -inf
         self._is_ending = False
-        self._retry_at = float("-inf")
+        self._retry_at = -inf
         """Time before which no snapshot begins, because the disk was full."""
         self._forget_until = newest.index
         """Index up to which the log in memory may be dropped; BEFORE_FIRST if nothing is to be dropped. The stored log
@@ -86,7 +87,7 @@ class SnapshotWriter:
         self.lent_at: dict[MemberId, float] = {}
         """Time when each member last requested a chunk of a snapshot. All clients share the key `CLIENTS`."""
         self._work: list[SnapshotWork] = []
-        self._chunks: list[tuple[MemberId, SnapshotChunk]] = []
+        self.chunks: list[tuple[MemberId, SnapshotChunk]] = []
         self._before = newest
         """Place of the snapshot before the newest, which is also kept; that of the newest if no other is known."""
 
@@ -121,10 +122,10 @@ class SnapshotWriter:
             read.requester(read)
         else:
             chunk = SnapshotChunk(read.log_id, read.id, read.size, read.offset, read.data)
-            self._chunks.append((read.requester, chunk))
+            self.chunks.append((read.requester, chunk))
 
     def take_chunks(self) -> list[tuple[MemberId, SnapshotChunk]]:
-        chunks, self._chunks = self._chunks, []
+        chunks, self.chunks = self.chunks, []
         return chunks
 
     # -- one step per turn
@@ -140,7 +141,7 @@ class SnapshotWriter:
     def next_deadline(self) -> float:
         """Return the time at which the next piece is to be encoded, if the disk has room for it."""
         has_room = self._frozen is not None and self._pieces_under_way < PIECES_UNDER_WAY
-        return self._next_piece_at if has_room else float("inf")
+        return self._next_piece_at if has_room else inf
 
     def take_work(self, now: float) -> list[SnapshotWork]:
         if self._frozen is None:
@@ -168,7 +169,7 @@ class SnapshotWriter:
         due = max(self._config.snapshot_log_bytes, self.size)
         if self._log_bytes < due:
             return False
-        lent_at = max(self.lent_at.values(), default=float("-inf"))
+        lent_at = max(self.lent_at.values(), default=-inf)
         return now >= lent_at + LENDING_PATIENCE or self._log_bytes >= GROWN * due
 
     def _begin(self) -> None:

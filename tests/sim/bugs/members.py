@@ -11,7 +11,6 @@ from coord.raft.leader import Leader
 from coord.raft.log import Log
 from coord.raft.types import Index
 from coord.replica.leadership.membership_changes import MembershipChanges
-from coord.replica.replica import Replica
 from coord.tree.members import Members
 from tests.sim.bugs.registry import bug, hiding_bug
 from tests.sim.bugs.snapshots import forget_when_adopting
@@ -114,7 +113,7 @@ def restart_from_a_snapshot_falls_back_to_the_founders(patch: pytest.MonkeyPatch
 @hiding_bug
 def member_that_was_added_again_continues_as_before(patch: pytest.MonkeyPatch) -> None:
     """Its commands are never accepted, because the other members expect them to start at 1."""
-    patch.setattr(Replica, "_check_not_added_again", lambda self: None)
+    patch.setattr("coord.replica.replica.check_not_added_again", lambda machine, queue: None)
 
 
 @bug
