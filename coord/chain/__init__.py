@@ -12,7 +12,8 @@ is current; else it asks the tail up to where writes are committed.
 Order and version of the chain are in the Raft log, as (member, incarnation). All messages carry the version, and those
 of other versions are ignored. A member serves while it has a *lease*: the leader has answered it within half of the
 lease's duration. The leader removes a silent member from the chain only after the whole duration, so no removed member
-answers reads when the chain goes on without it. A new leader first waits for that duration, too.
+answers reads when the chain goes on without it. A new leader first waits for that duration, too, and a leader
+grants leases only while a majority has confirmed it recently.
 
     state      event                                   next state, and what happens
     OUT        a version with this process as head     SERVING: its data is complete
@@ -23,7 +24,7 @@ answers reads when the chain goes on without it. A new leader first waits for th
                                                        follow one after another
     any        a version with a former successor       SYNCING: a copy replaces its data, because the other one may lack
                before this process                     its uncommitted writes
-    any        a version without this process          OUT: clients that wait for a write are disconnected
+    any        a version without this process          OUT: requests of its clients wait until it has joined again
     any        the process starts                      OUT: it joins behind the tail, as a new process. If all processes
                                                        of the chain have ended, one member begins the next version
                                                        with what its disk has

@@ -42,14 +42,14 @@ class Arrangement:
     def on_renew(self, sender: int, renew: Renew, newest: Chain, now: float) -> Granted | None:
         """Return a lease. It is valid for half of the duration, from the time of the request.
 
-        `newest`: last version that is proposed or applied. A process that it does not contain gets no lease until it
-        knows this version: until then, it would answer reads with the data of an earlier one.
+        `newest`: last version that is proposed or applied. A process that was removed gets no lease until it knows
+        that, even if it was added again: it would answer reads with the data of an earlier version.
         """
         self._heard[sender] = Heard(now, renew)
         if sender in self._dismissed:
             return None
         self._granted_at[sender] = now  # also without a lease: the next version may contain it
-        if renew.version < newest.version and Process(sender, renew.incarnation) not in newest.order:
+        if renew.version < min(newest.version, newest.joined_in(Process(sender, renew.incarnation))):
             return None
         return Granted(renew.number)
 
@@ -75,9 +75,8 @@ class Arrangement:
         is_head_lost = not stay or stay[0] != order[0] or self._complete_in(stay[0], chain) == NONE
         if is_head_lost:
             able = complete or [process for process in stay if self._has_all_commits(process, chain)]
-            if not able:
-                return self._begin(version, voters, present)
-            return (able[0], *[process for process in stay if process != able[0]])
+            head = able[0] if able else self._newest(version, voters, present)
+            return None if head is None else (head, *[process for process in stay if process != head])
         if len(stay) < len(order):
             return tuple(stay)
         newcomers = sorted(present.keys() - {process.member for process in order} - set(leaving))
@@ -85,15 +84,16 @@ class Arrangement:
             return None
         return (*order, self._process(newcomers[0]))
 
-    def _begin(self, version: int, voters: Collection[int], present: dict[int, Renew]) -> Order | None:
-        """Return the first process of a new chain."""
+    def _newest(self, version: int, voters: Collection[int], present: dict[int, Renew]) -> Process | None:
+        """Return the process with the newest data, or None if that is not known yet."""
+        present = {member: renew for member, renew in present.items() if renew.version == version}
         able = [member for member in voters if member in present]
         informed = [member for member in able if present[member].complete_in != NONE or not version]
         has_all = version and any(renew.complete_in == version for renew in present.values())
         if not has_all and len(informed) <= len(voters) // 2 and len(able) < len(voters):
             return None  # a member that is missing may have the newest data
         best = max(present, key=lambda member: (present[member].complete_in, present[member].received, -member))
-        return (self._process(best),)
+        return self._process(best)
 
     def _process(self, member: int) -> Process:
         return Process(member, self._heard[member].renew.incarnation)

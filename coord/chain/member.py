@@ -241,6 +241,8 @@ class ChainMember:
         self._commit(message.committed)
         if not message.asks or self.phase is not Phase.SERVING:
             return
+        if self.durable < self._settled_at:
+            return  # the answer would lack updates that an earlier version may have committed
         self._is_linked = True
         self._sent = self.durable
         updates = [update for update in self.updates if update.last <= self.durable]
@@ -275,6 +277,8 @@ class ChainMember:
 
     def next_deadline(self) -> float:
         """Return the time of the next turn that this process needs."""
+        if self._answered:
+            return -inf
         return min(self._renew_at, self._report_at if self._has_predecessor else inf)
 
     @property

@@ -57,6 +57,8 @@ class Write(msgspec.Struct, frozen=True, array_like=True):
     """Roots of the subtrees that the commands write to."""
     paths: list[str]
     """Znodes that they may change."""
+    zxid: Number = 0
+    """Last index of the log that the process had applied. The head waits for it, so it knows the same sessions."""
 
 
 class Update(msgspec.Struct, frozen=True, array_like=True):

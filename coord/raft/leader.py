@@ -320,8 +320,7 @@ class Leader:
                 recovery.goal = self.round, raft.log.last_index
         else:
             round_, index = recovery.goal
-            confirmed = min([majority.agrees_on(self.round, _acked_round) for majority in self._majorities])
-            if confirmed >= round_ and peer.match_index >= index:
+            if self._confirmed_round() >= round_ and peer.match_index >= index:
                 recovery.is_over = True
                 raft.send(peer.member, SetIntegrity(raft.term, Integrity.INTACT, peer.incarnation))
 
@@ -361,6 +360,17 @@ class Leader:
     def heard_at(self, now: float) -> float:
         """Return the time of the latest answers of a majority."""
         return min([majority.agrees_on(now, _contact) for majority in self._majorities])
+
+    def confirmed_at(self) -> float:
+        """Return a time at which no later leader was elected yet: the start of a heartbeat that a majority answered.
+
+        `heard_at` does not prove that, because answers wait in the sockets while this process is paused.
+        """
+        heartbeat = self._heartbeats.confirmed_by(self._confirmed_round())
+        return -inf if heartbeat is None else heartbeat[1]
+
+    def _confirmed_round(self) -> Round:
+        return min([majority.agrees_on(self.round, _acked_round) for majority in self._majorities])
 
     def on_time(self, raft: "Raft", now: float) -> None:
         """Step down if no majority answered within the election timeout (check-quorum; Ongaro's thesis, section 6.2).
@@ -483,8 +493,7 @@ class Leader:
     def _answer_confirmed(self, raft: "Raft") -> None:
         """Answer the reads whose round is confirmed: after they arrived, a majority still followed this leader
         (Ongaro's thesis, section 6.4)."""
-        round_ = min([majority.agrees_on(self.round, _acked_round) for majority in self._majorities])
-        self._answer(raft, self.reads.take_confirmed(round_))
+        self._answer(raft, self.reads.take_confirmed(self._confirmed_round()))
 
     def _is_majority_with(self, asker: MemberId | None) -> bool:
         """Return whether this member and a follower are a majority. The follower has confirmed this leader by asking,

@@ -37,6 +37,8 @@ class PlanKind(Enum):
     LINEARIZABLE = auto()
     MERGED = auto()
     CHAINED = auto()
+    MIXED = auto()
+    """Refused: the znodes are of several of the last three kinds."""
 
 
 class Plan(NamedTuple):
@@ -148,14 +150,15 @@ class Policies:
 
     def plan(self, paths: Sequence[str]) -> Plan:
         """Return how to answer a read of these znodes."""
-        kind = PlanKind.PLAIN
-        if self.are_merged(paths):
-            kind = PlanKind.MERGED
-        elif self.are_chained(paths):
-            kind = PlanKind.CHAINED
-        elif self.need_quorum(paths):
-            kind = PlanKind.LINEARIZABLE
-        return Plan(kind, tuple(paths))
+        kinds = {self._kind_of(path) for path in set(paths)} - {PlanKind.PLAIN}
+        return Plan(PlanKind.MIXED if len(kinds) > 1 else next(iter(kinds), PlanKind.PLAIN), tuple(paths))
+
+    def _kind_of(self, path: str) -> PlanKind:
+        if self.are_merged([path]):
+            return PlanKind.MERGED
+        if self.are_chained([path]):
+            return PlanKind.CHAINED
+        return PlanKind.LINEARIZABLE if self.need_quorum([path]) else PlanKind.PLAIN
 
     def need_quorum(self, paths: Iterable[str]) -> bool:
         """Return whether one of these znodes has linearizable reads. The paths may be invalid, and of any length."""

@@ -170,3 +170,11 @@ def test_learner_does_not_replace_a_voter() -> None:
 
     assert Chain().next_version((ONE, learner), ALL).quorum > 2
     assert Chain().next_version((ONE, learner, TWO), ALL).quorum == 3
+
+
+def test_process_with_a_lease_stays_when_the_chain_begins_again() -> None:
+    leader = Leadership(5, ONE, TWO)
+    again = Process(1, 9)
+    leader.hear(again, 0.1)
+
+    assert leader.order(0.1) == (again, TWO)

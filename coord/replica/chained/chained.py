@@ -2,7 +2,10 @@
 
 import struct
 from collections.abc import Callable
+from math import inf
 from typing import Final
+
+from msgspec.structs import replace
 
 from coord.chain.arrangement import Arrangement
 from coord.chain.member import ChainMember, Phase
@@ -20,7 +23,7 @@ from coord.chain.messages import (
 )
 from coord.raft import MalformedMessage, MemberId, Raft
 from coord.raft.leader import Leader
-from coord.replica.chained.data import MAX_BYTES, ChainData
+from coord.replica.chained.data import MAX_BYTES, SESSION, ChainData
 from coord.replica.command_queue import CommandQueue
 from coord.replica.frontend.connection import Slot
 from coord.replica.inputs import InChain, PeerMessage
@@ -33,6 +36,10 @@ from coord_protocol.paths import is_valid_path
 
 LEASE: Final = 4
 """Duration of a lease in election timeouts."""
+
+GRANTS_FOR: Final = 1.5
+"""Election timeouts after its last confirmation in which a leader grants leases. With the half of `LEASE` for which
+they are used, and with clock drift, this is less than a later leader waits."""
 
 RESEND_AFTER: Final = 0.5
 """Seconds after which writes that are not applied are sent to the head again."""
@@ -68,6 +75,8 @@ class Chained:
         """Paths of the writes in `queue`, by the number of their first command."""
         self._waiting_bytes = 0
         """Memory of the writes in `queue`."""
+        self._entering: list[Write] = []
+        """Writes that this process has received as the head, and has not numbered yet."""
         self._resend_at = now
         self._saving: list[tuple[int, int]] = []
         """(token, last update) of each write to the disk that is not confirmed."""
@@ -99,6 +108,8 @@ class Chained:
         return self.data.size + self._waiting_bytes < MAX_BYTES
 
     def next_deadline(self) -> float:
+        if any(write.zxid <= self._raft.commit_index for write in self._entering):
+            return -inf  # this turn applies what they wait for
         return self.member.next_deadline()
 
     def on_message(self, sender: int, message: ChainMessage, now: float) -> None:
@@ -116,12 +127,31 @@ class Chained:
                 if granted is not None:
                     self._outbox.append((MemberId(sender), InChain(granted)))
             return
-        for write in self.member.on_message(sender, message, now):
-            self._number(write)
+        znodes = self.data.machine.znodes
+        self._enter(self.member.on_message(sender, message, now))
+        if self.data.machine.znodes is not znodes:
+            self._saving.clear()  # those writes are of the data that a copy has replaced
+        if isinstance(message, Down):  # at once: it may have ended the wait for data, and a read may be next
+            new = [update for update in message.updates if self.member.applied < update.last <= self.member.received]
+            self.dirty.update(path for update in new for path in update.write.paths)
 
-    def _number(self, write: Write) -> None:
-        count = commands.block_head(write.block)[3]
-        self.member.number(write, count, self._machine.applied_index, self._machine.wall_ms)
+    def _enter(self, writes: list[Write]) -> None:
+        """Keep writes for `_number`. Those without room are sent again later."""
+        if writes and sum(len(write.block) for write in self._entering) < MAX_BYTES:
+            self._entering += writes
+
+    def _number(self) -> None:
+        """Append the writes that have reached this head to the history."""
+        machine = self._machine
+        entering, self._entering = self._entering, []
+        if not self.member.is_head:
+            return
+        for write in entering:
+            if write.zxid > machine.applied_index:
+                self._entering.append(write)
+            else:
+                block, count = _for_the_chain(write.block, machine), commands.block_head(write.block)[3]
+                self.member.number(replace(write, block=block), count, machine.applied_index, machine.wall_ms)
 
     def record_loss(self) -> None:
         """Store that the disk has lost data. Also needed without a chain: the member may not know of it yet."""
@@ -136,6 +166,7 @@ class Chained:
             member.configure(chain)
             self._resend_at = now
         self._send_writes(now)
+        self._number()
         self._skip_applied()
         self._store()
         self._apply()
@@ -163,8 +194,7 @@ class Chained:
             self._resend_at = now + RESEND_AFTER
         writes = [self._write_of(block) for block in blocks]
         if self.member.is_head:
-            for write in writes:
-                self._number(write)
+            self._enter(writes)
         elif writes:
             head = MemberId(self.member.order[0].member)
             if head != self.member.me.member:
@@ -176,11 +206,12 @@ class Chained:
         parts = [self._written[number] for number in range(first, first + count)]
         roots = sorted({root for part in parts for root in part.roots})
         paths = sorted({path for part in parts for path in part.paths})
-        return Write(block, roots, paths)
+        return Write(block, roots, paths, parts[-1].zxid)
 
     def add(self, command: bytes, slot: Slot, roots: list[str], paths: list[str]) -> None:
         """Add a client's write. `on_outcome` is called when it is applied."""
-        self._written[self.queue.applied + len(self.queue.slots) + 1] = Write(b"", roots, paths)
+        zxid = self._machine.applied_index
+        self._written[self.queue.applied + len(self.queue.slots) + 1] = Write(b"", roots, paths, zxid)
         self.queue.add(command, slot)
         self._waiting_bytes += slot.weight
 
@@ -189,7 +220,7 @@ class Chained:
         taken = self.data.machine.origins.get(self._origin.member)
         if taken is None or taken.incarnation != self._origin.incarnation:
             return
-        while self.queue.applied < taken.last_seq:
+        while self.queue.slots and self.queue.applied < taken.last_seq:
             self.on_lost(self._take_applied())
         self.queue.trim()
 
@@ -232,7 +263,10 @@ class Chained:
         return slot
 
     def _grant(self, member: int, renew: Renew, now: float) -> Granted | None:
-        if self._arrangement is None:
+        role = self._raft.role
+        if self._arrangement is None or not isinstance(role, Leader):
+            return None
+        if now - role.confirmed_at() > GRANTS_FOR * self._raft.config.election_timeout:
             return None
         return self._arrangement.on_renew(member, renew, max(self._machine.chain, self._proposed), now)
 
@@ -257,6 +291,23 @@ class Chained:
             return []
         self._proposed = chain.next_version(order, voters)
         return [commands.plain(CommandKind.ARRANGE, encode(self._proposed))]
+
+
+def _for_the_chain(block: bytes, machine: Machine) -> bytes:
+    """Give the commands the session of the chain's state machine.
+
+    Those of a session that has ended or moved get none, and fail: they may have waited at a member that was cut off,
+    and would replace newer data.
+    """
+    changed = bytearray(block)
+    offset = commands.BLOCK_HEAD.size
+    while offset < len(block):
+        kind, length, session_id, epoch, *rest = commands.HEAD.unpack_from(block, offset)
+        session = machine.leases.session(session_id)
+        owner = SESSION if session is not None and session.epoch == epoch else 0
+        commands.HEAD.pack_into(changed, offset, kind, length, owner, owner, *rest)
+        offset += length
+    return bytes(changed)
 
 
 def _check(write: Write, sender: int | None = None) -> int:

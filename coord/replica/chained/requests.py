@@ -2,13 +2,11 @@
 
 from collections.abc import Iterable, Iterator
 from functools import partial
-from types import SimpleNamespace
-from typing import Any, Final
+from typing import Final
 
 from msgspec.structs import replace
 
 from coord.replica.chained.chained import Chained
-from coord.replica.chained.data import SESSION
 from coord.replica.frontend import reply_encoding
 from coord.replica.frontend.connection import BODY, Connection, Local, Slot
 from coord.replica.frontend.other_reads import OtherReads
@@ -21,7 +19,7 @@ from coord.tree.policies import is_policy_path
 from coord.tree.znode import Znode
 from coord_protocol.errors import Code, MarshallingError
 from coord_protocol.multi import iterate_multi_request
-from coord_protocol.paths import parent_of
+from coord_protocol.paths import is_valid_path, parent_of
 from coord_protocol.policies import POLICY_PATH, Policy
 from coord_protocol.requests import CreateMode, CreateRequest, OpCode, SetDataRequest
 
@@ -34,9 +32,6 @@ MAX_OPERATIONS: Final = 1000
 _ONLY_PERSISTENT: Final = "chained znodes are persistent, and have the ACL of their subtree"
 
 _CHAINED: Final = str(Policy(is_chained=True)).encode()
-
-_CHAIN_SESSION: Final[Any] = SimpleNamespace(session=SESSION, epoch=SESSION)
-"""Stands for the client's connection in commands of the chain."""
 
 
 class ChainedReads(OtherReads):
@@ -117,7 +112,7 @@ class ChainedRequests:
         """Serve a request that writes to a chained subtree."""
         try:
             code, reason = self._refusal(op, connection, frame)
-            command = b"" if code else WRITES[op][0](_CHAIN_SESSION, frame)
+            command = b"" if code else WRITES[op][0](connection, frame)
         except MarshallingError as error:
             self._replies.refuse_undecodable(connection, xid, error)
             return
@@ -131,8 +126,9 @@ class ChainedRequests:
         slot.encode = WRITES[op][1]
         roots = {root for path in paths if (root := self._root(path))}
         # Other writes change the parent's list of children, too, and sequential ones create another child than `path`.
+        # An invalid path names no znode, and other members would refuse it.
         touched = paths if op == OpCode.SET_DATA else sorted({*paths, *map(parent_of, paths)})
-        self._chained.add(command, slot, sorted(roots), touched)
+        self._chained.add(command, slot, sorted(roots), list(filter(is_valid_path, touched)))
 
     def refuses_policy(self, op: int, connection: Connection, xid: int, frame: bytes, paths: list[str]) -> bool:
         """Refuse a write that would end the policy of a chained subtree with data: clients could not read it any more.

@@ -144,6 +144,9 @@ class Connection:
     """Requests that the log does not answer (with None), and the writes after them that wait for their answers (with
     their commands), in order. The first one is always such a request."""
 
+    last_apart: tuple[object, "Slot"] | None = None
+    """Handler and slot of its newest write to a merged or chained subtree."""
+
     out: list[bytes] = field(default_factory=list)
     is_speaking: bool = False
     """Whether it has output in this turn."""

@@ -17,7 +17,7 @@ full service. Without this, kazoo might never reconnect: it looks for a better s
 one in its list.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from math import inf
 
@@ -30,7 +30,6 @@ from coord.replica.frontend.operators import Handler
 from coord.replica.frontend.reads import paths_read
 from coord.replica.frontend.replies import ReplyQueue
 from coord.replica.frontend.writes import paths_written
-from coord.replica.merged.writes import MergedWrites
 from coord.tree.machine import Machine
 from coord_protocol.errors import Code
 from coord_protocol.frames import PING_XID
@@ -56,7 +55,7 @@ class ReadOnly:
         local: Mapping[int, Local],
         others: Iterable[int],
         merged_reads: Mapping[int, Local],
-        merged: MergedWrites,
+        write_merged: Callable[[int, Connection, int, bytes], None],
         check_freshness: Handler,
     ) -> None:
         """`local`: requests that are answered from this server's state. `others`: all other requests that are served
@@ -64,7 +63,7 @@ class ReadOnly:
         self._is_configured = config.read_only_mode
         self._timeout = PATIENCE * config.raft.election_timeout
         self._merged_reads = merged_reads
-        self._merged = merged
+        self._write_merged = write_merged
         self._machine = machine
         self._connections = connections
         self._replies = replies
@@ -171,7 +170,7 @@ class ReadOnly:
     def _write(self, op: int, connection: Connection, xid: int, frame: bytes) -> None:
         policies = self._machine.tree.policies
         if op == OpCode.MERGED or (policies is not None and policies.are_merged(paths_written(op, frame))):
-            self._merged.serve(op, connection, xid, frame)
+            self._write_merged(op, connection, xid, frame)
         else:
             self._replies.refuse(connection, xid, int(Code.NOT_READ_ONLY))
 

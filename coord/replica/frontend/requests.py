@@ -84,6 +84,7 @@ _unpack_header: Final = Struct(">ii").unpack_from
 _OPEN: Final = Phase.OPEN
 _PLAIN: Final = PlanKind.PLAIN
 _CHAINED: Final = PlanKind.CHAINED
+_MIXED: Final = PlanKind.MIXED
 _MERGED: Final = PlanKind.MERGED
 
 LONG_MULTI_BYTES: Final = 32 * 1024
@@ -92,6 +93,7 @@ LONG_MULTI_BYTES: Final = 32 * 1024
 _LAST_CHEAP: Final = 4
 """Highest opcode of reads that take only microseconds: getData. They are not measured by the time budget."""
 
+_COUNT: Final = int(OpCode.GET_ALL_CHILDREN_NUMBER)
 _PING: Final = int(OpCode.PING)
 _LAST_CHEAP_SPECIAL: Final = _PING
 """The same for requests that are neither writes nor reads: sync and ping."""
@@ -163,7 +165,7 @@ class Requests:
             OpCode.READ_SNAPSHOT: for_operators(backups.read_snapshot),
             OpCode.READ_LOG: for_operators(backups.read_log),
             OpCode.HISTORY: self.proofs.prove,
-            OpCode.MERGED: partial(self.merged.serve, OpCode.MERGED),
+            OpCode.MERGED: partial(self._write_apart, self.merged, OpCode.MERGED),
             OpCode.FRESHNESS: self.freshness.check,
         }
         others = (*self._writes, *self._special)
@@ -177,7 +179,7 @@ class Requests:
             reads.handlers,
             others,
             self._merged_reads.handlers,
-            self.merged,
+            partial(self._write_apart, self.merged),
             self.freshness.check,
         )
 
@@ -278,11 +280,21 @@ class Requests:
             if policies.chained and self._chained.refuses_policy(op, connection, xid, frame, paths):
                 return False
             return self._serve_write(connection, self._writes[op], xid, frame)
-        if connection.queued_bytes > MAX_QUEUED_BYTES:
-            return self._block(connection)
         self._connections.touch(connection)
-        (self.merged if is_merged else self._chained).serve(op, connection, xid, frame)
+        self._write_apart(self.merged if is_merged else self._chained, op, connection, xid, frame)
         return True
+
+    def _write_apart(
+        self, writes: MergedWrites | ChainedRequests, op: int, connection: Connection, xid: int, frame: bytes
+    ) -> None:
+        """Serve a write that does not pass the log. It could overtake earlier requests, so it waits for all but writes
+        of its own kind."""
+        pending = connection.pending
+        if pending and (connection.last_apart != (writes, pending[-1]) or connection.queued_bytes > MAX_QUEUED_BYTES):
+            self._block(connection)
+            return
+        writes.serve(op, connection, xid, frame)
+        connection.last_apart = (writes, pending[-1]) if pending else None
 
     def _plan(self, policies: Policies, op: int, frame: bytes) -> Plan:
         plan = policies.plan(paths_read(op, frame))
@@ -301,7 +313,8 @@ class Requests:
         `_serve`."""
         if plan.kind is _CHAINED:
             local = plan.answer or self._chained.reads.handlers[op]
-            if not connection.pending and self._chained.is_current(plan.paths, self._connections.now):
+            may_be_clean = not connection.pending and op != _COUNT  # a count depends on the whole subtree
+            if may_be_clean and self._chained.is_current(plan.paths, self._connections.now):
                 return local
             if connection.queued_bytes > MAX_QUEUED_BYTES:
                 return self._block(connection)
@@ -309,6 +322,8 @@ class Requests:
             return False
         if plan.kind is _MERGED:
             return self._merged_reads.handlers[op]
+        if plan.kind is _MIXED:
+            return self._refuse_mixed
         if connection.is_current:
             connection.is_current = False
             return local
@@ -320,6 +335,11 @@ class Requests:
             return self._block(connection)
         self._read_when_current(self.replies.expect(connection, xid, frame=frame, weight=weight), local)
         return False
+
+    def _refuse_mixed(self, connection: Connection, xid: int, frame: bytes) -> bytes:
+        code = Code.EXTENSION_ERROR if connection.has_extensions else Code.BAD_ARGUMENTS
+        text = "merged, chained and linearizable znodes have no common state: read each kind with a request of its own"
+        return reply_encoding.error(xid, self._machine.applied_index, int(code), text)
 
     def _read_when_current(self, slot: Slot, local: Local) -> None:
         """Answer a read when this server has applied everything that is committed now."""

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from coord.chain.arrangement import Arrangement
 from coord.chain.member import ChainMember, Phase
-from coord.chain.messages import Chain, Down, Order, Process, Renew, Report, Update
+from coord.chain.messages import Chain, Down, Process, Renew, Report, Update
 from coord.replica.chained.chained import Chained
 from coord.replica.chained.data import ChainData
 from tests.sim.bugs.registry import bug, hiding_bug
@@ -116,10 +116,10 @@ def new_version_drops_uncommitted_updates(patch: pytest.MonkeyPatch) -> None:
 def chain_begins_with_the_first_member(patch: pytest.MonkeyPatch) -> None:
     """If all processes of the chain have ended, the leader continues with any member, not with the newest data."""
 
-    def first(self: Arrangement, version: int, voters: Collection[int], present: dict[int, Renew]) -> Order | None:
-        return (self._process(min(present)),) if present else None
+    def first(self: Arrangement, version: int, voters: Collection[int], present: dict[int, Renew]) -> Process | None:
+        return self._process(min(present)) if present else None
 
-    patch.setattr(Arrangement, "_begin", first)
+    patch.setattr(Arrangement, "_newest", first)
 
 
 @bug
