@@ -22,8 +22,8 @@ grants leases only while a majority has confirmed it recently.
     SYNCING    a newer version                         as from OUT. Uncommitted writes are kept
     SERVING    a newer version                         as from OUT. So each version begins at the head, and its members
                                                        follow one after another
-    any        a version with a former successor       SYNCING: a copy replaces its data, because the other one may lack
-               before this process                     its uncommitted writes
+    any        a version that puts this process        SYNCING: a copy replaces its data, because the other one may lack
+               behind a former successor               its uncommitted writes
     any        a version without this process          OUT: requests of its clients wait until it has joined again
     any        the process starts                      OUT: it joins behind the tail, as a new process. If all processes
                                                        of the chain have ended, one member begins the next version

@@ -29,7 +29,7 @@ class Chain(NamedTuple):
     version: int = 0
     order: Order = ()
     quorum: int = 1
-    """Number of processes that a chain must have to commit writes: a majority of the voters, and its learners."""
+    """Number of processes that `order` must have to commit writes: a majority of the voters, plus its learners."""
     joined: tuple[int, ...] = ()
     """For each process of `order`, the version since which it is in the chain without a gap."""
 

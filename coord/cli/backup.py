@@ -14,6 +14,7 @@ from coord.backup.errors import DATA_ERRORS
 from coord.backup.manifest import Manifest
 from coord.cli.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.exit_codes import errors_as_exit_codes
+from coord.cli.policy import subtrees_of_kind
 from coord_protocol.printable import printable
 
 
@@ -42,13 +43,10 @@ def backup(cluster: ClusterOptions, *, directory: Path, full: bool, as_json: boo
         closing(Archive(str(directory))) as archive,
         Console(stderr=True).status("saving"),
     ):
+        chained = subtrees_of_kind(cluster, "chain")
         done = cluster.run(lambda client: back_up(client, archive, is_whole=full), endless=True)
-    for subtree in cluster.run(lambda client: client.status()).subtrees:
-        if "kind=chain" in subtree.policy:
-            path = printable(subtree.path)
-            click.echo(
-                f"warning: {path} is chained, and its data is not in the backup: copy it with a client", err=True
-            )
+    for path in map(printable, chained):
+        click.echo(f"warning: {path} is chained, and its data is not in the backup: copy it with a client", err=True)
     if as_json:
         saved = "nothing" if not done.size else "new" if done.whole is None else "all"
         click.echo(json.dumps(_document(done.manifest) | {"saved": saved, "saved_bytes": done.size}))

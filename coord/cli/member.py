@@ -13,6 +13,7 @@ from coord.cli.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.exit_codes import ExitCode, Failure
 from coord.cli.lines import print_lines
 from coord.cli.parameters import Parsed
+from coord.cli.policy import subtrees_of_kind
 from coord.cli.status import any_servers_option, ask_cluster, leader_of, statuses_of
 from coord.cli.tables import plain_table, print_table
 from coord_client import Client
@@ -122,7 +123,7 @@ def remove(cluster: ClusterOptions, *, id: int, no_wait: bool, force: bool) -> N
 def replace(cluster: ClusterOptions, *, old: int, new: int, address: str, no_wait: bool, force: bool) -> None:
     """Replace member OLD with member NEW at HOST:PEERPORT, in one step, once NEW has caught up.
 
-    Start NEW with an empty data directory and --join, as for `coord member add`. OLD may already be down.
+    Start NEW with an empty data directory and --join, as for `coord member add`. OLD may be down: see --force.
     """
     if not force:
         _require_hand_over(cluster, old)
@@ -181,9 +182,7 @@ def transfer(cluster: ClusterOptions, *, to: int | None) -> None:
 
 def _require_hand_over(cluster: ClusterOptions, leaving: int) -> None:
     """Raise `Failure` if a member may have writes to merged subtrees, and cannot pass them to the others."""
-    status = cluster.run(lambda client: client.status())
-    has_merged = status.more_subtrees or any("kind=crdt" in subtree.policy for subtree in status.subtrees)
-    if not has_merged or leaving not in status.members:
+    if not subtrees_of_kind(cluster, "crdt") or leaving not in cluster.run(Client.status).members:
         return
     statuses = statuses_of(trio.run(ask_cluster, parse_hosts(cluster.servers)[0]))
     if not any(one.member == leaving and one.leader is not None for one in statuses):

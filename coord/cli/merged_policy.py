@@ -53,7 +53,7 @@ def close(cluster: ClusterOptions, path: str, policy: Policy) -> None:
 def _problem(path: str, members: Sequence[int]) -> str:
     return (
         f"{path} keeps its policy: member {', '.join(map(str, members))} may have writes that are not merged yet."
-        " Start it or reconnect it, or remove it from the cluster, and repeat the command"
+        " Start it or reconnect it, or give it up with `coord member remove --force`, and repeat the command"
     )
 
 

@@ -1,6 +1,7 @@
 """`coord policy`: how the znodes of a subtree are read, and how writes are replicated."""
 
 import json
+from dataclasses import replace
 from functools import partial
 
 import click
@@ -134,6 +135,12 @@ def _check_path(cluster: ClusterOptions, path: str = "") -> None:
 def _settings_of(text: str) -> dict[str, str]:
     """Return the settings of a policy by name."""
     return dict(setting.split("=", 1) for setting in text.split() if "=" in setting)
+
+
+def subtrees_of_kind(cluster: ClusterOptions, kind: str) -> list[str]:
+    """Return the roots of the cluster's subtrees whose kind is "crdt" or "chain"."""
+    without_root = replace(cluster, servers=cluster.servers.partition("/")[0])
+    return [path for path, text in without_root.run(_read_all) if _settings_of(text).get("kind") == kind]
 
 
 async def _read_all(client: Client) -> list[tuple[str, str]]:

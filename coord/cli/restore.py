@@ -30,6 +30,8 @@ def restore(plan: Plan, *, backup: Path) -> None:
     all values that the old cluster ever assigned. So do the numbers of sequential znodes, unless since the backup the
     old cluster created more than a million of them below one parent, and more than ever before.
 
+    Chained subtrees are empty, because backups do not contain their data.
+
     Exits with 1 if the backup is damaged, and names the place, or if --data is not empty.
     """
     with errors_as_exit_codes(*DATA_ERRORS), closing(StoppedFiles(str(backup))) as files:

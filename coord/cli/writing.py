@@ -73,6 +73,8 @@ def set_(
 ) -> None:
     """Write a znode's data, and print its new version.
 
+    To a merged counter, VALUE is added: `coord set PATH +5`, or `coord set PATH -- -2`.
+
     Exits with 1 if the znode does not exist, or has another --version.
     """
     data = _value_of(value, file)

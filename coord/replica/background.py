@@ -1,4 +1,4 @@
-"""Tasks of a replica that are not urgent: they are done every few milliseconds, and at least with each heartbeat. So
+"""Tasks of a replica that are not urgent: they are done when one is due, and at least with each heartbeat. So
 short turns, which are the most frequent, stay cheap."""
 
 from collections.abc import Callable
@@ -66,6 +66,7 @@ class Background:
         self.next_deadline = now
         """Time at which there must be such a turn, even without input."""
         self._rests_until = now
+        """End of the shortest pause. The other two times are never earlier."""
 
     def run(self, now: float, proposer: Proposer | None) -> tuple[list[bytes], list[tuple[MemberId, PeerMessage]]]:
         """Do the tasks. Return commands to propose, and messages for other members. Raises `StateDiverged`."""

@@ -155,7 +155,7 @@ def test_leaving_member_is_not_added() -> None:
     assert leader.order(0.1, leaving=[2]) is None
 
 
-def test_chain_is_kept_without_members_that_leave() -> None:
+def test_chain_is_kept_by_a_majority_with_all_data() -> None:
     leader = Leadership(5, ONE, TWO, THREE)
     for process in (ONE, TWO):
         leader.hear(process, 0.1)

@@ -6,7 +6,7 @@ from tests.sim.bugs import BUGS, HIDING
 from tests.sim.bugs.search import SEEDS, search
 
 OTHER_SEEDS = 4
-"""Seeds to try if the recorded one is out of date. A long search would time out on slow machines only."""
+"""Seeds to try if the recorded one is out of date. Few, so that the result never depends on a timeout."""
 
 
 @pytest.mark.parametrize("name", [name for name in BUGS if name not in HIDING])

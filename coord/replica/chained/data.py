@@ -118,7 +118,10 @@ class ChainData:
             self._fire_differences(before, self.machine.znodes)
 
     def _fire_differences(self, before: dict[str, Znode], after: dict[str, Znode]) -> None:
-        """Fire watches for the writes that a copy contains: deletions first, then the others in their order."""
+        """Fire watches for the writes that a copy contains: deletions first, then the others in their order.
+
+        The ACLs given here do not count: `Tree.acl_of` replaces them by that of the subtree.
+        """
         for path in sorted(before, reverse=True):
             if self._is_chained(path) and (path not in after or after[path].czxid != before[path].czxid):
                 self._watches.fire_deleted(path, parent_of(path), self.applied, OPEN, OPEN)
@@ -129,7 +132,7 @@ class ChainData:
             is_root = not self._is_chained(parent_of(path))  # it has existed in the main tree
             if not is_root and (old is None or old.czxid != znode.czxid):
                 self._watches.fire_created(path, parent_of(path), znode.mzxid, OPEN, OPEN)
-            elif znode.version:
+            elif znode.version:  # 0: a root that the chain has only taken over
                 self._watches.fire_data_changed(path, znode.mzxid, OPEN)
         self._tell_rest()
 

@@ -208,7 +208,7 @@ class ChainedRequests:
                 if tuple(create.acl) != OPEN:
                     return Code.INVALID_ACL, "a chained znode gets the ACL of its subtree: create it without one"
             if path == root and opcode == OpCode.DELETE:
-                return Code.BAD_ARGUMENTS, "clear the policy before you delete the root of a chained subtree"
+                return Code.BAD_ARGUMENTS, f"{root} is chained: delete its children, clear the policy, then delete it"
             acl = self._machine.znodes[root].acl
             if not permits(acl, _PERMISSIONS.get(OpCode(opcode), WRITE), connection.identities):
                 return Code.NO_AUTH, ""

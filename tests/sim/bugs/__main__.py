@@ -1,4 +1,4 @@
-"""Search for the first seed that finds each bug: `python -m tests.sim.bugs` writes them to `seeds.json`.
+"""Search for a seed that finds each bug: `python -m tests.sim.bugs` writes them to `seeds.json`.
 
 `python -m tests.sim.bugs chains oldest_disk_is_taken` searches only for the bugs of one module, and for another one.
 
@@ -23,7 +23,7 @@ def main() -> int:
     names = names if wanted else [name for name in BUGS if name not in HIDING]
     found = {name: seed for name, seed in FOUND_BY.items() if name in BUGS and name not in names}
     with Pool(maxtasksperchild=1) as pool:
-        for name, seed in pool.imap_unordered(first_seed, names):
+        for name, seed in pool.imap_unordered(find_seed, names):
             sys.stdout.write(f"{name}: {'hides' if seed is None else seed}\n")
             sys.stdout.flush()
             if seed is not None:
@@ -32,8 +32,8 @@ def main() -> int:
     return 0 if found.keys() >= set(names) else 1
 
 
-def first_seed(name: str) -> tuple[str, int | None]:
-    """Return the name of a bug, and the first seed that finds it."""
+def find_seed(name: str) -> tuple[str, int | None]:
+    """Return the name of a bug, and a seed that finds it."""
     seed = search(name, SEEDS)
     assert seed is None or run_seed(seed, SECONDS).failure is None, f"seed {seed} also fails without {name}"
     return name, seed
