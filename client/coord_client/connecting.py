@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 from functools import partial
+from random import Random, SystemRandom
 from typing import TYPE_CHECKING, Final
 
 import anyio
@@ -37,6 +38,7 @@ async def connect(
     read_only: bool = False,
     dial: Dial = dial_tcp,
     itinerary: HostProvider | None = None,
+    chance: Random | None = None,
 ) -> AsyncIterator[Client]:
     """Open a session with one of `hosts` ("host:port,host:port/chroot"), and close it at the end of the scope.
 
@@ -49,7 +51,8 @@ async def connect(
     only (1 - drift) of the timeout that the server granted. `tls`: context for TLS connections, such as
     `ssl.create_default_context(cafile=…)`, with `load_cert_chain` if the servers ask for a certificate. `read_only`:
     also use a server that has no quorum. Its data may be stale, and it accepts only writes to merged subtrees; others
-    raise `NotReadOnly`.
+    raise `NotReadOnly`. `chance`: source of all randomness of the client and its recipes, for reproducible tests.
+    Unique names come from it, so each client needs a different seed.
     """
     addresses, chroot = parse_hosts(hosts)
     if not 0 <= drift < 1:
@@ -59,11 +62,13 @@ async def connect(
         raise LocalProtocolError(
             f"default_acl: expected a sequence of ACL such as CREATOR_ALL_ACL, not {default_acl!r}"
         )
+    chance = chance or SystemRandom()  # it has no state that forked processes would share
     session = Session(
-        itinerary or HostProvider(addresses),
+        itinerary or HostProvider(addresses, shuffle=chance.shuffle, jitter=chance.random),
         timeout=session_timeout,
         retry_timeout=session_timeout if retry_timeout is None else retry_timeout,
         drift=drift,
+        chance=chance,
         chroot=chroot,
         name=name,
         credentials=[(scheme, data.encode() if isinstance(data, str) else data) for scheme, data in auth],

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import random
 from collections.abc import Callable
 from itertools import cycle
 
@@ -44,8 +43,8 @@ class HostProvider:
         self,
         addresses: list[Address],
         *,
-        shuffle: Callable[[list[Address]], None] = random.shuffle,
-        jitter: Callable[[], float] = random.random,
+        shuffle: Callable[[list[Address]], None],
+        jitter: Callable[[], float],
     ) -> None:
         self.addresses = list(addresses)
         shuffle(self.addresses)

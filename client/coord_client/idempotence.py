@@ -14,7 +14,6 @@ delete them.
 
 from __future__ import annotations
 
-import os
 from typing import TYPE_CHECKING, Final
 
 from coord_client.retry import until_answered
@@ -111,7 +110,7 @@ class IdempotentCommits:
 
     async def _create(self) -> _Receipt:
         client = self._client
-        path = join(self._parent, os.urandom(16).hex())
+        path = join(self._parent, self._client.session.unique_name())
         while True:
             await client.session.wait_connected()
             receipt = _Receipt(path, client.session_id)

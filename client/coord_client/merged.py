@@ -16,7 +16,6 @@ the client's `retry_timeout`.
 
 from __future__ import annotations
 
-from secrets import token_bytes
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from coord_client.connection import ANSWER_OFFSET, Request
@@ -46,7 +45,7 @@ class Additions:
         if self._connection != self._session.connections or not self._id:
             # What was sent on the earlier connection may be sent again, and must be remembered under its own id.
             self._connection = self._session.connections
-            self._id, self._number, self._open = token_bytes(ID_BYTES), 0, set()
+            self._id, self._number, self._open = self._session.chance.randbytes(ID_BYTES), 0, set()
         self._number += 1
         number, open_ = self._number, self._open
         open_.add(number)

@@ -57,6 +57,7 @@ from coord_protocol.policies import reason_for
 from coord_protocol.requests import AddWatchMode, AuthPacket, OpCode, RemoveWatchesRequest, WatcherType
 
 if TYPE_CHECKING:
+    from random import Random
     from ssl import SSLContext
 
 RECEIVE_BYTES: Final = 1 << 16
@@ -120,6 +121,7 @@ class Session:
         timeout: float,
         retry_timeout: float,
         drift: float,
+        chance: Random,
         chroot: str = "",
         name: str | None = None,
         credentials: list[tuple[str, bytes]],
@@ -131,6 +133,8 @@ class Session:
         self.timeout = timeout
         """Timeout of the session in seconds: first as requested, after the handshake as granted by the server."""
         self.drift = drift
+        self.chance = chance
+        """The only source of randomness of the client and its recipes."""
         self.extensions = 0
         self.watches = Watches(chroot)
         self.credentials = credentials
@@ -171,6 +175,10 @@ class Session:
         Locks and ephemeral znodes must not be trusted after it.
         """
         return self._confirmed_at + self.timeout * (1 - self.drift)
+
+    def unique_name(self) -> str:
+        """Return 32 random hex digits."""
+        return self.chance.randbytes(16).hex()
 
     # For callers.
 

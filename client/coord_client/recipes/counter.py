@@ -18,7 +18,6 @@ several colliding clients one always succeeds, but an individual client may have
 `add` on one `Counter` object run one after the other, in call order.
 """
 
-import random
 from typing import Final, Generic, NamedTuple, TypeVar, overload
 
 import anyio
@@ -81,7 +80,7 @@ class Counter(Generic[Number]):
                 except NoNode:
                     await until_answered(lambda: self._client.ensure_path(self.path))
                 except BadVersion:
-                    await anyio.sleep(random.uniform(0, pause))
+                    await anyio.sleep(self._client.session.chance.uniform(0, pause))
                     pause = min(2 * pause, LONGEST_PAUSE)
                 else:
                     return Added(value, previous)

@@ -22,7 +22,6 @@ Fairness: all start together, each notified by one watch event. At the end, each
 ZooKeeper's own recipe, and the last one notifies all.
 """
 
-import os
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from types import TracebackType
@@ -79,7 +78,7 @@ class DoubleBarrier:
 
     @asynccontextmanager
     async def _take_part(self) -> AsyncIterator[None]:
-        claim = ContenderNode(self._client, self.path, os.urandom(16).hex(), self.name, sequence=False)
+        claim = ContenderNode(self._client, self.path, self._client.session.unique_name(), self.name, sequence=False)
         lost = None
         try:
             members, validity = await self._enter(claim)

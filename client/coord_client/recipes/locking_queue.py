@@ -26,7 +26,6 @@ Fairness: consumers that find no free item wait in a queue (a lock at `waiting`)
 consumer that arrives just when an item becomes free may get it before them. kazoo's consumers do not use this queue.
 """
 
-import os
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 
@@ -273,7 +272,7 @@ class LockingQueue:
     async def _claim_one_of(self, names: list[str], search: _Search) -> None:
         for name in names:
             # Unique data for each attempt, so that we recognize our znode if the reply to its create is lost.
-            unique = os.urandom(16).hex()
+            unique = self._client.session.unique_name()
             entry = join(self._entries, name)
             search.claim = ContenderNode(self._client, self._taken, name, unique, sequence=False, needed=entry)
             try:

@@ -20,7 +20,6 @@ while disconnected is removed after the reconnect.
 Fairness: not relevant, since the number of members is not limited.
 """
 
-import os
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing, asynccontextmanager, suppress
 from functools import partial
@@ -64,7 +63,7 @@ class Party:
         """
         if self.shallow and "/" in self.name:
             raise BadArguments(self.path, f"{self.name!r} cannot be part of a znode's name")
-        unique = os.urandom(16).hex()
+        unique = self._client.session.unique_name()
         znode = f"{unique}-{self.name}" if self.shallow else f"{unique}{PARTY_PATTERN}"
         claim = ContenderNode(self._client, self.path, znode, self.name, sequence=False)
         try:

@@ -25,7 +25,6 @@ writer. Curator's locks are re-entrant within a thread, ours are not. Curator's 
 the holder's znode, which ends our right at once.
 """
 
-import os
 import re
 import uuid
 from typing import Final, Literal, NamedTuple
@@ -66,13 +65,13 @@ class Rules(NamedTuple):
     infix: str
     waits_for: tuple[str, ...]
 
-    def new_prefix(self) -> str:
-        """Create a unique znode name without its sequence number."""
+    def new_prefix(self, unique: str) -> str:
+        """Return a znode name without its sequence number. `unique`: 32 random hex digits."""
         match self.layout:
             case "kazoo":
-                return os.urandom(16).hex() + self.infix
+                return unique + self.infix
             case "curator":
-                return f"_c_{uuid.uuid4()}-{self.infix}"
+                return f"_c_{uuid.UUID(unique, version=4)}-{self.infix}"
 
 
 LOCK_RULES: Final[dict[Layout, Rules]] = {
@@ -103,7 +102,8 @@ class ContenderQueue:
 
     def new_claim(self, name: str) -> ContenderNode:
         """Create a contender that has not joined the queue yet."""
-        return ContenderNode(self._client, self.path, self._rules.new_prefix(), name)
+        prefix = self._rules.new_prefix(self._client.session.unique_name())
+        return ContenderNode(self._client, self.path, prefix, name)
 
     async def win(self, claim: ContenderNode, timeout: float | None) -> None:
         """Join the queue and wait until we hold the right.

@@ -16,7 +16,6 @@ The data of the znode at the path is the number of permits, as text. A client wi
 Text that is not a number is ignored, as in kazoo. To change the number, delete the znode while no permit is in use.
 """
 
-import os
 from contextlib import AbstractAsyncContextManager
 from functools import partial
 from types import TracebackType
@@ -78,7 +77,7 @@ class Semaphore:
         return await self._door.leave(kind, error, trace)
 
     def _hold(self) -> AbstractAsyncContextManager[Held]:
-        permit = ContenderNode(self._client, self.path, os.urandom(16).hex(), self.name)
+        permit = ContenderNode(self._client, self.path, self._client.session.unique_name(), self.name)
         return holding(self._client, permit, partial(self._win, permit), partial(Held, self.path), margin=self.margin)
 
     async def _win(self, permit: ContenderNode) -> None:

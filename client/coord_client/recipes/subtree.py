@@ -81,7 +81,7 @@ class Subtree:
         """Remove a deleted znode and its descendants. Return the changes, children before their parents."""
         doomed = [path] if path in self._znodes else []
         for each in doomed:  # the list grows during the loop
-            doomed += [join(each, name) for name in self._names.pop(each, ())]
+            doomed += [join(each, name) for name in sorted(self._names.pop(each, ()))]
         changes = [TreeChange(ChangeKind.REMOVED, each, self._znodes.pop(each), None) for each in reversed(doomed)]
         if doomed and path != self.root:
             parent, name = split(path)

@@ -269,7 +269,7 @@ class TreeCache:
         if not self._subtree.has_place_for(path):
             return  # when its parent is read and stored, this path is read again
         if reading.is_deep:
-            names = list({*names, *self._subtree.children(path)})
+            names = sorted({*names, *self._subtree.children(path)})
         change_or_none = self._subtree.put(path, znode)
         if change_or_none is not None:
             self._tell(change_or_none)

@@ -4,6 +4,7 @@ Written by `uv run python -m tests.client.sync_stubs`; do not edit."""
 
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from contextlib import AbstractContextManager
+from random import Random
 from ssl import SSLContext
 from typing import Any, Generic, Literal, Self, overload
 
@@ -79,6 +80,7 @@ def connect(
     read_only: bool = False,
     dial: Dial = ...,
     itinerary: HostProvider | None = None,
+    chance: Random | None = None,
 ) -> Client:
     """Open a client. Options are those of `coord_client.connect`.
 
