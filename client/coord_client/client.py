@@ -203,8 +203,7 @@ class Client:
             )
         mode = create_mode(ephemeral=ephemeral, sequence=sequence)
         entries = self._acl(acl)
-        # The name of a sequential znode may be empty, as the server appends the number.
-        full = self._full(path, to_validate=f"{path}0" if sequence else path)
+        full = self._full(path, sequence)
         while True:
             try:
                 if container or ttl is not None:
@@ -266,7 +265,7 @@ class Client:
         requests = []
         for operation in operations:
             is_sequence = getattr(operation, "sequence", False)
-            path = self._full(operation.path, to_validate=f"{operation.path}0" if is_sequence else operation.path)
+            path = self._full(operation.path, is_sequence)
             if isinstance(operation, Create):
                 requests.append(operation.request(path, self._acl(operation.acl)))
             else:
@@ -577,12 +576,13 @@ class Client:
 
     # Paths.
 
-    def _full(self, path: str, to_validate: str | None = None) -> str:
+    def _full(self, path: str, is_sequence: bool = False) -> str:
         """Return the path on the server, with the chroot. Raises `BadArguments` if `path` is invalid."""
-        validate_path(path if to_validate is None else to_validate)
+        # The name of a sequential znode may be empty, as the server appends the number.
+        validate_path(f"{path}0" if is_sequence else path)
         if not self._chroot:
             return path
-        return self._chroot if path == "/" else self._chroot + path
+        return self._chroot if path == "/" and not is_sequence else self._chroot + path
 
     def _shown(self, path: str) -> str:
         return self.session.watches.shown(path)

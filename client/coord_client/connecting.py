@@ -3,23 +3,26 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterable
-from contextlib import asynccontextmanager
-from functools import partial
+from contextlib import asynccontextmanager, suppress
+from math import inf
 from random import Random, SystemRandom
 from typing import TYPE_CHECKING, Final
 
 import anyio
 
 from coord_client.client import Client
+from coord_client.dialing import dial_tcp
 from coord_client.host_provider import HostProvider, parse_hosts
-from coord_client.session import Dial, Session, dial_tcp, dial_tls
-from coord_protocol.errors import LocalProtocolError, OperationTimeout
+from coord_client.session import Dial, Session
+from coord_protocol.errors import ConnectionLost, LocalProtocolError, NoAuth, OperationTimeout, SessionExpired
+from coord_protocol.frames import MAX_FRAME_BYTES
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE
 
 if TYPE_CHECKING:
     from ssl import SSLContext
 
 DEFAULT_SESSION_TIMEOUT: Final = 10.0
+MAX_SESSION_TIMEOUT: Final = 2**31 // 1000  # seconds; the handshake has milliseconds in 32 bits
 DEFAULT_DRIFT: Final = 0.05  # fraction by which a server's clock may run faster than ours; real clocks differ far less
 
 
@@ -36,6 +39,7 @@ async def connect(
     drift: float = DEFAULT_DRIFT,
     tls: SSLContext | None = None,
     read_only: bool = False,
+    max_request_bytes: int = MAX_FRAME_BYTES,
     dial: Dial = dial_tcp,
     itinerary: HostProvider | None = None,
     chance: Random | None = None,
@@ -52,11 +56,11 @@ async def connect(
     `ssl.create_default_context(cafile=…)`, with `load_cert_chain` if the servers ask for a certificate. `read_only`:
     also use a server that has no quorum. Its data may be stale, and it accepts only writes to merged subtrees; others
     raise `NotReadOnly`. `chance`: source of all randomness of the client and its recipes, for reproducible tests.
-    Unique names come from it, so each client needs a different seed.
+    Unique names come from it, so each client needs a different seed. `max_request_bytes`: `jute.maxbuffer` of ZooKeeper
+    servers; coord announces its own limit. Larger requests raise `RequestTooLarge`.
     """
     addresses, chroot = parse_hosts(hosts)
-    if not 0 <= drift < 1:
-        raise LocalProtocolError(f"drift is a fraction from 0 to below 1, not {drift}")
+    _check_times(session_timeout, drift, connect_timeout=connect_timeout, retry_timeout=retry_timeout)
     acl = tuple(default_acl)
     if not acl or not all(isinstance(entry, ACL) for entry in acl):
         raise LocalProtocolError(
@@ -67,12 +71,15 @@ async def connect(
         itinerary or HostProvider(addresses, shuffle=chance.shuffle, jitter=chance.random),
         timeout=session_timeout,
         retry_timeout=session_timeout if retry_timeout is None else retry_timeout,
+        connect_timeout=session_timeout if connect_timeout is None else connect_timeout,
+        max_request_bytes=max_request_bytes,
         drift=drift,
         chance=chance,
         chroot=chroot,
         name=name,
         credentials=[(scheme, data.encode() if isinstance(data, str) else data) for scheme, data in auth],
-        dial=dial if tls is None else partial(dial_tls, tls),
+        dial=dial,
+        tls=tls,
         accepts_read_only=read_only,
     )
     try:
@@ -82,8 +89,7 @@ async def connect(
             tasks.start_soon(_run, session, background)
             client = Client(session, tasks, chroot, name, acl)
             try:
-                patience = session_timeout if connect_timeout is None else connect_timeout
-                await _first_connection(client, hosts, patience)
+                await _first_connection(client, hosts, session.connect_timeout)
                 yield client
             finally:
                 await session.close()
@@ -104,8 +110,21 @@ async def _run(session: Session, scope: anyio.CancelScope) -> None:
 async def _first_connection(client: Client, hosts: str, patience: float) -> None:
     session = client.session
     with anyio.move_on_after(patience):
-        await session.wait_connected()
-        if session.credentials:
-            await client.exists("/")  # answered after the credentials: if it succeeds, they were accepted
-        return
+        while True:
+            with suppress(ConnectionLost, SessionExpired):
+                await session.wait_connected(inf)
+                if session.credentials:
+                    with suppress(NoAuth):
+                        await client.exists("/")  # answered only if the credentials before it were accepted
+                return
     raise OperationTimeout(f"{hosts}: no server reached in {patience:g} s; last: {session.last_error}", definite=True)
+
+
+def _check_times(session_timeout: float, drift: float, **timeouts: float | None) -> None:
+    if not 0 < session_timeout <= MAX_SESSION_TIMEOUT:
+        raise LocalProtocolError(f"session_timeout is above 0 and up to {MAX_SESSION_TIMEOUT} s, not {session_timeout}")
+    if not 0 <= drift < 1:
+        raise LocalProtocolError(f"drift is a fraction from 0 to below 1, not {drift}")
+    for option, seconds in timeouts.items():
+        if seconds is not None and not seconds >= 0:
+            raise LocalProtocolError(f"{option} is a number of seconds, not {seconds}")

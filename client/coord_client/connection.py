@@ -28,6 +28,7 @@ from coord_protocol.errors import MarshallingError, RemoteProtocolError
 from coord_protocol.extensions import EXTENSIONS_VERSION
 from coord_protocol.frames import (
     AUTH_XID,
+    LENGTH,
     NOTIFICATION_XID,
     PING_XID,
     REPLY_HEADER,
@@ -40,6 +41,7 @@ from coord_protocol.records import WatcherEvent
 from coord_protocol.requests import ConnectRequest, ConnectResponse, OpCode
 
 MAX_REPLY_BYTES = 64 << 20  # a list of children may be larger than any request, but not larger than this
+PASSWORD_BYTES = 16
 MAX_XID = 2**31 - 1
 _LENGTH_AND_HEADER = Struct(">iii")
 _SPECIAL_XIDS: dict[int, int] = {
@@ -106,6 +108,11 @@ class Request:
         self.err = 0
         self.frame = b""
 
+    @property
+    def size(self) -> int:
+        """Bytes that count for the server's limit."""
+        return REQUEST_HEADER.size + len(self.body)
+
 
 ANSWER_OFFSET = REPLY_HEADER.size
 
@@ -115,7 +122,7 @@ class Hello(NamedTuple):
 
     timeout: float
     session_id: int = 0
-    password: bytes = bytes(16)
+    password: bytes = bytes(PASSWORD_BYTES)
     last_zxid: int = 0
     accepts_read_only: bool = False
     """The client also accepts a server that has lost the others, and serves only reads."""
@@ -129,6 +136,8 @@ class Connected(NamedTuple):
     timeout: float
     extensions: int
     is_read_only: bool = False
+    max_request_bytes: int | None = None
+    """Size limit that the server announced; ZooKeeper announces none."""
 
 
 class Expired(NamedTuple):
@@ -247,6 +256,9 @@ class Connection:
 
     def _on_handshake(self, body: bytes, events: list[ConnectionEvent]) -> None:
         response = ConnectResponse.decode(body)
+        password = response.password or b""
+        if len(password) != PASSWORD_BYTES:  # the bytes of another service must not be taken for a session expiry
+            raise RemoteProtocolError(f"a session password of {len(password)} bytes")
         if response.timeout_ms <= 0:
             events.append(Expired())
             self.close("the session has expired")
@@ -254,8 +266,11 @@ class Connection:
         self.phase = Phase.OPEN
         self.timeout = response.timeout_ms / 1000
         extensions = response.protocol_version if response.protocol_version >= EXTENSIONS_VERSION else 0
-        password = response.password or b""
-        events.append(Connected(response.session_id, password, self.timeout, extensions, bool(response.read_only)))
+        rest = body[len(response.encode()) :]
+        limit = LENGTH.unpack_from(rest)[0] if extensions and rest else None
+        events.append(
+            Connected(response.session_id, password, self.timeout, extensions, bool(response.read_only), limit)
+        )
 
     def _ping_due_at(self) -> float:
         return self.confirmed_at + self.timeout / 3

@@ -19,7 +19,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from coord_client.connection import ANSWER_OFFSET, Request
-from coord_protocol.errors import LocalProtocolError
+from coord_protocol.errors import ConnectionLost, LocalProtocolError, SessionExpired
 from coord_protocol.extensions import MergedRequest, MergedResponse
 from coord_protocol.requests import OpCode
 
@@ -57,8 +57,12 @@ class Additions:
 
 async def send(session: Session, request: MergedRequest) -> MergedResponse:
     """Send a request for merged data until it is answered."""
-    path = request.path or ""
-    answer = await session.call_extension(Request(OpCode.MERGED, request.encode(), path, is_repeatable=True))
+    answer = Request(OpCode.MERGED, request.encode(), request.path or "", is_repeatable=True)
+    try:
+        await session.call_extension(answer)
+    except (ConnectionLost, SessionExpired) as error:
+        error.definite = not answer.xid  # a request gets its xid when it is sent
+        raise
     return MergedResponse.decode(answer.frame, ANSWER_OFFSET)
 
 
@@ -67,13 +71,14 @@ class MergedCounter:
 
     def __init__(self, additions: Additions, session: Session, full: str) -> None:
         self._additions = additions
+        self._path = session.watches.shown(full)
         self._session = session
         self._full = full
 
     async def add(self, amount: int = 1) -> int:
         """Add `amount`, which may be negative, and return the value on this server. Creates the znode if necessary."""
         if not isinstance(amount, int):
-            raise LocalProtocolError(f"{self._full}: a merged counter has whole numbers, not {amount!r}")
+            raise LocalProtocolError(f"{self._path}: a merged counter has whole numbers, not {amount!r}")
         return int((await self._additions.send(self._full, amount)).data or 0)
 
     async def value(self) -> int:
@@ -82,7 +87,7 @@ class MergedCounter:
         try:
             return int(data or 0)
         except ValueError:
-            raise LocalProtocolError(f"{self._full}: not a counter, but a register or an element of a set") from None
+            raise LocalProtocolError(f"{self._path}: not a counter, but a register or an element of a set") from None
 
 
 class Texts(NamedTuple):

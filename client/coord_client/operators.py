@@ -46,7 +46,7 @@ async def as_operator(client: Client, work: Callable[[Client], Awaitable[T]]) ->
         if probe is None:
             raise
         await probe.aclose()
-    async with connect("localhost", dial=dial) as operator:
+    async with connect(f"localhost{client.session.chroot}", dial=dial, chance=client.session.chance) as operator:
         return await work(operator)
 
 
@@ -60,7 +60,9 @@ async def _dial_socket(client: Client) -> ByteStream:
         session = client.session
         for address in session.itinerary.addresses:
             with suppress(CoordError, OSError):
-                async with connect(str(address), connect_timeout=PATIENCE, dial=session.dial) as other:
+                async with connect(
+                    str(address), connect_timeout=PATIENCE, dial=session.dial, tls=session.tls, chance=session.chance
+                ) as other:
                     return await _dial_socket_of(other)
         raise
 

@@ -35,8 +35,10 @@ from coord_client.connection import (
     Pong,
     Request,
 )
+from coord_client.dialing import Route, dial_tcp, routes_to
 from coord_client.host_provider import HostProvider
 from coord_client.signals import Mailbox, event_class
+from coord_client.suspects import Suspects
 from coord_client.validity import ValidityScope
 from coord_client.watches import Watches, WatchKind
 from coord_protocol.address import Address
@@ -49,10 +51,12 @@ from coord_protocol.errors import (
     ExtensionUnavailable,
     MarshallingError,
     NoWatcher,
+    RequestTooLarge,
     SessionExpired,
     error_for,
 )
 from coord_protocol.extensions import NameSessionRequest, extension_error
+from coord_protocol.frames import REQUEST_HEADER
 from coord_protocol.policies import reason_for
 from coord_protocol.requests import AddWatchMode, AuthPacket, OpCode, RemoveWatchesRequest, WatcherType
 
@@ -100,17 +104,6 @@ class ByteStream(Protocol):
 Dial = Callable[[Address], Awaitable[ByteStream]]
 
 
-async def dial_tcp(address: Address) -> ByteStream:
-    """Open a TCP connection. The name is resolved each time, as servers may get new addresses."""
-    return await anyio.connect_tcp(address.host, address.port)
-
-
-async def dial_tls(context: SSLContext, address: Address) -> ByteStream:
-    """Open a TLS connection."""
-    # Not "standard compatible": that waits for the server's closing message, which only streams without lengths need.
-    return await anyio.connect_tcp(address.host, address.port, ssl_context=context, tls_standard_compatible=False)
-
-
 class Session:
     """A session and its connections, see the module's docstring. Times are those of `anyio.current_time()`."""
 
@@ -120,12 +113,15 @@ class Session:
         *,
         timeout: float,
         retry_timeout: float,
+        connect_timeout: float,
+        max_request_bytes: int,
         drift: float,
         chance: Random,
         chroot: str = "",
         name: str | None = None,
         credentials: list[tuple[str, bytes]],
         dial: Dial = dial_tcp,
+        tls: SSLContext | None = None,
         accepts_read_only: bool = False,
     ) -> None:
         self.state = SessionState.SUSPENDED
@@ -147,8 +143,17 @@ class Session:
         self._accepts_read_only = accepts_read_only
         self.connections = 0
         """Number of connections so far."""
+        self._routes = 0
+        """Number of IP addresses of the host that was tried last."""
         self._name = name
         self.dial = dial
+        self.tls = tls
+        self.chroot = chroot
+        self.connect_timeout = connect_timeout
+        self._assumed_limit = max_request_bytes
+        self._max_body = 0
+        """Bytes that the connected server accepts after the header of a request."""
+        self._suspects = Suspects(chance)
         self._password = bytes(16)
         self._last_zxid = 0
         self._confirmed_at = float("-inf")
@@ -196,6 +201,12 @@ class Session:
                 if give_up_at is None:
                     give_up_at = anyio.current_time() + self.retry_timeout
                 connection = await self._next_connection(give_up_at, losses)
+            if self._suspects.losses:
+                await self._suspects.admit(request)
+                if connection is not self._connection:
+                    connection = await self._next_connection(anyio.current_time() + self.retry_timeout, losses)
+            if len(request.body) > self._max_body:
+                raise self._too_large(request)
             request.fate = Fate.WAITING
             done = request.done = self._new_event()
             if check is not None:
@@ -205,6 +216,8 @@ class Session:
                 self._awake_writer()
             await done.wait()
             if request.fate is Fate.ANSWERED:
+                if self._suspects.losses:
+                    self._suspects.on_answered(request)
                 if check is not None and check.err:
                     raise self._error_of(check)
                 if request.err:
@@ -226,10 +239,11 @@ class Session:
             raise ExtensionUnavailable(f"{name}: the server offers no extensions; it is a plain ZooKeeper")
         return await self.call(request, check)
 
-    async def wait_connected(self) -> None:
-        """Wait for a connection, as a request does. Raises `ConnectionLost`, `SessionExpired`, `ClientClosed`."""
+    async def wait_connected(self, timeout: float | None = None) -> None:
+        """Wait for a connection, by default for `retry_timeout`. Raises the same errors as a request that waits."""
         if self._connection is None:
-            await self._next_connection(anyio.current_time() + self.retry_timeout, self._losses)
+            patience = self.retry_timeout if timeout is None else timeout
+            await self._next_connection(anyio.current_time() + patience, self._losses)
 
     @property
     def last_zxid(self) -> int:
@@ -257,7 +271,7 @@ class Session:
 
     async def leave_server(self, reason: str) -> None:
         """Close the connection, as if it had broken, if there is another server to connect to."""
-        if len(self.itinerary.addresses) > 1:
+        if len(self.itinerary.addresses) > 1 or self._routes > 1:
             await self._leave(reason)
 
     async def move_to(self, address: Address) -> None:
@@ -331,6 +345,9 @@ class Session:
                 await self._state_changed.wait()
         raise ConnectionLost(f"not sent, as no server could be reached: {self.last_error}", definite=True)
 
+    def _too_large(self, request: Request) -> RequestTooLarge:
+        return RequestTooLarge(self.watches.shown(request.path), request.size, REQUEST_HEADER.size + self._max_body)
+
     def _error_of(self, request: Request) -> CoordError:
         path = self.watches.shown(request.path)
         if request.err <= Code.EXTENSION_ERROR:
@@ -343,7 +360,7 @@ class Session:
     async def run(self) -> None:
         """Connect, serve and reconnect, until cancelled.
 
-        Raises `AuthFailed` if a server refuses the credentials.
+        Raises `AuthFailed` if a server refuses the credentials, and `RequestTooLarge` if they are above its limit.
         """
         while not self.is_closed:
             stream, connection = await self._establish()
@@ -362,24 +379,39 @@ class Session:
         while True:
             pause, address = self.itinerary.next_stop()
             await anyio.sleep(pause)
-            try:
-                with anyio.fail_after(self._attempt_timeout()):
-                    stream = await self.dial(address)
+            routes: list[Route] = []
+            with self._attempt(address, self._attempt_timeout(1)):
+                routes = await routes_to(address, self.dial, self.tls)
+            self.chance.shuffle(routes)
+            self._routes = len(routes)
+            for route in routes:
+                with self._attempt(address, self._attempt_timeout(len(routes))):
+                    stream = await route()
                     try:
                         return stream, await self._shake_hands(stream)
                     except BaseException:
                         await _close_now(stream)
                         raise
-            except anyio.EndOfStream:
-                self.last_error = f"{address}: it closed the connection during the handshake"
-            except TimeoutError:
-                self.last_error = f"{address}: no answer in {self._attempt_timeout():g} s"
-            except (OSError, anyio.BrokenResourceError, ConnectionLost) as error:
-                self.last_error = f"{address}: {error or type(error).__name__}"
 
-    def _attempt_timeout(self) -> float:
-        """Return a timeout that allows to try each server within two thirds of the session's timeout."""
-        share = self._requested_timeout * 2 / 3 / len(self.itinerary.addresses)
+    @contextmanager
+    def _attempt(self, address: Address, timeout: float) -> Iterator[None]:
+        """Limit the time of the body. If it fails, store the reason in `last_error` and do not raise."""
+        try:
+            with anyio.fail_after(timeout):
+                yield
+        except anyio.EndOfStream:
+            self.last_error = f"{address}: it closed the connection during the handshake"
+        except TimeoutError:
+            self.last_error = f"{address}: no answer in {timeout:g} s"
+        except (OSError, ValueError, anyio.BrokenResourceError, ConnectionLost) as error:
+            self.last_error = f"{address}: {str(error) or type(error).__name__}"
+
+    def _attempt_timeout(self, routes: int) -> float:
+        """Return a timeout that allows to try each server in 2/3 of the session's timeout, and in `connect_timeout`."""
+        total = self.timeout * 2 / 3
+        if not self.connections:
+            total = min(total, self.connect_timeout)
+        share = total / len(self.itinerary.addresses) / routes
         return max(SHORTEST_ATTEMPT, min(LONGEST_ATTEMPT, share))
 
     async def _shake_hands(self, stream: ByteStream) -> Connection:
@@ -467,6 +499,7 @@ class Session:
     def _on_confirmed(self, connection: Connection) -> None:
         """Extend all rights that end with the session."""
         self._confirmed_at = connection.confirmed_at
+        self._suspects.forget_old(self._confirmed_at)
         for validity in self._tenures:
             validity.extend(self.deadline)
 
@@ -484,14 +517,21 @@ class Session:
         self._password = event.password
         self.timeout = event.timeout
         self.extensions = event.extensions
+        limit = event.max_request_bytes or self._assumed_limit
+        self._max_body = limit - REQUEST_HEADER.size
         for scheme, auth in self.credentials:
-            connection.submit(Request(OpCode.AUTH, AuthPacket(0, scheme, auth).encode(), scheme))
+            request = Request(OpCode.AUTH, AuthPacket(0, scheme, auth).encode(), scheme)
+            if request.size > limit:
+                raise self._too_large(request)
+            connection.submit(request)
         self._last_rearm = None
-        for packet in self.watches.rearm(self._last_zxid):
+        for packet in self.watches.rearm(self._last_zxid, limit):
             self._last_rearm = Request(OpCode.SET_WATCHES2, packet.encode())
             connection.submit(self._last_rearm)
         if self._name and self.extensions:
-            connection.submit(Request(OpCode.NAME_SESSION, NameSessionRequest(self._name).encode()))
+            request = Request(OpCode.NAME_SESSION, NameSessionRequest(self._name).encode())
+            if request.size <= limit:  # a session also works without a name
+                connection.submit(request)
         self._connection = connection
         self._become(SessionState.CONNECTED)
 
@@ -519,7 +559,9 @@ class Session:
         self._connection = None
         self._serving = None
         self.last_error = connection.closed_because
-        for request in connection.take_unanswered():
+        unanswered = connection.take_unanswered()
+        self._suspects.on_lost([each for each in unanswered if each.fate is Fate.LOST], connection.closed_because)
+        for request in unanswered:
             if request.done is not None:
                 request.done.set()
         self._become(SessionState.SUSPENDED)

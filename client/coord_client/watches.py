@@ -16,12 +16,14 @@ from enum import Enum, auto
 from typing import NamedTuple, Self
 
 from coord_client.signals import Mailbox, new_event
-from coord_protocol.errors import WatchOverflow
+from coord_protocol.errors import RequestTooLarge, WatchOverflow
+from coord_protocol.frames import LENGTH
 from coord_protocol.paths import parent_of
 from coord_protocol.records import EventType
 from coord_protocol.requests import AddWatchMode, SetWatches2
 
-MAX_REARM_BYTES = 128 * 1024  # total length of the paths in one setWatches2, as in ZooKeeper's client
+MAX_REARM_BYTES = 128 * 1024  # size of one setWatches2, as in ZooKeeper's client
+EMPTY_REARM_BYTES = 36  # header, zxid and the counts of five lists
 DEFAULT_STREAM_SIZE = 1024  # events that a stream keeps for a slow reader
 
 
@@ -206,18 +208,24 @@ class Watches:
                 for stream in recursive.get(ancestor, ()):
                     stream.put(event)
 
-    def rearm(self, last_zxid: int) -> list[SetWatches2]:
-        """Return the requests that set all watches on a new connection, each of bounded size."""
+    def rearm(self, last_zxid: int, limit: int = MAX_REARM_BYTES) -> list[SetWatches2]:
+        """Return the requests that set all watches on a new connection, each of at most `limit` bytes.
+
+        A watch whose path alone is too long ends with `RequestTooLarge`.
+        """
         packets: list[SetWatches2] = []
         size = MAX_REARM_BYTES
         watched = [list(by_path) for by_path in self._one_shot.values()]
         watched += [list(streams_by_path) for streams_by_path in self._streams.values()]
         for position, paths in enumerate(watched):
             for path in paths:
-                length = len(path.encode())
-                if size + length > MAX_REARM_BYTES:
+                length = LENGTH.size + len(path.encode())
+                if EMPTY_REARM_BYTES + length > limit:
+                    self._fail_path(path, RequestTooLarge(self.shown(path), EMPTY_REARM_BYTES + length, limit))
+                    continue
+                if size + length > min(limit, MAX_REARM_BYTES):
                     packets.append(SetWatches2(last_zxid, [], [], [], [], []))
-                    size = 0
+                    size = EMPTY_REARM_BYTES
                 packet = packets[-1]
                 lists = (
                     packet.data,
@@ -229,6 +237,14 @@ class Watches:
                 lists[position].append(path)
                 size += length
         return packets
+
+    def _fail_path(self, path: str, failure: Exception) -> None:
+        for by_path in self._one_shot.values():
+            for change in by_path.pop(path, ()):
+                change.fail(failure)
+        for streams_by_path in self._streams.values():
+            for stream in streams_by_path.pop(path, ()):
+                stream.close(failure)
 
     def tell_gap(self) -> None:
         """Tell the streams that events may be missing, after the watches were set on a new connection."""

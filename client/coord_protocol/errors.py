@@ -3,6 +3,7 @@
     CoordError
     ├── ApiError(definite)              the server answered: the request was not applied
     │   ├── NoNode  NodeExists  BadVersion  NotEmpty  InvalidAcl  BadArguments
+    │   ├── RequestTooLarge             a BadArguments from the client itself: nothing was sent
     │   ├── NoAuth                      an ACL forbids it; NotOperator: requires operator rights, see the text
     │   ├── NoChildrenForEphemerals  NotReadOnly  NoWatcher  AuthFailed  QuotaExceeded
     │   ├── MarshallingError            invalid bytes; raised by every decoder
@@ -38,6 +39,7 @@ not around single calls. Do not catch `ProtocolError`: it closes the connection,
 from enum import IntEnum
 from typing import Final
 
+from coord_protocol.pickling import PicklableError
 from coord_protocol.printable import printable
 
 
@@ -86,7 +88,7 @@ class Code(IntEnum):
     STALE_STATE = -1014
 
 
-class CoordError(Exception):
+class CoordError(PicklableError):
     """Base class of all errors. `code` is the error code on the wire."""
 
     code: Code = Code.SYSTEM_ERROR
@@ -169,6 +171,17 @@ class BadArguments(ApiError):
 
     code = Code.BAD_ARGUMENTS
     summary = "bad arguments"
+
+
+class RequestTooLarge(BadArguments):
+    """The request was not sent, because the server would close the connection. `size` and `limit` are in bytes."""
+
+    summary = "request too large"
+
+    def __init__(self, path: str, size: int, limit: int) -> None:
+        super().__init__(path, f"{size} bytes, and the server's limit is {limit}")
+        self.size = size
+        self.limit = limit
 
 
 class UnknownSession(ApiError):

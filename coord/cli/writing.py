@@ -12,7 +12,6 @@ from coord.cli.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.lines import print_lines
 from coord.cli.znode_documents import stat_document
 from coord.cli.znode_paths import ZnodePath, path_argument
-from coord.replica.config import MAX_FRAME_BYTES
 from coord_client import ACL, Client
 from coord_protocol.errors import NotReadOnly
 from coord_protocol.paths import validate_path
@@ -39,11 +38,7 @@ def _value_of(value: str | None, file: IO[bytes] | None) -> bytes | None:
         file = sys.stdin.buffer
     if file is None:
         return None if value is None else value.encode(errors="surrogateescape")
-    data = file.read()
-    if len(data) > MAX_FRAME_BYTES:
-        # A server that refuses a too large request can only close the connection, without an error message.
-        click.echo(f"{len(data):,} bytes: servers take up to {MAX_FRAME_BYTES:,}, unless configured", err=True)
-    return data
+    return file.read()
 
 
 def _write(cluster: ClusterOptions, write: Callable[[Client], Awaitable[T]]) -> T:

@@ -12,12 +12,13 @@ from coord.admin.descriptors import is_among_last
 from coord.server.operator_socket import OperatorSocket, open_operator_socket
 from coord.server.settings import BACKLOG, Settings
 from coord_protocol.address import Address
+from coord_protocol.pickling import PicklableError
 
 _FLAGS = {"clients": "client", "clients under TLS": "tls-client", "members": "peer", "HTTP": "admin"}
 """Command line flag for each kind of connection."""
 
 
-class CannotListen(Exception):
+class CannotListen(PicklableError):
     """An address cannot be used for listening. The text names it and says what to do."""
 
     def __init__(self, what: str, address: Address, error: OSError) -> None:

@@ -18,9 +18,10 @@ refuses all further calls, because a second fdatasync would report success for p
 """
 
 from coord.raft.types import Index, MemberId
+from coord_protocol.pickling import PicklableError
 
 
-class StorageError(Exception):
+class StorageError(PicklableError):
     """Base class: the server cannot run on this directory."""
 
 

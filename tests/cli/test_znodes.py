@@ -106,11 +106,10 @@ def test_command_without_server_exits_with_3() -> None:
 
 
 def test_too_large_value_is_reported(shell: Shell) -> None:
-    """The server only closes the connection, without an error."""
     refused = shell.ask("create", "/a", "-", stdin=bytes(2_000_000))
 
-    assert refused.code == 3
-    assert "2,000,000 bytes: servers take up to 1,048,575" in refused.stderr
+    assert refused.code == 2
+    assert "the server's limit is 1048575" in refused.stderr
 
 
 def test_denied_access_exits_with_4(shell: Shell) -> None:

@@ -12,7 +12,8 @@ from typing import Self
 import anyio
 import pytest
 
-from coord_client.session import ByteStream, dial_tcp
+from coord_client.dialing import dial_tcp
+from coord_client.session import ByteStream
 from coord_client.sync import Client, connect
 from coord_client.sync.portal import the_portal
 from coord_client.sync.recipes import Held, Lock

@@ -78,6 +78,7 @@ def connect(
     drift: float = ...,
     tls: SSLContext | None = None,
     read_only: bool = False,
+    max_request_bytes: int = ...,
     dial: Dial = ...,
     itinerary: HostProvider | None = None,
     chance: Random | None = None,

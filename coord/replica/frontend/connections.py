@@ -23,7 +23,7 @@ from coord.tree.outcomes import QUOTA_EXCEEDED
 from coord.tree.watches import Watches
 from coord_protocol.errors import MarshallingError
 from coord_protocol.extensions import EXTENSIONS_VERSION
-from coord_protocol.frames import PING_XID, frame
+from coord_protocol.frames import LENGTH, PING_XID, frame
 from coord_protocol.requests import ConnectRequest, ConnectResponse
 
 MAX_CHUNKS = 300
@@ -321,7 +321,9 @@ class Connections:
             password=password,
             read_only=connection.phase is Phase.READ_ONLY if connection.knows_read_only else None,
         )
-        self.say(connection, frame(response.encode()))
+        has_limit = connection.has_extensions and connection.knows_read_only
+        limit = LENGTH.pack(self._config.max_frame_bytes) if has_limit else b""
+        self.say(connection, frame(response.encode() + limit))
 
     # -- keep-alives
 

@@ -1,0 +1,12 @@
+"""Base class of exceptions that can pass from one process to another."""
+
+
+class PicklableError(Exception):
+    """Exception that is pickled and copied without a call of `__init__`, whose parameters may differ from `args`."""
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return _restored, (type(self), self.args), self.__dict__
+
+
+def _restored(kind: type[PicklableError], args: tuple[object, ...]) -> PicklableError:
+    return kind.__new__(kind, *args)
