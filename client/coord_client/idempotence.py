@@ -9,14 +9,14 @@ arrives, only one of the two can be applied.
 The cost is one more write per transaction, but no additional round trip. Receipts are ephemeral znodes below
 `/_receipts` at the client's root, one for each concurrent transaction of a client. For clients with their own
 `default_acl` they are below `/_protected_receipts`, where every client may create znodes, but only their creators may
-delete them.
+delete them. Both parents are containers: the servers delete them after the last receipt.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from coord_client.retry import until_answered
+from coord_client.parents import create_in_containers
 from coord_client.transaction import Create, Op, Set
 from coord_protocol.errors import (
     ApiError,
@@ -24,7 +24,6 @@ from coord_protocol.errors import (
     ConnectionLost,
     CoordError,
     NodeExists,
-    NoNode,
     RequestTimeout,
     SessionExpired,
 )
@@ -115,20 +114,14 @@ class IdempotentCommits:
             await client.session.wait_connected()
             receipt = _Receipt(path, client.session_id)
             try:
-                await client.multi([Create(path, ephemeral=True)])
+                await create_in_containers(client, Create(path, ephemeral=True), acl=self._parent_acl)
             except NodeExists:
                 return receipt  # from an earlier attempt of ours: the name is random
-            except NoNode:
-                await until_answered(self._make_parent)
             except (ConnectionLost, RequestTimeout) as error:
                 if error.definite:
                     raise  # none of the caller's operations was sent
             else:
                 return receipt
-
-    async def _make_parent(self) -> None:
-        await self._client.ensure_path("/")  # with the client's own ACL, if its root is missing
-        await self._client.ensure_path(self._parent, acl=self._parent_acl)
 
     async def _version_of(self, receipt: _Receipt) -> int:
         if receipt.version is not None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from coord_client.connection import Request
+from coord_client.transaction import Create, Op
 from coord_protocol.errors import NoAuth, NodeExists, NoNode
 from coord_protocol.paths import parent_of
 from coord_protocol.records import ACL
@@ -31,6 +32,30 @@ async def ensure_path(client: Client, chroot: str, path: str, acl: tuple[ACL, ..
         await ensure_path(client, chroot, path, acl)
 
 
+async def create_in_containers(client: Client, create: Create, *more: Op, acl: tuple[ACL, ...] | None = None) -> str:
+    """Apply `create` and `more`, and return the new znode's path. Missing parents become containers with `acl`.
+
+    All of it is one transaction, because servers never delete a container that has not had a child. A missing chroot
+    becomes a persistent znode.
+    """
+    creates = [create]
+    while True:
+        try:
+            return str((await client.multi([*creates, *more]))[len(creates) - 1])
+        except NoNode as error:
+            if error.op_index != 0:
+                raise
+            parent = parent_of(creates[0].path)
+            if parent == "/":
+                await client.ensure_path("/")
+            else:
+                creates.insert(0, Create(parent, acl=acl, container=True))
+        except NodeExists:
+            if len(creates) == 1:
+                raise
+            del creates[0]  # another client has created this parent in the meantime
+
+
 async def _make_chroot(client: Client, chroot: str, acl: tuple[ACL, ...]) -> None:
     parts = chroot.split("/")
     for length in range(2, len(parts) + 1):
@@ -49,4 +74,5 @@ async def _require(client: Client, full: str) -> None:
     try:
         await client.session.call(Request(OpCode.EXISTS, body, full, is_repeatable=True))
     except NoNode:
-        raise NoAuth(full, "it does not exist, and its parent's ACL does not let this client create it") from None
+        path = client.session.watches.shown(full)
+        raise NoAuth(path, "it does not exist, and its parent's ACL does not let this client create it") from None

@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from typing import NamedTuple, Self
 
-from coord_protocol.errors import ApiError, CoordError, error_for
+from coord_protocol.errors import ApiError, CoordError, LocalProtocolError, error_for
 from coord_protocol.jute import Record
 from coord_protocol.multi import Operation, Result, culprit_of
 from coord_protocol.records import ACL, Stat
@@ -73,9 +73,15 @@ class Create(NamedTuple):
     sequence: bool = False
     acl: Sequence[ACL] | None = None
     """ACL of the znode; None for the `default_acl` of the client that sends the request."""
+    container: bool = False
+    """Whether the servers delete the znode some time after its last child."""
 
     def request(self, path: str, acl: tuple[ACL, ...]) -> Operation:
         """Return the request; `path` is the path on the server, and `acl` the one to use."""
+        if self.container:
+            if self.ephemeral or self.sequence:
+                raise LocalProtocolError(f"{self.path}: a container cannot be ephemeral or sequential")
+            return creation_that_ends(path, self.data, acl, sequence=False, container=True, ttl=None)
         mode = create_mode(ephemeral=self.ephemeral, sequence=self.sequence)
         return OpCode.CREATE, CreateRequest(path, self.data, acl, mode)
 

@@ -99,6 +99,7 @@ class Znode:
     version: int = 0
     creates: int = 0
     pzxid: int = 0
+    is_container: bool = False
 
 
 @dataclass
@@ -283,6 +284,12 @@ class Keeper:
                     self.expire(session_id)
             self.leases.end_overdue(anyio.current_time())
 
+    def prune(self) -> None:
+        """Delete the containers that have had children and are empty."""
+        for path, znode in reversed(list(self.znodes.items())):
+            if znode.is_container and znode.creates and not self.children(path):
+                self.remove(path)
+
     def children(self, path: str) -> list[str]:
         """Names of the children, oldest first."""
         prefix = path.rstrip("/") + "/"
@@ -449,8 +456,9 @@ class Keeper:
                 self._delayed_events = None
                 return encode_multi_failure(len(operations), index, error.code)
             if isinstance(result, Create2Response):
-                result = CreateResponse(result.path)
-            results.append((opcode, result))
+                results.append((OpCode.CREATE, CreateResponse(result.path)))
+            else:
+                results.append((opcode, result))
         events, self._delayed_events = self._delayed_events, None
         for event, path in events:
             self._fire(event, path)
@@ -486,7 +494,7 @@ class Keeper:
             raise _error(Code.NODE_EXISTS, path)
         parent.creates += 1
         parent.pzxid = self.zxid
-        self.znodes[path] = Znode(record.data, self.zxid, owner, self.zxid)
+        self.znodes[path] = Znode(record.data, self.zxid, owner, self.zxid, is_container=record.flags == 4)
         self._fire(EventType.CREATED, path)
         self._fire(EventType.CHILDREN_CHANGED, parent_of(path))
         return Create2Response(path, self._stat(path))

@@ -8,7 +8,7 @@ import pytest
 
 from coord_client import Client
 from coord_client.recipes import Contender, Leadership
-from coord_protocol.errors import LockLost, LockTimeout, NoCandidate, NoNode, SessionExpired
+from coord_protocol.errors import LockLost, LockTimeout, NoCandidate, NoNode
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
 from tests.client.keeper import Action, Keeper, Once
@@ -254,19 +254,3 @@ async def test_watch_leader_yields_each_leader_and_none() -> None:
         tasks.cancel_scope.cancel()
 
     assert seen == [None, "a", "b", None, "a", None]
-
-
-@on_both_backends
-async def test_watch_leader_ends_when_session_expires() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client, client.election(PATH).watch_leader() as leaders:
-        assert await anext(leaders) is None
-        async with anyio.create_task_group() as tasks:
-            tasks.start_soon(keeper_expires, keeper, client.session_id)
-            with pytest.raises(SessionExpired):
-                await anext(leaders)
-
-
-async def keeper_expires(keeper: Keeper, session_id: int) -> None:
-    await anyio.sleep(1.0)
-    keeper.expire(session_id)

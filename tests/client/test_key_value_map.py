@@ -201,7 +201,7 @@ async def test_map_leaves_out_invalid_znodes(world: World) -> None:
             await other.set(f"{PATH}/bad", b"3")
             assert await anext(changes) == MapChange(ADDED, "bad", None, 3)
             await other.set(f"{PATH}/good", b"worse")
-            assert await anext(changes) == MapChange(REMOVED, "good", 1, None)
+            assert await anext(changes) == MapChange(ChangeKind.UNREADABLE, "good", 1, None)
             assert dict(limits.items()) == {"bad": 3}
             assert sorted(limits.refused) == ["good", "not%2fours"]
 

@@ -201,6 +201,8 @@ async def test_put_notifies_only_one_consumer() -> None:
     keeper = Keeper()
     got: list[bytes] = []
     async with client_of(keeper) as client, anyio.create_task_group() as tasks:
+        await client.ensure_path(f"{PATH}/entries")
+        await client.ensure_path(f"{PATH}/taken")
         for _ in range(10):
             tasks.start_soon(wait_for_items, client, got)
         await anyio.sleep(1.0)

@@ -169,6 +169,7 @@ async def test_client_that_lost_its_place_gets_no_permit() -> None:
     keeper = Keeper()
     async with client_of(keeper) as client:
         await client.ensure_path(QUEUE)
+        await client.ensure_path(PATH)
 
         def remove_place(opcode: OpCode, _: object) -> Action:
             if opcode == OpCode.MULTI:

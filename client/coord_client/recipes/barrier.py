@@ -15,25 +15,32 @@ Lost replies: all operations are idempotent and are repeated until the server re
 Fairness: all waiting clients continue at the same time; each is notified by one watch event.
 """
 
-from contextlib import suppress
-
 import anyio
 
 from coord_client.client import Client
+from coord_client.parents import create_in_containers
+from coord_client.recipes.recovery import persistently
 from coord_client.retry import until_answered
-from coord_protocol.errors import NoNode, SessionExpired
+from coord_client.transaction import Create
+from coord_protocol.errors import NoAuth, NodeExists, NoNode
 
 
 class Barrier:
-    """See the module docstring. All methods raise `ConnectionLost` if no server is reached in time."""
+    """See the module docstring. Methods that do not wait raise `ConnectionLost` if no server is reached in time."""
 
     def __init__(self, client: Client, path: str) -> None:
         self.path = path
         self._client = client
 
     async def create(self) -> None:
-        """Create the barrier if it does not exist. Creates missing parents."""
-        await until_answered(lambda: self._client.ensure_path(self.path))
+        """Create the barrier if it does not exist. Missing parents become containers."""
+        try:
+            await until_answered(lambda: create_in_containers(self._client, Create(self.path)))
+        except NodeExists:
+            return
+        except NoAuth:  # servers check the parent's ACL before they look for the znode
+            if await self._client.exists(self.path) is None:
+                raise
 
     async def remove(self) -> bool:
         """Remove the barrier. Return False if it did not exist.
@@ -59,7 +66,7 @@ class Barrier:
         if timeout == 0:
             return await self._client.exists(self.path) is None
         with anyio.move_on_after(timeout):
-            await self._gone()
+            await persistently(self._gone)
             return True
         return False
 
@@ -69,7 +76,6 @@ class Barrier:
             try:
                 if stat is None:
                     return
-                with suppress(SessionExpired):  # the watch is lost, but the barrier may still exist: check again
-                    await change.wait()
+                await change.wait()
             finally:
                 change.cancel()

@@ -8,7 +8,7 @@
 
 If `parse` raises an error, `value` keeps the last valid value, and `refused` holds the rejected data and the error
 until a valid value is read. If the znode is deleted, `value` is the default again; without a default, the last valid
-value stays, with `stat` None.
+value stays, with `stat` None. If the client may no longer read the znode, the value stays, and `refused` has `NoAuth`.
 
 When the connection or the session is lost, the value stays, `is_live` is False, and `since` is the time of the loss.
 After the reconnect, the znode is read again, and then `is_live` is True. This class is a
@@ -25,10 +25,10 @@ from typing import Any, Final, Generic, Literal, NamedTuple, TypeVar, overload
 
 from coord_client.client import Client
 from coord_client.recipes.feed import Feed
-from coord_client.recipes.subtree import TreeChange
+from coord_client.recipes.subtree import ChangeKind, TreeChange
 from coord_client.recipes.tree_cache import TreeCache
 from coord_client.signals import Mailbox
-from coord_protocol.errors import NoNode
+from coord_protocol.errors import NoAuth, NoNode
 from coord_protocol.records import Stat
 
 T = TypeVar("T")
@@ -42,12 +42,12 @@ MISSING: Final = _Missing.MISSING
 
 
 class RejectedData(NamedTuple):
-    """Znode data that `parse` rejected."""
+    """Znode data that `parse` rejected. If the client may not read it, `data` is empty and `stat` is None."""
 
     data: bytes
-    stat: Stat
+    stat: Stat | None
     error: Exception
-    """The exception that `parse` raised."""
+    """The exception that `parse` raised, or `NoAuth`."""
 
 
 class ConfigState(NamedTuple, Generic[T]):
@@ -160,7 +160,9 @@ class ConfigCache(Generic[T]):
                 self._refused = None
             except Exception as error:  # `parse` may raise anything for invalid data: report it in `refused`
                 self._refused = RejectedData(data, stat, error)
-        elif change.old is not None:
+        elif change.kind is ChangeKind.UNREADABLE:
+            self._refused = RejectedData(b"", None, NoAuth(self.path))
+        elif change.kind is ChangeKind.REMOVED:
             self._stat = None
             self._refused = None
             if self._default is not MISSING:

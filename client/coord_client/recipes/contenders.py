@@ -9,20 +9,17 @@ deleted in the background after the reconnect, or by the server when the session
 """
 
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
-from typing import Final
+from contextlib import contextmanager, suppress
 
 import anyio
 
 from coord_client.client import Client
-from coord_client.retry import until_answered
-from coord_client.session import SessionState
+from coord_client.parents import create_in_containers
+from coord_client.recipes.recovery import clean_up
 from coord_client.transaction import Check, Create
 from coord_client.watches import Change, WatchEvent
-from coord_protocol.errors import ConnectionLost, CoordError, NodeExists, NoNode, RequestTimeout
+from coord_protocol.errors import ConnectionLost, NodeExists, NoNode, RequestTimeout
 from coord_protocol.paths import join
-
-LEAVE_TIMEOUT: Final = 1.0  # seconds that the caller waits for the delete; after that, it continues in the background
 
 
 class ContenderNode:
@@ -60,10 +57,14 @@ class ContenderNode:
     # Creation.
 
     async def stand(self) -> str:
-        """Create the znode if it does not exist, watch it, and return its path. Creates missing parents.
+        """Create the znode if it does not exist, watch it, and return its path. Missing parents become containers.
 
         Raises `SessionExpired`, `ConnectionLost`.
         """
+        if self.session_id != self._client.session_id:
+            self.forget()
+        elif self.session_id and self.znode is None:
+            await self.find()  # an earlier call failed, and may have created it
         while True:
             if self.znode is None:
                 await self._create()
@@ -95,13 +96,8 @@ class ContenderNode:
             self.session_id = self._client.session_id
             try:
                 self.znode = await self._request()
-            except NoNode as error:
-                if self._checks and error.op_index == 0:
-                    self.forget()
-                    raise
-                await until_answered(lambda: self._client.ensure_path(self._parent))
-            except NodeExists:
-                self.forget()  # another client's znode: `find` would have found ours
+            except (NoNode, NodeExists):
+                self.forget()  # `needed` is missing, or the znode is another client's: `find` would have found ours
                 raise
             except (ConnectionLost, RequestTimeout) as error:
                 if error.definite:
@@ -111,9 +107,10 @@ class ContenderNode:
     async def _request(self) -> str:
         data = self.name.encode()
         if not self._checks:
-            return await self._client.create(self.path, data, ephemeral=True, sequence=self._sequence)
-        results = await self._client.multi([*self._checks, Create(self.path, data, ephemeral=True)])
-        return str(results[-1])
+            with suppress(NoNode):
+                return await self._client.create(self.path, data, ephemeral=True, sequence=self._sequence)
+        create = Create(self.path, data, ephemeral=True, sequence=self._sequence)
+        return await create_in_containers(self._client, create, *self._checks)
 
     async def find(self) -> None:
         """Search for the znode after the reply to its create was lost."""
@@ -167,6 +164,12 @@ class ContenderNode:
         finally:
             change.cancel()
 
+    async def stand_until_changed(self) -> None:
+        """Call `stand`, and wait until another client changes or deletes the znode. Raises the errors of `stand`."""
+        await self.stand()
+        assert self._change is not None, "not watched"
+        await self._change.wait()
+
     def _touch(self, event: WatchEvent) -> None:
         self._touched = f"another client changed its znode: {event.type.name}"
         if self._on_touched is not None:
@@ -177,33 +180,22 @@ class ContenderNode:
     async def leave(self) -> None:
         """Delete the znode: now if possible, otherwise in the background as soon as possible."""
         self.unwatch()
-        if self.session_id == 0:
-            return
-        with anyio.move_on_after(LEAVE_TIMEOUT, shield=True):
-            if self._client.state is SessionState.CONNECTED and await self._try_leave():
-                self.forget()
-                return
-        self._client.start_soon(self._leave_later)
+        if self.session_id:
+            await clean_up(self._client, self.try_leave)
 
-    async def _leave_later(self) -> None:
-        while not await self._try_leave():
-            await anyio.lowlevel.checkpoint()
-
-    async def _try_leave(self) -> bool:
-        """Return True if nothing is left to do. Waits for a connection until the session expires."""
-        try:
-            if self._client.session_id != self.session_id:
-                return True  # deleted when its session expired, or never created
+    async def try_leave(self) -> None:
+        """Make one attempt to delete the znode, if it exists. Raises the errors of its requests."""
+        if self.session_id and self.session_id == self._client.session_id:
             if self.znode is None:
                 await self.find()
             if self.znode is not None:
-                await self.remove()
-        except (ConnectionLost, RequestTimeout):
-            return False
-        except CoordError:
-            return True  # deleted, or we may not delete it: the server deletes it when the session expires
-        return True
+                with suppress(NoNode):
+                    await self.remove()
+        self.forget()
 
     async def _delete(self) -> None:
         assert self.znode is not None, "nothing to delete"
-        await self._client.delete(self.znode)
+        znode = self.znode
+        if not self._sequence:
+            self.znode = None  # if the reply is lost, a znode of this name may be another client's: `find` checks it
+        await self._client.delete(znode)

@@ -22,7 +22,8 @@ registers again in its next session. It also registers again if another client d
 is not cancelled. Without a connection, `watch` yields nothing new: old instances are better than none, as in Curator.
 `watch` is based on `coord_client.recipes.tree_cache`: see there how stale a list may be.
 
-Znodes whose data is not a valid `ServiceInstance` are left out.
+Znodes whose data is not a valid `ServiceInstance` are left out, so that they cannot hide the valid ones; `refused`
+returns them. If the client may not read a znode, `instances` and `watch` raise `NoAuth`.
 """
 
 from __future__ import annotations
@@ -36,30 +37,29 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, Final
 
-import anyio
-
 from coord_client.client import Client, Znode
-from coord_client.recipes.background import RETRY_PAUSE, running
+from coord_client.parents import create_in_containers
+from coord_client.recipes.background import running
+from coord_client.recipes.recovery import clean_up, forever
 from coord_client.recipes.tree_cache import TreeCache
-from coord_client.session import SessionState
 from coord_client.signals import Mailbox
-from coord_client.transaction import Check
+from coord_client.transaction import Check, Create
 from coord_client.watches import Change
 from coord_protocol.errors import (
     BadVersion,
-    ClientClosed,
     ConnectionLost,
-    CoordError,
     LocalProtocolError,
+    NoAuth,
     NodeExists,
     NoNode,
+    RequestTimeout,
+    RequestTooLarge,
     SessionExpired,
 )
 from coord_protocol.paths import join, parent_of
 
 DYNAMIC: Final = "DYNAMIC"
 """Type of instances whose znode is ephemeral. Curator has other types, which this module can only read."""
-WITHDRAW_TIMEOUT: Final = 1.0  # seconds that the caller waits for the delete; then it continues in the background
 
 
 @dataclass(frozen=True, slots=True)
@@ -170,6 +170,7 @@ class Registration:
         If the service is not registered now, its next registration uses the new values. Raises `ConnectionLost` if the
         outcome is unknown; later registrations use the new values in any case.
         """
+        before = self._service
         if metadata is not ...:
             self._service = replace(self._service, metadata=metadata)
         if enabled is not None:
@@ -182,6 +183,9 @@ class Registration:
                     return  # another client has replaced our znode, and its watch event has not arrived yet
                 await self._client.transaction(Check(parent, version)).set(self.path, self._service.to_json()).commit()
                 return
+            except RequestTooLarge:
+                self._service = before  # otherwise each later registration would fail
+                raise
             except BadVersion:
                 continue  # a registration was replaced in the meantime, maybe ours
             except NoNode:
@@ -209,10 +213,10 @@ class Registration:
     async def _create(self) -> None:
         """Try to create our znode. The outcome may be unknown: the caller checks it with its next read."""
         try:
-            await self._client.create(self.path, self._service.to_json(), ephemeral=True, make_parents=True)
+            await create_in_containers(self._client, Create(self.path, self._service.to_json(), ephemeral=True))
         except NodeExists:
             return
-        except ConnectionLost as error:
+        except (ConnectionLost, RequestTimeout) as error:
             if error.definite:
                 raise
 
@@ -231,56 +235,32 @@ class Registration:
             await eviction.commit()
         except (NoNode, BadVersion):
             return
-        except ConnectionLost as error:
+        except (ConnectionLost, RequestTimeout) as error:
             if error.definite:
                 raise
 
-    async def _keep(self, change: Change) -> None:
-        """Register again whenever it is necessary.
+    async def _keep(self) -> None:
+        """Register again if it is necessary, and wait for the next change of our znode.
 
         This never replaces another client's znode: two clients with the same id would replace each other forever.
         """
-        while True:
-            try:
-                await change.wait()
-            except SessionExpired:
-                self._is_registered = False
-            except ClientClosed:
-                return
-            while True:
-                try:
-                    change = await self._stand(evicts=False)
-                    break
-                except SessionExpired:
-                    continue
-                except ClientClosed:
-                    return
-                except CoordError:
-                    await anyio.sleep(RETRY_PAUSE)
+        try:
+            change = await self._stand(evicts=False)
+            await change.wait()
+        except SessionExpired:
+            self._is_registered = False
+            raise
 
     async def _withdraw(self) -> None:
         """Delete our znode: now if possible, otherwise in the background as soon as possible."""
         self._is_registered = False
-        with anyio.move_on_after(WITHDRAW_TIMEOUT, shield=True):
-            if self._client.state is SessionState.CONNECTED and await self._try_withdraw():
-                return
-        self._client.start_soon(self._withdraw_later)
+        await clean_up(self._client, self._delete)
 
-    async def _withdraw_later(self) -> None:
-        while not await self._try_withdraw():
-            await anyio.lowlevel.checkpoint()
-
-    async def _try_withdraw(self) -> bool:
-        """Return True if nothing is left to do. Waits for a connection until the session expires."""
-        try:
-            stat = await self._client.exists(self.path)
-            if stat is not None and stat.ephemeral_owner == self._client.session_id:
-                await self._client.delete(self.path)
-        except ConnectionLost:
-            return False
-        except CoordError:
-            return True  # deleted, or we may not delete it: the server deletes it when the session expires
-        return True
+    async def _delete(self) -> None:
+        await self._client.sync(self.path)  # this server may lag behind the one that received the create
+        stat = await self._client.exists(self.path)
+        if stat is not None and stat.ephemeral_owner == self._client.session_id:
+            await self._client.delete(self.path)
 
 
 class ServiceRegistry:
@@ -301,14 +281,14 @@ class ServiceRegistry:
             raise LocalProtocolError(f"{service.name}: only services of type {DYNAMIC} end with their scope")
         registration = Registration(self._client, join(join(self.base, service.name), service.id), service)
         try:
-            change = await registration._stand(evicts=True)
-            async with running(self._client, partial(registration._keep, change)):
+            (await registration._stand(evicts=True)).cancel()
+            async with running(self._client, partial(forever, registration._keep)):
                 yield registration
         finally:
             await registration._withdraw()
 
     async def names(self) -> list[str]:
-        """Names of all services that were ever registered, sorted. They may have no instance now."""
+        """Names of all services in the registry, sorted. A name stays for some time after its last instance."""
         try:
             return sorted(await self._client.get_children(self.base))
         except NoNode:
@@ -316,18 +296,26 @@ class ServiceRegistry:
 
     async def instances(self, name: str) -> list[Service]:
         """All current instances, sorted by id, including disabled ones. One read per instance: to poll, use `watch`."""
+        found = map(service_of, (await self._read(name)).values())
+        return [service for service in found if service is not None]
+
+    async def refused(self, name: str) -> dict[str, bytes]:
+        """Data of the znodes that are not valid instances, by id."""
+        return {each: data for each, data in (await self._read(name)).items() if service_of(data) is None}
+
+    async def _read(self, name: str) -> dict[str, bytes]:
         path = join(self.base, name)
         try:
             ids = await self._client.get_children(path)
         except NoNode:
-            return []
-        found = []
+            return {}
+        found = {}
         for each in sorted(ids):
             try:
-                found.append(service_of((await self._client.get(join(path, each))).data))
+                found[each] = (await self._client.get(join(path, each))).data
             except NoNode:
                 continue
-        return [service for service in found if service is not None]
+        return found
 
     @asynccontextmanager
     async def watch(self, name: str) -> AsyncIterator[AsyncIterator[list[Service]]]:
@@ -348,6 +336,8 @@ class ServiceRegistry:
         known: dict[str, tuple[Znode, Service | None]] = {}
         shown: list[Service] | None = None
         async for _ in news:
+            if cache.unreadable:
+                raise NoAuth(cache.unreadable[0])
             before, known = known, {}
             for each in cache.children(cache.path):
                 znode = cache.get(join(cache.path, each))

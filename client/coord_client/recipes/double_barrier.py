@@ -24,6 +24,7 @@ ZooKeeper's own recipe, and the last one notifies all.
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 from types import TracebackType
 from typing import Final
 
@@ -32,6 +33,7 @@ import anyio
 from coord_client.client import Client
 from coord_client.recipes.contenders import ContenderNode
 from coord_client.recipes.holding import SingleEntry
+from coord_client.recipes.recovery import clean_up, persistently
 from coord_client.transaction import Create, Delete, Op
 from coord_client.validity import ValidityScope
 from coord_protocol.errors import (
@@ -66,8 +68,7 @@ class DoubleBarrier:
     async def __aenter__(self) -> None:
         """Return when `count` participants have entered.
 
-        Raises `LockTimeout`, and `ConnectionLost` or `SessionExpired` if no server is reached. After an error, we are
-        not a participant.
+        Raises `LockTimeout`. After an error, we are not a participant.
         """
         await self._door.enter(self._take_part())
 
@@ -86,9 +87,10 @@ class DoubleBarrier:
                 yield
             lost = validity.lost
             if lost is None:
-                await self._leave(claim, members)
+                await persistently(partial(self._leave, claim, members))
         finally:
-            await claim.leave()
+            claim.unwatch()
+            await clean_up(self._client, partial(self._remove, claim))
         if lost is not None:
             raise LockLost(f"{self.path}: the others may have left: {lost}")
 
@@ -99,9 +101,9 @@ class DoubleBarrier:
         with anyio.CancelScope() as scope:
             if self.timeout is not None:
                 scope.deadline = anyio.current_time() + self.timeout
-            await self._wait_for_beginning(claim)
-            validity = ValidityScope(self._client.session_deadline)
-            return set(await self._participants()), validity
+            await persistently(partial(self._wait_for_beginning, claim))
+            members = set(await persistently(self._participants))
+            return members, ValidityScope(self._client.session_deadline)
         raise LockTimeout(f"{self.path}: not {self.count} participants in {self.timeout:g} s")
 
     async def _wait_for_beginning(self, claim: ContenderNode) -> None:
@@ -123,8 +125,6 @@ class DoubleBarrier:
                     await self._try([Delete(self._ready)])
                 elif await claim.wait_for(change) and not await self._is_older(claim):
                     return
-            except SessionExpired:
-                claim.forget()  # the round has not started for us: enter again in the next session
             finally:
                 change.cancel()
 
@@ -184,6 +184,12 @@ class DoubleBarrier:
                 members.discard(ours)
             else:
                 await self._wait_until_gone(names[-1] if ours in names else names[0])
+
+    async def _remove(self, claim: ContenderNode) -> None:
+        """Delete our znode, and `ready` if the last participant has not left in the regular way."""
+        await claim.try_leave()
+        if await self._client.get_children(self.path) == [READY]:
+            await self._client.delete(self._ready)
 
     async def _wait_until_gone(self, name: str) -> None:
         """Wait until the znode `name` is deleted. Returns earlier if it is changed or the session expires."""

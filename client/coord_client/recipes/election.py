@@ -31,8 +31,8 @@ from coord_client.client import Client
 from coord_client.recipes.contenders import ContenderNode
 from coord_client.recipes.holding import Held, SingleEntry, holding
 from coord_client.recipes.queueing import LOCK_RULES, Contender, ContenderQueue, Layout
+from coord_client.recipes.recovery import children_and_watch, persistently
 from coord_client.validity import ValidityScope
-from coord_client.watches import Change
 from coord_protocol.errors import NoCandidate, NoNode
 
 
@@ -116,7 +116,7 @@ class Election:
         """`async with election.watch_leader() as leaders: async for leader in leaders: …`
 
         Yields the current leader and then each new one; None while there is no leader. A leader that leads only for a
-        short time may be skipped. Raises `SessionExpired` when the session expires.
+        short time may be skipped. Continues through connection loss and session expiry.
         """
         async with aclosing(self._leaders()) as leaders:
             yield leaders
@@ -125,36 +125,26 @@ class Election:
         shown: Contender | None = None
         is_first = True
         while True:
-            leader = await self.leader()
+            leader = await persistently(self.leader)
             if is_first or leader != shown:
                 yield leader
                 shown, is_first = leader, False
-            await self._wait_for_change(leader)
+            await persistently(partial(self._wait_for_change, leader))
 
     async def _wait_for_change(self, leader: Contender | None) -> None:
         """Wait until the leader may have changed.
 
         If there is a leader, only its znode is watched, so that new candidates cause no events.
         """
-        is_stale, change = await self._look_with_watch(leader)
-        if change is None:
+        try:
+            if leader is None:
+                _, change = await children_and_watch(self._client, self.path)
+            else:
+                _, change = await self._client.get_and_watch(leader.znode)
+        except NoNode:
             return
         try:
-            if not is_stale:
+            if leader is not None or await self.leader() is None:
                 await change.wait()
         finally:
             change.cancel()
-
-    async def _look_with_watch(self, leader: Contender | None) -> tuple[bool, Change | None]:
-        """Watch for the next change of leader. The first value is True if `leader` is already out of date."""
-        try:
-            if leader is not None:
-                _, change = await self._client.get_and_watch(leader.znode)
-                return False, change
-            children, change = await self._client.get_children_and_watch(self.path)
-            return bool(children), change
-        except NoNode:
-            if leader is not None:
-                return True, None
-        stat, change = await self._client.exists_and_watch(self.path)
-        return stat is not None, change

@@ -10,7 +10,8 @@
 
 Any `str` is a valid key: `escape` converts it to a valid znode name. Values are bytes, or what a codec converts to
 bytes: `STR`, `JSON`, or your own. Znodes that the codec cannot decode, or whose names `escape` cannot produce, are not
-in the map; `refused` lists them.
+in the map; `refused` lists them, and those that the client may not read. Such a key does not count as missing: its
+change is UNREADABLE, and a lookup (`[]`, `get`, `in`) raises `MarshallingError` or `NoAuth`.
 
 Reads are as fresh as those of `coord_client.recipes.tree_cache`, on which this class is based: an entry never returns
 to an older state. After a connection loss, the map keeps its entries, with `is_live` False, until it has read all of
@@ -39,7 +40,15 @@ from coord_client.recipes.tree_cache import TreeCache
 from coord_client.signals import Mailbox
 from coord_client.transaction import Create, Op, Set
 from coord_client.watches import DEFAULT_STREAM_SIZE
-from coord_protocol.errors import BadVersion, ConnectionLost, LocalProtocolError, NodeExists, NoNode
+from coord_protocol.errors import (
+    BadVersion,
+    ConnectionLost,
+    LocalProtocolError,
+    MarshallingError,
+    NoAuth,
+    NodeExists,
+    NoNode,
+)
 from coord_protocol.paths import is_valid_path, join, split
 
 V = TypeVar("V")
@@ -72,7 +81,7 @@ ABSENT: Final = Absent.ABSENT
 
 
 class MapChange(NamedTuple, Generic[V]):
-    """One change. `key` is "" for LIVE and STALE; `old` is None if ADDED, `new` is None if REMOVED."""
+    """One change. `key` is "" for LIVE and STALE; `old` is None if ADDED, `new` is None unless ADDED or CHANGED."""
 
     kind: ChangeKind
     key: str
@@ -83,7 +92,8 @@ class MapChange(NamedTuple, Generic[V]):
 class RejectedEntry(NamedTuple):
     """A child of the map's znode that is not a valid entry."""
 
-    znode: Znode
+    znode: Znode | None
+    """None if the client may not read it."""
     reason: str
 
 
@@ -150,14 +160,22 @@ class KeyValueMap(Generic[V]):
 
     def __getitem__(self, key: str) -> V:
         """Return the value of `key`. Raises `KeyError`."""
+        if key not in self:
+            raise KeyError(key)
         return self._values[key]
 
     def get(self, key: str) -> V | None:
         """Return the value of `key`, or None if there is no such entry."""
-        return self._values.get(key)
+        return self._values[key] if key in self else None
 
     def __contains__(self, key: str) -> bool:
-        return key in self._values
+        if key in self._values:
+            return True
+        name = escape(key)
+        path = join(self.path, name)
+        if path in self._cache:  # raises `NoAuth`
+            raise MarshallingError(path, self._refused[name].reason)
+        return False
 
     def __len__(self) -> int:
         return len(self._values)
@@ -233,7 +251,7 @@ class KeyValueMap(Generic[V]):
     async def update(self, entries: Mapping[str, V]) -> None:
         """Write all entries in one transaction, new or existing. Their total size must be below 1 MiB."""
         data_of = {self._path(key): self._codec.encode(value) for key, value in entries.items()}
-        existing = {path for path in data_of if path in self._cache}
+        existing = {self._path(key) for key in entries if key in self._values}
         while data_of:
             operations: list[Op] = [
                 Set(path, data) if path in existing else Create(path, data) for path, data in data_of.items()
@@ -337,30 +355,29 @@ class KeyValueMap(Generic[V]):
             self._feed.tell(MapChange(change.kind, "", None, None))
         elif change.path != self.path:
             _, name = split(change.path)
-            self._on_entry(name, change.new)
+            self._on_entry(name, change)
+        elif change.kind in {ChangeKind.ADDED, ChangeKind.REMOVED}:
+            self._refused.clear()  # entries of an unreadable map are read again, or were deleted with it
 
-    def _on_entry(self, name: str, znode: Znode | None) -> None:
+    def _on_entry(self, name: str, change: TreeChange) -> None:
         self._refused.pop(name, None)
         key = unescape(name)
-        new = ABSENT if znode is None else self._decoded(znode.data)
-        if znode is not None and key is None:
-            self._refused[name] = RejectedEntry(znode, "no key has this name")
-        elif znode is not None and isinstance(new, _Undecodable):
-            self._refused[name] = RejectedEntry(znode, new.reason)
-        if key is not None:
-            self._put(key, ABSENT if isinstance(new, _Undecodable) else new)
-
-    def _put(self, key: str, new: V | Literal[Absent.ABSENT]) -> None:
-        old = self._values.get(key, ABSENT)
-        if new is not ABSENT:
-            self._values[key] = new
-            if old is ABSENT:
-                self._feed.tell(MapChange(ChangeKind.ADDED, key, None, new))
-            else:
-                self._feed.tell(MapChange(ChangeKind.CHANGED, key, old, new))
-        elif old is not ABSENT:
-            del self._values[key]
+        if key is None:
+            if change.kind is not ChangeKind.REMOVED:
+                self._refused[name] = RejectedEntry(change.new, "no key has this name")
+            return
+        kind = ChangeKind.CHANGED if key in self._values else ChangeKind.ADDED
+        old = self._values.pop(key, None)
+        if change.kind is ChangeKind.REMOVED:
             self._feed.tell(MapChange(ChangeKind.REMOVED, key, old, None))
+            return
+        new = _Undecodable(NoAuth.summary) if change.new is None else self._decoded(change.new.data)
+        if isinstance(new, _Undecodable):
+            self._refused[name] = RejectedEntry(change.new, new.reason)
+            self._feed.tell(MapChange(ChangeKind.UNREADABLE, key, old, None))
+        else:
+            self._values[key] = new
+            self._feed.tell(MapChange(kind, key, old, new))
 
     def _decoded(self, data: bytes) -> V | _Undecodable:
         try:

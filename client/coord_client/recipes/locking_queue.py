@@ -27,7 +27,8 @@ consumer that arrives just when an item becomes free may get it before them. kaz
 """
 
 from collections.abc import AsyncIterator, Iterable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
+from functools import partial
 
 import anyio
 
@@ -35,6 +36,7 @@ from coord_client.client import Client
 from coord_client.recipes.contenders import ContenderNode
 from coord_client.recipes.lock import Lock
 from coord_client.recipes.queue import DEFAULT_PRIORITY, entry_prefix, in_order
+from coord_client.recipes.recovery import children_and_watch, persistently
 from coord_client.retry import until_answered
 from coord_client.transaction import Create, Delete, Op
 from coord_client.validity import ValidityScope
@@ -86,7 +88,7 @@ class Item:
             raise LocalProtocolError(f"{self.path} is consumed or given back already")
         while not self.is_over:
             # Only in the session that took the item: in a later session, the znode in `taken` may be another client's.
-            if self._client.session_id != self._claim.session_id:
+            if not self._claim.session_id or self._client.session_id != self._claim.session_id:
                 raise self._lost("the session has expired")
             was_definite, self._is_definite = self._is_definite, False
             try:
@@ -173,8 +175,8 @@ class LockingQueue:
             return 0
 
     async def _make_paths(self) -> None:
-        await until_answered(lambda: self._client.ensure_path(self._entries))
         await until_answered(lambda: self._client.ensure_path(self._taken))
+        await until_answered(lambda: self._client.ensure_path(self._entries))
 
     # Consumers.
 
@@ -182,8 +184,8 @@ class LockingQueue:
     async def take(self, *, timeout: float | None = None) -> AsyncIterator[Item]:
         """`async with queue.take() as item: …`: take the first free item.
 
-        Raises `LockTimeout` if no item was free for `timeout` seconds (0: do not wait), and `ConnectionLost`; we hold
-        nothing then. On exit, raises `LockLost` if we no longer hold the item.
+        Raises `LockTimeout` if no item was free for `timeout` seconds (0: do not wait, may raise `ConnectionLost`); we
+        hold nothing then. On exit, raises `LockLost` if we no longer hold the item.
         """
         search = _Search()
         lost = None
@@ -215,15 +217,22 @@ class LockingQueue:
         with anyio.CancelScope() as scope:
             if timeout:
                 scope.deadline = anyio.current_time() + timeout
-            await self._claim_one_of(await self._free(), search)
+            if timeout == 0:
+                await self._claim_one_of(await self._free(), search)
             while search.item is None and timeout != 0:
-                try:
-                    await self._stand_in_line(search)
-                except (LockLost, SessionExpired):
-                    continue  # our place in the queue was lost, by session expiry or because another client deleted it
+                with suppress(LockLost):  # our place in the queue of consumers was lost
+                    await persistently(partial(self._search, search))
         if search.item is None:
             raise LockTimeout(f"{self.path}: no item in {timeout:g} s")
         return search.item
+
+    async def _search(self, search: _Search) -> None:
+        """Take a free item, or else wait for one."""
+        if search.claim is not None:  # an interrupted attempt may have locked an item
+            await search.claim.try_leave()
+        await self._claim_one_of(await self._free(), search)
+        if search.item is None:
+            await self._stand_in_line(search)
 
     async def _stand_in_line(self, search: _Search) -> None:
         """Wait in the queue of consumers until we have an item. Only the first consumer watches for items."""
@@ -241,26 +250,21 @@ class LockingQueue:
                         change.cancel()
 
     async def _free(self) -> list[str]:
-        try:
+        entries: list[str] = []
+        taken: list[str] = []
+        with suppress(NoNode):
             entries = await self._client.get_children(self._entries)
             taken = await self._client.get_children(self._taken)
-        except NoNode:
-            return []
         return in_order(list(set(entries).difference(taken)))
 
     async def _free_and_watch(self, woken: anyio.Event) -> tuple[list[str], list[Change]]:
         """List the free items, and watch for changes: `woken` is set when there may be new ones."""
         changes: list[Change] = []
         try:
-            while True:
-                try:
-                    entries, put = await self._client.get_children_and_watch(self._entries)
-                    changes.append(put)
-                    taken, freed = await self._client.get_children_and_watch(self._taken)
-                    changes.append(freed)
-                    break
-                except NoNode:
-                    await self._make_paths()
+            entries, put = await children_and_watch(self._client, self._entries)
+            changes.append(put)
+            taken, freed = await children_and_watch(self._client, self._taken)
+            changes.append(freed)
         except BaseException:
             for change in changes:
                 change.cancel()

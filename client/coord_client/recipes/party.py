@@ -13,8 +13,9 @@ is the member's name. In that of `ShallowParty` (`shallow=True`), the znode's na
 member, but only works for names that are valid in a path. Curator's `GroupMember` has another layout.
 
 Session expiry: the member disappears for all clients, but its body is not cancelled, because membership is not an
-exclusive right. When a new session begins, the member joins again automatically, with the same znode name. Watches of
-the members also continue. A member that hangs or is disconnected stays visible until its session expires.
+exclusive right. When a new session begins, the member joins again automatically, with the same znode name. It also
+joins again if another client deletes its znode. Watches of the members continue. A member that hangs or is disconnected
+stays visible until its session expires.
 Lost replies: znode names are unique, so that a member exists once even if its create is repeated. A member that leaves
 while disconnected is removed after the reconnect.
 Fairness: not relevant, since the number of members is not limited.
@@ -28,9 +29,8 @@ from typing import Final, NamedTuple
 from coord_client.client import Client
 from coord_client.recipes.background import running
 from coord_client.recipes.contenders import ContenderNode
-from coord_client.session import SessionState
-from coord_client.watches import Change
-from coord_protocol.errors import BadArguments, CoordError, NoNode, SessionExpired
+from coord_client.recipes.recovery import children_and_watch, forever, persistently
+from coord_protocol.errors import BadArguments, NoNode, SessionExpired
 from coord_protocol.paths import join
 
 PARTY_PATTERN: Final = "__party__"  # suffix of the znode names of kazoo's `Party`
@@ -68,19 +68,10 @@ class Party:
         claim = ContenderNode(self._client, self.path, znode, self.name, sequence=False)
         try:
             member = Member(self.name, await claim.stand())
-            async with running(self._client, partial(self._stay, claim)):
+            async with running(self._client, partial(forever, claim.stand_until_changed)):
                 yield member
         finally:
             await claim.leave()
-
-    async def _stay(self, claim: ContenderNode) -> None:
-        """Join again whenever a new session begins."""
-        with self._client.states() as states:
-            async for state in states:
-                if state is SessionState.CONNECTED and self._client.session_id != claim.session_id:
-                    claim.forget()
-                    with suppress(CoordError):  # if it fails, try again after the next reconnect
-                        await claim.stand()
 
     # Observing.
 
@@ -96,8 +87,8 @@ class Party:
     async def watch_members(self) -> AsyncIterator[AsyncIterator[frozenset[Member]]]:
         """`async with party.watch_members() as views: async for members in views: …`
 
-        Yields the current members, and again after each change. Changes in quick succession may be combined. Raises
-        `ConnectionLost` if a read reaches no server within the client's `retry_timeout`.
+        Yields the current members, and again after each change. Changes in quick succession may be combined. Continues
+        through connection loss and session expiry.
         """
         async with aclosing(self._views()) as views:
             yield views
@@ -105,9 +96,9 @@ class Party:
     async def _views(self) -> AsyncGenerator[frozenset[Member], None]:
         shown: frozenset[Member] | None = None
         while True:
-            children, change = await self._look_with_watch()
+            children, change = await persistently(partial(children_and_watch, self._client, self.path))
             try:
-                members = await self._look_at(children, shown or frozenset())
+                members = await persistently(partial(self._look_at, children, shown or frozenset()))
                 if members != shown:
                     yield members
                     shown = members
@@ -115,15 +106,6 @@ class Party:
                     await change.wait()
             finally:
                 change.cancel()
-
-    async def _look_with_watch(self) -> tuple[list[str], Change]:
-        while True:
-            with suppress(NoNode):
-                return await self._client.get_children_and_watch(self.path)
-            stat, change = await self._client.exists_and_watch(self.path)
-            if stat is None:
-                return [], change
-            change.cancel()
 
     async def _look_at(self, children: list[str], known: frozenset[Member]) -> frozenset[Member]:
         """Members for the znodes `children`. Those in `known` are not read again, because names never change."""

@@ -12,6 +12,9 @@ Items are znodes `entry-<priority>-<number>` below the path, as in kazoo's `Queu
 Curator's queues wrap items in their own format. Items with lower priority numbers are taken first, and items of one
 priority in the order of their creation. Each `get` lists the whole queue, so keep it below some thousand items.
 
+The path is not a container. In a new one the numbers would start again, and a slow consumer could delete a new item
+in place of the one that it has read.
+
 Lost replies: a put or get happens once, because its transaction also writes a receipt (`coord_client.idempotence`). If
 the session expires, or no server is reached, before the outcome is known, the error (`SessionExpired`,
 `ConnectionLost`) has `definite` False: the operation may have happened. The item may then be in the queue (put) or be
@@ -23,15 +26,15 @@ Fairness: none among consumers; each put notifies all waiting consumers.
 """
 
 import re
-from contextlib import suppress
 from typing import Final
 
 import anyio
 
 from coord_client.client import Client
+from coord_client.recipes.recovery import children_and_watch, persistently
 from coord_client.retry import until_answered
 from coord_client.transaction import Create, Delete
-from coord_protocol.errors import BadArguments, NoNode, SessionExpired
+from coord_protocol.errors import BadArguments, NoNode
 from coord_protocol.paths import join
 
 DEFAULT_PRIORITY: Final = 100  # as in kazoo
@@ -79,7 +82,7 @@ class Queue:
     async def get(self, timeout: float | None = None) -> bytes | None:
         """Take the first item; wait if the queue is empty. Return None after `timeout` seconds; 0: do not wait."""
         deadline = float("inf") if timeout is None else anyio.current_time() + timeout
-        names = await self._entries()
+        names = await self._entries() if timeout == 0 else []
         while True:
             for name in names:
                 value = await self._take(name)
@@ -87,7 +90,7 @@ class Queue:
                     return value
             names = []
             with anyio.CancelScope(deadline=deadline):
-                names = await self._wait_for_entries()
+                names = await persistently(self._wait_for_entries)
             if not names:
                 return None
 
@@ -102,17 +105,14 @@ class Queue:
             return []
 
     async def _wait_for_entries(self) -> list[str]:
+        if entries := await self._entries():
+            return entries
         while True:
-            try:
-                names, change = await self._client.get_children_and_watch(self.path)
-            except NoNode:
-                await until_answered(lambda: self._client.ensure_path(self.path))
-                continue
+            names, change = await children_and_watch(self._client, self.path)
             try:
                 if entries := in_order(names):
                     return entries
-                with suppress(SessionExpired):
-                    await change.wait()
+                await change.wait()
             finally:
                 change.cancel()
 

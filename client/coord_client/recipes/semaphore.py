@@ -14,6 +14,7 @@ client that stops waiting leaves neither a permit nor a place in the queue behin
 
 The data of the znode at the path is the number of permits, as text. A client with another number gets `PermitsDiffer`.
 Text that is not a number is ignored, as in kazoo. To change the number, delete the znode while no permit is in use.
+If this recipe has created the znode, the servers delete it some time after the last permit.
 """
 
 from contextlib import AbstractAsyncContextManager
@@ -24,10 +25,11 @@ from typing import Final
 import anyio
 
 from coord_client.client import Client
+from coord_client.parents import create_in_containers
 from coord_client.recipes.contenders import ContenderNode
 from coord_client.recipes.holding import Held, SingleEntry, holding
 from coord_client.recipes.queueing import LOCK_RULES, Contender, ContenderQueue, look_at
-from coord_client.transaction import Delete
+from coord_client.transaction import Create, Delete
 from coord_protocol.errors import (
     BadVersion,
     ConnectionLost,
@@ -38,6 +40,7 @@ from coord_protocol.errors import (
     PermitsDiffer,
     RequestTimeout,
 )
+from coord_protocol.paths import join
 
 QUEUE_SUFFIX: Final = "-__lock__"  # appended to the path for the queue, as in kazoo
 
@@ -113,7 +116,7 @@ class Semaphore:
                 return
             except (NodeExists, BadVersion):
                 continue  # another client wrote it first
-            except ConnectionLost as error:
+            except (ConnectionLost, RequestTimeout) as error:
                 if error.definite:
                     raise
 
@@ -121,7 +124,10 @@ class Semaphore:
         try:
             stored, stat = await self._client.get(self.path)
         except NoNode:
-            await self._client.create(self.path, number, make_parents=True)
+            # Servers only delete a container that has had a child, and we may stop before we take a permit.
+            child = join(self.path, "new")
+            container = Create(self.path, number, container=True)
+            await create_in_containers(self._client, container, Create(child), Delete(child))
             return
         if not stored:  # kazoo creates the znode first and then writes the number
             await self._client.set(self.path, number, stat.version)

@@ -9,6 +9,7 @@ from enum import Enum
 from typing import NamedTuple
 
 from coord_client.client import Znode
+from coord_protocol.errors import NoAuth
 from coord_protocol.paths import join, parent_of, split
 
 
@@ -18,6 +19,9 @@ class ChangeKind(Enum):
     ADDED = "added"
     CHANGED = "changed"
     REMOVED = "removed"
+    UNREADABLE = "unreadable"
+    """The znode is left out, but not deleted: the client may not read it, or a map cannot decode it. ADDED follows
+    when it is readable, or REMOVED without an old value when it is deleted."""
     LIVE = "live"
     """The cache is up to date from now on."""
     STALE = "stale"
@@ -41,6 +45,8 @@ class Subtree:
         self._znodes: dict[str, Znode] = {}
         self._names: dict[str, set[str]] = {}
         """Names of the children by parent path; no set is empty."""
+        self.unreadable: set[str] = set()
+        """Paths that the client may not read. They and their descendants are not stored."""
 
     def get(self, path: str) -> Znode | None:
         """Return the znode, or None if it is not stored."""
@@ -64,6 +70,7 @@ class Subtree:
     def put(self, path: str, znode: Znode) -> TreeChange | None:
         """Store a znode that was read. Return None if only the counters in its `Stat` are new."""
         assert self.has_place_for(path), "a znode needs its parent"
+        self.unreadable.discard(path)
         old = self._znodes.get(path)
         if old is not None and znode.stat.mzxid < old.stat.mzxid:
             return None
@@ -77,13 +84,38 @@ class Subtree:
             self._names.setdefault(parent, set()).add(name)
         return TreeChange(ChangeKind.ADDED, path, None, znode)
 
+    def deny(self, path: str) -> list[TreeChange]:
+        """Remove a znode that the client may not read, and its descendants. Return the changes, as `remove` does."""
+        if path in self.unreadable or not self.has_place_for(path):
+            return []
+        changes = [change._replace(kind=ChangeKind.UNREADABLE) for change in self.remove(path)]
+        self.unreadable.add(path)
+        return changes or [TreeChange(ChangeKind.UNREADABLE, path, None, None)]
+
+    def require_readable(self, path: str) -> None:
+        """Raise `NoAuth` if `path` or one of its ancestors is unreadable."""
+        ancestor = path
+        while self.unreadable:
+            if ancestor in self.unreadable:
+                raise NoAuth(ancestor)
+            if ancestor == "/":
+                return
+            ancestor = parent_of(ancestor)
+
     def remove(self, path: str) -> list[TreeChange]:
         """Remove a deleted znode and its descendants. Return the changes, children before their parents."""
-        doomed = [path] if path in self._znodes else []
+        if path in self.unreadable:
+            self.unreadable.remove(path)
+            return [TreeChange(ChangeKind.REMOVED, path, None, None)]
+        if path not in self._znodes:
+            return []
+        below = sorted(each for each in self.unreadable if each.startswith(join(path, "")))
+        changes = [change for each in below for change in self.remove(each)]
+        doomed = [path]
         for each in doomed:  # the list grows during the loop
             doomed += [join(each, name) for name in sorted(self._names.pop(each, ()))]
-        changes = [TreeChange(ChangeKind.REMOVED, each, self._znodes.pop(each), None) for each in reversed(doomed)]
-        if doomed and path != self.root:
+        changes += [TreeChange(ChangeKind.REMOVED, each, self._znodes.pop(each), None) for each in reversed(doomed)]
+        if path != self.root:
             parent, name = split(path)
             siblings = self._names[parent]
             siblings.remove(name)

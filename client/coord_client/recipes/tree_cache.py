@@ -24,7 +24,8 @@ the cache's watch. Several caches do not interfere, because all of them use this
 
 A `Stat` is as of the last read of the znode's data: `cversion`, `pzxid`, `num_children` and `aversion` may be older
 than the children in the cache, because the watch does not report these fields. Znodes that we may not read are left
-out, with their descendants. Curator's `CuratorCache` works in the same way; no data is stored on the servers.
+out, with their descendants: `unreadable` lists them, their change is UNREADABLE, and a lookup raises `NoAuth`. No data
+is stored on the servers.
 """
 
 from __future__ import annotations
@@ -57,6 +58,7 @@ from coord_protocol.paths import join, parent_of
 
 # Concurrent reads. Loading 10,000 znodes over loopback took 0.24 s with 16, 0.17 s with 64, 0.15 s with 256.
 READS_AT_ONCE: Final = 64
+UNREADABLE_PAUSE: Final = 10.0  # seconds between reads of an unreadable znode: no event reports a new ACL
 
 
 class TreeCache:
@@ -94,11 +96,13 @@ class TreeCache:
     # Reads.
 
     def get(self, path: str) -> Znode | None:
-        """Return the cached znode, or None if the cache has none."""
+        """Return the cached znode, or None if the cache has none. Raises `NoAuth` if it is unreadable."""
+        self._subtree.require_readable(path)
         return self._subtree.get(path)
 
     def children(self, path: str) -> list[str]:
-        """Names of the children, sorted; empty if the cache has no such znode."""
+        """Names of the readable children, sorted; empty if the cache has no such znode. Raises `NoAuth` as `get`."""
+        self._subtree.require_readable(path)
         return self._subtree.children(path)
 
     def __iter__(self) -> Iterator[str]:
@@ -109,7 +113,12 @@ class TreeCache:
         return len(self._subtree)
 
     def __contains__(self, path: str) -> bool:
-        return self._subtree.get(path) is not None
+        return self.get(path) is not None
+
+    @property
+    def unreadable(self) -> list[str]:
+        """Paths that exist, but that the client may not read, sorted."""
+        return sorted(self._subtree.unreadable)
 
     @property
     def is_live(self) -> bool:
@@ -134,6 +143,7 @@ class TreeCache:
         than `size` changes behind gets `WatchOverflow`; it can call `changes` again.
         """
         shown = [TreeChange(ChangeKind.ADDED, path, None, self._subtree.get(path)) for path in self._subtree]
+        shown += [TreeChange(ChangeKind.UNREADABLE, path, None, None) for path in self.unreadable]
         async with self._feed.open([*shown, self._liveness()], size) as changes:
             yield changes
 
@@ -194,6 +204,7 @@ class TreeCache:
                 async with anyio.create_task_group() as tasks:
                     self._readings = Readings(tasks, self._read, self._on_loaded, READS_AT_ONCE)
                     tasks.start_soon(self._notice_interruptions, states)
+                    tasks.start_soon(self._retry_unreadable)
                     while await self._follow():
                         self._become(is_live=False)
                     tasks.cancel_scope.cancel()
@@ -210,6 +221,12 @@ class TreeCache:
             if state is not SessionState.CONNECTED:
                 self._is_interrupted = True
                 self._become(is_live=False)
+
+    async def _retry_unreadable(self) -> None:
+        while True:
+            await anyio.sleep(UNREADABLE_PAUSE)
+            for path in self.unreadable:
+                self._want(path)
 
     async def _follow(self) -> bool:
         """Process the events of one watch until it ends. Return False if no new watch should be opened."""
@@ -258,6 +275,11 @@ class TreeCache:
             except SessionExpired:
                 continue
             except CoordError as error:
+                # During entry, the caller gets the error of an unreadable root.
+                if isinstance(error, NoAuth) and (path != self.path or self._opened is None):
+                    for change in self._subtree.deny(path):
+                        self._tell(change)
+                    return
                 assert self._readings is not None, "read outside of the scope"
                 self._readings.fail(error)
                 if not await self._survive(error):
@@ -277,7 +299,7 @@ class TreeCache:
             self._want(join(path, name), is_deep=True)
 
     async def _look(self, path: str, reading: Reading) -> tuple[Znode | None, list[str]]:
-        """Read the znode (None if it is missing or we may not read it) and, if needed, the names of its children."""
+        """Read the znode (None if it is missing) and, if needed, the names of its children."""
         await self._catch_up()
         try:
             znode = await self._client.get(path)
@@ -286,10 +308,6 @@ class TreeCache:
             if (reading.is_deep or is_new) and znode.stat.num_children and self._covers(join(path, "child")):
                 return znode, await self._client.get_children(path)
         except NoNode:
-            return None, []
-        except NoAuth:
-            if path == self.path and self._opened is not None:
-                raise  # during entry: the caller must not take a protected znode for a missing one
             return None, []
         return znode, []
 
@@ -315,7 +333,7 @@ class TreeCache:
     def _hidden_above(self, path: str) -> list[str]:
         """Ancestors of `path` within the cache's subtree that are not cached, from the top down."""
         hidden: list[str] = []
-        while path != self.path and (path := parent_of(path)) not in self:
+        while path != self.path and self._subtree.get(path := parent_of(path)) is None:
             hidden.insert(0, path)
         return hidden
 

@@ -43,13 +43,13 @@ __all__ = [
 ]
 
 class Barrier:
-    """See the module docstring. All methods raise `ConnectionLost` if no server is reached in time."""
+    """See the module docstring. Methods that do not wait raise `ConnectionLost` if no server is reached in time."""
 
     path: str
 
     def __init__(self, client: Client, path: str) -> None: ...
     def create(self) -> None:
-        """Create the barrier if it does not exist. Creates missing parents."""
+        """Create the barrier if it does not exist. Missing parents become containers."""
 
     def remove(self) -> bool:
         """Remove the barrier. Return False if it did not exist.
@@ -145,8 +145,7 @@ class DoubleBarrier:
     def __enter__(self) -> None:
         """Return when `count` participants have entered.
 
-        Raises `LockTimeout`, and `ConnectionLost` or `SessionExpired` if no server is reached. After an error, we are
-        not a participant."""
+        Raises `LockTimeout`. After an error, we are not a participant."""
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
@@ -186,7 +185,7 @@ class Election:
         """`with election.watch_leader() as leaders: for leader in leaders: …`
 
         Yields the current leader and then each new one; None while there is no leader. A leader that leads only for a
-        short time may be skipped. Raises `SessionExpired` when the session expires."""
+        short time may be skipped. Continues through connection loss and session expiry."""
 
 class Held:
     """A right that this client holds."""
@@ -383,8 +382,8 @@ class LockingQueue:
     def take(self, *, timeout: float | None = None) -> AbstractContextManager[Item]:
         """`with queue.take() as item: …`: take the first free item.
 
-        Raises `LockTimeout` if no item was free for `timeout` seconds (0: do not wait), and `ConnectionLost`; we hold
-        nothing then. On exit, raises `LockLost` if we no longer hold the item."""
+        Raises `LockTimeout` if no item was free for `timeout` seconds (0: do not wait, may raise `ConnectionLost`); we
+        hold nothing then. On exit, raises `LockLost` if we no longer hold the item."""
 
 class Party:
     """See the module docstring. `shallow`: store the member's name in the znode's name."""
@@ -406,8 +405,8 @@ class Party:
     def watch_members(self) -> AbstractContextManager[Iterator[frozenset[Member]]]:
         """`with party.watch_members() as views: for members in views: …`
 
-        Yields the current members, and again after each change. Changes in quick succession may be combined. Raises
-        `ConnectionLost` if a read reaches no server within the client's `retry_timeout`."""
+        Yields the current members, and again after each change. Changes in quick succession may be combined. Continues
+        through connection loss and session expiry."""
 
 class Queue:
     """See the module docstring."""
@@ -500,10 +499,13 @@ class ServiceRegistry:
         process. Raises `ConnectionLost`, `SessionExpired`."""
 
     def names(self) -> list[str]:
-        """Names of all services that were ever registered, sorted. They may have no instance now."""
+        """Names of all services in the registry, sorted. A name stays for some time after its last instance."""
 
     def instances(self, name: str) -> list[Service]:
         """All current instances, sorted by id, including disabled ones. One read per instance: to poll, use `watch`."""
+
+    def refused(self, name: str) -> dict[str, bytes]:
+        """Data of the znodes that are not valid instances, by id."""
 
     def watch(self, name: str) -> AbstractContextManager[Iterator[list[Service]]]:
         """`with registry.watch(name) as changes: for instances in changes: …`
@@ -529,16 +531,20 @@ class TreeCache:
         on_change: Callable[[TreeChange], None] | None = None,
     ) -> None: ...
     def get(self, path: str) -> Znode | None:
-        """Return the cached znode, or None if the cache has none."""
+        """Return the cached znode, or None if the cache has none. Raises `NoAuth` if it is unreadable."""
 
     def children(self, path: str) -> list[str]:
-        """Names of the children, sorted; empty if the cache has no such znode."""
+        """Names of the readable children, sorted; empty if the cache has no such znode. Raises `NoAuth` as `get`."""
 
     def __iter__(self) -> Iterator[str]:
         """Iterate over the current paths, parents before children, siblings by name."""
 
     def __len__(self) -> int: ...
     def __contains__(self, path: str) -> bool: ...
+    @property
+    def unreadable(self) -> list[str]:
+        """Paths that exist, but that the client may not read, sorted."""
+
     @property
     def is_live(self) -> bool:
         """Whether the watch is active and all changes missed before have been read."""

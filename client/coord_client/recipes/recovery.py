@@ -1,0 +1,81 @@
+"""Waits and deletions of recipes that continue through lost connections and expired sessions."""
+
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Final, TypeVar
+
+import anyio
+
+from coord_client.client import Client
+from coord_client.recipes.background import RETRY_PAUSE
+from coord_client.session import SessionState
+from coord_client.watches import Change
+from coord_protocol.errors import (
+    ClientClosed,
+    ConnectionLost,
+    CoordError,
+    NoNode,
+    NotReadOnly,
+    RequestTimeout,
+    SessionExpired,
+    SessionMoved,
+    ThrottledOp,
+)
+
+T = TypeVar("T")
+
+CLEAN_UP_TIMEOUT: Final = 1.0  # seconds that the caller waits for a deletion; then it continues in the background
+_TEMPORARY: Final = (ConnectionLost, NotReadOnly, RequestTimeout, SessionExpired, SessionMoved, ThrottledOp)
+
+
+async def persistently(operation: Callable[[], Awaitable[T]]) -> T:
+    """Repeat the operation after each temporary error, without a time limit. It must be harmless if applied twice."""
+    while True:
+        try:
+            return await operation()
+        except SessionExpired:
+            continue
+        except _TEMPORARY:
+            await anyio.sleep(RETRY_PAUSE)
+
+
+async def forever(operation: Callable[[], Awaitable[None]]) -> None:
+    """Repeat the operation until the client is closed, also after errors that only an operator can repair."""
+    while True:
+        try:
+            await persistently(operation)
+        except ClientClosed:
+            return
+        except CoordError:
+            await anyio.sleep(RETRY_PAUSE)
+
+
+async def clean_up(client: Client, delete: Callable[[], Awaitable[None]]) -> None:
+    """Run `delete` now if possible, otherwise in the background as soon as possible. Never raises.
+
+    A permanent error ends the attempts: the znode is deleted already, or this client may not delete it.
+    """
+
+    async def later() -> None:
+        with suppress(CoordError):
+            await persistently(delete)
+
+    if client.state is SessionState.CONNECTED:
+        try:
+            with anyio.move_on_after(CLEAN_UP_TIMEOUT, shield=True), suppress(*_TEMPORARY):
+                await delete()
+                return
+        except CoordError:
+            return
+    client.start_soon(later)
+
+
+async def children_and_watch(client: Client, path: str) -> tuple[list[str], Change]:
+    """Like `Client.get_children_and_watch`, but if `path` does not exist, watch for its creation."""
+    while True:
+        with suppress(NoNode):
+            return await client.get_children_and_watch(path)
+        stat, change = await client.exists_and_watch(path)
+        if stat is None:
+            return [], change
+        change.cancel()
