@@ -308,8 +308,8 @@ def test_loss_during_exit_does_not_interrupt_the_exit() -> None:
     scope = Scope(portal, right)
     scope.enter()
 
-    portal.post(lambda: time.sleep(0.1))
-    portal.post(right.scope.cancel)
+    portal.loop.post(lambda: time.sleep(0.1))
+    portal.loop.post(right.scope.cancel)
     scope.leave(None)
 
     assert right.is_left

@@ -49,7 +49,7 @@ from typing import Any
 
 import coord_client
 from coord_client.sync.facade import ClientFacade, mirrored
-from coord_client.sync.portal import ScopeEnded
+from coord_client.sync.portal import ScopeEnded, the_portal
 
 __all__ = coord_client.__all__ + ["ScopeEnded"]  # noqa: RUF005  (linters understand only this form)
 
@@ -59,7 +59,7 @@ def connect(hosts: str, **options: Any) -> ClientFacade:
 
     It is closed by `close()`, at the end of `with connect(…) as client`, or at the interpreter's exit.
     """
-    return ClientFacade.opened(coord_client.connect(hosts, **options))
+    return ClientFacade.opened(coord_client.connect(hosts, **options), the_portal())
 
 
 def __getattr__(name: str) -> Any:

@@ -66,9 +66,8 @@ class ClientFacade(Facade):
     __slots__ = ()
 
     @classmethod
-    def opened(cls, manager: AbstractAsyncContextManager[Any]) -> Self:
-        """Enter `manager` and return its client."""
-        portal = the_portal()
+    def opened(cls, manager: AbstractAsyncContextManager[Any], portal: Portal) -> Self:
+        """Enter `manager` in the loop of `portal`, and return its client."""
         scope = Scope(portal, manager, is_client=True)
         facade: Self = in_front_of(scope.enter(), portal)
         facade._scopes.append(scope)

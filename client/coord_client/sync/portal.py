@@ -1,10 +1,9 @@
 """The event loop that all threads share: they send calls to it, and wait for the results.
 
     thread   Portal.call(function) ──► the queue of calls ──► the loop runs it, as a task if it has to wait
-             waits on a lock       ◄── result or error    ◄──
+             waits on a latch      ◄── result or error    ◄──
 
-The portal is a daemon thread with an asyncio loop, so that trio is not required. It starts at the first use and stops
-at the interpreter's exit, after all clients were closed. Calls that arrive while the loop is busy share one wake-up.
+The portal of a process starts at the first use and stops at the interpreter's exit, after all clients were closed.
 anyio's portal does the same at nearly twice the cost per call: it creates a cancel scope, a `concurrent.futures.Future`
 and a wake-up for each.
 
@@ -18,17 +17,16 @@ the next `connect` in the child starts a new portal.
 
 from __future__ import annotations
 
-import asyncio
 import atexit
 import os
 import sys
 import threading
-from collections import deque
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, Final
 
 import anyio
 
+from coord_client.sync.loop import AsyncioLoop, Latch, Loop
 from coord_protocol.errors import LocalProtocolError
 
 if TYPE_CHECKING:
@@ -52,6 +50,10 @@ class ScopeEnded(BaseException):
     Do not catch it: the `with` replaces it by the reason, such as `LockLost`, or swallows it if there is none. It is
     not an `Exception`, like other cancellations, so that a loop that catches errors and continues does not run forever.
     """
+
+
+class Interrupted(BaseException):
+    """A call was cancelled, by `Portal.interrupt` or by the end of the event loop."""
 
 
 class Caller:
@@ -79,13 +81,10 @@ class Caller:
                 return scope
         return None
 
-    def told(self, error: BaseException) -> BaseException:
-        """Convert an error for the thread: a cancellation becomes `ScopeEnded` of the scope that caused it."""
-        if isinstance(error, asyncio.CancelledError):
-            scope = self.ended_scope()
-            if scope is not None:
-                return scope.ended()
-        return error
+    def cancellation(self) -> BaseException:
+        """Return the exception for a cancelled call: `ScopeEnded` if the end of a scope caused it."""
+        scope = self.ended_scope()
+        return Interrupted() if scope is None else scope.ended()
 
 
 class Call:
@@ -102,17 +101,16 @@ class Call:
         "is_done",
         "leaves",
         "result",
-        "task",
     )
 
-    def __init__(self, caller: Caller, start: Callable[[Call], object], *, leaves: Scope | None = None) -> None:
+    def __init__(
+        self, caller: Caller, done: Latch, start: Callable[[Call], object], *, leaves: Scope | None = None
+    ) -> None:
         """`start` is called in the loop. It finishes the call, or starts a task that does."""
         self.caller = caller
         self.leaves = leaves
         """Scope that this call leaves, if any. Such a call is started even if it is cancelled."""
         self._start = start
-        self.task: asyncio.Task[None] | None = None
-        """Reference to the task, as asyncio itself keeps none."""
         self.cancel_scope: anyio.CancelScope | None = None
         """Cancel scope of the task's work. Unlike `Task.cancel`, it respects shields, which protect clean-up."""
         self.is_begun = False
@@ -120,8 +118,7 @@ class Call:
         self.is_done = False
         self.result: Any = None
         self.error: BaseException | None = None
-        self._done = threading.Lock()
-        self._done.acquire()
+        self._done = done
 
     def begin(self) -> None:
         """Start the call, unless it was started before."""
@@ -140,7 +137,7 @@ class Call:
 
     def fail(self, error: BaseException) -> None:
         """Wake the thread with an error. A cancellation is reported as the end of the scope that caused it."""
-        self.error = self.caller.told(error)
+        self.error = self.caller.cancellation() if isinstance(error, anyio.get_cancelled_exc_class()) else error
         self.is_done = True
         self._done.release()
 
@@ -151,7 +148,7 @@ class Call:
             self.cancel_scope.cancel()
         elif not self.is_begun and self.leaves is None:
             self.is_begun = True
-            self.fail(asyncio.CancelledError())
+            self.fail(self.caller.cancellation())
 
     def interrupt(self) -> None:
         """Cancel the call after Ctrl-C, possibly before it was handed over."""
@@ -175,22 +172,16 @@ class Call:
 
 
 class Portal:
-    """The event loop's thread and its queue of calls, see the module's docstring."""
+    """Entry to an event loop for threads, see the module's docstring."""
 
-    def __init__(self) -> None:
-        self.scopes: set[Scope] = set()
-        """All open scopes."""
+    def __init__(self, loop: Loop) -> None:
+        self.loop = loop
+        self.scopes: dict[Scope, None] = {}
+        """All open scopes, in the order of entry."""
         self._refusal: str | None = None
         """Reason why calls are refused; None while they are accepted."""
         self._is_stopped = False
-        self._calls: deque[Call] = deque()
-        self._is_awake = False
         self._callers = threading.local()
-        self._wake = asyncio.Event()
-        self._started = threading.Event()
-        self._thread = threading.Thread(target=self._run, name="coord_client.sync", daemon=True)
-        self._thread.start()
-        self._started.wait()
 
     # For threads.
 
@@ -207,9 +198,9 @@ class Portal:
                     result.close()  # else Python warns that the coroutine was never awaited
                 call.fail(ended.ended())
             else:
-                call.task = self._loop.create_task(call.run(result))
+                self.loop.spawn(call.run, result)
 
-        return self.ask(Call(caller, start))
+        return self.ask(Call(caller, self.loop.new_latch(), start))
 
     def ask(self, call: Call) -> Any:
         """Submit a call of the current thread, and wait for its result."""
@@ -237,7 +228,7 @@ class Portal:
             raise SystemExit(_STOPPED)
         if self._refusal is not None:
             raise LocalProtocolError(self._refusal)
-        if threading.get_ident() == self._thread.ident:
+        if self.loop.is_current():
             raise LocalProtocolError(_INSIDE)
 
     def caller(self) -> Caller:
@@ -252,11 +243,7 @@ class Portal:
         """Cancel the call that another thread waits for, if any."""
         call = caller.call
         if call is not None:
-            self.post(call.cancel)
-
-    def post(self, function: Callable[[], object]) -> None:
-        """Schedule a function in the loop, without waiting."""
-        self._loop.call_soon_threadsafe(function)
+            self.loop.post(call.cancel)
 
     @property
     def is_usable(self) -> bool:
@@ -265,53 +252,32 @@ class Portal:
 
     def _submit_and_wait(self, call: Call) -> None:
         try:
-            self._calls.append(call)
-            # The loop clears the flag before it reads the queue: if the flag is set, it will see this call.
-            if not self._is_awake:
-                self._is_awake = True
-                self.post(self._wake.set)
+            self.loop.post(call.begin)
             call.wait()
         except BaseException:
             # Ctrl-C can come at any point here, also after the wait. Only `is_done` is reliable.
             if not call.is_done:
-                self.post(call.interrupt)
+                self.loop.post(call.interrupt)
                 call.wait()
             raise
-
-    # In the loop.
-
-    def _run(self) -> None:
-        with asyncio.Runner() as runner:
-            self._loop = runner.get_loop()
-            self._started.set()
-            runner.run(self._serve())
-
-    async def _serve(self) -> None:
-        """Start calls until stopped. This is a task, not a callback, as anyio needs a task to detect the loop."""
-        while not self._is_stopped:
-            self._wake.clear()
-            self._is_awake = False
-            while self._calls:
-                self._calls.popleft().begin()
-            await self._wake.wait()
-        clients = [scope for scope in self.scopes if scope.is_client]
-        for scope in clients:
-            scope.left.set()
-        tasks = [scope.task for scope in clients if scope.task is not None]
-        if tasks:
-            await asyncio.wait(tasks, timeout=STOP_TIMEOUT)
-        for scope in self.scopes:
-            scope.left.set()
 
     # Exit and fork.
 
     def stop(self) -> None:
-        """Close all clients at the interpreter's exit, so that their sessions do not stay until their timeouts."""
-        if self._refusal is None:
-            self._refusal = _STOPPED
-            self._is_stopped = True
-            self.post(self._wake.set)
-            self._thread.join(2 * STOP_TIMEOUT)
+        """Refuse all calls, at the interpreter's exit."""
+        self._refusal = _STOPPED
+        self._is_stopped = True
+
+    async def close_scopes(self) -> None:
+        """Close all clients, so that their sessions do not stay until their timeouts. Then end all other scopes."""
+        clients = [scope for scope in self.scopes if scope.is_client]
+        for scope in clients:
+            scope.left.set()
+        with anyio.move_on_after(STOP_TIMEOUT):
+            for scope in clients:
+                await scope.closed.wait()
+        for scope in self.scopes:
+            scope.left.set()
 
     def abandon(self, process: int) -> None:
         """Refuse all calls in a child process, after a fork of `process`."""
@@ -329,11 +295,18 @@ def the_portal() -> Portal:
     global _portal  # noqa: PLW0603  (one per process is the point)
     with _starting:
         if _portal is None:
-            _portal = Portal()
-            atexit.register(_portal.stop)
+            loop = AsyncioLoop()
+            _portal = Portal(loop)
+            atexit.register(_stop, _portal, loop)
             if (finalizers := sys.modules.get("multiprocessing.util")) is not None:
-                finalizers.Finalize(None, _portal.stop, exitpriority=0)  # its processes exit without atexit
+                finalizers.Finalize(None, _stop, (_portal, loop), exitpriority=0)  # its processes exit without atexit
         return _portal
+
+
+def _stop(portal: Portal, loop: AsyncioLoop) -> None:
+    if portal.is_usable:
+        portal.stop()
+        loop.stop(portal.close_scopes, 2 * STOP_TIMEOUT)
 
 
 def _after_fork_in_child() -> None:

@@ -8,13 +8,13 @@ context stays open: a lock's znode is not deleted while its body still runs.
 
 from __future__ import annotations
 
-import asyncio
 from contextlib import AbstractAsyncContextManager
 from typing import Any
 
 import anyio
 import anyio.lowlevel
 
+from coord_client.signals import Event, new_event
 from coord_client.sync.portal import Call, Caller, Portal, ScopeEnded
 
 
@@ -24,12 +24,15 @@ class Scope:
     A client's context belongs to no thread: all threads may use the client, and any may close it.
     """
 
+    left: Event
+    """Set when the thread leaves. Like `closed`, it is created in the loop."""
+    closed: Event
+    """Set when the context's exit has finished, or its entry has failed."""
+
     def __init__(self, portal: Portal, manager: AbstractAsyncContextManager[Any], *, is_client: bool = False) -> None:
         self.is_client = is_client
         self.has_ended = False
         """True if the context was cancelled; in async code, the body would be cancelled then."""
-        self.left = asyncio.Event()
-        self.task: asyncio.Task[None] | None = None
         self._portal = portal
         self._cancel_scope: anyio.CancelScope | None = None
         self._manager = manager
@@ -46,7 +49,7 @@ class Scope:
     def enter(self) -> Any:
         """Enter the context and return its value."""
         caller = self._portal.caller()
-        entering = Call(caller, self._start)
+        entering = Call(caller, self._portal.loop.new_latch(), self._start)
         try:
             value = self._portal.ask(entering)
             if not self.is_client:
@@ -55,7 +58,7 @@ class Scope:
             return value
         except BaseException:
             if entering.is_done and entering.error is None:  # Ctrl-C came after the entry, but before this line
-                self._portal.post(self.left.set)
+                self._portal.loop.post(self.left.set)
             raise
 
     def leave(self, error: BaseException | None) -> bool:
@@ -68,7 +71,9 @@ class Scope:
             return False
         if self._caller is not None and self in self._caller.scopes:
             self._caller.scopes.remove(self)
-        leaving = Call(self._portal.caller(), lambda call: self._leave(call, error), leaves=self)
+        leaving = Call(
+            self._portal.caller(), self._portal.loop.new_latch(), lambda call: self._leave(call, error), leaves=self
+        )
         is_swallowed: bool = self._portal.ask(leaving)
         return is_swallowed
 
@@ -82,16 +87,17 @@ class Scope:
         ended = entering.caller.ended_scope()
         if ended is not None:
             raise ended.ended()
-        self._portal.scopes.add(self)
-        self.task = entering.task = asyncio.get_running_loop().create_task(self._run(entering))
+        self.left, self.closed = new_event(), new_event()
+        self._portal.scopes[self] = None
+        self._portal.loop.spawn(self._run, entering)
 
     def _leave(self, leaving: Call, error: BaseException | None) -> None:
-        if self.task is None or self.task.done():
+        if self not in self._portal.scopes:
             self._tell(leaving)
             return
         self._error = error
         self._leaving = leaving
-        leaving.task, leaving.cancel_scope = self.task, self._cancel_scope
+        leaving.cancel_scope = self._cancel_scope
         has_outer_ended = leaving.caller.ended_scope() is not None and not self.is_client
         if has_outer_ended or leaving.is_cancelled:
             leaving.cancel()
@@ -106,12 +112,12 @@ class Scope:
                 self._value = await self._manager.__aenter__()
             except BaseException as error:
                 entering.fail(error)
-                self._portal.scopes.discard(self)
-                return
-            entering.finish(self._value)
-            await self._stay()
-            self._outcome = await self._exit(await self._error_to_leave_with())
-        self._portal.scopes.discard(self)
+            else:
+                entering.finish(self._value)
+                await self._stay()
+                self._outcome = await self._exit(await self._error_to_leave_with())
+        del self._portal.scopes[self]
+        self.closed.set()
         if self._leaving is not None:
             self._tell(self._leaving)
 
@@ -119,7 +125,7 @@ class Scope:
         """Wait until the thread leaves; a client's context also ends when it is cancelled."""
         try:
             await self.left.wait()
-        except asyncio.CancelledError as cancelled:
+        except anyio.get_cancelled_exc_class() as cancelled:
             self.has_ended = True
             if self.is_client:
                 self._error = cancelled
@@ -134,7 +140,7 @@ class Scope:
         if isinstance(self._error, ScopeEnded):
             try:
                 await anyio.lowlevel.checkpoint_if_cancelled()
-            except asyncio.CancelledError as cancelled:
+            except anyio.get_cancelled_exc_class() as cancelled:
                 return cancelled
         return self._error
 

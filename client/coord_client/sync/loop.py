@@ -1,0 +1,110 @@
+"""The event loop behind a portal: its interface, and the default implementation.
+
+The default is a daemon thread with an asyncio loop, so that trio is not required. A simulator can provide a loop that
+runs the threads in lock-step with its own tasks.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections import deque
+from collections.abc import Callable, Coroutine
+from typing import Any, Protocol
+
+
+class Latch(Protocol):
+    """Signal from the loop to one thread. It is closed at first, and is released once."""
+
+    def acquire(self) -> object:
+        """Block the calling thread until the latch is released."""
+
+    def release(self) -> None:
+        """Let the thread continue. The loop calls this, possibly before the thread calls `acquire`."""
+
+
+class Loop(Protocol):
+    """Event loop of asyncio or trio that runs the calls of threads."""
+
+    def post(self, function: Callable[[], object]) -> None:
+        """Run `function` soon in a task of the loop, after all functions posted earlier. Thread-safe."""
+
+    def spawn(self, function: Callable[..., Coroutine[Any, Any, None]], *args: Any) -> None:
+        """Start a top-level task. Only code in the loop may call this."""
+
+    def new_latch(self) -> Latch:
+        """Return a closed latch for the calling thread. Threads wait for the loop in no other way."""
+
+    def is_current(self) -> bool:
+        """Return whether the calling thread runs the loop."""
+
+
+class AsyncioLoop:
+    """`Loop` in a daemon thread. Functions that are posted while it is busy share one wake-up."""
+
+    def __init__(self) -> None:
+        self._posted: deque[Callable[[], object]] = deque()
+        self._tasks: set[asyncio.Task[None]] = set()
+        """References to the running tasks, as asyncio itself keeps none."""
+        self._last: Callable[[], Coroutine[Any, Any, None]] | None = None
+        """Function that runs before the loop ends; None until `stop` is called."""
+        self._is_awake = False
+        self._wake = asyncio.Event()
+        self._started = threading.Event()
+        self._thread = threading.Thread(target=self._run, name="coord_client.sync", daemon=True)
+        self._thread.start()
+        self._started.wait()
+
+    def post(self, function: Callable[[], object]) -> None:
+        """See `Loop.post`."""
+        self._posted.append(function)
+        # The loop clears the flag before it reads the queue: if the flag is set, it will see this function.
+        if not self._is_awake:
+            try:
+                self._is_awake = True
+                self._loop.call_soon_threadsafe(self._wake.set)
+            except BaseException:  # Ctrl-C: the next call must wake the loop
+                self._is_awake = False
+                raise
+
+    def spawn(self, function: Callable[..., Coroutine[Any, Any, None]], *args: Any) -> None:
+        """See `Loop.spawn`."""
+        self._tasks.add(self._loop.create_task(self._run_task(function, args)))
+
+    def new_latch(self) -> Latch:
+        """See `Loop.new_latch`."""
+        latch = threading.Lock()
+        latch.acquire()
+        return latch
+
+    def is_current(self) -> bool:
+        """See `Loop.is_current`."""
+        return threading.get_ident() == self._thread.ident
+
+    def stop(self, last: Callable[[], Coroutine[Any, Any, None]], timeout: float) -> None:
+        """Run `last` in the loop, and then cancel all tasks. Wait at most `timeout` seconds for the thread's end."""
+        self.post(lambda: setattr(self, "_last", last))
+        self._thread.join(timeout)
+
+    def _run(self) -> None:
+        with asyncio.Runner() as runner:
+            self._loop = runner.get_loop()
+            self._started.set()
+            runner.run(self._serve())
+
+    async def _serve(self) -> None:
+        """Run posted functions. This is a task, not a callback, as anyio needs a task to detect the loop."""
+        while self._last is None:
+            await self._wake.wait()
+            self._wake.clear()
+            self._is_awake = False
+            while self._posted:
+                self._posted.popleft()()
+        await self._last()
+
+    async def _run_task(self, function: Callable[..., Coroutine[Any, Any, None]], args: tuple[Any, ...]) -> None:
+        # Not `add_done_callback`: it costs one more turn of the loop per call.
+        try:
+            await function(*args)
+        finally:
+            self._tasks.discard(asyncio.current_task(self._loop))
