@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 import anyio
 
 from coord_client.client import Client
+from coord_client.client_tasks import client_tasks
 from coord_client.dialing import dial_tcp
 from coord_client.host_provider import HostProvider, parse_hosts
 from coord_client.session import Dial, Session
@@ -82,29 +83,10 @@ async def connect(
         tls=tls,
         accepts_read_only=read_only,
     )
-    try:
-        async with anyio.create_task_group() as tasks:
-            # Shielded: the session is closed also if the scope is cancelled, so that its locks are released at once.
-            background = anyio.CancelScope(shield=True)
-            tasks.start_soon(_run, session, background)
-            client = Client(session, tasks, chroot, name, acl)
-            try:
-                await _first_connection(client, hosts, session.connect_timeout)
-                yield client
-            finally:
-                await session.close()
-                background.cancel()
-                tasks.cancel_scope.cancel()
-    except BaseExceptionGroup as group:
-        # Our task group made this exception group. The caller expects the single error that ended its scope.
-        if len(group.exceptions) == 1:
-            raise group.exceptions[0] from None
-        raise
-
-
-async def _run(session: Session, scope: anyio.CancelScope) -> None:
-    with scope:
-        await session.run()
+    async with client_tasks(session) as tasks:
+        client = Client(session, tasks, chroot, name, acl)
+        await _first_connection(client, hosts, session.connect_timeout)
+        yield client
 
 
 async def _first_connection(client: Client, hosts: str, patience: float) -> None:

@@ -43,6 +43,7 @@ from typing import TYPE_CHECKING, Final, Literal, overload
 
 import anyio
 
+from coord_client.body import TaskBody
 from coord_client.connection import ANSWER_OFFSET, Request
 from coord_client.session import SessionState
 from coord_client.signals import new_event
@@ -257,6 +258,7 @@ class LeaseKeeper:
 
     @asynccontextmanager
     async def _hold(self, take: Callable[[], Awaitable[Lease]]) -> AsyncIterator[Lease]:
+        body = TaskBody.of_right()
         lease = await take()
         lost = None
         try:
@@ -265,7 +267,7 @@ class LeaseKeeper:
             if not self._is_running:
                 self._is_running = True
                 self._client.start_soon(self._keep_all_alive)
-            with lease._validity.scope:
+            with body.within(lease._validity.scope):
                 yield lease
             lost = lease._validity.lost
         finally:

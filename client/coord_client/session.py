@@ -317,6 +317,8 @@ class Session:
         connection = self._connection
         self._connection = None
         self.is_closed = True
+        for validity in self._tenures:  # first: the request passes their locks to other clients
+            validity.end("the client was closed")
         if connection is not None:
             request = Request(OpCode.CLOSE_SESSION, b"")
             done = request.done = self._new_event()
@@ -326,8 +328,6 @@ class Session:
                 await done.wait()
         failure = ClientClosed()
         self.watches.fail(failure)
-        for validity in self._tenures:
-            validity.end("the client was closed")
         for box in self._observers:
             box.close()
         self._announce()

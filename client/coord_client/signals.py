@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections import deque
+from types import ModuleType
 from typing import Generic, Protocol, Self, TypeVar
 
 import anyio
@@ -21,13 +22,18 @@ class Event(Protocol):
         """Wait until the event is set."""
 
 
+def running_trio() -> ModuleType | None:
+    """Return the module `trio` if it runs the current event loop, else None."""
+    trio = sys.modules.get("trio")
+    return trio if trio is not None and trio.lowlevel.in_trio_run() else None
+
+
 def event_class() -> type[Event]:
     """Return the event class of the running loop.
 
     Not `anyio.Event`: every request waits for an event, and the wrapper costs 4 µs on trio and 6 µs on asyncio per use.
     """
-    trio = sys.modules.get("trio")
-    if trio is not None and trio.lowlevel.in_trio_run():
+    if (trio := running_trio()) is not None:
         event: type[Event] = trio.Event
         return event
     import asyncio  # noqa: PLC0415  (a trio program need not load it)

@@ -10,9 +10,9 @@ import asyncio
 import inspect
 import queue
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager
 from typing import TYPE_CHECKING, Any, cast
 
 import anyio
@@ -20,7 +20,7 @@ import anyio
 import coord_client.sync
 from coord_client.sync import recipes
 from coord_client.sync.facade import Facade
-from coord_client.sync.portal import Caller, the_portal
+from coord_client.sync.portal import the_portal
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -71,18 +71,23 @@ class _Thread:
 
     def __init__(self) -> None:
         self._work: queue.SimpleQueue[tuple[Callable[[], Any], Future[Any]] | None] = queue.SimpleQueue()
-        self._caller: Caller | None = None
         self._thread = threading.Thread(target=self._run, daemon=True)
         self._thread.start()
 
     def _run(self) -> None:
-        self._caller = the_portal().caller()
+        # All functions run during the entry of this statement. So they are the body of each scope that they enter.
+        with self._serving():
+            pass
+
+    @contextmanager
+    def _serving(self) -> Iterator[None]:
         while (work := self._work.get()) is not None:
             function, future = work
             try:
                 future.set_result(function())
             except BaseException as error:
                 future.set_exception(error)
+        yield
 
     async def call(self, function: Callable[[], Any]) -> Any:
         future: Future[Any] = Future()
@@ -95,8 +100,7 @@ class _Thread:
                 raise
             with anyio.CancelScope(shield=True):
                 while not waiter.done():
-                    assert self._caller is not None, "cancelled before its thread has begun"
-                    the_portal().interrupt(self._caller)
+                    the_portal().interrupt(self._thread)
                     await asyncio.wait([waiter], timeout=INTERRUPT_INTERVAL)
             waiter.exception()  # asyncio warns about exceptions that are never retrieved
             raise

@@ -7,6 +7,7 @@ from typing import Final
 import anyio
 
 from coord_client.client import Client
+from coord_protocol.errors import ClientClosed
 
 # Seconds before a failed request is repeated, so that a permanent failure does not use a full core.
 RETRY_PAUSE: Final = 0.5
@@ -17,8 +18,10 @@ async def running(client: Client, work: Callable[[], Awaitable[None]]) -> AsyncI
     """Run `work` in the client's task group while the scope is open. On exit, cancel it and wait until it has ended.
 
     This is not a task group around the body, because a task group would wrap the exceptions of the body in an exception
-    group. So `work` must handle its own errors.
+    group. So `work` must handle its own errors. Raises `ClientClosed`.
     """
+    if client.session.is_closed:
+        raise ClientClosed(definite=True)
     scope = anyio.CancelScope()
     ended = anyio.Event()
 

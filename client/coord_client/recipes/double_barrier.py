@@ -30,6 +30,7 @@ from typing import Final
 
 import anyio
 
+from coord_client.body import TaskBody
 from coord_client.client import Client
 from coord_client.recipes.contenders import ContenderNode
 from coord_client.recipes.holding import SingleEntry
@@ -80,10 +81,15 @@ class DoubleBarrier:
     @asynccontextmanager
     async def _take_part(self) -> AsyncIterator[None]:
         claim = ContenderNode(self._client, self.path, self._client.session.unique_name(), self.name, sequence=False)
+        body = TaskBody.of_right()
         lost = None
         try:
             members, validity = await self._enter(claim)
-            with self._client.session.guarding(validity, claim.session_id), claim.telling(validity.end), validity.scope:
+            with (
+                self._client.session.guarding(validity, claim.session_id),
+                claim.telling(validity.end),
+                body.within(validity.scope),
+            ):
                 yield
             lost = validity.lost
             if lost is None:

@@ -17,6 +17,7 @@ from typing import Final, Generic, TypeVar
 
 import anyio
 
+from coord_client.body import TaskBody
 from coord_client.client import Client
 from coord_client.recipes.contenders import ContenderNode
 from coord_client.transaction import Check
@@ -107,13 +108,18 @@ async def holding(
     if not 0 <= margin <= LONGEST_MARGIN * client.session.timeout:
         longest = LONGEST_MARGIN * client.session.timeout
         raise LocalProtocolError(f"a margin of {margin:g} s: with this session it can be from 0 to {longest:g} s")
+    body = TaskBody.of_right()
     lost = None
     try:
         await win()
         validity = ValidityScope(client.session_deadline, margin=margin)
         held = held_from(claim, validity)
         try:
-            with client.session.guarding(validity, claim.session_id), claim.telling(validity.end), validity.scope:
+            with (
+                client.session.guarding(validity, claim.session_id),
+                claim.telling(validity.end),
+                body.within(validity.scope),
+            ):
                 yield held
             lost = validity.lost
         finally:

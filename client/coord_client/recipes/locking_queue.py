@@ -32,6 +32,7 @@ from functools import partial
 
 import anyio
 
+from coord_client.body import TaskBody
 from coord_client.client import Client
 from coord_client.recipes.contenders import ContenderNode
 from coord_client.recipes.lock import Lock
@@ -187,6 +188,7 @@ class LockingQueue:
         Raises `LockTimeout` if no item was free for `timeout` seconds (0: do not wait, may raise `ConnectionLost`); we
         hold nothing then. On exit, raises `LockLost` if we no longer hold the item.
         """
+        body = TaskBody.of_right()
         search = _Search()
         lost = None
         try:
@@ -198,7 +200,7 @@ class LockingQueue:
                 with (
                     self._client.session.guarding(validity, claim.session_id),
                     claim.telling(item._on_touched),
-                    validity.scope,
+                    body.within(validity.scope),
                 ):
                     yield item
                 if not item.is_over:

@@ -25,7 +25,7 @@ Recipes: `from coord_client.sync.recipes import …`, or the client's methods.
 Threads cannot be cancelled. When a lock is lost inside its `with`, the async client cancels the body, but a thread that
 computes, or waits for something else, continues. It learns of the loss in these ways:
 
-    every blocking call        raises `ScopeEnded` at once, in the thread that is in the scope, also if it was waiting
+    every blocking call        raises `ScopeEnded` at once, if it comes from the `with` block, also if it was waiting
                                already. Do not catch it: the `with` replaces it by the reason, `LockLost`
     the end of the `with`      raises `LockLost`
     `held.check()`             raises `LockLost`. Call it before each step that must not be done twice

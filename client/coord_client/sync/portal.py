@@ -22,11 +22,12 @@ import os
 import sys
 import threading
 from collections.abc import Awaitable, Callable
+from types import FrameType
 from typing import TYPE_CHECKING, Any, Final
 
 import anyio
 
-from coord_client.sync.loop import AsyncioLoop, Latch, Loop
+from coord_client.sync.loop import AsyncioLoop, Loop
 from coord_protocol.errors import LocalProtocolError
 
 if TYPE_CHECKING:
@@ -45,7 +46,7 @@ _INSIDE: Final = (
 
 
 class ScopeEnded(BaseException):
-    """A `with` that this thread is in has ended, for example because a lock was lost.
+    """A `with` around this call has ended, for example because a lock was lost.
 
     Do not catch it: the `with` replaces it by the reason, such as `LockLost`, or swallows it if there is none. It is
     not an `Exception`, like other cancellations, so that a loop that catches errors and continues does not run forever.
@@ -56,44 +57,13 @@ class Interrupted(BaseException):
     """A call was cancelled, by `Portal.interrupt` or by the end of the event loop."""
 
 
-class Caller:
-    """State of one thread that uses the portal."""
-
-    __slots__ = ("call", "scopes")
-
-    def __init__(self) -> None:
-        self.call: Call | None = None
-        """Call that the thread waits for."""
-        self.scopes: list[Scope] = []
-        """Scopes that the thread is in, the innermost last."""
-
-    def scope_has_ended(self, scope: Scope) -> None:
-        """Wake the thread, unless it is already leaving that scope or closing the client."""
-        call = self.call
-        if call is None or call.leaves is scope or (call.leaves is not None and call.leaves.is_client):
-            return
-        call.cancel()
-
-    def ended_scope(self) -> Scope | None:
-        """Return a scope that has ended while the thread is still in it, or None."""
-        for scope in self.scopes:
-            if scope.has_ended:
-                return scope
-        return None
-
-    def cancellation(self) -> BaseException:
-        """Return the exception for a cancelled call: `ScopeEnded` if the end of a scope caused it."""
-        scope = self.ended_scope()
-        return Interrupted() if scope is None else scope.ended()
-
-
 class Call:
     """One call from a thread to the loop. All methods but `wait` run in the loop."""
 
     __slots__ = (
         "_done",
+        "_portal",
         "_start",
-        "caller",
         "cancel_scope",
         "error",
         "is_begun",
@@ -101,13 +71,13 @@ class Call:
         "is_done",
         "leaves",
         "result",
+        "thread",
     )
 
-    def __init__(
-        self, caller: Caller, done: Latch, start: Callable[[Call], object], *, leaves: Scope | None = None
-    ) -> None:
+    def __init__(self, portal: Portal, start: Callable[[Call], object], *, leaves: Scope | None = None) -> None:
         """`start` is called in the loop. It finishes the call, or starts a task that does."""
-        self.caller = caller
+        self._portal = portal
+        self.thread = threading.get_ident()
         self.leaves = leaves
         """Scope that this call leaves, if any. Such a call is started even if it is cancelled."""
         self._start = start
@@ -118,7 +88,7 @@ class Call:
         self.is_done = False
         self.result: Any = None
         self.error: BaseException | None = None
-        self._done = done
+        self._done = portal.loop.new_latch()
 
     def begin(self) -> None:
         """Start the call, unless it was started before."""
@@ -137,7 +107,7 @@ class Call:
 
     def fail(self, error: BaseException) -> None:
         """Wake the thread with an error. A cancellation is reported as the end of the scope that caused it."""
-        self.error = self.caller.cancellation() if isinstance(error, anyio.get_cancelled_exc_class()) else error
+        self.error = self._cancellation() if isinstance(error, anyio.get_cancelled_exc_class()) else error
         self.is_done = True
         self._done.release()
 
@@ -148,7 +118,7 @@ class Call:
             self.cancel_scope.cancel()
         elif not self.is_begun and self.leaves is None:
             self.is_begun = True
-            self.fail(self.caller.cancellation())
+            self.fail(self._cancellation())
 
     def interrupt(self) -> None:
         """Cancel the call after Ctrl-C, possibly before it was handed over."""
@@ -170,6 +140,10 @@ class Call:
             except BaseException as error:
                 self.fail(error)
 
+    def _cancellation(self) -> BaseException:
+        scope = self._portal.ended_scope_around(self)
+        return Interrupted() if scope is None else scope.ended()
+
 
 class Portal:
     """Entry to an event loop for threads, see the module's docstring."""
@@ -178,36 +152,37 @@ class Portal:
         self.loop = loop
         self.scopes: dict[Scope, None] = {}
         """All open scopes, in the order of entry."""
+        self.ended_scopes: list[Scope] = []
+        """Scopes that have ended and are not left yet."""
         self._refusal: str | None = None
         """Reason why calls are refused; None while they are accepted."""
         self._is_stopped = False
-        self._callers = threading.local()
+        self._calls: dict[Call, FrameType] = {}
+        """Calls that threads wait for, each with the top of its call stack. The threads add and remove them."""
 
     # For threads.
 
     def call(self, function: Callable[..., Any], *args: Any, **options: Any) -> Any:
         """Call a function in the loop, and wait for its result; if that is awaitable, await it."""
-        caller = self.caller()
 
         def start(call: Call) -> None:
             result = function(*args, **options)
             if not hasattr(result, "__await__"):
                 call.finish(result)
-            elif (ended := caller.ended_scope()) is not None:
+            elif (ended := self.ended_scope_around(call)) is not None:
                 if hasattr(result, "close"):
                     result.close()  # else Python warns that the coroutine was never awaited
                 call.fail(ended.ended())
             else:
                 self.loop.spawn(call.run, result)
 
-        return self.ask(Call(caller, self.loop.new_latch(), start))
+        return self.ask(Call(self, start))
 
     def ask(self, call: Call) -> Any:
         """Submit a call of the current thread, and wait for its result."""
         self.check()
-        caller = call.caller
-        previous, caller.call = caller.call, call  # there is a previous one if this is a signal handler
         try:
+            self._calls[call] = sys._getframe()
             self._submit_and_wait(call)
             if call.error is not None:
                 if self._is_stopped:
@@ -215,7 +190,7 @@ class Portal:
                 raise call.error
             return call.result
         finally:
-            caller.call = previous
+            self._calls.pop(call, None)
             del call  # its error's traceback refers to this frame
 
     def check(self) -> None:
@@ -231,19 +206,11 @@ class Portal:
         if self.loop.is_current():
             raise LocalProtocolError(_INSIDE)
 
-    def caller(self) -> Caller:
-        """Return the state of the current thread."""
-        try:
-            caller: Caller = self._callers.caller
-        except AttributeError:
-            caller = self._callers.caller = Caller()
-        return caller
-
-    def interrupt(self, caller: Caller) -> None:
+    def interrupt(self, thread: threading.Thread) -> None:
         """Cancel the call that another thread waits for, if any."""
-        call = caller.call
-        if call is not None:
-            self.loop.post(call.cancel)
+        for call in self._calls.copy():
+            if call.thread == thread.ident:
+                self.loop.post(call.cancel)
 
     @property
     def is_usable(self) -> bool:
@@ -260,6 +227,22 @@ class Portal:
                 self.loop.post(call.interrupt)
                 call.wait()
             raise
+
+    # In the loop.
+
+    def ended_scope_around(self, call: Call) -> Scope | None:
+        """Return an ended scope whose body makes this call, or None."""
+        for scope in self.ended_scopes:
+            if scope.encloses(self._calls.get(call)):
+                return scope
+        return None
+
+    def cancel_calls_in(self, scope: Scope) -> None:
+        """Cancel the calls that the body of `scope` waits for, except those that close a client."""
+        for call, frame in self._calls.copy().items():
+            # A call that has not begun checks `ended_scopes` itself, and only if it has to wait.
+            if call.is_begun and scope.encloses(frame) and not (call.leaves is not None and call.leaves.is_client):
+                call.cancel()
 
     # Exit and fork.
 

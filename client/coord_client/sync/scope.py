@@ -1,27 +1,32 @@
 """Async context managers for threads: a task in the portal keeps the context open until the thread leaves it.
 
 In async code, the body of a scope runs in the scope's own task, and is cancelled there. A thread cannot be cancelled,
-but its blocking calls can. After the end of the scope, all blocking calls of the thread raise `ScopeEnded` at once,
-until the thread has left the scope. There, `ScopeEnded` is treated as the cancellation that caused it. Until then the
-context stays open: a lock's znode is not deleted while its body still runs.
+but its blocking calls can. After the end of the scope, all blocking calls from its body raise `ScopeEnded` at once,
+until the scope is left. There, `ScopeEnded` is treated as the cancellation that caused it. Until then the context stays
+open: a lock's znode is not deleted while its body still runs.
+
+A scope belongs to no thread. A call comes from the body if one of the body's frames is on its call stack
+(`coord_client.body`). So other work of the entering thread is not affected, and a generator may change threads.
 """
 
 from __future__ import annotations
 
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack
+from types import FrameType
 from typing import Any
 
 import anyio
 import anyio.lowlevel
 
+from coord_client.body import stack_from, thread_body
 from coord_client.signals import Event, new_event
-from coord_client.sync.portal import Call, Caller, Portal, ScopeEnded
+from coord_client.sync.portal import Call, Portal, ScopeEnded
 
 
 class Scope:
     """Context that a thread is in, see the module's docstring.
 
-    A client's context belongs to no thread: all threads may use the client, and any may close it.
+    A client's context has no body: all threads may use the client, and any may close it.
     """
 
     left: Event
@@ -31,12 +36,12 @@ class Scope:
 
     def __init__(self, portal: Portal, manager: AbstractAsyncContextManager[Any], *, is_client: bool = False) -> None:
         self.is_client = is_client
-        self.has_ended = False
-        """True if the context was cancelled; in async code, the body would be cancelled then."""
         self._portal = portal
         self._cancel_scope: anyio.CancelScope | None = None
         self._manager = manager
-        self._caller: Caller | None = None
+        self._stack = AsyncExitStack()
+        """Enters the manager. Unlike a call of `__aenter__`, this lets the manager cancel our task."""
+        self._body: list[FrameType] = []
         self._value: Any = None
         self._error: BaseException | None = None
         """Error with which the thread leaves."""
@@ -48,13 +53,11 @@ class Scope:
 
     def enter(self) -> Any:
         """Enter the context and return its value."""
-        caller = self._portal.caller()
-        entering = Call(caller, self._portal.loop.new_latch(), self._start)
+        body = [] if self.is_client else thread_body()
+        entering = Call(self._portal, self._start)
         try:
             value = self._portal.ask(entering)
-            if not self.is_client:
-                self._caller = caller
-                caller.scopes.append(self)
+            self._body = body
             return value
         except BaseException:
             if entering.is_done and entering.error is None:  # Ctrl-C came after the entry, but before this line
@@ -69,22 +72,23 @@ class Scope:
         """
         if not self._portal.is_usable:
             return False
-        if self._caller is not None and self in self._caller.scopes:
-            self._caller.scopes.remove(self)
-        leaving = Call(
-            self._portal.caller(), self._portal.loop.new_latch(), lambda call: self._leave(call, error), leaves=self
-        )
+        self._body = []
+        leaving = Call(self._portal, lambda call: self._leave(call, error), leaves=self)
         is_swallowed: bool = self._portal.ask(leaving)
         return is_swallowed
 
     # In the loop.
+
+    def encloses(self, frame: FrameType | None) -> bool:
+        """Return whether `frame` belongs to the body, or is called from it."""
+        return any(caller in self._body for caller in stack_from(frame))
 
     def ended(self) -> ScopeEnded:
         """Return the exception for the thread's blocking calls."""
         return ScopeEnded(f"{self._value!r}: this scope has ended, and the thread is still in it")
 
     def _start(self, entering: Call) -> None:
-        ended = entering.caller.ended_scope()
+        ended = self._portal.ended_scope_around(entering)
         if ended is not None:
             raise ended.ended()
         self.left, self.closed = new_event(), new_event()
@@ -98,7 +102,7 @@ class Scope:
         self._error = error
         self._leaving = leaving
         leaving.cancel_scope = self._cancel_scope
-        has_outer_ended = leaving.caller.ended_scope() is not None and not self.is_client
+        has_outer_ended = self._portal.ended_scope_around(leaving) is not None and not self.is_client
         if has_outer_ended or leaving.is_cancelled:
             leaving.cancel()
         self.left.set()
@@ -109,7 +113,7 @@ class Scope:
             if entering.is_cancelled:
                 self._cancel_scope.cancel()
             try:
-                self._value = await self._manager.__aenter__()
+                self._value = await self._stack.enter_async_context(self._manager)
             except BaseException as error:
                 entering.fail(error)
             else:
@@ -126,14 +130,14 @@ class Scope:
         try:
             await self.left.wait()
         except anyio.get_cancelled_exc_class() as cancelled:
-            self.has_ended = True
             if self.is_client:
                 self._error = cancelled
                 return
-            if self._caller is not None:
-                self._caller.scope_has_ended(self)
+            self._portal.ended_scopes.append(self)
+            self._portal.cancel_calls_in(self)
             with anyio.CancelScope(shield=True):
                 await self.left.wait()
+            self._portal.ended_scopes.remove(self)
 
     async def _error_to_leave_with(self) -> BaseException | None:
         """Return the body's error; for `ScopeEnded`, the cancellation that caused it."""
@@ -148,7 +152,7 @@ class Scope:
         """Leave the context manager. Return whether it swallowed the error, or the new error that it raised."""
         trace = None if error is None else error.__traceback__
         try:
-            return bool(await self._manager.__aexit__(None if error is None else type(error), error, trace))
+            return bool(await self._stack.__aexit__(None if error is None else type(error), error, trace))
         except BaseException as raised:
             return False if raised is error else raised
 

@@ -1,0 +1,98 @@
+"""The body of a scope: the code that must stop when the scope ends early, for example because a lock is lost.
+
+The task or thread that enters a scope does not always run its body. A start-up hook calls `__aenter__` and returns. A
+thread of a pool calls `__enter__` and then serves other requests. Python does not tell a context manager how it is
+entered, so this module reads that from the call stack, once per entry:
+
+    entered by                                  body in async code      body in threads
+    a `with` statement, also through wrappers   the entering task       the function with that statement
+    an exit stack                               the entering task       the calling functions that use exit stacks
+    a call of `__aenter__` or `__enter__`       none                    none
+
+A scope without a body interrupts no code. It reports a loss when it is left.
+"""
+
+from __future__ import annotations
+
+import dis
+import functools
+import inspect
+import sys
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, AsyncExitStack, ExitStack, nullcontext
+from types import CodeType, FrameType
+from typing import Final
+
+import anyio
+
+from coord_client.movable_scope import MovableScope
+
+FUNCTIONS_CACHED: Final = 4096  # functions on call stacks that enter scopes; analysing one takes about a millisecond
+_EXIT_STACK_NAMES: Final = frozenset({"ExitStack", "AsyncExitStack", "enter_context"})
+
+
+class TaskBody:
+    """Body of the async scope that is being entered.
+
+    Create it before the entry's first `await`: after an exception has resumed a task, its call stack is incomplete.
+    """
+
+    def __init__(self, *, exists: bool) -> None:
+        self._exists = exists
+
+    @classmethod
+    def of_right(cls) -> TaskBody:
+        """Return the body of a lock or similar right. In case of doubt, it is the entering task."""
+        return cls(exists=any(map(_may_start_body, stack_from(sys._getframe(1)))))
+
+    @classmethod
+    def of_client(cls) -> TaskBody:
+        """Return the body of a client. Generators and exit stacks have none, as another task may finish them."""
+        frames = stack_from(sys._getframe(1))
+        return cls(exists=any(frame.f_code.co_flags & inspect.CO_COROUTINE and _is_at_with(frame) for frame in frames))
+
+    def within(self, scope: anyio.CancelScope) -> AbstractContextManager[None]:
+        """Return a context in which `scope` cancels the body. Any task may leave it, in any order."""
+        return MovableScope(scope) if self._exists else nullcontext()
+
+
+def thread_body() -> list[FrameType]:
+    """Return the frames that run the body of the scope that the current thread is entering."""
+    body = []
+    is_in_exit_stack = False
+    for frame in stack_from(sys._getframe(1)):
+        if frame.f_code is ExitStack.enter_context.__code__:
+            is_in_exit_stack = True
+        elif _is_at_with(frame) or (is_in_exit_stack and not _EXIT_STACK_NAMES.isdisjoint(frame.f_code.co_names)):
+            body.append(frame)
+    return body
+
+
+def stack_from(frame: FrameType | None) -> Iterator[FrameType]:
+    """Yield `frame` and the frames of its callers."""
+    while frame is not None:
+        yield frame
+        frame = frame.f_back
+
+
+def _may_start_body(frame: FrameType) -> bool:
+    code = frame.f_code
+    if code.co_flags & inspect.CO_ASYNC_GENERATOR:
+        # Our own generators only pass the entry on.
+        return not frame.f_globals.get("__name__", "").startswith("coord_client.") and _is_at_with(frame)
+    if code.co_flags & inspect.CO_COROUTINE:
+        return code is AsyncExitStack.enter_async_context.__code__ or _is_at_with(frame)
+    return False
+
+
+def _is_at_with(frame: FrameType) -> bool:
+    """Return whether the frame executes a `with` or `async with` statement itself, and not a statement in its block."""
+    return frame.f_lasti in _offsets_of_with(frame.f_code)
+
+
+@functools.lru_cache(FUNCTIONS_CACHED)
+def _offsets_of_with(code: CodeType) -> frozenset[int]:
+    # The instructions of an entry differ between Python versions. In all versions, they have the same source position
+    # as the statement's exception handler.
+    statements = {each.positions for each in dis.get_instructions(code) if each.opname == "WITH_EXCEPT_START"}
+    return frozenset(2 * index for index, position in enumerate(code.co_positions()) if position in statements)

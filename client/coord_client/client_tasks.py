@@ -1,0 +1,96 @@
+"""The background tasks of a client.
+
+Their task group is in a top-level task of its own, not in the task that calls `connect`. So that task may end before
+the client, any task may close the client, and exceptions of the caller never pass through a task group.
+"""
+
+import contextvars
+from collections.abc import AsyncIterator, Callable, Coroutine
+from contextlib import asynccontextmanager
+from typing import Any
+
+import anyio
+from anyio.abc import TaskGroup
+
+from coord_client.body import TaskBody
+from coord_client.session import Session
+from coord_client.signals import new_event, running_trio
+
+_asyncio_tasks: set[object] = set()  # references to the running tasks, as asyncio itself keeps none
+
+
+@asynccontextmanager
+async def client_tasks(session: Session) -> AsyncIterator[TaskGroup]:
+    """Run `session` in a new task group. On exit, close the session and end all tasks, even if cancelled.
+
+    If a task fails, the session is closed, the body is cancelled, and the exit raises the task's error.
+    """
+    body = TaskBody.of_client()
+    host = _Host(session)
+    _start_top_level(host.run)
+    try:
+        await host.started.wait()
+        with body.within(host.body_scope):
+            yield host.tasks
+    finally:
+        host.left.set()
+        with anyio.CancelScope(shield=True):
+            await host.ended.wait()
+        if host.failure is not None:
+            raise host.failure
+
+
+class _Host:
+    """The top-level task of one client."""
+
+    def __init__(self, session: Session) -> None:
+        self.tasks = anyio.create_task_group()
+        self.body_scope = anyio.CancelScope()
+        self.started = new_event()
+        self.left = new_event()
+        self.ended = new_event()
+        self.failure: BaseException | None = None
+        self._session = session
+        # Shielded: the session must still send its last request when the group is cancelled.
+        self._session_scope = anyio.CancelScope(shield=True)
+
+    async def run(self) -> None:
+        """Run the group until the scope is left, a task fails, or the event loop ends."""
+        try:
+            async with self.tasks:
+                self.tasks.start_soon(self._run_session)
+                self.started.set()
+                try:
+                    await self.left.wait()
+                finally:
+                    await self._close()
+        except BaseExceptionGroup as group:
+            _, errors = group.split(anyio.get_cancelled_exc_class())
+            self.failure = errors.exceptions[0] if errors is not None and len(errors.exceptions) == 1 else errors
+        finally:
+            self.ended.set()
+
+    async def _run_session(self) -> None:
+        with self._session_scope:
+            await self._session.run()
+
+    async def _close(self) -> None:
+        if self.tasks.cancel_scope.cancel_called:
+            self.body_scope.cancel()
+        try:
+            await self._session.close()
+        finally:
+            self._session_scope.cancel()
+            self.tasks.cancel_scope.cancel()
+
+
+def _start_top_level(function: Callable[[], Coroutine[Any, Any, None]]) -> None:
+    """Start a task outside of all cancel scopes, with the caller's context variables."""
+    if (trio := running_trio()) is not None:
+        trio.lowlevel.spawn_system_task(function, context=contextvars.copy_context())
+        return
+    import asyncio  # noqa: PLC0415  (a trio program need not load it)
+
+    task = asyncio.create_task(function())
+    _asyncio_tasks.add(task)
+    task.add_done_callback(_asyncio_tasks.discard)
