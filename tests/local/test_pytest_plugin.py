@@ -9,7 +9,9 @@ pytest_plugins = ["pytester"]
 
 def run(project: pytest.Pytester, *arguments: str) -> pytest.RunResult:
     """Run pytest in a separate process, as another project would; warnings are errors."""
-    return project.runpytest_subprocess("-p", "no:cacheprovider", "-W", "error", *arguments, timeout=60)
+    return project.runpytest_subprocess(
+        "-p", "no:cacheprovider", "-p", "no:asyncio", "-W", "error", *arguments, timeout=60
+    )
 
 
 def test_each_test_gets_new_server(pytester: pytest.Pytester) -> None:

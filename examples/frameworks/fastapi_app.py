@@ -1,0 +1,65 @@
+"""FastAPI: the lifespan opens the client, and a dependency holds a lock during one request.
+
+    COORD_SERVERS=127.0.0.1:2181 uvicorn fastapi_app:app
+    curl -X POST '127.0.0.1:8000/orders/7?seconds=5'
+
+`/orders` uses the async client, and `/invoices` the client for threads. An application needs only one of them.
+"""
+
+import asyncio
+import os
+import time
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager
+from typing import Annotated
+
+from fastapi import Depends, FastAPI, Request
+from fastapi.responses import JSONResponse
+
+from coord_client import connect, sync
+from coord_client.recipes import Held
+from coord_client.sync.recipes import Held as SyncHeld
+from coord_protocol.errors import LockLost, LockTimeout
+
+SERVERS = os.environ.get("COORD_SERVERS", "127.0.0.1:2181")
+
+
+@asynccontextmanager
+async def lifespan(app: FastAPI) -> AsyncIterator[dict[str, object]]:
+    async with connect(SERVERS, name="web") as client:
+        with sync.connect(SERVERS, name="web, threads") as sync_client:
+            yield {"client": client, "sync_client": sync_client}
+
+
+app = FastAPI(lifespan=lifespan)
+
+
+@app.exception_handler(LockLost)
+@app.exception_handler(LockTimeout)
+async def conflict(request: Request, error: Exception) -> JSONResponse:
+    return JSONResponse({"error": type(error).__name__}, status_code=409)
+
+
+async def order_lock(request: Request, number: int) -> AsyncIterator[Held]:
+    async with request.state.client.lock(f"/locks/orders/{number}", timeout=0) as held:
+        yield held
+
+
+# With scope="function", the lock is released before the response is sent. So the response can report a loss.
+@app.post("/orders/{number}")
+async def ship(held: Annotated[Held, Depends(order_lock, scope="function")], seconds: float = 0) -> dict[str, int]:
+    await asyncio.sleep(seconds)  # cancelled if the lock is lost
+    return {"token": held.token}
+
+
+def invoice_lock(request: Request, number: int) -> Iterator[SyncHeld]:
+    with request.state.sync_client.lock(f"/locks/invoices/{number}", timeout=0) as held:
+        yield held
+
+
+@app.post("/invoices/{number}")
+def bill(held: Annotated[SyncHeld, Depends(invoice_lock, scope="function")], seconds: float = 0) -> dict[str, int]:
+    for _ in range(round(seconds * 10)):
+        held.check()  # a thread is not cancelled, so it checks before each step
+        time.sleep(0.1)
+    return {"token": held.token}

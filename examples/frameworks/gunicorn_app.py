@@ -1,0 +1,30 @@
+"""gunicorn: forked workers that count visits together.
+
+    COORD_SERVERS=127.0.0.1:2181 gunicorn --workers 2 --preload gunicorn_app:app
+
+With `--preload`, the master process runs this module and then forks. A worker cannot use the master's client, so it
+opens its own. Each client is closed when its process exits.
+"""
+
+import functools
+import os
+from wsgiref.types import StartResponse, WSGIEnvironment
+
+from coord_client.sync import Client, connect
+from coord_client.sync.recipes import Counter
+
+
+@functools.cache
+def coordination() -> Client:
+    """Return the client of this process, and open it if necessary."""
+    return connect(os.environ.get("COORD_SERVERS", "127.0.0.1:2181"), name=f"gunicorn {os.getpid()}")
+
+
+os.register_at_fork(after_in_child=coordination.cache_clear)
+coordination().ensure_path("/site")  # the start fails if no server can be reached
+
+
+def app(environment: WSGIEnvironment, start_response: StartResponse) -> list[bytes]:
+    visits = Counter(coordination(), "/site/visits").add(1).value
+    start_response("200 OK", [("Content-Type", "text/plain")])
+    return [f"visit {visits}, served by {coordination().name}\n".encode()]

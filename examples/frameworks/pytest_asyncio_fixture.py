@@ -1,0 +1,34 @@
+"""pytest-asyncio: fixtures with a client and a lock.
+
+    pytest pytest_asyncio_fixture.py
+
+The fixture `coord_server` is part of the package `coord`. It starts a new server for each test.
+"""
+
+from collections.abc import AsyncIterator
+
+import pytest
+import pytest_asyncio
+
+from coord import EmbeddedServer
+from coord_client import Client, connect
+from coord_client.recipes import Held
+
+
+@pytest_asyncio.fixture
+async def client(coord_server: EmbeddedServer) -> AsyncIterator[Client]:
+    async with connect(coord_server.address, name="test") as client:
+        yield client
+
+
+@pytest_asyncio.fixture
+async def held(client: Client) -> AsyncIterator[Held]:
+    async with client.lock("/locks/report") as held:
+        yield held
+
+
+@pytest.mark.asyncio
+async def test_holder_writes_the_report(client: Client, held: Held) -> None:
+    await client.transaction(held.fence()).create("/report", b"done").commit()
+
+    assert (await client.get("/report")).data == b"done"

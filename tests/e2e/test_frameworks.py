@@ -1,0 +1,140 @@
+"""The programs in examples/frameworks, each with its real framework in a separate process."""
+
+import json
+import os
+import signal
+import socket
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
+from http.client import HTTPConnection
+from pathlib import Path
+
+import pytest
+
+from coord_client.sync import Client, connect
+from tests.conftest import wait_until
+from tests.e2e.clusters import PATIENCE
+
+pytestmark = pytest.mark.e2e
+
+EXAMPLES = Path(__file__).parents[2] / "examples" / "frameworks"
+
+
+@pytest.fixture(autouse=True)
+def environment(coord_address: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setenv("COORD_SERVERS", coord_address)
+    monkeypatch.setenv("PYTHONPATH", str(EXAMPLES))
+    monkeypatch.delenv("PYTHONDONTWRITEBYTECODE", raising=False)  # compiling the frameworks takes seconds
+
+
+@pytest.fixture
+def client(coord_address: str) -> Iterator[Client]:
+    with connect(coord_address) as client:
+        yield client
+
+
+@pytest.fixture
+def listener() -> Iterator[socket.socket]:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        yield listener
+
+
+@contextmanager
+def running(
+    command: str, *descriptors: int, stop: int = signal.SIGTERM
+) -> Iterator[Callable[[Callable[[], bool]], None]]:
+    """Run a Python module, which must log no traceback. Yields a function that waits for a condition."""
+    log = Path("log")
+    arguments = [sys.executable, "-m", *command.split()]
+    with (
+        log.open("wb") as file,
+        subprocess.Popen(arguments, stdout=file, stderr=file, pass_fds=descriptors, process_group=0) as process,
+    ):
+        try:
+            yield lambda condition: wait_until(condition, process, log)
+        finally:
+            os.killpg(process.pid, stop)
+    assert "Traceback" not in log.read_text()
+
+
+def post(listener: socket.socket, path: str) -> str:
+    host, port = listener.getsockname()
+    with closing(HTTPConnection(host, port, timeout=PATIENCE)) as connection:
+        connection.request("POST", path)
+        return connection.getresponse().read().decode()
+
+
+def test_fastapi_fails_only_the_request_that_lost_its_lock(client: Client, listener: socket.socket) -> None:
+    def lose_lock(kind: str) -> None:
+        path = f"/locks/{kind}/7"
+        slow = pool.submit(post, listener, f"/{kind}/7?seconds={PATIENCE}")
+        until(lambda: client.lock(path).holder() is not None)
+        assert "LockTimeout" in post(listener, f"/{kind}/7")
+
+        client.delete(f"{path}/{client.get_children(path)[0]}")
+
+        assert "token" in post(listener, f"/{kind}/8")
+        assert "LockLost" in slow.result(PATIENCE / 2)
+        assert "token" in post(listener, f"/{kind}/7")
+
+    descriptor = listener.fileno()
+    with running(f"uvicorn --fd {descriptor} fastapi_app:app", descriptor) as until, ThreadPoolExecutor(1) as pool:
+        lose_lock("orders")
+        lose_lock("invoices")
+
+
+def test_pytest_asyncio_fixtures_open_and_close_their_scopes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
+    Path("pytest.ini").write_text("[pytest]\nasyncio_default_fixture_loop_scope = function\nfilterwarnings = error\n")
+    example = str(EXAMPLES / "pytest_asyncio_fixture.py")
+    command = [sys.executable, "-m", "pytest", "-c", "pytest.ini", "-p", "asyncio", "-p", "coord", example]
+
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+
+    assert " 1 passed in " in done.stdout, done.stdout + done.stderr
+
+
+def test_celery_workers_write_each_report_once(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("CELERY_CONFIG_MODULE", "celeryconfig")
+    options = {"data_folder_in": "broker", "data_folder_out": "broker", "polling_interval": 0.05}
+    Path("broker").mkdir()
+    Path("celeryconfig.py").write_text(f"broker_url = 'filesystem://'\nbroker_transport_options = {options}\n")
+    sending = "from celery_tasks import write_report\nfor day in ('mon', 'mon', 'tue'): write_report.delay(day)"
+    subprocess.run([sys.executable, "-c", sending], check=True)
+
+    # Killed: with this broker, an orderly shutdown takes six seconds.
+    with running("celery -A celery_tasks worker --pool prefork -c 2 -l INFO", stop=signal.SIGKILL) as until:
+        until(lambda: Path("log").read_text().count("succeeded") == 3)
+
+    assert sorted(client.get_children("/reports")) == ["mon", "tue"]
+
+
+def test_forked_gunicorn_workers_open_their_own_clients(listener: socket.socket) -> None:
+    """Each worker exits after one request, so the second request reaches another process."""
+    options = f"--bind fd://{listener.fileno()} --workers 2 --preload --max-requests 1 --graceful-timeout 1"
+
+    with running(f"gunicorn {options} gunicorn_app:app", listener.fileno()):
+        first, second = post(listener, "/").split(", "), post(listener, "/").split(", ")
+
+    assert (first[0], second[0]) == ("visit 1", "visit 2")
+    assert first[1] != second[1]
+
+
+def test_jupyter_keeps_client_and_lock_between_cells(client: Client) -> None:
+    from jupyter_client.manager import run_kernel
+
+    cells = json.loads((EXAMPLES / "notebook.ipynb").read_text())["cells"]
+
+    with run_kernel() as kernel:
+        for cell in cells:
+            if cell["cell_type"] == "code":
+                reply = kernel.execute_interactive("".join(cell["source"]), timeout=PATIENCE)
+                assert reply["content"]["status"] == "ok", reply["content"]
+
+        assert client.get("/results").data == b"42"
+        assert client.lock("/locks/results").holder() is None
