@@ -104,6 +104,9 @@ def encode_texts(texts: Sequence[str]) -> bytes:
     return b"".join([_pack_length(len(text)) + text for text in encoded])
 
 
+_AS_VALUES = 1  # annotationlib.Format.VALUE
+
+
 class _RecordType(type):
     """Metaclass that turns the annotated fields of a record into slots.
 
@@ -113,7 +116,8 @@ class _RecordType(type):
     wire_fields: dict[str, Any]
 
     def __new__(mcs, name: str, bases: tuple[type, ...], namespace: dict[str, Any]) -> "_RecordType":
-        declared = namespace.get("__annotations__", {})
+        annotate = namespace.get("__annotate_func__")  # since Python 3.14, annotations are evaluated on demand
+        declared = namespace.get("__annotations__", {}) if annotate is None else annotate(_AS_VALUES)
         assert _TEMPORARIES.isdisjoint(declared), f"{name}: a field's name is taken by the generated code"
         namespace["__slots__"] = namespace["__match_args__"] = tuple(declared)
         namespace["wire_fields"] = declared
