@@ -8,6 +8,7 @@ entered, so this module reads that from the call stack, once per entry:
     a `with` statement, also through wrappers   the entering task       the function with that statement
     an exit stack                               the entering task       the calling functions that use exit stacks
     a call of `__aenter__` or `__enter__`       none                    none
+    compiled code, which has no frames          the entering task       none
 
 A scope without a body interrupts no code. It reports a loss when it is left.
 """
@@ -43,7 +44,11 @@ class TaskBody:
     @classmethod
     def of_right(cls) -> TaskBody:
         """Return the body of a lock or similar right. In case of doubt, it is the entering task."""
-        return cls(exists=any(map(_may_start_body, stack_from(sys._getframe(1)))))
+        frames = list(stack_from(sys._getframe(1)))
+        if any(map(_may_start_body, frames)):
+            return cls(exists=True)
+        is_whole_task = (anyio.get_current_task().name or "").endswith("__aenter__")  # `start_soon(lock.__aenter__)`
+        return cls(exists=not is_whole_task and not any(map(_enters_by_hand, frames)))
 
     @classmethod
     def of_client(cls) -> TaskBody:
@@ -75,11 +80,19 @@ def stack_from(frame: FrameType | None) -> Iterator[FrameType]:
         frame = frame.f_back
 
 
+def _is_ours(frame: FrameType) -> bool:
+    return str(frame.f_globals.get("__name__")).startswith("coord_client.")
+
+
+def _enters_by_hand(frame: FrameType) -> bool:
+    return "__aenter__" in frame.f_code.co_names and not _is_ours(frame)
+
+
 def _may_start_body(frame: FrameType) -> bool:
     code = frame.f_code
     if code.co_flags & inspect.CO_ASYNC_GENERATOR:
         # Our own generators only pass the entry on.
-        return not frame.f_globals.get("__name__", "").startswith("coord_client.") and _is_at_with(frame)
+        return not _is_ours(frame) and _is_at_with(frame)
     if code.co_flags & inspect.CO_COROUTINE:
         return code is AsyncExitStack.enter_async_context.__code__ or _is_at_with(frame)
     return False

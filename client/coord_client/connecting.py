@@ -99,7 +99,7 @@ async def _first_connection(client: Client, hosts: str, patience: float) -> None
                     with suppress(NoAuth):
                         await client.exists("/")  # answered only if the credentials before it were accepted
                 return
-    raise OperationTimeout(f"{hosts}: no server reached in {patience:g} s; last: {session.last_error}", definite=True)
+    raise OperationTimeout(f"{hosts}: no server reached in {patience:g} s: {session.last_error}", definite=True)
 
 
 def _check_times(session_timeout: float, drift: float, **timeouts: float | None) -> None:

@@ -268,6 +268,7 @@ class LeaseKeeper:
                 self._is_running = True
                 self._client.start_soon(self._keep_all_alive)
             with body.within(lease._validity.scope):
+                lease.check()  # the reply that grants it may have waited while this process was paused
                 yield lease
             lost = lease._validity.lost
         finally:

@@ -11,14 +11,15 @@ they reach each other, so a value may be lower at first than what another client
 `client.set` (the highest number wins) and `client.create` (elements of a set).
 
 Lost replies: an addition is sent again, and counts once. Its result is unknown only if no server can be reached within
-the client's `retry_timeout`.
+the client's `retry_timeout`. A write to a register raises `ConnectionLost`: it may have been applied.
 """
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from coord_client.connection import ANSWER_OFFSET, Request
+from coord_client.connection import ANSWER_OFFSET, Fate, Request
 from coord_protocol.errors import ConnectionLost, LocalProtocolError, SessionExpired
 from coord_protocol.extensions import MergedRequest, MergedResponse
 from coord_protocol.requests import OpCode
@@ -56,11 +57,17 @@ class Additions:
 
 
 async def send(session: Session, request: MergedRequest) -> MergedResponse:
-    """Send a request for merged data until it is answered."""
-    answer = Request(OpCode.MERGED, request.encode(), request.path or "", is_repeatable=True)
+    """Send a request for merged data. Reads and additions are repeated until they are answered, also in a new session.
+
+    A text is not: another client may have replaced it in the meantime.
+    """
+    is_repeatable = request.data is None or request.number > 0
+    answer = Request(OpCode.MERGED, request.encode(), request.path or "", is_repeatable=is_repeatable)
     try:
-        await session.call_extension(answer)
-    except (ConnectionLost, SessionExpired) as error:
+        while answer.fate is not Fate.ANSWERED:
+            with suppress(SessionExpired):  # only raised while the request waits for a connection
+                await session.call_extension(answer)
+    except ConnectionLost as error:
         error.definite = not answer.xid  # a request gets its xid when it is sent
         raise
     return MergedResponse.decode(answer.frame, ANSWER_OFFSET)

@@ -135,7 +135,7 @@ class Session:
         self.watches = Watches(chroot)
         self.credentials = credentials
         """Authentication schemes with their data; sent first on each connection."""
-        self.last_error: Exception | str = "no server was tried yet"
+        self._errors: dict[Address | str, str] = {}
         self._new_event = event_class()
         self.itinerary = itinerary
         self._requested_timeout = timeout
@@ -172,6 +172,8 @@ class Session:
         """True if the client is being closed, or is closed."""
         self._refused: AuthFailed | None = None
         self._last_rearm: Request | None = None
+        self._watched_zxid = 0
+        """State up to which the watches have missed no event. Answers before that to `_last_rearm` do not count."""
 
     @property
     def deadline(self) -> float:
@@ -180,6 +182,11 @@ class Session:
         Locks and ephemeral znodes must not be trusted after it.
         """
         return self._confirmed_at + self.timeout * (1 - self.drift)
+
+    @property
+    def last_error(self) -> str:
+        """Why there is no connection, for each server that was tried."""
+        return " | ".join(f"{server}: {error}" for server, error in self._errors.items()) or "no server was tried yet"
 
     def unique_name(self) -> str:
         """Return 32 random hex digits."""
@@ -396,15 +403,16 @@ class Session:
     @contextmanager
     def _attempt(self, address: Address, timeout: float) -> Iterator[None]:
         """Limit the time of the body. If it fails, store the reason in `last_error` and do not raise."""
+        self._errors.setdefault(address, "no answer yet; it may have no quorum")
         try:
             with anyio.fail_after(timeout):
                 yield
         except anyio.EndOfStream:
-            self.last_error = f"{address}: it closed the connection during the handshake"
+            self._errors[address] = "it closed the connection during the handshake"
         except TimeoutError:
-            self.last_error = f"{address}: no answer in {timeout:g} s"
+            self._errors[address] = f"no answer in {timeout:g} s; it may have no quorum"
         except (OSError, ValueError, anyio.BrokenResourceError, ConnectionLost) as error:
-            self.last_error = f"{address}: {str(error) or type(error).__name__}"
+            self._errors[address] = str(error) or type(error).__name__
 
     def _attempt_timeout(self, routes: int) -> float:
         """Return a timeout that allows to try each server in 2/3 of the session's timeout, and in `connect_timeout`."""
@@ -476,7 +484,7 @@ class Session:
 
     def _on_events(self, connection: Connection, events: list[ConnectionEvent]) -> None:
         for event in events:
-            if type(event) is Request:
+            if isinstance(event, Request):
                 done = event.done
                 if event.watch is not None:
                     self._arm(event)
@@ -525,7 +533,7 @@ class Session:
                 raise self._too_large(request)
             connection.submit(request)
         self._last_rearm = None
-        for packet in self.watches.rearm(self._last_zxid, limit):
+        for packet in self.watches.rearm(self._watched_zxid, limit):
             self._last_rearm = Request(OpCode.SET_WATCHES2, packet.encode())
             connection.submit(self._last_rearm)
         if self._name and self.extensions:
@@ -558,7 +566,9 @@ class Session:
         connection.close("closed by the client")
         self._connection = None
         self._serving = None
-        self.last_error = connection.closed_because
+        self._errors = {"last connection": connection.closed_because}
+        if self._last_rearm is None or self._last_rearm.fate is Fate.ANSWERED:
+            self._watched_zxid = self._last_zxid
         unanswered = connection.take_unanswered()
         self._suspects.on_lost([each for each in unanswered if each.fate is Fate.LOST], connection.closed_because)
         for request in unanswered:

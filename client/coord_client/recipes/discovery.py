@@ -195,7 +195,7 @@ class Registration:
         """Register, and return the next change of our znode. `evicts`: replace another client's registration."""
         while True:
             try:
-                (_, stat), change = await self._client.get_and_watch(self.path)
+                (data, stat), change = await self._client.get_and_watch(self.path)
             except NoNode:
                 self._is_registered = self._is_displaced = False
                 await self._create()
@@ -203,6 +203,8 @@ class Registration:
             self._is_registered = stat.ephemeral_owner == self._client.session_id
             self._is_displaced = not self._is_registered
             if self._is_registered:
+                if stat.version == 0 and data != self._service.to_json():
+                    await self.update()  # one that came during the create has found no znode
                 return change
             if evicts:
                 change.cancel()

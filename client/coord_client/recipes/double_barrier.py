@@ -90,7 +90,8 @@ class DoubleBarrier:
                 claim.telling(validity.end),
                 body.within(validity.scope),
             ):
-                yield
+                if validity.lost is None:  # as in `holding`
+                    yield
             lost = validity.lost
             if lost is None:
                 await persistently(partial(self._leave, claim, members))

@@ -120,6 +120,7 @@ async def holding(
                 claim.telling(validity.end),
                 body.within(validity.scope),
             ):
+                held.check()  # the reply that grants the right may have waited while this process was paused
                 yield held
             lost = validity.lost
         finally:

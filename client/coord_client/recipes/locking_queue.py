@@ -202,6 +202,7 @@ class LockingQueue:
                     claim.telling(item._on_touched),
                     body.within(validity.scope),
                 ):
+                    item.check()  # as in `holding`
                     yield item
                 if not item.is_over:
                     lost = validity.lost
