@@ -2,6 +2,7 @@
 
     coord.embedded()     a server inside this process, see `coord.local.embedded`
     coord.Cluster        three servers as processes, as in the pytest fixture `coord_cluster`
+    coord.simulated()    a cluster and its clients in virtual time, see `coord.sim.simulated`
 
 The client library is `coord_client`.
 """
@@ -14,14 +15,17 @@ from coord.version import __version__
 if TYPE_CHECKING:
     from coord.local.blocking import Cluster
     from coord.local.embedded import EmbeddedServer, ServerEnded, embedded
+    from coord.sim.simulated import SimulatedWorld, simulated
 
-__all__ = ["Cluster", "EmbeddedServer", "ServerEnded", "__version__", "embedded"]
+__all__ = ["Cluster", "EmbeddedServer", "ServerEnded", "SimulatedWorld", "__version__", "embedded", "simulated"]
 
 _MODULES = {
     "Cluster": "coord.local.blocking",
     "EmbeddedServer": "coord.local.embedded",
     "ServerEnded": "coord.local.embedded",
     "embedded": "coord.local.embedded",
+    "SimulatedWorld": "coord.sim.simulated",
+    "simulated": "coord.sim.simulated",
 }
 """Modules that are imported on first use: a server takes a quarter of a second to load, which `import coord` must not
 cost."""

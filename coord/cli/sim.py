@@ -45,6 +45,7 @@ def parse_positions(text: str) -> frozenset[int]:
 @click.option(
     "--shrink/--no-shrink", "shrinks", default=True, help="Reduce a failing seed to the faults that it needs."
 )
+@click.option("--recipes", "recipes_only", is_flag=True, help="Test only the client library: one recipe for each seed.")
 @click.option("--verbose", is_flag=True, help="Print all events. Requires a single seed.")
 @click.option("--json", "as_json", is_flag=True, help="Print one line of JSON per seed.")
 def sim(
@@ -54,10 +55,11 @@ def sim(
     duration: float,
     faults: frozenset[int] | None,
     shrinks: bool,
+    recipes_only: bool,
     verbose: bool,
     as_json: bool,
 ) -> None:
-    """Simulate clusters under faults: the real server code in virtual time, with all results checked.
+    """Simulate clusters under faults: the real code of servers and clients in virtual time, with all results checked.
 
     The same seed always gives the same run. Exits with 1 if any seed broke a rule.
     """
@@ -65,17 +67,18 @@ def sim(
     count = count or (SEEDS if seed is None else 1)
     if count > 1 and (verbose or faults is not None):
         raise click.UsageError(f"{'--verbose' if verbose else '--faults'} is for one seed: give --seed N alone")
-    report = _Report(first, count, duration, as_json)
+    report = _Report(first, count, duration, as_json, recipes_only)
     for number in range(first, first + count):
         outcome = run_seed(
             number,
             duration,
             write=click.echo if verbose else None,
             keep=list if faults is None else only(faults),
+            recipes_only=recipes_only,
         )
         report.add(outcome, faults)
         if outcome.failure is not None and shrinks and faults is None:
-            kept, smaller = shrink(outcome, duration, report.tell)
+            kept, smaller = shrink(outcome, duration, report.tell, recipes_only=recipes_only)
             report.add_smaller(smaller, kept)
     report.finish()
     if report.failed:
@@ -85,7 +88,8 @@ def sim(
 class _Report:
     """Prints the results, as text or as JSON."""
 
-    def __init__(self, first: int, total: int, duration: float, as_json: bool) -> None:
+    def __init__(self, first: int, total: int, duration: float, as_json: bool, recipes_only: bool) -> None:
+        self._recipes_only = recipes_only
         self.failed: list[int] = []
         self._first = first
         self._total = total
@@ -161,6 +165,8 @@ class _Report:
 
     def _repro(self, seed: int, faults: frozenset[int] | None) -> str:
         line = f"coord sim --seed {seed}"
+        if self._recipes_only:
+            line += " --recipes"
         if self._duration != DEFAULT_DURATION:
             line += f" --time {self._duration:g}"
         if faults is not None:

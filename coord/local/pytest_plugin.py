@@ -1,4 +1,4 @@
-"""Fixtures for tests against real servers. pytest finds them if coord is installed.
+"""Fixtures for tests against real or simulated servers. pytest finds them if coord is installed.
 
     def test_one_server(coord_server):
         client = KazooClient(coord_server.address)
@@ -7,18 +7,25 @@
         client = KazooClient(coord_cluster.servers)
         coord_cluster.kill(coord_cluster.leader())
 
-Tests may be synchronous, or run on trio or asyncio. coord is imported only when a test uses one of the fixtures.
+    async def test_partition(coord_world):
+        client = await coord_world.connect(name="worker")
+        coord_world.partition({"worker"}, {1, 2, 3})
+
+Tests may be synchronous, or run on trio or asyncio; `coord_world` needs trio. coord is imported only when a test uses
+one of the fixtures.
 """
 
+import os
+import shlex
 import shutil
-from collections.abc import Generator, Iterator
+from collections.abc import AsyncIterator, Generator, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
 
 if TYPE_CHECKING:
-    from coord import Cluster, EmbeddedServer
+    from coord import Cluster, EmbeddedServer, SimulatedWorld
 
 SHORTEST_SESSION = 0.1  # seconds; the normal minimum of two would slow down tests of session expiry
 LOG_LINES = 200  # per member, added to the report of a failed test
@@ -58,10 +65,47 @@ def coord_cluster(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator["C
         shutil.rmtree(directory)  # 64 MiB per member; pytest would keep them for three runs
 
 
+@pytest.fixture
+async def coord_world(coord_seed: int) -> AsyncIterator["SimulatedWorld"]:
+    """Three servers in virtual time (`coord.simulated`). The test runs once for each seed of `--coord-seeds`.
+
+    For another cluster, a test takes the argument `coord_seed`, and passes it to `coord.simulated`.
+    """
+    from coord.sim.simulated import simulated  # noqa: PLC0415 (as above)
+
+    async with simulated(coord_seed) as world:
+        yield world
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    group = parser.getgroup("coord")
+    group.addoption("--coord-seeds", type=int, default=1, metavar="N", help="runs of each simulated test (default: 1)")
+    group.addoption("--coord-seed", type=int, default=0, metavar="SEED", help="seed of the first run (default: 0)")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    if config.getoption("coord_seeds") < 1:
+        raise pytest.UsageError("--coord-seeds is the number of runs: 1 or more")
+
+
+def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
+    """Run each simulated test with all seeds, unless it has its own: `pytest.mark.parametrize("coord_seed", …)`."""
+    has_own = any("coord_seed" in str(mark.args[:1]) for mark in metafunc.definition.iter_markers("parametrize"))
+    if "coord_seed" in metafunc.fixturenames and not has_own:
+        first, count = metafunc.config.getoption("coord_seed"), metafunc.config.getoption("coord_seeds")
+        metafunc.parametrize("coord_seed", range(first, first + count), ids="seed{}".format)
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """Add the servers' logs to the report of a failed test."""
+    """Add the servers' logs, or the command that repeats the seed, to the report of a failed test."""
     report = yield
+    seed = item.callspec.params.get("coord_seed") if hasattr(item, "callspec") else None
+    if report.failed and seed is not None:
+        test = shlex.quote(
+            f"{os.path.relpath(item.path, item.config.invocation_params.dir)}::{item.nodeid.partition('::')[2]}"
+        )
+        report.sections.append(("coord", f"seed {seed} failed; repeat it with: pytest {test} --coord-seed={seed}"))
     cluster = item.stash.get(_CLUSTER, None)
     if report.failed and cluster is not None:
         item.stash[_FAILED] = True

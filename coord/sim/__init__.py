@@ -8,9 +8,12 @@ The simulator runs the production code, injects faults and checks invariants aft
     links  streams  disk          network between members, connections of clients, disks
     process  writer               the production driver on a virtual hub and a virtual disk
     server  cluster  faults       machines that run the processes, and the faults that are injected
-    session  client               clients that speak the wire protocol, and the building blocks of their scripts
-    world  workloads              requests that the clients send
-      registers  contenders
+    scheduler  threads            trio tasks and threads in virtual time, in a reproducible order
+    hosts                         machines that run the client library on the simulated network
+    simulated                     `coord.simulated()`: all of this for the tests of users
+    session  world                the library's session with checks; state that all clients share
+    workloads  registers          clients that test the servers with single requests
+    programs  tally               clients that use recipes, caches, threads and merged data
     invariants  leaseclock        invariants that are checked after every turn
     session_checker  ledger       guarantees for one session; exactly-once guarantees of the log
     exclusivity                   at most one client believes that it holds a lock

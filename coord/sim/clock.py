@@ -5,7 +5,7 @@ slightly faster or slower than true time, and a wall clock that a fault may set.
 the next action, so an idle cluster only costs its heartbeats.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sized
 from heapq import heappop, heappush
 from random import Random
 from typing import Any
@@ -16,8 +16,8 @@ class Timeline:
 
     __slots__ = ("_heap", "_sequence", "now")
 
-    def __init__(self) -> None:
-        self.now = 0.0
+    def __init__(self, now: float = 0.0) -> None:
+        self.now = now
         """True time in seconds since the start of the run."""
 
         self._heap: list[tuple[float, int, Callable[..., None], tuple[Any, ...]]] = []
@@ -34,12 +34,15 @@ class Timeline:
     def after(self, delay: float, action: Callable[..., None], *arguments: Any) -> None:
         self.at(self.now + delay, action, *arguments)
 
-    def run(self, until: float) -> None:
-        """Run all actions that are due up to and including `until`, and leave `now` at `until`."""
+    def run(self, until: float, woken: Sized = ()) -> None:
+        """Run all actions that are due up to and including `until`, and leave `now` at `until`. Stop earlier, after an
+        action that has added to `woken`."""
         heap = self._heap
         while heap and heap[0][0] <= until:
             self.now, _, action, arguments = heappop(heap)
             action(*arguments)
+            if woken:
+                return
         self.now = until
 
 

@@ -33,12 +33,14 @@ from coord.sim.faults import (
     Kill,
     KillAll,
     LoseWrites,
+    PauseClient,
     Retire,
     SetWall,
     SlowDisk,
     Split,
     Upgrade,
 )
+from coord.sim.hosts import Host, client_address_of
 from coord.sim.invariants import Invariants
 from coord.sim.links import NetworkProfile, SimulatedLinks
 from coord.sim.moves import (
@@ -66,6 +68,9 @@ from coord.tree.members import Members
 
 LOOK_AGAIN_AFTER = 0.1
 """Seconds after which a fault tries again that was not possible yet."""
+
+RECOVERS_WITHIN = 10
+"""Election timeouts after the last disturbance during which the cluster may fail its clients."""
 
 POWER_FAILS_WITHIN = 0.05
 """Seconds within which the power fails on all servers. Some of them are then in the middle of a write."""
@@ -97,6 +102,8 @@ class SimulatedCluster:
         for founder in self.founders:
             server = self._build(self.founders, PREVIOUS_LEVEL if founder in profile.early else LEVEL)
             server.image = disks.get(founder, server.image)
+        self.hosts: dict[int, Host] = {}
+        """Machines of the clients, by number."""
         self.operator = Operator(self)
         self.is_healed = False
         self.disturbed_until = 0.0
@@ -143,7 +150,7 @@ class SimulatedCluster:
         )
         return ReplicaConfig(
             raft=raft,
-            client_address=f"10.1.0.{member}:2181",
+            client_address=str(client_address_of(member)),
             peer_address=address_of(member),
             directory_id=store.directory_id,
             level=server.level,
@@ -241,6 +248,11 @@ class SimulatedCluster:
         """Record that clients may be without service for the next `lasts` seconds, and for a while after that."""
         self.disturbed_until = max(self.disturbed_until, self.timeline.now + lasts)
 
+    def is_undisturbed_for(self, seconds: float) -> bool:
+        """Return whether the cluster must have served all clients in the last `seconds`."""
+        since = self.disturbed_until + RECOVERS_WITHIN * self.profile.election_timeout
+        return self.profile.is_gentle and not self.operator.is_busy and self.timeline.now > since + seconds
+
     def leader(self) -> Process | None:
         """Return the running leader of the newest term, or None."""
         leading = [
@@ -279,6 +291,8 @@ class SimulatedCluster:
         self.streams.heal_all()
         for server in self.servers.values():
             server.heal()
+        for host in self.hosts.values():
+            host.resume()
 
     # -- moves
 
@@ -424,6 +438,9 @@ class SimulatedCluster:
                 self._cut_client(fault)
             case BreakClient():
                 self.streams.break_connections(fault.client, fault.tells_client, fault.tells_server)
+            case PauseClient():
+                self.hosts[fault.client].pause()
+                self.timeline.after(fault.lasts, self.hosts[fault.client].resume)
             case Wipe():
                 self._lose_disk(fault)
             case PutBack():

@@ -1,4 +1,4 @@
-"""Checks, in true time, that at most one client believes that it holds a lock or lease.
+"""Checks, in true time, that not too many clients believe that they hold a lock or lease.
 
 The check uses each holder's own belief, not the servers' state. A claim begins when the client learns that it has won.
 It ends when the client releases the lock, or when its session or lease may have expired by its own clock. An ended
@@ -9,10 +9,13 @@ When the servers end a session or lease, two more conditions are checked: the ho
 client that treats every reply as a sign of life must have had time to notice.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from dataclasses import dataclass, field
 
+import trio
+
 from coord.sim.verdict import Violation
+from coord_client.session import Session
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,6 +24,8 @@ class Claim:
     token: int
     believes: Callable[[], bool]
     """Returns whether the holder still believes that it holds the lock."""
+    limit: float = 1
+    """Number of clients that may hold it together with this claim: infinite for a reader."""
 
 
 @dataclass(slots=True)
@@ -28,33 +33,34 @@ class Exclusivity:
     is_promised: bool
     """False in runs whose clocks drift by more than leases allow."""
 
-    claims: dict[str, Claim] = field(default_factory=dict)
-    """Latest claim, by lock."""
+    claims: dict[str, list[Claim]] = field(default_factory=dict)
+    """Claims that may still be valid, by lock."""
 
     last_tokens: dict[str, int] = field(default_factory=dict)
+    """Token of the latest exclusive claim, by lock."""
     won: int = 0
 
     def begin(self, lock: str, claim: Claim) -> None:
-        """Record that `claim.who` has learned that it holds `lock`. Check that no other client believes the same."""
-        holder, last = self.claims.get(lock), self.last_tokens.get(lock, 0)
-        if self.is_promised and holder is not None and holder.believes():
+        """Record that `claim.who` has learned that it holds `lock`. Check that not too many believe the same."""
+        others, last = [one for one in self.claims.get(lock, ()) if one.believes()], self.last_tokens.get(lock, 0)
+        holders = self.claims[lock] = [*others, claim]
+        if self.is_promised and any(len(holders) > one.limit for one in holders):
             raise Violation(
-                "never two believers of one lock",
-                f"{claim.who} won {lock} with {claim.token}, {holder.who} still believes",
+                "never too many believers of one lock",
+                f"{claim.who} won {lock} with {claim.token}, {' and '.join(one.who for one in others)} still believes",
             )
         if self.is_promised and claim.token <= last:
             raise Violation(
                 "fencing tokens strictly increase",
                 f"{claim.who} won {lock} with token {claim.token} after {last}",
             )
-        self.last_tokens[lock] = max(claim.token, last)
-        self.claims[lock] = claim
+        if claim.limit == 1:
+            self.last_tokens[lock] = max(claim.token, last)
         self.won += 1
 
     def end(self, lock: str, claim: Claim) -> None:
         """Record that the holder has released the lock, or has noticed that its claim has ended."""
-        if self.claims.get(lock) is claim:
-            del self.claims[lock]
+        self.claims[lock] = [one for one in self.claims[lock] if one is not claim]
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +73,15 @@ class Belief:
 
     is_given_up: Callable[[], bool]
     """Returns whether the client itself has asked to end the session or lease."""
+
+
+def belief_in(session: Session, id_: int, who: str, closed: Container[int] = ()) -> Belief:
+    """Return the client library's view of the session `id_`. `closed`: ids that the client has asked to close."""
+
+    def believes() -> bool:
+        return session.session_id == id_ and id_ not in closed and trio.current_time() < session.deadline
+
+    return Belief(who, believes, lambda: id_ in closed)
 
 
 SILENCE_BEFORE_END = 0.5

@@ -213,7 +213,17 @@ class BreakClient:
     tells_server: bool
 
 
+@dataclass(frozen=True, slots=True)
+class PauseClient:
+    """Stop all tasks and threads of a client, as with SIGSTOP."""
+
+    at: float
+    client: int
+    lasts: float
+
+
 Fault: TypeAlias = (
     Kill | KillAll | Retire | Freeze | Isolate | Split | BreakLink | FlipByte | FalseAlarm | SlowDisk | FailSync |
-    FillDisk | LoseWrites | DamageSnapshot | Upgrade | ChangeRate | SetWall | CutClient | BreakClient | Move
+    FillDisk | LoseWrites | DamageSnapshot | Upgrade | ChangeRate | SetWall | CutClient | BreakClient | PauseClient |
+    Move
 )  # fmt: skip

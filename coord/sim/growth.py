@@ -41,7 +41,9 @@ def surplus(server: Server, profile: Profile, kept: Sequence[LogId]) -> str:
     in_memory = _size(log.batches)
     if in_memory > profile.retained_log_bytes + bound:
         return f"member {server.member} keeps {in_memory} bytes of log in memory"
-    stored = Store.open(VirtualFiles(server.image.copy_safe(), "/copy"), server.member).stored
+    stored = Store.open(
+        VirtualFiles(server.image.copy_safe(), "/copy"), server.member, profile.machinery.segment_bytes
+    ).stored
     oldest = kept[0] if kept else BEGINNING
     useless = _size([batch for batch in stored.batches if batch.last <= oldest.index])
     if useless > profile.machinery.segment_bytes + bound:

@@ -41,6 +41,7 @@ from coord.storage.store import Store
 from coord.tree.machine import Machine, OnOutcome, Origin
 from coord.tree.members import Members
 from coord.tree.snapshots import ReplicatedState
+from coord.tree.znode import Znode
 
 DIGEST_EVERY = 32
 """The states after entry batches that start at a multiple of this index are compared. That costs far more than applying
@@ -63,7 +64,8 @@ class Invariants:
         self.consensus = InvariantChecker(beginning)
         self._beginning = beginning
         self.members = Members()
-        """Members in the newest state."""
+        self.znodes: dict[str, Znode] = {}
+        """Members and znodes in the newest state."""
         self._book = book
         self._timeline = timeline
         self._lease_clock = LeaseClock(fastest)
@@ -150,7 +152,8 @@ class Invariants:
             self._damaged.remove(member)
         else:
             known.check_recovery(found)
-        check_safe(member, found, Store.open(VirtualFiles(server.image.copy_safe(), "/copy"), member).stored)
+        copy = VirtualFiles(server.image.copy_safe(), "/copy")
+        check_safe(member, found, Store.open(copy, member, server.world.machinery.segment_bytes).stored)
         self._durable[member] = known.recovered(found)
 
     def on_replica(self, server: Server, replica: Replica) -> None:
@@ -286,7 +289,7 @@ class Invariants:
 
     def _on_new_state(self, machine: Machine) -> None:
         """Record the newest state that any member has reached."""
-        self.members = machine.members
+        self.members, self.znodes = machine.members, machine.znodes
         table = machine.leases.table
         ended = [lease for lease in self.living if lease not in table]
         if ended or len(table) != len(self.living):

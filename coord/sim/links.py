@@ -122,6 +122,8 @@ class SimulatedLinks:
         """Connected pairs."""
         self._trying: set[tuple[MemberId, MemberId]] = set()
         """Pairs whose handshake was refused, and that will try again."""
+        self.delays: dict[MemberId, float] = {}
+        """Additional seconds for all frames from and to a member."""
 
     def _link(self, sender: MemberId, receiver: MemberId) -> Link:
         link = self._links.get((sender, receiver))
@@ -195,6 +197,7 @@ class SimulatedLinks:
     def heal_all(self, weather: NetworkProfile) -> None:
         """Remove all cuts, and use other network properties from now on."""
         self.weather = weather
+        self.delays.clear()
         for link in self._links.values():
             link.delay = weather.delay
             if link.cuts:
@@ -251,7 +254,7 @@ class SimulatedLinks:
         delay = link.delay * (1.0 - log(1.0 - chance.random()))
         if spike and chance.random() < spike:
             delay += 100 * link.delay * chance.random()
-        return delay
+        return delay + self.delays.get(link.sender, 0) + self.delays.get(link.receiver, 0)
 
     def _arrive(self, link: Link, life: int) -> None:
         if link.life != life:

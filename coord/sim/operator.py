@@ -5,18 +5,19 @@ change.
 """
 
 from collections import deque
-from collections.abc import Generator, Sequence
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
+
+import trio
 
 from coord.raft.types import MemberId
 from coord.sim.moves import Add, Mistype, Order, Remove, Replace, ReplaceAll, Return, SwapPart
-from coord.sim.session import Script, Wait
+from coord.sim.session import CheckedSession
 from coord_protocol.errors import Code
 from coord_protocol.extensions import ChangeMembersRequest, ExtensionFailure, JoiningMember
 from coord_protocol.requests import OpCode
 
 if TYPE_CHECKING:
-    from coord.sim.client import SimulatedClient
     from coord.sim.cluster import SimulatedCluster
     from coord.sim.world import World
 
@@ -26,9 +27,6 @@ ASK_AGAIN = 0.2
 MOST_VOTERS = 7
 MOST_SERVERS = 12
 """Limit on the number of servers. More would only make a run slow."""
-
-Steps = Generator[Wait, None, bool]
-"""Script that returns whether the change was made."""
 
 
 class Operator:
@@ -45,66 +43,66 @@ class Operator:
     def take(self, order: Order, not_before: float) -> None:
         self._orders.append((not_before, order))
 
-    def script(self, client: "SimulatedClient", world: "World") -> Script:
-        while self._orders or not client.is_stopping:
-            yield LOOK_EVERY
-            if client.is_stopping:
+    async def work(self, client: CheckedSession, world: "World") -> None:
+        while self._orders or not world.is_stopping:
+            await trio.sleep(LOOK_EVERY)
+            if world.is_stopping:
                 self._orders.clear()
             due = next((entry for entry in self._orders if entry[0] <= self._cluster.timeline.now), None)
             if due is not None:
                 self._orders.remove(due)
                 self.is_busy = True
-                yield from self._carry_out(client, due[1])
+                await self._carry_out(client, due[1])
                 self.is_busy = False
                 self._cluster.disturbed(0.0)
 
-    def _carry_out(self, client: "SimulatedClient", order: Order) -> Script:
+    async def _carry_out(self, client: CheckedSession, order: Order) -> None:
         cluster = self._cluster
         match order:
             case Add(count=count, as_learners=as_learners, late=late):
-                yield from self._add(client, count, as_learners, late)
+                await self._add(client, count, as_learners, late)
             case Mistype():
-                yield from self._change(client, [JoiningMember(cluster.unused(), "nowhere:2281", False)])
+                await self._change(client, [JoiningMember(cluster.unused(), "nowhere:2281", False)])
             case SwapPart():
-                yield from self._swap_part(client)
+                await self._swap_part(client)
             case Remove(member=number, stops=stops):
-                yield from self._remove(client, cluster.member_at(number), stops)
+                await self._remove(client, cluster.member_at(number), stops)
             case Replace(member=number, is_dead=is_dead):
-                yield from self._replace(client, [cluster.member_at(number)], is_dead)
+                await self._replace(client, [cluster.member_at(number)], is_dead)
             case ReplaceAll():
-                yield from self._replace(client, list(cluster.configuration.voters), False)
+                await self._replace(client, list(cluster.configuration.voters), False)
             case Return(is_wiped=is_wiped):
-                yield from self._return(client, is_wiped)
+                await self._return(client, is_wiped)
 
     # -- the moves
 
-    def _add(self, client: "SimulatedClient", count: int, as_learners: bool, late: float) -> Script:
+    async def _add(self, client: CheckedSession, count: int, as_learners: bool, late: float) -> None:
         cluster = self._cluster
         if len(cluster.servers) + count > MOST_SERVERS or len(cluster.configuration.voters) + count > MOST_VOTERS:
             return
         new = [cluster.build(late) for _ in range(count)]
-        is_done = yield from self._change(client, [_joining(member, as_learners) for member in new])
+        is_done = await self._change(client, [_joining(member, as_learners) for member in new])
         if is_done:
             cluster.trace.mark("learner added" if as_learners else "voter added")
         self._leave(new)
 
-    def _swap_part(self, client: "SimulatedClient") -> Script:
+    async def _swap_part(self, client: CheckedSession) -> None:
         configuration = self._cluster.configuration
         if configuration.learners:
-            yield from self._change(client, [_joining(configuration.learners[0], False)])
+            await self._change(client, [_joining(configuration.learners[0], False)])
         elif self._cluster.can_spare(configuration.voters[-1:]):
-            yield from self._change(client, [_joining(configuration.voters[-1], True)])
+            await self._change(client, [_joining(configuration.voters[-1], True)])
 
-    def _remove(self, client: "SimulatedClient", member: MemberId, stops: bool) -> Script:
+    async def _remove(self, client: CheckedSession, member: MemberId, stops: bool) -> None:
         if not self._cluster.can_spare([member]):
             return
-        is_done = yield from self._change(client, leaving=[member])
+        is_done = await self._change(client, leaving=[member])
         if is_done:
             self._cluster.trace.mark("member removed")
             if stops:
                 self._leave([member])
 
-    def _replace(self, client: "SimulatedClient", old: list[MemberId], is_dead: bool) -> Script:
+    async def _replace(self, client: CheckedSession, old: list[MemberId], is_dead: bool) -> None:
         cluster = self._cluster
         if len(cluster.servers) + len(old) > MOST_SERVERS or cluster.lost(old):
             return
@@ -116,14 +114,14 @@ class Operator:
         while not is_done:
             new = [cluster.build(0.0) for _ in old]
             joining = [_joining(member, old[0] in cluster.configuration.learners) for member in new]
-            is_done = yield from self._change(client, joining, old)
+            is_done = await self._change(client, joining, old)
             self._leave([*old, *new])
             if not is_dead:
                 break
         if is_done:
             cluster.trace.mark("all replaced" if len(old) > 1 else "member replaced")
 
-    def _return(self, client: "SimulatedClient", is_wiped: bool) -> Script:
+    async def _return(self, client: CheckedSession, is_wiped: bool) -> None:
         cluster = self._cluster
         former = [member for member in cluster.servers if member not in cluster.configuration.members]
         if not former or len(cluster.configuration.voters) >= MOST_VOTERS:
@@ -134,7 +132,7 @@ class Operator:
             cluster.give_new_disk(server)
         server.is_off = False
         server.start()
-        is_done = yield from self._change(client, [_joining(member, False)])
+        is_done = await self._change(client, [_joining(member, False)])
         if is_done:
             cluster.trace.mark("member returned wiped" if is_wiped else "member returned")
         self._leave([member])
@@ -147,9 +145,9 @@ class Operator:
 
     # -- one change
 
-    def _change(
-        self, client: "SimulatedClient", joining: Sequence[JoiningMember] = (), leaving: Sequence[MemberId] = ()
-    ) -> Steps:
+    async def _change(
+        self, client: CheckedSession, joining: Sequence[JoiningMember] = (), leaving: Sequence[MemberId] = ()
+    ) -> bool:
         """Request a change until there is an answer, and wait until it is complete. Return whether it was made."""
         cluster = self._cluster
         present, new = cluster.configuration.voters, [one.member for one in joining if not one.is_learner]
@@ -157,9 +155,9 @@ class Operator:
         self.wanted = tuple([MemberId(voter) for voter in {*present, *new} if voter not in gone])
         request = ChangeMembersRequest(list(joining), list(leaving), -1)
         while True:
-            yield from client.connected()
-            call = client.call(OpCode.CHANGE_MEMBERS, request)
-            yield call
+            await client.connected()
+            call = client.send(OpCode.CHANGE_MEMBERS, request)
+            await call
             if call.is_ok:
                 break
             if call.error == Code.CHANGE_REFUSED:
@@ -167,9 +165,9 @@ class Operator:
                 if cluster.members.desired is None and "ask again" not in text and "one change" not in text:
                     cluster.trace.tell(cluster.timeline.now, f"operator is refused: {text}")
                     break
-            yield ASK_AGAIN
+            await trio.sleep(ASK_AGAIN)
         while cluster.members.desired is not None:
-            yield LOOK_EVERY
+            await trio.sleep(LOOK_EVERY)
         self.wanted = ()
         members = cluster.configuration.members
         is_done = all(one.member in members for one in joining) and not any(one in members for one in leaving)

@@ -7,9 +7,10 @@ chain, and half of the clients only read.
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from coord.sim.client import SimulatedClient
+import trio
+
 from coord.sim.history import Pending
-from coord.sim.session import Script, SimulatedRequest
+from coord.sim.session import CheckedSession, SimulatedRequest
 from coord.sim.world import CHAINED, SESSION_GONE, World, create, ensure, read, sync
 from coord_protocol.errors import Code
 from coord_protocol.jute import Record
@@ -24,46 +25,46 @@ from coord_protocol.requests import (
 )
 
 
-def register(client: SimulatedClient, world: World) -> Script:
+async def register(client: CheckedSession, world: World) -> None:
     root = CHAINED if world.is_chained else "/r"
-    yield from ensure(client, root)
+    await ensure(client, world, root)
     has_policy = world.is_chained or world.keys % 2 == 1
     if has_policy:
         policy = Policy(is_chained=True) if world.is_chained else Policy(ReadLevel.LINEARIZABLE)
-        yield from ensure(client, POLICY_PATH)
-        yield from ensure(client, policy_path(root), str(policy).encode())
+        await ensure(client, world, POLICY_PATH)
+        await ensure(client, world, policy_path(root), str(policy).encode())
     user = RegisterUser(client, world)
     # At a member that was cut off, a client waits for its first write, and would not notice that reads are answered.
     only_reads = world.is_chained and client.number % 2 == 0
-    while not client.is_stopping:
-        yield world.pause()
-        yield from client.connected()
+    while not world.is_stopping:
+        await trio.sleep(world.pause())
+        await client.connected()
         path = f"{root}/{world.chance.randrange(world.keys)}"
         dice = world.chance.random()
         if world.is_chained and (only_reads or dice < 0.5):
-            yield from user.read(path)
+            await user.read(path)
         elif dice < 0.35:
-            yield from user.sync_and_read(path)
+            await user.sync_and_read(path)
         elif dice < 0.5 and has_policy:
-            yield from user.read(path)
+            await user.read(path)
         elif dice < 0.5:
-            yield read(client, world, path)
+            await read(client, world, path)
         else:
-            yield from user.change(path)
+            await user.change(path)
 
 
 @dataclass(slots=True)
 class RegisterUser:
     """One client of the registers."""
 
-    client: SimulatedClient
+    client: CheckedSession
     world: World
     versions: dict[str, int] = field(default_factory=dict)
     """Newest version that the client knows, by path. Compare-and-set uses it."""
 
     count: int = 0
 
-    def change(self, path: str) -> Script:
+    async def change(self, path: str) -> None:
         """Send one write: set, compare-and-set or delete, or create if the client knows no version."""
         self.count += 1
         value = f"{self.client.number}.{self.count}"
@@ -83,8 +84,8 @@ class RegisterUser:
         else:
             pending = self._invoke(path, "delete", -1)
             opcode, request = OpCode.DELETE, DeleteRequest(path, -1)
-        call = self.client.call(opcode, request, lambda call: self._on_changed(pending, call, data))
-        yield call
+        call = self.client.send(opcode, request, lambda call: self._on_changed(pending, call, data))
+        await call
         self._close(pending, call)
 
     def _on_changed(self, pending: Pending, call: SimulatedRequest, data: bytes) -> None:
@@ -109,17 +110,17 @@ class RegisterUser:
             self.client.checker.on_write(path, stat)
             self.versions[path] = stat.version
 
-    def sync_and_read(self, path: str) -> Script:
+    async def sync_and_read(self, path: str) -> None:
         """Send a linearizable read. It takes effect between the sending of the sync and the answer to the read."""
         pending = self._invoke(path, "read")
         synced = sync(self.client, self.world, path)
-        return self._read(pending, lambda: synced.is_ok)
+        await self._read(pending, lambda: synced.is_ok)
 
-    def read(self, path: str) -> Script:
+    async def read(self, path: str) -> None:
         """Send a read that is linearizable because of the policy."""
-        return self._read(self._invoke(path, "read"), lambda: True)
+        await self._read(self._invoke(path, "read"), lambda: True)
 
-    def _read(self, pending: Pending, is_linearizable: Callable[[], bool]) -> Script:
+    async def _read(self, pending: Pending, is_linearizable: Callable[[], bool]) -> None:
         path = pending.key
 
         def judge(stat: Stat | None, data: bytes | None) -> None:
@@ -133,14 +134,14 @@ class RegisterUser:
                 self._answer(pending, "is", stat.version, data.decode())
 
         call = read(self.client, self.world, path, judge=judge)
-        yield call
+        await call
         self._close(pending, call)
 
     def _invoke(self, path: str, *call: str | int) -> Pending:
-        return self.world.history.invoke(self.client.number, path, self.client.timeline.now, *call)
+        return self.world.history.invoke(self.client.number, path, trio.current_time(), *call)
 
     def _answer(self, pending: Pending, *result: str | int) -> None:
-        self.world.history.answer(pending, self.client.timeline.now, *result)
+        self.world.history.answer(pending, trio.current_time(), *result)
 
     def _close(self, pending: Pending, call: SimulatedRequest) -> None:
         """Settle an operation without a usable answer: lost if it was sent and not answered, otherwise ignored."""

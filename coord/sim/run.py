@@ -12,42 +12,54 @@ A broken rule raises `Violation`. Any other exception of the code under test is 
 """
 
 import traceback
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field, replace
+from math import inf
 from random import Random
 
+import trio
+
 from coord.raft.types import Integrity, MemberId
-from coord.sim.client import SimulatedClient
 from coord.sim.clock import Timeline
 from coord.sim.cluster import SimulatedCluster
-from coord.sim.contenders import lease, lock
 from coord.sim.exclusivity import Exclusivity, LeaseBook
 from coord.sim.faults import Fault
+from coord.sim.hosts import Host
 from coord.sim.invariants import Invariants
 from coord.sim.moves import Move
 from coord.sim.new_cluster import LIVES_ON, Beginning, Rebirth, faults_of_a_second_life
+from coord.sim.programs import following, once, rights
+from coord.sim.programs.program import Program
 from coord.sim.registers import register
 from coord.sim.replay import Replay
-from coord.sim.session import Habits, Script, Surroundings
-from coord.sim.swarm import CHAINED, LEASE_DRIFT, NEVER, Profile, draw
+from coord.sim.scheduler import Scheduler, virtual_time
+from coord.sim.session import CheckedSession
+from coord.sim.swarm import CHAINED, LEASE_DRIFT, NEVER, Profile, draw, draw_for_recipes
 from coord.sim.tally import judge, tally, texts
 from coord.sim.trace import Trace
 from coord.sim.verdict import Violation
 from coord.sim.workloads import audit, ephemeral, pair, probe, queue, watch
 from coord.sim.world import World
 
-WORKLOADS: dict[str, Callable[[SimulatedClient, World], Script]] = {
-    "register": register,
-    "queue": queue,
-    "pair": pair,
-    "watch": watch,
-    "probe": probe,
-    "ephemeral": ephemeral,
-    "lock": lock,
-    "lease": lease,
-    "tally": tally,
-    "texts": texts,
+Workload = Callable[[CheckedSession, World], Awaitable[None]]
+
+WORKLOADS: dict[str, Workload] = {one.__name__: one for one in (register, queue, pair, watch, probe, ephemeral)}
+
+PROGRAMS: dict[str, Callable[[Program], Awaitable[None]]] = {
+    one.__name__: one
+    for one in (
+        *(rights.lock, rights.read_write_lock, rights.semaphore, rights.election, rights.lease, rights.threads),
+        *(once.counter, once.mail, once.jobs, tally, texts),
+        *(following.tree_cache, following.settings, following.party, following.services),
+        *(following.barrier, following.double_barrier),
+    )
 }
+
+TEMPORARY = ("/rights", "/queues", "/groups", "/barriers")
+"""Subtrees in which only recipes create znodes. Nothing may remain of them but `QUEUES`."""
+
+QUEUES = ("/queues", "/queues/mail", "/queues/jobs", "/queues/jobs/entries", "/queues/jobs/taken")
+"""An empty queue keeps its znodes, because the numbers of its items must not start again."""
 
 DEFAULT_DURATION = 8.0
 """Seconds with faults: enough for about ten elections, and for sessions to expire."""
@@ -73,9 +85,6 @@ CHANGED_WITHIN = 5.0
 """Maximum seconds for completing a change of members after its operator has gone. It usually takes far less."""
 
 LOOK_EVERY = 0.1
-
-NEGLECT_AFTER = 10
-"""Election timeouts after the last disturbance during which the cluster may fail its clients."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,7 +120,10 @@ class Simulation:
     world: World = field(init=False)
     invariants: Invariants = field(init=False)
     cluster: SimulatedCluster = field(init=False)
-    clients: list[SimulatedClient] = field(default_factory=list)
+    scheduler: Scheduler = field(init=False)
+    working: dict[int, str] = field(default_factory=dict)
+    """Workloads that have not ended, by the number of their client."""
+
     undecided: int = 0
     replayed: int = 0
     """Number of answers that the replay of the writes has explained."""
@@ -136,27 +148,26 @@ class Simulation:
         disks = self.beginning.disks
         self.cluster = SimulatedCluster(profile, self.timeline, self.chance, self.trace, self.invariants, disks)
 
-    def play(self) -> None:
+    async def play(self) -> None:
         """Execute all phases. Raises `Violation`."""
-        self.cluster.start(self.faults)
-        for number, workload in enumerate(self.profile.workloads, 1):
-            self._begin(number, WORKLOADS[workload])
-        if any(isinstance(fault, Move) for fault in self.faults):
-            self._begin(self.profile.clients + 1, self.cluster.operator.script, is_operator=True)
-        self.timeline.run(self.profile.duration)
-        if self.profile.is_lost:
-            self._begin_anew()
-            return
-        self._heal()
-        if not self.beginning.disks:
-            self.replayed = Replay().check(self.world.calls)
-        self._fall_silent()
+        async with virtual_time(self.timeline, self.profile.seed) as self.scheduler:
+            self.cluster.start(self.faults)
+            for number, name in enumerate(self.profile.workloads, 1):
+                self._begin(number, name, WORKLOADS.get(name))
+            if self._has_moves:
+                self._begin(self.profile.clients + 1, "operator", self.cluster.operator.work).is_operator = True
+            await trio.sleep_until(self.profile.duration)
+            if self.profile.is_lost:
+                self._begin_anew()
+                return
+            await self._heal()
+            if not self.beginning.disks:
+                self.replayed = Replay().check(self.world.calls)
+            await self._fall_silent()
         self.undecided = len(list(self.world.history.judge()))
 
     def _begin_anew(self) -> None:
-        """Create a new cluster from some of the disks, and run it. The clients of the old cluster are gone."""
-        for client in self.clients:
-            client.vanish()
+        """Create a new cluster from some of the disks. The clients of the old cluster are gone."""
         beginning = Rebirth(self.cluster, self.invariants).carry_out()
         if not beginning.disks:
             return
@@ -169,81 +180,116 @@ class Simulation:
             is_lost=False,
         )
         faults = faults_of_a_second_life(self.cluster)
-        self.heir = Simulation(profile, faults, self.chance, self.trace, self.timeline, beginning=beginning)
-        self.heir.play()
-
-    def _begin(
-        self, number: int, workload: Callable[[SimulatedClient, World], Script], *, is_operator: bool = False
-    ) -> SimulatedClient:
-        profile = self.profile
-        is_loyal = not is_operator and (workload is probe or self.chance.random() < 0.2)
-        home = MemberId(number % profile.members + 1) if is_loyal else None
-        timeout = self.chance.uniform(*profile.session_timeout)
-        habits = Habits(number, f"10.0.0.{number}", timeout, LEASE_DRIFT, home, is_operator)
-        cluster = self.cluster
-        around = Surroundings(
-            self.timeline,
-            self.chance,
-            cluster.streams,
-            self.trace,
-            self.world.book,
-            self.world.calls,
-            lambda: cluster.configuration.members,
-            self._on_neglect,
+        self.heir = Simulation(
+            profile, faults, self.chance, self.trace, Timeline(self.timeline.now), beginning=beginning
         )
-        client = SimulatedClient(habits, cluster.new_clock(), around)
-        client.run(workload(client, self.world))
-        self.clients.append(client)
-        return client
 
-    def _on_neglect(self, client: SimulatedClient, what: str) -> None:
-        """Check whether faults explain that the cluster has failed a client that kept its session alive."""
-        if self.cluster.operator.is_busy:
+    def _begin(self, number: int, name: str, workload: Workload | None = None) -> Host:
+        """Start a client with one of `PROGRAMS`, or with this workload."""
+        profile, host = self.profile, Host(number, self.cluster, self.scheduler)
+        is_loyal = name == "probe" or (name != "operator" and self.chance.random() < 0.2)
+        count = profile.members + (2 if self._has_moves else 0)
+        members = [number % profile.members + 1] if is_loyal else range(1, count + 1)
+        self.working[number] = name
+        self.scheduler.start_soon(self._run_client, host, members, name, workload)
+        return host
+
+    async def _run_client(self, host: Host, members: Sequence[int], name: str, workload: Workload | None) -> None:
+        """Run a workload. Its session remains after that."""
+        host.tasks.add(trio.lowlevel.current_task())
+        timeout = self.chance.uniform(*self.profile.session_timeout)
+        await trio.sleep(self.chance.uniform(0, 0.3))
+        if workload is not None:
+            session = CheckedSession(host, members, timeout, self.world)
+            self.scheduler.start_soon(session.run)
+            await workload(session, self.world)
+            del self.working[host.number]
             return
-        patience = NEGLECT_AFTER * self.profile.election_timeout + 2 * client.habits.timeout
-        if self.profile.is_gentle and self.timeline.now > self.cluster.disturbed_until + patience:
-            raise Violation("an undisturbed cluster keeps its clients", f"{client.who} {what}")
+        is_merged = name in ("tally", "texts")
+        async with host.connect(
+            members,
+            name=f"client {host.number}",
+            session_timeout=timeout,
+            connect_timeout=inf,
+            retry_timeout=inf if is_merged else timeout,
+            drift=LEASE_DRIFT,
+            read_only=is_merged,
+        ) as client:
+            program = Program(client, host, self.world)
+            self.scheduler.start_soon(program.report_sessions)
+            await self.scheduler.attempt(PROGRAMS[name], program)  # an error must not close the session first
+            del self.working[host.number]
+            await trio.sleep_forever()
 
-    def _heal(self) -> None:
+    @property
+    def _has_moves(self) -> bool:
+        return any(isinstance(fault, Move) for fault in self.faults)
+
+    def _switch_off_clients(self) -> None:
+        for host in self.cluster.hosts.values():
+            host.is_off = True
+
+    async def _heal(self) -> None:
         self.cluster.heal()
-        self._wait(
+        await self._wait(
             LEADER_WITHIN * self.profile.election_timeout,
             lambda: self.cluster.leader() is not None,
             lambda: "no leader",
         )
-        for client in self.clients:
-            client.is_stopping = True
-        self._wait(
-            FINISH_WITHIN,
-            lambda: all(client.is_finished for client in self.clients),
-            lambda: f"not finished: {[client.state() for client in self.clients if not client.is_finished]}",
-        )
-        self._wait(
+        self.world.is_stopping = True
+        await self._finish()
+        await self._wait(
             CHANGED_WITHIN,
             lambda: self.cluster.members.desired is None and not self.cluster.configuration.is_joint,
             lambda: f"the members are still being changed: {self.cluster.members}",
         )
-        auditor = self._begin(self.profile.clients + 2, audit)
-        self._wait(FINISH_WITHIN, lambda: auditor.is_finished, lambda: f"the auditor: {auditor.state()}")
+        self._begin(self.profile.clients + 2, "audit", audit)
+        await self._wait(FINISH_WITHIN, lambda: not self.working, lambda: "the auditor has not finished")
 
-    def _fall_silent(self) -> None:
+    async def _finish(self) -> None:
+        """Wait until all workloads have ended, and check what the programs know and have left."""
+        idle = self.world.expectations.keys()
+
+        def busy() -> str:
+            return f"every wait ends: { {number: name for number, name in self.working.items() if number not in idle} }"
+
+        await self._wait(FINISH_WITHIN, lambda: self.working.keys() <= idle, busy)
+        await self._wait(FINISH_WITHIN, lambda: not self._difference(), self._difference)
+        self.world.expectations.clear()
+        self.world.is_checked.set()
+        await self._wait(FINISH_WITHIN, lambda: not self.working, busy)
+        await self._wait(FINISH_WITHIN, lambda: not self._leftovers(), lambda: f"left behind: {self._leftovers()}")
+
+    def _difference(self) -> str:
+        for number, (rule, difference) in self.world.expectations.items():
+            if found := difference(self.invariants.znodes):
+                return f"{rule}: client {number}: {found}"
+        return ""
+
+    def _leftovers(self) -> list[str]:
+        """Return the ephemeral znodes of recipes. Their sessions are alive, so only the recipes can delete them."""
+        return [path for path, znode in self.invariants.znodes.items() if znode.owner and path.startswith(TEMPORARY)]
+
+    async def _fall_silent(self) -> None:
         # A member whose last slow write is still in progress may hold commands of clients that have left long ago.
-        self._wait(SETTLE_WITHIN, self._has_nothing_to_pass_on, self._unrest)
-        for client in self.clients:
-            client.vanish()
+        await self._wait(SETTLE_WITHIN, self._has_nothing_to_pass_on, self._unrest)
+        self._switch_off_clients()
         longest = max((server.longest_lease() for server in self.cluster.present()), default=0.0)
         patience = longest / self.profile.rates[0] + END_AFTER if self.profile.keeps_drift else END_ANYHOW_WITHIN
-        self._wait(patience, lambda: not self.invariants.living, self._unrest)
-        self._wait(SETTLE_WITHIN, self._is_at_rest, self._unrest)
-        self._wait(SETTLE_WITHIN, self._is_merged, lambda: "contributions are not merged")
+        await self._wait(patience, lambda: not self.invariants.living, self._unrest)
+        await self._wait(SETTLE_WITHIN, self._is_at_rest, self._unrest)
+        remains = [path for path in self.invariants.znodes if path.startswith(TEMPORARY) and path not in QUEUES]
+        if remains and not self.beginning.disks:  # a new cluster has what the clients of the old one were working on
+            raise Violation("recipes leave nothing behind", str(remains))
+        await self._wait(SETTLE_WITHIN, self._is_merged, lambda: "contributions are not merged")
         for server in self.cluster.present():
             assert server.process is not None
             judge(self.world, server.process.replica.machine, self.trace.marks)
             self.invariants.check_digest(server.member, server.process.replica.machine)
             self.invariants.check_level(server)
         if self.profile.snapshot_log_bytes < NEVER:
-            self._wait(SETTLE_WITHIN, lambda: not self._surplus(), lambda: f"obsolete data: {self._surplus()}")
-        self._wait(
+            await self._wait(SETTLE_WITHIN, lambda: not self._surplus(), lambda: f"obsolete data: {self._surplus()}")
+        await self._wait(
             SETTLE_WITHIN, lambda: not self._former(), lambda: f"members {self._former()} were removed, and serve"
         )
 
@@ -274,7 +320,8 @@ class Simulation:
         machines = [replica.machine for replica in replicas]
         return (
             all(replica.raft.integrity is Integrity.INTACT for replica in replicas)
-            and all(not machine.leases.table and not machine.tree.expirable for machine in machines)
+            and not any(machine.leases.table for machine in machines)
+            and all(machine.znodes[path].children for machine in machines for path in machine.tree.expirable)
             and len({machine.applied_index for machine in machines}) == 1
         )
 
@@ -289,12 +336,12 @@ class Simulation:
                 states.append(f"member {server.member}, {raft.integrity.name}, at {machine.applied_index}: {leases}")
         return "no rest: " + ", ".join(states)
 
-    def _wait(self, seconds: float, is_done: Callable[[], bool], explain: Callable[[], str]) -> None:
+    async def _wait(self, seconds: float, is_done: Callable[[], bool], explain: Callable[[], str]) -> None:
         until = self.timeline.now + seconds
         while not is_done():
             if self.timeline.now >= until:
                 raise Violation("liveness", f"{seconds:.1f} s after healing: {explain()}")
-            self.timeline.run(self.timeline.now + LOOK_EVERY)
+            await trio.sleep(LOOK_EVERY)
 
 
 def run_seed(
@@ -302,29 +349,38 @@ def run_seed(
     duration: float = DEFAULT_DURATION,
     write: Callable[[str], None] | None = None,
     keep: Callable[[Sequence[Fault]], Sequence[Fault]] = list,
+    *,
+    recipes_only: bool = False,
 ) -> RunResult:
-    """Run a seed. `write` is called with one line for each event; `keep` may leave out some faults."""
+    """Run a seed. `write` is called with one line for each event; `keep` may leave out some faults.
+
+    `recipes_only`: see `draw_for_recipes`.
+    """
     chance = Random(seed)
-    profile, drawn = draw(seed, duration, chance)
+    profile, drawn = (draw_for_recipes if recipes_only else draw)(seed, duration, chance)
     faults = keep(drawn)
     trace = Trace(write)
     run = Simulation(profile, faults, chance, trace)
     failure = None
     try:
-        run.play()
+        trio.run(run.play)
+        if run.heir is not None:
+            trio.run(run.heir.play)
     except Violation as violation:
         failure = str(violation)
     except Exception as error:
         function = traceback.extract_tb(error.__traceback__)[-1].name
         failure = f"{type(error).__name__} in {function}: {error}\n{traceback.format_exc()}"
+    end = (run.heir or run).timeline.now
     if failure is not None:
-        trace.tell(run.timeline.now, f"FAILED: {failure}")
-    return RunResult(seed, profile, faults, failure, trace.digest, run.timeline.now, _figures(run), run.trace.marks)
+        trace.tell(end, f"FAILED: {failure}")
+    return RunResult(seed, profile, faults, failure, trace.digest, end, _figures(run), run.trace.marks)
 
 
 def _figures(run: Simulation) -> dict[str, int]:
     return {
-        "requests answered": sum(client.answered for client in run.clients),
+        "requests answered": sum(call.error is not None for call in run.world.calls),
+        "operations on recipes": run.world.steps,
         "runs committed": len(run.invariants.consensus.history),
         "leaders": len(run.invariants.consensus.leaders),
         "locks won": run.world.exclusivity.won,

@@ -1,43 +1,67 @@
-"""Types for simulated clients and their scripts: requests, waits, sessions and settings."""
+"""The client library's session, with checks of everything that the servers send.
 
-from collections.abc import Callable, Generator, Sequence
-from dataclasses import dataclass
-from random import Random
-from typing import TYPE_CHECKING, TypeAlias
+Workloads that test the servers use it directly, because they need requests that `Client` does not send: several at once
+from one task, and none of them again after a reconnect. Connections, pings, watches and expiry are the library's.
 
-from coord.raft.types import MemberId
-from coord.sim.clock import Timeline
-from coord.sim.exclusivity import LeaseBook
+    call = session.send(OpCode.SET_DATA, SetDataRequest(...))    not sent if there is no connection
+    await call                                                   wait until it is answered or lost
+"""
+
+from collections.abc import Callable, Generator, Iterable
+from contextlib import suppress
+from math import inf
+from typing import TYPE_CHECKING, Any
+
+import trio
+
+from coord.sim.exclusivity import belief_in
+from coord.sim.hosts import Host, client_address_of
 from coord.sim.session_checker import SessionChecker
-from coord.sim.streams import Streams
-from coord.sim.trace import Trace
-from coord_client.connection import ANSWER_OFFSET, Fate, Request
+from coord.sim.swarm import LEASE_DRIFT
+from coord.sim.verdict import Violation
+from coord_client.connection import (
+    ANSWER_OFFSET,
+    Connected,
+    Connection,
+    ConnectionEvent,
+    Expired,
+    Fate,
+    Notified,
+    Pong,
+    Request,
+)
+from coord_client.host_provider import HostProvider
+from coord_client.session import Session
+from coord_client.watches import Change
+from coord_protocol.errors import SessionExpired
+from coord_protocol.frames import MAX_FRAME_BYTES
+from coord_protocol.jute import Record
+from coord_protocol.records import EventType
 from coord_protocol.requests import OpCode
 
 if TYPE_CHECKING:
-    from coord.sim.client import SimulatedClient
+    from coord.sim.world import World
+
+MANY_CALLS = 50
+"""Calls that explain why a ping, which is answered after them, takes long: a simulated turn may be over after one call
+(`coord.sim.clock.random_stopwatch`)."""
+
+OnAnswer = Callable[["SimulatedRequest"], None]
+"""Called as soon as an answer is read, before any later message."""
 
 
 class SimulatedRequest(Request):
     """A request and, later, its answer."""
 
-    __slots__ = ("on_answer", "sent_at")
+    __slots__ = ("on_answer",)
 
-    def __init__(
-        self, opcode: OpCode, body: bytes, sent_at: float, on_answer: "Callable[[SimulatedRequest], None] | None" = None
-    ) -> None:
-        """`sent_at`: by the client's own clock. `on_answer`: called as soon as the answer is read, before any later
-        message. The script continues only after that."""
+    def __init__(self, opcode: OpCode, body: bytes, on_answer: OnAnswer | None = None) -> None:
         super().__init__(opcode, body)
-        self.sent_at = sent_at
         self.on_answer = on_answer
 
-    def __repr__(self) -> str:
-        return f"{OpCode(self.opcode).name} {self.xid}"
-
-    @property
-    def is_done(self) -> bool:
-        return self.fate is not Fate.WAITING
+    def __await__(self) -> Generator[Any, None, None]:
+        if self.done is not None and self.fate is Fate.WAITING:
+            yield from self.done.wait().__await__()
 
     @property
     def was_sent(self) -> bool:
@@ -62,62 +86,112 @@ class SimulatedRequest(Request):
         return self.frame[ANSWER_OFFSET:]
 
 
-@dataclass(frozen=True, slots=True)
-class News:
-    """Wait for any event, answer, or change of the connection or session, for at most `seconds`."""
+class CheckedSession(Session):
+    def __init__(self, host: Host, members: Iterable[int], timeout: float, world: "World") -> None:
+        chance = host.chance
+        super().__init__(
+            HostProvider(list(map(client_address_of, members)), shuffle=chance.shuffle, jitter=chance.random),
+            timeout=timeout,
+            retry_timeout=inf,
+            connect_timeout=inf,
+            max_request_bytes=MAX_FRAME_BYTES,
+            drift=LEASE_DRIFT,
+            chance=chance,
+            credentials=[],
+            dial=host.dial,
+            accepts_read_only=host.number % 2 == 0,
+        )
+        self.number = host.number
+        self.checker = SessionChecker(self.who)
+        self.notified = trio.lowlevel.ParkingLot()
+        """Tasks that wait for the next watch event."""
+        self._host = host
+        self._world = world
+        self._trace = host.cluster.trace
+        self._closed_ids: set[int] = set()
+        """Sessions that a workload has asked to close."""
+        self._calls_since_pong = 0
 
-    seconds: float
+    @property
+    def who(self) -> str:
+        return f"client {self.number} (session {self.session_id})"
 
+    async def connected(self) -> None:
+        """Wait for a connection. The session may be a new one afterwards."""
+        while self._connection is None:
+            with suppress(SessionExpired):
+                await self.wait_connected()
 
-Wait: TypeAlias = "SimulatedRequest | float | News"
-Script: TypeAlias = Generator[Wait, None, None]
+    def send(
+        self, opcode: OpCode, request: Record | bytes, on_answer: OnAnswer | None = None, watched: str = ""
+    ) -> SimulatedRequest:
+        """Send a request on the present connection. `watched`: path on which it sets a one-shot watch."""
+        call = SimulatedRequest(opcode, request if isinstance(request, bytes) else request.encode(), on_answer)
+        if self._connection is None:
+            call.fate = Fate.UNSENT
+            return call
+        if opcode == OpCode.CLOSE_SESSION:
+            self._closed_ids.add(self.session_id)
+        if watched:
+            call.path, call.watch = watched, Change()
+        call.done = trio.Event()
+        self._connection.submit(call)
+        self._awake_writer()
+        self._world.calls.append(call)
+        return call
 
+    def _on_events(self, connection: Connection, events: list[ConnectionEvent]) -> None:
+        try:
+            for event in events:
+                if isinstance(event, Connected) and event.is_read_only and not self.session_id:
+                    self._trace.mark("read-only server left")
+                    connection.close("the workload needs a quorum")
+                    return
+                self._check(connection, event)
+                super()._on_events(connection, [event])
+            if connection.closed_because.startswith("the server sent"):
+                raise Violation("servers keep to the protocol", f"{self.who}: {connection.closed_because}")
+        except Violation as violation:
+            self._host.scheduler.fail(violation)
 
-@dataclass(frozen=True, slots=True)
-class Habits:
-    """Settings of a client."""
+    def _check(self, connection: Connection, event: ConnectionEvent) -> None:
+        match event:
+            case Request():
+                self.checker.on_reply(event.zxid)
+                self._calls_since_pong += 1
+                if event.opcode == OpCode.SET_WATCHES2:
+                    self._trace.mark("watches set again")
+                if isinstance(event, SimulatedRequest) and event.on_answer is not None:
+                    event.on_answer(event)
+            case Notified():
+                self.checker.on_event(EventType(event.type), event.path)
+                self.notified.unpark_all()
+            case Pong():
+                self.checker.on_reply(event.zxid)
+                self._calls_since_pong = 0
+                if connection.confirmed_at == self._confirmed_at:
+                    raise Violation("one pong per ping", f"{self.who} got a pong unasked")
+            case Connected() if not self.session_id:
+                self.checker = SessionChecker(f"client {self.number} (session {event.session_id})")
+                belief = belief_in(self, event.session_id, self.checker.who, self._closed_ids)
+                self._world.book.granted(event.session_id, belief)
+            case Connected() if (event.session_id, event.password) != (self.session_id, self._password):
+                raise Violation("re-attach gives the same session", f"{self.who} got session {event.session_id}")
+            case Expired():  # the lease book checks separately that the expiry is legal
+                self._trace.mark("session expired")
+                self._on_neglect("was told that its session has expired")
 
-    number: int
-    address: str
-    """Address from which the client connects."""
-    timeout: float
-    drift: float
-    """Maximum clock drift, as a fraction of elapsed time. The client gives up its session earlier by this fraction."""
+    def _on_disconnected(self, connection: Connection) -> None:
+        if connection.closed_because.startswith("the server was silent"):
+            self._trace.mark("client left a silent server")
+            if self._calls_since_pong + len(connection._pending) < MANY_CALLS:
+                self._on_neglect(f"left its server: {connection.closed_because}")
+        super()._on_disconnected(connection)
+        self.checker.on_disconnect()
+        if self.session_id in self._closed_ids:
+            self._on_expired()
 
-    home: MemberId | None = None
-    """If set, the only server to which the client connects, as long as that is a member."""
-
-    is_operator: bool = False
-    """The client connects through the servers' operator sockets."""
-
-
-@dataclass(slots=True)
-class SimulatedSession:
-    """The client's view of its session."""
-
-    id: int
-    password: bytes
-    timeout: float
-    checker: SessionChecker
-    believed_until: float
-    """By the client's own clock."""
-
-    is_closing: bool = False
-    """The client has requested to close the session, so its end is expected."""
-
-
-@dataclass(frozen=True, slots=True)
-class Surroundings:
-    """Objects that all clients of a run share."""
-
-    timeline: Timeline
-    chance: Random
-    streams: Streams
-    trace: Trace
-    book: LeaseBook
-    calls: "list[SimulatedRequest]"
-    """All requests that were sent."""
-    members: Callable[[], Sequence[MemberId]]
-    """Returns the members to which clients may connect."""
-    on_neglect: "Callable[[SimulatedClient, str], None]"
-    """Called when the cluster has failed a client that kept its session alive."""
+    def _on_neglect(self, what: str) -> None:
+        """Check that faults explain why the cluster has failed a client that kept its session alive."""
+        if not self._host.is_off and self._host.cluster.is_undisturbed_for(2 * self.timeout):
+            self._host.scheduler.fail(Violation("an undisturbed cluster keeps its clients", f"{self.who} {what}"))

@@ -24,13 +24,15 @@ def only(positions: Keep) -> Callable[[Sequence[Fault]], Sequence[Fault]]:
     return lambda faults: [fault for position, fault in enumerate(faults) if position in positions]
 
 
-def shrink(outcome: RunResult, duration: float, tell: Callable[[str], None]) -> tuple[Keep, RunResult]:
+def shrink(
+    outcome: RunResult, duration: float, tell: Callable[[str], None], *, recipes_only: bool = False
+) -> tuple[Keep, RunResult]:
     """Return the positions of the faults that are sufficient, and the run with only these. `tell` is called with
     progress."""
     rule = rule_of(outcome)
     assert rule is not None, "only a failing seed can be made smaller"
     kept: Keep = frozenset(at for at, fault in enumerate(outcome.faults) if fault.at <= outcome.simulated)
-    best = run_seed(outcome.seed, duration, keep=only(kept))
+    best = run_seed(outcome.seed, duration, keep=only(kept), recipes_only=recipes_only)
     size = max(1, len(kept) // 2)
     while True:
         ordered = sorted(kept)
@@ -38,7 +40,7 @@ def shrink(outcome: RunResult, duration: float, tell: Callable[[str], None]) -> 
             trial = kept - frozenset(ordered[start : start + size])
             if trial == kept:
                 continue
-            result = run_seed(outcome.seed, duration, keep=only(trial))
+            result = run_seed(outcome.seed, duration, keep=only(trial), recipes_only=recipes_only)
             if rule_of(result) == rule:
                 kept, best = trial, result
                 tell(f"{len(kept)} of {len(outcome.faults)} faults are enough")

@@ -73,6 +73,9 @@ class Streams:
         self._cuts: dict[tuple[ClientNumber, MemberId], int] = {}
         self._wires: dict[ConnectionId, Wire] = {}
         self._last_id = 0
+        self.client_delays: dict[ClientNumber, float] = {}
+        self.server_delays: dict[MemberId, float] = {}
+        """Additional seconds for all bytes from and to a client or server."""
 
     # Starting and stopping servers.
 
@@ -147,8 +150,10 @@ class Streams:
             self._release()
 
     def heal_all(self) -> None:
-        """Remove all cuts, and tell every end whose connection is broken."""
+        """Remove all cuts and delays, and tell every end whose connection is broken."""
         self._cuts.clear()
+        self.client_delays.clear()
+        self.server_delays.clear()
         self._release()
         for wire in list(self._wires.values()):
             if wire.is_broken:
@@ -165,12 +170,22 @@ class Streams:
 
     def break_connections(self, client: ClientNumber, tells_client: bool, tells_server: bool) -> None:
         for wire in list(self._wires.values()):
-            if wire.client == client and not wire.is_broken:
-                wire.is_broken = True
-                if tells_client:
-                    self._timeline.after(self._some_delay(), self._tell_client, wire)
-                if tells_server:
-                    self._timeline.after(self._some_delay(), self._tell_server, wire)
+            if wire.client == client:
+                self._break(wire, tells_client, tells_server)
+
+    def break_connections_to(self, member: MemberId) -> None:
+        for wire in list(self._wires.values()):
+            if wire.member == member:
+                self._break(wire, tells_client=True, tells_server=True)
+
+    def _break(self, wire: Wire, tells_client: bool, tells_server: bool) -> None:
+        if wire.is_broken:
+            return
+        wire.is_broken = True
+        if tells_client:
+            self._timeline.after(self._some_delay(), self._tell_client, wire)
+        if tells_server:
+            self._timeline.after(self._some_delay(), self._tell_server, wire)
 
     # Bytes.
 
@@ -186,7 +201,8 @@ class Streams:
         self._schedule(wire, flow)
 
     def _schedule(self, wire: Wire, flow: Flow) -> None:
-        flow.last_arrival = max(self._timeline.now + self._some_delay(), flow.last_arrival)
+        delay = self._some_delay() + self.client_delays.get(wire.client, 0) + self.server_delays.get(wire.member, 0)
+        flow.last_arrival = max(self._timeline.now + delay, flow.last_arrival)
         self._timeline.at(flow.last_arrival, self._arrive, wire, flow)
 
     def _arrive(self, wire: Wire, flow: Flow) -> None:

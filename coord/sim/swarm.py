@@ -27,6 +27,7 @@ from coord.sim.faults import (
     Kill,
     KillAll,
     LoseWrites,
+    PauseClient,
     Retire,
     SetWall,
     SlowDisk,
@@ -67,6 +68,12 @@ LOST = 11
 CREATED_WITHIN = 1.5
 """Seconds without faults in these seeds, so that the subtrees are created before most of the faults. They have no
 upgrades either: the subtrees can only be created after them."""
+
+RECIPES = (
+    *("lock", "read_write_lock", "semaphore", "election", "lease", "threads", "counter", "mail", "jobs"),
+    *("tree_cache", "settings", "party", "services", "barrier", "double_barrier"),
+)
+"""Workloads of `coord.sim.programs`. Each seed has one of them."""
 
 LEASE_DRIFT = 0.1
 """Maximum clock drift for leases, as a fraction of elapsed time. Leases are exclusive if no two clocks differ by more.
@@ -145,6 +152,40 @@ class Profile:
         return len(self.workloads)
 
 
+def healthy_profile(seed: int, members: int) -> Profile:
+    """Return the parameters of a cluster in one data centre, with default timeouts and without workloads."""
+    return Profile(
+        seed=seed,
+        members=members,
+        duration=0.0,
+        weather=NetworkProfile(),
+        machinery=Machinery(),
+        heartbeat=0.125,  # longer than the default: heartbeats are most of the work of an idle simulation
+        election_timeout=0.5,
+        append_bytes=1 << 20,
+        appends_in_flight=64,
+        entries_per_turn=10_000,
+        tick=0.1,
+        outstanding_bytes=1 << 24,
+        handshake_deadline=10.0,
+        client_delay=0.001,
+        cut_chance=0.0,
+        rates=(1.0, 1.0),
+        keeps_drift=True,
+        session_timeout=(0.0, 0.0),
+        workloads=(),
+        think=0.0,
+        keys=0,
+        snapshot_log_bytes=1 << 20,
+        snapshot_piece_znodes=1000,
+        snapshot_piece_bytes=1 << 17,
+        is_lost=False,
+        lease_reads=False,
+        change_patience=60.0,
+        retained_log_bytes=1 << 18,
+    )
+
+
 def draw(seed: int, duration: float, chance: Random) -> tuple[Profile, list[Fault]]:
     """Draw the parameters and faults of a run. The same seed and duration give the same run."""
     profile, faults = _draw(seed, duration, chance)
@@ -154,6 +195,28 @@ def draw(seed: int, duration: float, chance: Random) -> tuple[Profile, list[Faul
     if profile.members > 1:
         faults = sorted([*faults, *_draw_minority(chance, profile)], key=lambda fault: fault.at)
     return profile, faults
+
+
+def draw_for_recipes(seed: int, duration: float, chance: Random) -> tuple[Profile, list[Fault]]:
+    """Like `draw`, for a run that tests only the client library: three clients of one recipe, and faults that hit them.
+
+    The seeds go through `RECIPES` in order.
+    """
+    timeout = chance.choice((1.5, 3.0))
+    profile = replace(
+        healthy_profile(seed, chance.choice((1, 3))),
+        duration=duration,
+        client_delay=chance.choice((0.002, 0.02)),
+        cut_chance=0.1,
+        rates=(1.0, 1 + LEASE_DRIFT),
+        session_timeout=(timeout * 0.7, timeout * 1.3),
+        workloads=(RECIPES[seed % len(RECIPES)],) * 3,
+        think=chance.choice((0.15, 0.4)),
+        keys=chance.choice((1, 2)),
+    )
+    kinds = ("cut client", "pause client") * 3 + ("break client", "kill", "kill all", "freeze", "isolate")
+    moments = sorted(chance.uniform(0.5, duration) for _ in range(round(duration * chance.uniform(0.3, 1.5))))
+    return profile, [MAKERS[chance.choice(kinds)](_Draw(chance, profile, at, long_share=0.5)) for at in moments]
 
 
 def _draw(seed: int, duration: float, chance: Random) -> tuple[Profile, list[Fault]]:
@@ -231,9 +294,10 @@ def _draw_weather(chance: Random) -> NetworkProfile:
 
 
 def _draw_workloads(chance: Random) -> tuple[str, ...]:
-    names = [name for name in ("queue", "pair", "watch", "ephemeral", "lock", "lease") if chance.random() < 0.4]
+    names = [name for name in ("queue", "pair", "watch", "ephemeral") if chance.random() < 0.4]
     if chance.random() < 0.7 or not names:
         names.append("register")
+    names.append(chance.choice(("lock", "lease") if chance.random() < 0.4 else RECIPES))
     clients = [name for name in names for _ in range(chance.randint(2, 3))]
     return (*clients, *["probe"] * 3) if chance.random() < 0.5 else tuple(clients)
 
@@ -250,6 +314,8 @@ class _Draw:
     chance: Random
     profile: Profile
     at: float
+    long_share: float = 0.2
+    """Share of the faults that last longer than a session's timeout."""
 
     def member(self) -> int:
         return LEADER if self.chance.random() < 0.6 else self.any_member()
@@ -263,7 +329,7 @@ class _Draw:
     def lasts(self) -> float:
         """Return a duration: mostly about an election timeout, sometimes longer than any session timeout."""
         short = self.profile.election_timeout * self.chance.uniform(0.2, 4.0)
-        return self.chance.uniform(2.0, 6.0) if self.chance.random() < 0.2 else short
+        return self.chance.uniform(2.0, 6.0) if self.chance.random() < self.long_share else short
 
 
 def _kill(draw: _Draw) -> Fault:
@@ -318,6 +384,7 @@ MAKERS: dict[str, Maker] = {
     "break client": _break_client,
     "damage snapshot": lambda draw: DamageSnapshot(draw.at, draw.any_member(), draw.lasts()),
     "flip byte": lambda draw: FlipByte(draw.at, *_two(draw)),
+    "pause client": lambda draw: PauseClient(draw.at, draw.client(), draw.lasts()),
 }
 """Functions that draw a fault, by kind. New kinds must be added at the end, so that old seeds do not change."""
 

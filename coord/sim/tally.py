@@ -6,20 +6,20 @@ register    In the end, it has the answered texts that no later writer has seen.
 """
 
 from collections.abc import Container
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+import trio
+
 from coord.crdt.entries import Texts as Current
-from coord.sim.session import Script
+from coord.sim.programs.program import EXPECTED, Program
 from coord.sim.verdict import Violation
 from coord.tree.machine import Machine
-from coord_protocol.errors import Code
-from coord_protocol.extensions import MergedRequest, MergedResponse
+from coord_protocol.errors import BadArguments, NodeExists
 from coord_protocol.policies import POLICY_PATH, DataType, Policy, policy_path
-from coord_protocol.requests import OpCode
 
 if TYPE_CHECKING:
-    from coord.sim.client import SimulatedClient
     from coord.sim.world import World
 
 PATH = "/t"
@@ -34,10 +34,6 @@ LOSSES = (
     "removed with unmerged writes",
 )
 """Marks in the trace after which additions may be lost that only one member had."""
-
-
-LEAVES_SHARE = 0.1
-"""Share of the additions whose client closes the connection, often before it has the answer."""
 
 
 @dataclass(slots=True)
@@ -84,61 +80,46 @@ def _judge_texts(texts: dict[str, Text], shown: set[str]) -> None:
         raise Violation("a register drops replaced texts", f"{sorted(old)} in {sorted(shown)}")
 
 
-def tally(client: "SimulatedClient", world: "World") -> Script:
-    client.needs_no_quorum = True
-    yield from _begin(client, PATH, DataType.COUNTER)
-    request, number, connection = None, 0, 0
-    while request is not None or not client.is_stopping:
-        yield world.pause()
-        yield from client.connected()
-        if request is None:
-            if connection != client.connection_number:
-                connection, number = client.connection_number, 0
-            number += 1
-            sender = f"{client.number}.{connection}".encode()
-            request = MergedRequest(PATH, b"+1", sender, number, number, None)
-            world.tally.unanswered += 1
-        call = client.call(OpCode.MERGED, request)
-        if world.chance.random() < LEAVES_SHARE:
-            yield world.chance.uniform(0.0, 0.02)
-            client.disconnect()
-        yield call
-        if call.is_ok:
+async def tally(program: Program) -> None:
+    world, counter = program.world, program.client.counter(PATH)
+    await _begin(program, PATH, DataType.COUNTER)
+    while not world.is_stopping:
+        await trio.sleep(world.pause())
+        program.disturb()
+        world.tally.unanswered += 1
+        try:
+            await counter.add(1)
+        except EXPECTED as error:
+            world.tally.unanswered -= error.definite
+        else:
             world.tally.answered += 1
             world.tally.unanswered -= 1
-            request = None
 
 
-def texts(client: "SimulatedClient", world: "World") -> Script:
-    client.needs_no_quorum = True
-    yield from _begin(client, REGISTER, DataType.REGISTER)
-    count = connection = 0
-    seen, shown = b"{}", set[str]()
-    while not client.is_stopping:
-        yield world.pause()
-        yield from client.connected()
-        count += 1
-        text = f"{client.number}.{count}"
-        # Another server may not have the texts yet. Then it does not replace them.
-        write = world.texts[text] = Text(shown, shown if connection == client.connection_number else set())
-        connection = client.connection_number
-        call = client.call(OpCode.MERGED, MergedRequest(REGISTER, text.encode(), None, 0, 0, seen))
-        yield call
-        if call.is_ok:
+async def texts(program: Program) -> None:
+    world, session, register = program.world, program.client.session, program.client.register(REGISTER)
+    await _begin(program, REGISTER, DataType.REGISTER)
+    seen, shown, connection = b"{}", set[str](), 0
+    while not world.is_stopping:
+        await trio.sleep(world.pause())
+        text, before = program.new_value(), session.connections
+        write = world.texts[text] = Text(shown, set())
+        with suppress(*EXPECTED):
+            current, seen = await register.write(text, seen)
             write.is_answered = True
-            response = MergedResponse.decode(call.answer)
-            assert response.data is not None, "the register has at least this text"
-            seen, shown = response.seen or b"{}", set(response.data.decode().split("\n"))
+            if connection == session.connections:  # another server may not have the texts yet, and keeps them
+                write.replaced = shown
+            shown, connection = set(current), before
 
 
-def _begin(client: "SimulatedClient", root: str, type_: DataType) -> Script:
+async def _begin(program: Program, root: str, type_: DataType) -> None:
     """Create a merged znode. It has to wait until all members know merged subtrees."""
-    data = str(Policy(type=type_)).encode()
-    for path, content in ((root, b""), (POLICY_PATH, b""), (policy_path(root), data)):
-        error: int | None = None
-        while error not in (Code.OK, Code.NODE_EXISTS) and not client.is_stopping:
-            yield from client.connected()
-            call = client.create(path, content)
-            yield call
-            error = call.error
-            yield 0.1
+    client, data = program.client, str(Policy(type=type_)).encode()
+    while not program.world.is_stopping:
+        with suppress(*EXPECTED, BadArguments):
+            for path, content in ((root, b""), (POLICY_PATH, b""), (policy_path(root), data)):
+                if await client.exists(path) is None:
+                    with suppress(NodeExists):
+                        await client.create(path, content)
+            return
+        await trio.sleep(0.1)

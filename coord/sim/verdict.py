@@ -1,7 +1,9 @@
 """Failure of a run: a named rule was broken."""
 
+from coord_protocol.pickling import PicklableError
 
-class Violation(AssertionError):
+
+class Violation(PicklableError, AssertionError):
     """A rule that must always hold was broken. `rule` is its name; `text` says which object broke it, and how."""
 
     def __init__(self, rule: str, text: str) -> None:

@@ -1,14 +1,18 @@
 """Shared state of all clients of a run, and requests whose answers are always checked."""
 
+from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from random import Random
 
-from coord.sim.client import SimulatedClient
+import trio
+
 from coord.sim.exclusivity import Exclusivity, LeaseBook
 from coord.sim.history import OperationHistory
 from coord.sim.ledger import Ledger
-from coord.sim.session import Script, SimulatedRequest
+from coord.sim.programs.once import Effects
+from coord.sim.programs.program import Difference
+from coord.sim.session import CheckedSession, SimulatedRequest
 from coord.sim.session_checker import Values
 from coord.sim.tally import Tally, Text
 from coord.sim.verdict import Violation
@@ -36,7 +40,7 @@ SESSION_GONE = (Code.SESSION_EXPIRED, Code.SESSION_MOVED)
 
 @dataclass(slots=True)
 class World:
-    """Objects that all scripts of a run share."""
+    """Objects that all workloads of a run share."""
 
     chance: Random
     exclusivity: Exclusivity
@@ -55,12 +59,23 @@ class World:
     """All requests that clients have sent, for the replay."""
 
     think: float = 0.2
-    """Mean time between two requests of a script, in seconds."""
+    """Mean time between two requests of a workload, in seconds."""
 
     keys: int = 3
 
     is_chained: bool = False
     """Whether the registers are replicated along a chain."""
+
+    effects: defaultdict[str, Effects] = field(default_factory=lambda: defaultdict(Effects))
+    steps: int = 0
+    """Number of operations on recipes that have succeeded."""
+
+    is_stopping: bool = False
+    """Tells workloads to end at the next opportunity."""
+
+    expectations: dict[int, tuple[str, Difference]] = field(default_factory=dict)
+    """Rule and check of each program that waits for `is_checked`, by its number."""
+    is_checked: trio.Event = field(default_factory=trio.Event)
 
     def pause(self) -> float:
         return self.chance.expovariate(1 / self.think)
@@ -70,21 +85,21 @@ def create(path: str, data: bytes, mode: CreateMode = CreateMode.PERSISTENT) -> 
     return CreateRequest(path, data, OPEN_ACL_UNSAFE, mode)
 
 
-def ensure(client: SimulatedClient, path: str, data: bytes = b"") -> Script:
+async def ensure(client: CheckedSession, world: World, path: str, data: bytes = b"") -> None:
     """Create `path`, unless it exists."""
-    while not client.is_stopping:
-        yield from client.connected()
-        call = client.call(OpCode.CREATE, create(path, data))
-        yield call
+    while not world.is_stopping:
+        await client.connected()
+        call = client.send(OpCode.CREATE, create(path, data))
+        await call
         if call.error in (Code.OK, Code.NODE_EXISTS):
             return
-        yield 0.05  # a policy may have to wait until all members know its kind
+        await trio.sleep(0.05)  # a policy may have to wait until all members know its kind
 
 
 # -- requests with checked answers
 
 
-def sync(client: SimulatedClient, world: World, path: str = "/") -> SimulatedRequest:
+def sync(client: CheckedSession, world: World, path: str = "/") -> SimulatedRequest:
     """Send a sync. Its answer must include everything that was applied on any member when it was sent (Ongaro's thesis,
     section 6.4)."""
     known = world.frontier()
@@ -96,11 +111,11 @@ def sync(client: SimulatedClient, world: World, path: str = "/") -> SimulatedReq
                 f"{client.who} asked when {known} was applied somewhere, and was answered at {call.zxid}",
             )
 
-    return client.call(OpCode.SYNC, SyncRequest(path), on_answer)
+    return client.send(OpCode.SYNC, SyncRequest(path), on_answer)
 
 
 def read(
-    client: SimulatedClient,
+    client: CheckedSession,
     world: World,
     path: str,
     watch: bool = False,
@@ -120,20 +135,20 @@ def read(
         if judge is not None:
             judge(stat, data)
 
-    return client.call(OpCode.GET_DATA, GetDataRequest(path, watch), on_answer)
+    return client.send(OpCode.GET_DATA, GetDataRequest(path, watch), on_answer, path if watch else "")
 
 
-def exists(client: SimulatedClient, path: str, watch: bool) -> SimulatedRequest:
+def exists(client: CheckedSession, path: str, watch: bool) -> SimulatedRequest:
     def on_answer(call: SimulatedRequest) -> None:
         if call.error in (Code.OK, Code.NO_NODE):
             client.checker.on_read(path, ExistsResponse.decode(call.answer).stat if call.is_ok else None, watch)
 
-    return client.call(OpCode.EXISTS, ExistsRequest(path, watch), on_answer)
+    return client.send(OpCode.EXISTS, ExistsRequest(path, watch), on_answer, path if watch else "")
 
 
-def children(client: SimulatedClient, path: str, watch: bool = False) -> SimulatedRequest:
+def children(client: CheckedSession, path: str, watch: bool = False) -> SimulatedRequest:
     def on_answer(call: SimulatedRequest) -> None:
         if call.is_ok:
             client.checker.on_children(path, GetChildren2Response.decode(call.answer).stat, watch)
 
-    return client.call(OpCode.GET_CHILDREN2, GetChildrenRequest(path, watch), on_answer)
+    return client.send(OpCode.GET_CHILDREN2, GetChildrenRequest(path, watch), on_answer, path if watch else "")

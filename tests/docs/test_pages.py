@@ -22,6 +22,7 @@ PAGES = {  # and the pages that say what to install for them
     "README.md": "README.md",
     "coord/README.md": "coord/README.md",
     "coord/SECURITY.md": "coord/README.md",
+    "coord/TESTING.md": "README.md",
     "client/README.md": "client/README.md",
     **{
         str(module.relative_to(ROOT)): "client/README.md"

@@ -3,32 +3,30 @@
 import os
 import subprocess
 import sys
-
-import pytest
+from pathlib import Path
 
 from coord.sim.run import run_seed
+from coord.sim.swarm import RECIPES
 
-SEEDS = (2, 4, 11)
-SECONDS = 4.0
+RUNS = [(seed, False) for seed in (1, 2, 11)] + [(seed, True) for seed in range(len(RECIPES))]
+"""Seeds, and whether they have only a recipe."""
 
 
-@pytest.mark.parametrize("seed", SEEDS)
-def test_same_seed_gives_same_run(seed: int) -> None:
-    first, second = run_seed(seed, SECONDS), run_seed(seed, SECONDS)
+def digests() -> list[str]:
+    return [run_seed(seed, 3.0, recipes_only=recipes_only).digest for seed, recipes_only in RUNS]
+
+
+def test_same_seed_gives_same_run() -> None:
+    first, second = run_seed(4, 3.0), run_seed(4, 3.0)
 
     assert first == second
     assert first.figures["events"] > 100
 
 
-def test_different_seeds_give_different_runs() -> None:
-    assert len({run_seed(seed, SECONDS).digest for seed in SEEDS}) == len(SEEDS)
-
-
-def test_run_does_not_depend_on_hash_seed() -> None:
-    program = f"from coord.sim.run import run_seed\nprint(*[run_seed(seed, {SECONDS}).digest for seed in {SEEDS}])"
-
+def test_runs_differ_by_seed_and_not_by_hash_seed() -> None:
     result = subprocess.run(
-        [sys.executable, "-c", program],
+        [sys.executable, "-c", "from tests.sim.test_determinism import digests; print(*digests())"],
+        cwd=Path(__file__).parents[2],
         env={**os.environ, "PYTHONHASHSEED": "1"},
         capture_output=True,
         text=True,
@@ -36,4 +34,5 @@ def test_run_does_not_depend_on_hash_seed() -> None:
         timeout=100,
     )
 
-    assert result.stdout.split() == [run_seed(seed, SECONDS).digest for seed in SEEDS]
+    assert result.stdout.split() == digests()
+    assert len(set(result.stdout.split())) == len(RUNS)

@@ -28,7 +28,7 @@ from coord_protocol.requests import (
 
 
 def request(opcode: OpCode, body: Record | bytes) -> SimulatedRequest:
-    return SimulatedRequest(opcode, body if isinstance(body, bytes) else body.encode(), 0.0)
+    return SimulatedRequest(opcode, body if isinstance(body, bytes) else body.encode())
 
 
 def lost(opcode: OpCode, body: Record | bytes) -> SimulatedRequest:

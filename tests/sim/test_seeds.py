@@ -5,15 +5,23 @@ from collections.abc import Sequence
 import pytest
 
 from coord.sim.run import RunResult, run_seed
+from coord.sim.swarm import RECIPES
 
-SEEDS = range(20)
+SEEDS = range(12)
 MANY_SEEDS = range(200)
 
-pytestmark = pytest.mark.timeout(400)  # each seed takes a third of a second on an idle core
+pytestmark = pytest.mark.timeout(400)  # each seed takes up to a second on an idle core
 
 
 def test_seeds_break_no_rule() -> None:
     assert_all_well([run_seed(seed) for seed in SEEDS])
+
+
+def test_recipes_break_no_rule() -> None:
+    outcomes = [run_seed(seed, recipes_only=True) for seed in range(len(RECIPES))]
+
+    assert_all_well(outcomes)
+    assert sum(outcome.figures["operations on recipes"] for outcome in outcomes) > 100
 
 
 def assert_all_well(outcomes: Sequence[RunResult]) -> None:

@@ -2,6 +2,7 @@
 
 from tests.sim.bugs import (
     chains,
+    client,
     consensus,
     levels,
     members,
@@ -20,6 +21,7 @@ __all__ = [
     "HIDING",
     "Bug",
     "chains",
+    "client",
     "consensus",
     "levels",
     "members",

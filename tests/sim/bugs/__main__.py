@@ -10,9 +10,8 @@ import json
 import sys
 from multiprocessing import Pool
 
-from coord.sim.run import run_seed
 from tests.sim.bugs import BUGS, HIDING
-from tests.sim.bugs.search import FOUND_BY, SECONDS, SEEDS, SEEDS_FILE, search
+from tests.sim.bugs.search import FOUND_BY, SEEDS, SEEDS_FILE, failure_of, search
 
 
 def main() -> int:
@@ -35,7 +34,7 @@ def main() -> int:
 def find_seed(name: str) -> tuple[str, int | None]:
     """Return the name of a bug, and a seed that finds it."""
     seed = search(name, SEEDS)
-    assert seed is None or run_seed(seed, SECONDS).failure is None, f"seed {seed} also fails without {name}"
+    assert seed is None or not failure_of(name, seed), f"seed {seed} also fails without {name}"
     return name, seed
 
 

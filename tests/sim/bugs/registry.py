@@ -11,6 +11,9 @@ BUGS: dict[str, Bug] = {}
 HIDING: list[str] = []
 """Rare bugs. It takes dozens of seeds to find them, which is too slow for every test run."""
 
+RECIPE_OF: dict[str, str] = {}
+"""Workload that finds each bug of the client library, with `coord sim --recipes`."""
+
 
 def bug(put_in: Bug) -> Bug:
     """Register a bug. Its docstring says what it breaks."""
@@ -22,3 +25,11 @@ def bug(put_in: Bug) -> Bug:
 def hiding_bug(put_in: Bug) -> Bug:
     HIDING.append(put_in.__name__)
     return bug(put_in)
+
+
+def client_bug(recipe: str) -> Callable[[Bug], Bug]:
+    def register(put_in: Bug) -> Bug:
+        RECIPE_OF[put_in.__name__] = recipe
+        return bug(put_in)
+
+    return register

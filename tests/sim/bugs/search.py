@@ -6,8 +6,9 @@ from pathlib import Path
 import pytest
 
 from coord.sim.run import run_seed
-from coord.sim.swarm import CHAINED, LOST, MERGED
+from coord.sim.swarm import CHAINED, LOST, MERGED, RECIPES
 from tests.sim.bugs import BUGS, chains, merging, rebirth
+from tests.sim.bugs.registry import RECIPE_OF
 
 SECONDS = 5.0
 """Seconds with faults per seed. Many short runs find more bugs than a few long ones."""
@@ -26,6 +27,8 @@ def seeds_for(name: str, count: int) -> list[int]:
     """Return the seed that has found the bug before, and the first `count` seeds that use what the bug is about."""
     kinds = {chains.__name__: (CHAINED, 4), merging.__name__: (MERGED, 4), rebirth.__name__: (LOST, 12)}
     first, step = kinds.get(BUGS[name].__module__, (0, 1))
+    if name in RECIPE_OF:
+        first, step = RECIPES.index(RECIPE_OF[name]), len(RECIPES)
     return list(dict.fromkeys([FOUND_BY.get(name, first), *range(first, step * count, step)]))
 
 
@@ -33,4 +36,9 @@ def search(name: str, count: int) -> int | None:
     """Put the bug into the code, and return the first of `seeds_for` that finds it, or None."""
     with pytest.MonkeyPatch.context() as patch:
         BUGS[name](patch)
-        return next((seed for seed in seeds_for(name, count) if run_seed(seed, SECONDS).failure is not None), None)
+        return next((seed for seed in seeds_for(name, count) if failure_of(name, seed)), None)
+
+
+def failure_of(name: str, seed: int) -> str | None:
+    """Run a seed in the way that suits a bug, and return the broken rule."""
+    return run_seed(seed, SECONDS, recipes_only=name in RECIPE_OF).failure

@@ -1,0 +1,214 @@
+"""`coord.simulated()`: a cluster in virtual time, for the tests of programs that use coord. See `coord/TESTING.md`."""
+
+from collections.abc import AsyncIterator, Collection
+from contextlib import asynccontextmanager
+from itertools import permutations, product
+from math import inf
+from random import Random
+from typing import Any, Final, TypeAlias
+
+import trio
+
+from coord.raft.types import MemberId
+from coord.sim.clock import Timeline
+from coord.sim.cluster import SimulatedCluster
+from coord.sim.exclusivity import LeaseBook
+from coord.sim.hosts import Host, with_parents
+from coord.sim.invariants import Invariants
+from coord.sim.scheduler import Scheduler, virtual_time
+from coord.sim.server import Server
+from coord.sim.swarm import healthy_profile
+from coord.sim.trace import Trace
+from coord_client import Client
+
+Target: TypeAlias = int | str | Client
+"""A server by its number, or a client by its name or its object."""
+
+MAX_SERVERS: Final = 9
+TIME_LIMIT: Final = 3600.0
+
+
+@asynccontextmanager
+async def simulated(
+    seed: int = 0, servers: int = 3, *, time_limit: float = TIME_LIMIT
+) -> AsyncIterator["SimulatedWorld"]:
+    """Run a cluster of `servers` in virtual time. The scope begins when it has a leader.
+
+    Within the scope, trio's clock is virtual for all tasks, and starts at 0. `seed` determines the order of tasks and
+    all delays, so the same seed gives the same run. Raises `AssertionError` if the scope lasts longer than `time_limit`
+    virtual seconds.
+    """
+    if not trio.lowlevel.in_trio_task():
+        raise RuntimeError("coord.simulated() needs trio: use `trio.run` or pytest-trio; on asyncio, coord.embedded()")
+    if not 1 <= servers <= MAX_SERVERS:
+        raise ValueError(f"servers={servers}: a simulated cluster has 1 to {MAX_SERVERS}")
+    try:
+        async with virtual_time(Timeline(), seed, time_limit) as scheduler:
+            world = SimulatedWorld(seed, servers, scheduler)
+            while world.leader is None:
+                await trio.sleep(0.1)
+            yield world
+    except Exception as error:
+        error.add_note(f"repeat this run with coord.simulated(seed={seed}, servers={servers})")
+        raise
+
+
+class SimulatedWorld:
+    """Servers 1, 2, …, their clients, and the network between them. Faults begin at once, and last until `heal`.
+
+    Methods raise `ValueError` for a server or a client that does not exist.
+    """
+
+    def __init__(self, seed: int, servers: int, scheduler: Scheduler) -> None:
+        self.seed = seed
+        self.random = Random(f"test {seed}")
+        """Random numbers for the test. Other sources make a run unrepeatable."""
+        self._scheduler = scheduler
+        profile, timeline = healthy_profile(seed, servers), scheduler.timeline
+        invariants = Invariants(LeaseBook(is_promised=False), timeline, profile.rates[1])
+        self._cluster = SimulatedCluster(profile, timeline, Random(seed), Trace(), invariants)
+        self.servers: tuple[int, ...] = self._cluster.founders
+        self._hosts: dict[str | Client, Host] = {}
+        self._cluster.start(())
+
+    @property
+    def leader(self) -> int | None:
+        """Number of the leading server; None during an election."""
+        process = self._cluster.leader()
+        return None if process is None else process.member
+
+    async def connect(self, name: str | None = None, *, servers: Collection[int] = (), **options: Any) -> Client:
+        """Return a connected client, which is closed at the end of the simulation.
+
+        `name`: unique; "client 1" and so on by default. `servers`: the only ones that it uses. `options` and errors are
+        those of `coord_client.connect`.
+        """
+        number = len(self._cluster.hosts) + 1
+        name = name or f"client {number}"
+        if name in self._hosts:
+            raise ValueError(f"there is a client named {name!r} already: choose another name")
+        members = [self._server(server).member for server in sorted(servers or self.servers)]
+        host = self._hosts[name] = Host(number, self._cluster, self._scheduler)
+
+        async def keep_open(task_status: trio.TaskStatus[Client]) -> None:
+            async with host.connect(members, name=name, **options) as client:
+                task_status.started(client)
+                await trio.sleep_forever()
+
+        try:
+            client = await self._scheduler.nursery.start(keep_open)
+        except BaseException:
+            del self._hosts[name]
+            raise
+        assert isinstance(client, Client)
+        self._hosts[client] = host
+        _record_callers(client, host)
+        return client
+
+    # -- network
+
+    def partition(self, *sides: Collection[Target]) -> None:
+        """Block all traffic between different sides. Servers and clients on no side still reach all others.
+
+        Data is not lost: it arrives after `heal`, as with TCP.
+        """
+        if len(sides) < 2 or any(isinstance(side, Target) for side in sides):
+            raise ValueError('a partition has two or more sets, such as partition({"worker 1"}, {1, 2, 3})')
+        found = [[self._find(target) for target in side] for side in sides]
+        pairs = {pair for one, other in permutations(found, 2) for pair in product(one, other)}
+        if any(one is other for one, other in pairs):
+            raise ValueError(f"a server or client is on two sides of {sides}: put it on one")
+        cluster = self._cluster
+        for server in cluster.servers.values():  # not in the order of the sets, which differs between runs
+            for host in cluster.hosts.values():
+                if (host, server) in pairs:
+                    cluster.streams.cut(host.number, server.member)
+            for peer in cluster.servers.values():
+                if (peer, server) in pairs:
+                    cluster.links.cut(peer.member, server.member, holds=True)
+
+    def delay(self, target: Target, seconds: float) -> None:
+        """Delay everything that a server or client sends or receives from now on. 0 ends the delay."""
+        if not 0 <= seconds < inf:
+            raise ValueError(f"a delay of {seconds} s: it is 0 or more, and finite; `partition` blocks all traffic")
+        found = self._find(target)
+        if isinstance(found, Host):
+            self._cluster.streams.client_delays[found.number] = seconds
+        else:
+            self._cluster.streams.server_delays[found.member] = self._cluster.links.delays[found.member] = seconds
+
+    def drop(self, target: Target) -> None:
+        """Break the connections of a server or client once. Requests and replies on their way are lost."""
+        found = self._find(target)
+        if isinstance(found, Host):
+            self._cluster.streams.break_connections(found.number, tells_client=True, tells_server=True)
+            return
+        self._cluster.streams.break_connections_to(found.member)
+        for peer in self._cluster.founders:
+            if peer != found.member:
+                self._cluster.links.break_connection(found.member, peer)
+
+    # -- processes
+
+    def kill_leader(self) -> int | None:
+        """Kill the leader, and return its number. Return None if there is no leader."""
+        leader = self.leader
+        if leader is not None:
+            self.kill(leader)
+        return leader
+
+    def kill(self, server: int) -> None:
+        """Cut the power of a server. Its disk loses what was not synced."""
+        self._server(server).kill(loses_power=True)
+
+    def start(self, server: int) -> None:
+        """Start a server that was killed."""
+        self._server(server).start()
+
+    def pause(self, target: Target) -> None:
+        """Stop a server or client, as SIGSTOP or a long garbage collection does. Its clock goes on.
+
+        With a client stop all tasks that have sent a request through it, and their children. The task that calls this
+        method, and its parents, go on.
+        """
+        found = self._find(target)
+        if isinstance(found, Host):
+            found.pause(spared=set(with_parents(trio.lowlevel.current_task())))
+        elif found.process is not None and not found.process.is_frozen:
+            found.process.freeze()
+
+    def resume(self, target: Target) -> None:
+        """Let a paused server or client continue."""
+        found = self._find(target)
+        if isinstance(found, Host):
+            found.resume()
+        elif found.process is not None:
+            found.process.thaw()
+
+    def heal(self) -> None:
+        """End all partitions, delays and pauses, and start the servers that were killed."""
+        self._cluster.heal()
+
+    def _find(self, target: Target) -> Host | Server:
+        if isinstance(target, int):
+            return self._server(target)
+        if target not in self._hosts:
+            names = [name for name in self._hosts if isinstance(name, str)]
+            raise ValueError(f"there is no client {target!r}: `connect` has made {names}")
+        return self._hosts[target]
+
+    def _server(self, number: int) -> Server:
+        if number not in self.servers:
+            raise ValueError(f"there is no server {number!r}: the servers are {self.servers}")
+        return self._cluster.servers[MemberId(number)]
+
+
+def _record_callers(client: Client, host: Host) -> None:
+    """Add each task that sends a request to the tasks of the client's machine."""
+    call = client.session.call
+
+    def recording(*arguments: Any, **options: Any) -> Any:
+        host.tasks.add(trio.lowlevel.current_task())
+        return call(*arguments, **options)
+
+    client.session.call = recording  # type: ignore[method-assign]

@@ -1,0 +1,150 @@
+"""Faults that must hit one particular request. Most tests try all moments of an operation, on a simulated cluster."""
+
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
+from operator import methodcaller
+
+import pytest
+import trio
+
+import coord
+from coord import SimulatedWorld
+from coord_client import Client
+from coord_client.recipes import DoubleBarrier, LockingQueue, Service, ServiceRegistry
+from coord_protocol.errors import ConnectionLost, CoordError, LockLost, OperationTimeout
+from coord_protocol.policies import policy_path
+
+ONE_WAY = 0.05
+"""Seconds from the slow client to its server."""
+
+
+@pytest.fixture
+async def world() -> AsyncIterator[SimulatedWorld]:
+    async with coord.simulated(servers=1) as world:
+        yield world
+
+
+async def slow_client(world: SimulatedWorld) -> Client:
+    client = await world.connect(session_timeout=2.0, retry_timeout=30.0)
+    world.delay(client, ONE_WAY)
+    return client
+
+
+@pytest.mark.parametrize(
+    "right",
+    [
+        lambda client: client.lock("/right"),
+        lambda client: client.lease(2.0),
+        lambda client: DoubleBarrier(client, "/right", 1),
+        lambda client: LockingQueue(client, "/jobs").take(),
+    ],
+    ids=["lock", "lease", "double barrier", "item"],
+)
+async def test_body_does_not_begin_if_its_right_has_ended_during_a_pause(
+    world: SimulatedWorld, right: Callable[[Client], AbstractAsyncContextManager[object]]
+) -> None:
+    """The reply that grants the right waits in the socket. A body would run until its first `await`."""
+    client, began = await slow_client(world), list[float]()
+    await client.ensure_path("/right")
+    await LockingQueue(client, "/jobs").put_all([b""] * 40)
+
+    async def enter() -> None:
+        with suppress(CoordError):
+            async with right(client):
+                began.append(trio.current_time())
+
+    for requests in [*range(9)] * 3:  # the order of the tasks after the pause is random
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(enter)
+            await trio.sleep((2 * requests + 1) * ONE_WAY)
+            world.pause(client)
+            await trio.sleep(3)
+            world.resume(client)
+            resumed_at = trio.current_time()
+        assert resumed_at not in began
+        await trio.sleep(1.5)
+
+
+async def merged_client(world: SimulatedWorld, type_: str) -> Client:
+    client = await slow_client(world)
+    await client.create("/m")
+    await client.create(policy_path("/m"), f"kind=crdt type={type_}".encode(), make_parents=True)
+    return client
+
+
+async def lose_reply(world: SimulatedWorld, client: Client, away: float) -> None:
+    await trio.sleep(1.5 * ONE_WAY)
+    world.drop(client)
+    world.partition({client}, {1})
+    await trio.sleep(away)
+    world.heal()
+
+
+async def test_addition_is_sent_again_in_the_next_session(world: SimulatedWorld, nursery: trio.Nursery) -> None:
+    client = await merged_client(world, "counter")
+    nursery.start_soon(lose_reply, world, client, 5.0)
+
+    assert await client.counter("/m").add(1) == 1
+
+
+async def test_text_is_not_written_twice(world: SimulatedWorld, nursery: trio.Nursery) -> None:
+    """Another client may have replaced it in between."""
+    client = await merged_client(world, "register")
+    nursery.start_soon(lose_reply, world, client, 0.1)
+
+    with pytest.raises(ConnectionLost) as caught:
+        await client.register("/m").write("green")
+
+    assert not caught.value.definite
+
+
+async def test_update_is_not_lost_while_a_service_registers_again(world: SimulatedWorld) -> None:
+    registry, other = ServiceRegistry(await slow_client(world), "/services"), await world.connect()
+
+    async with registry.register(Service("mail", id="a")) as registration:
+        for moment in range(8):
+            await other.transaction().delete(registration.path).delete("/services/mail").delete("/services").commit()
+            await trio.sleep((moment + 0.5) * ONE_WAY)
+            await registration.update(moment)
+            await trio.sleep(1.5)
+            assert [one.metadata for one in await registry.instances("mail")] == [moment]
+
+
+async def test_watch_fires_if_the_connection_breaks_before_it_is_set_again(world: SimulatedWorld) -> None:
+    """Answers that come before, such as that to the first of several setWatches, must not count as seen."""
+    client, other = await slow_client(world), await world.connect()
+    for number in range(3):
+        await client.exists_and_watch(f"/{number}{'x' * 100_000}")
+
+    for moment in range(30):
+        _, change = await client.get_children_and_watch("/")
+        world.drop(client)
+        await other.create(f"/{moment}")
+        await trio.sleep(0.01)
+        await client.session.wait_connected()
+        await trio.sleep(2 * ONE_WAY + moment * 0.0002)
+        world.drop(client)
+        await trio.sleep(3)
+        assert change.has_fired
+
+
+async def test_error_names_a_server_without_a_quorum(coord_world: SimulatedWorld) -> None:
+    coord_world.kill(1)
+    coord_world.kill(2)
+
+    for servers in ([3], [1, 2, 3]):
+        with pytest.raises(OperationTimeout, match=r"10\.1\.0\.3:2181: .*may have no quorum"):
+            await coord_world.connect(servers=servers, connect_timeout=2.0)
+
+
+async def test_body_is_cancelled_if_the_call_stack_does_not_show_how_it_was_entered(world: SimulatedWorld) -> None:
+    """So it is in compiled code."""
+    lock = (await world.connect("holder")).lock("/lock")
+
+    with pytest.raises(LockLost), trio.fail_after(20):  # noqa: PT012
+        async with AsyncExitStack() as stack:
+            await methodcaller("__aenter__")(lock)
+            stack.push_async_exit(lock)
+            world.partition({"holder"}, {1})
+            await trio.sleep(15)
+            pytest.fail("the body goes on without the lock")
