@@ -9,6 +9,7 @@ of its data and the order of its dictionaries are random.
 """
 
 import contextlib
+import json
 import math
 import multiprocessing
 import os
@@ -43,6 +44,8 @@ LOADS = {
     "90 % get, 10 % set": Scenario("90/10", 64, 1),
     "sync + get": Scenario("sync+get", 64, 1),
 }
+CALLERS = [f"{client} {what}" for client in ("trio", "asyncio", "threads") for what in ("get", "set", "hand-off")]
+"""Loads of `tests.bench.callers`. For these, the processor time of the client library is compared."""
 
 
 class Checkout(Coord):
@@ -51,19 +54,22 @@ class Checkout(Coord):
     def __init__(self, checkout: Path) -> None:
         path = os.pathsep.join([str(checkout), str(checkout / "client")])
         # -P: the working directory is not searched for modules
-        self.program = ("env", f"PYTHONPATH={path}", sys.executable, "-P", "-m", "coord", "serve")
+        self.run_module = ("env", f"PYTHONPATH={path}", sys.executable, "-P", "-m")
+        self.program = (*self.run_module, "coord", "serve")
 
 
 @click.command()
 @click.argument("revision")
 @click.option("--rounds", type=click.IntRange(2, 100), default=6, show_default=True, help="Measurements of each load.")
 @click.option("--duration", type=click.FloatRange(1, 60), default=4.0, show_default=True, help="Seconds of each.")
-@click.option("--load", "loads", type=click.Choice(list(LOADS)), multiple=True, default=list(LOADS), help="Repeatable.")
-def main(*, revision: str, rounds: int, duration: float, loads: Sequence[str]) -> None:
+@click.option("--load", "loads", type=click.Choice([*LOADS, *CALLERS]), multiple=True, help="Repeatable.")
+@click.option("--client", is_flag=True, help="Run the loads for the client library, not those for the servers.")
+def main(*, revision: str, rounds: int, duration: float, loads: Sequence[str], client: bool) -> None:
     """Compare this version with the git revision REVISION, for example `HEAD~10`. Takes about 10 minutes.
 
     REVISION itself as the current version gives the noise of the measurement.
     """
+    loads = loads or (CALLERS if client else list(LOADS))
     try:
         with checkout(revision) as old, multiprocessing.get_context("spawn").Pool(2) as pool:
             ratios = [compare(pool, old, loads, duration, ours_first=number % 2 == 0) for number in range(rounds)]
@@ -99,7 +105,7 @@ def compare(pool: Pool, old: Path, loads: Sequence[str], duration: float, *, our
             ensemble.start()
             ensemble.await_all()
         for name in loads:
-            jobs = [(leader_first(ensemble), ensemble.pids, LOADS[name], duration) for ensemble in ensembles]
+            jobs = [(leader_first(ensemble), ensemble.kind, ensemble.pids, name, duration) for ensemble in ensembles]
             first, second = pool.starmap(processor_time, jobs, chunksize=1)
             new_time, old_time = (first, second) if ours_first else (second, first)
             ratios.append(old_time / new_time)
@@ -112,10 +118,16 @@ def leader_first(ensemble: Ensemble) -> list[Address]:
     return sorted(ensemble.addresses, key=ensemble.kind.is_leading, reverse=True)
 
 
-def processor_time(addresses: Sequence[Address], pids: Sequence[int], scenario: Scenario, duration: float) -> float:
-    """Run a load. Returns the processor time of the processes `pids` per answered operation, in seconds."""
+def processor_time(
+    addresses: Sequence[Address], version: Checkout, pids: Sequence[int], load: str, duration: float
+) -> float:
+    """Run a load. Returns the processor time per answered operation in seconds: of the servers `pids`, or of the
+    client."""
+    if load in CALLERS:
+        command = [*version.run_module, "tests.bench.callers", *load.split(), str(addresses[0]), str(duration)]
+        return float(json.loads(subprocess.check_output(command, timeout=duration + 60))["cpu_us"]) / 1e6
     measured = run_scenario(
-        addresses, scenario, warmup=WARMUP, duration=duration, meter=lambda: sum(cpu_of(pid) for pid in pids)
+        addresses, LOADS[load], warmup=WARMUP, duration=duration, meter=lambda: sum(cpu_of(pid) for pid in pids)
     )
     return measured.metered / measured.latencies.count
 
