@@ -21,6 +21,7 @@ from coord_client.transaction import Create, Op, Set
 from coord_protocol.errors import (
     ApiError,
     BadVersion,
+    ClientClosed,
     ConnectionLost,
     CoordError,
     NodeExists,
@@ -84,8 +85,8 @@ class IdempotentCommits:
                 if error.definite:
                     raise ConnectionLost(str(error), definite=is_definite) from None
                 is_definite = False
-            except SessionExpired as error:
-                raise SessionExpired(str(error), definite=is_definite and error.definite) from None
+            except (SessionExpired, ClientClosed) as error:
+                raise type(error)(str(error), definite=is_definite and error.definite) from None
             except ApiError as error:
                 if error.op_index == 0 and (is_definite or not isinstance(error, BadVersion)):
                     raise CoordError(f"{receipt.path}: another client wrote or deleted our receipt") from error

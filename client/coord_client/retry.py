@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
-from coord_protocol.errors import ConnectionLost, RequestTimeout, SessionExpired
+from coord_protocol.errors import ClientClosed, ConnectionLost, RequestTimeout, SessionExpired
 
 T = TypeVar("T")
 
@@ -24,5 +24,5 @@ async def until_answered(operation: Callable[[], Awaitable[T]]) -> T:
             if error.definite:
                 raise ConnectionLost(str(error), definite=is_definite) from None
             is_definite = False
-        except SessionExpired as error:
-            raise SessionExpired(str(error), definite=is_definite and error.definite) from None
+        except (SessionExpired, ClientClosed) as error:
+            raise type(error)(str(error), definite=is_definite and error.definite) from None

@@ -1,6 +1,6 @@
 """Faults that must hit one particular request. Most tests try all moments of an operation, on a simulated cluster."""
 
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
 from operator import methodcaller
 
@@ -10,8 +10,8 @@ import trio
 import coord
 from coord import SimulatedWorld
 from coord_client import Client
-from coord_client.recipes import DoubleBarrier, LockingQueue, Service, ServiceRegistry
-from coord_protocol.errors import ConnectionLost, CoordError, LockLost, OperationTimeout
+from coord_client.recipes import Barrier, DoubleBarrier, LockingQueue, Service, ServiceRegistry
+from coord_protocol.errors import ClientClosed, ConnectionLost, CoordError, LockLost, OperationTimeout
 from coord_protocol.policies import policy_path
 
 ONE_WAY = 0.05
@@ -148,3 +148,31 @@ async def test_body_is_cancelled_if_the_call_stack_does_not_show_how_it_was_ente
             world.partition({"holder"}, {1})
             await trio.sleep(15)
             pytest.fail("the body goes on without the lock")
+
+
+@pytest.mark.parametrize("write", ["add", "put", "create", "consume"])
+async def test_close_after_a_lost_reply_is_not_definite(world: SimulatedWorld, write: str) -> None:
+    client = await merged_client(world, "counter")
+    queue = LockingQueue(client, "/jobs")
+    await queue.put(b"")
+    taking = queue.take()
+    item = await taking.__aenter__()  # without a body, which the close would cancel
+    writes: dict[str, Callable[[], Awaitable[object]]] = {
+        "add": client.counter("/m").add,
+        "put": lambda: queue.put(b""),
+        "create": Barrier(client, "/barrier").create,
+        "consume": item.consume,
+    }
+
+    async def close() -> None:
+        await lose_reply(world, client, 0.5)
+        await client.session.close()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(close)
+        with pytest.raises(ClientClosed) as caught:
+            await writes[write]()
+    with suppress(LockLost):
+        await taking.__aexit__(None, None, None)
+
+    assert not caught.value.definite

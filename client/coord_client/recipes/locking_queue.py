@@ -44,6 +44,7 @@ from coord_client.validity import ValidityScope
 from coord_client.watches import Change
 from coord_protocol.errors import (
     ApiError,
+    ClientClosed,
     ConnectionLost,
     LocalProtocolError,
     LockLost,
@@ -102,6 +103,9 @@ class Item:
             except SessionExpired as error:
                 self._is_definite = was_definite and error.definite
                 raise self._lost(str(error)) from error
+            except ClientClosed as error:
+                self._is_definite = error.definite = was_definite and error.definite
+                raise
             except ApiError as error:
                 self._is_definite = was_definite and error.definite
                 if isinstance(error, NoNode) and error.op_index == 0 and not was_definite:
