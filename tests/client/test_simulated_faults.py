@@ -10,8 +10,8 @@ import trio
 import coord
 from coord import SimulatedWorld
 from coord_client import Client
-from coord_client.recipes import Barrier, DoubleBarrier, LockingQueue, Service, ServiceRegistry
-from coord_protocol.errors import ClientClosed, ConnectionLost, CoordError, LockLost, OperationTimeout
+from coord_client.recipes import Barrier, DoubleBarrier, LockingQueue, Semaphore, Service, ServiceRegistry
+from coord_protocol.errors import ClientClosed, ConnectionLost, CoordError, LockLost, OperationTimeout, PermitsDiffer
 from coord_protocol.policies import policy_path
 
 ONE_WAY = 0.05
@@ -176,3 +176,23 @@ async def test_close_after_a_lost_reply_is_not_definite(world: SimulatedWorld, w
         await taking.__aexit__(None, None, None)
 
     assert not caught.value.definite
+
+
+async def test_semaphore_notices_another_number_in_a_new_container(world: SimulatedWorld) -> None:
+    late, other = await world.connect(session_timeout=40.0), await world.connect()
+    world.delay(late, ONE_WAY)
+
+    async def enter() -> None:
+        with pytest.raises(PermitsDiffer):
+            async with Semaphore(late, "/permits", 5):
+                pass
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(enter)
+        await trio.sleep(3.5 * ONE_WAY)
+        world.pause(late)
+        _, deleted = await other.get_and_watch("/permits")
+        await deleted.wait()
+        async with Semaphore(other, "/permits", 1):
+            world.resume(late)
+            await trio.sleep(5)

@@ -148,6 +148,8 @@ class Semaphore:
                 continue
             if len(taken) < self.permits or self.timeout == 0:
                 change.cancel()
+                if taken:
+                    await self._agree()  # their holders may have created the container again, with another number
                 return len(taken) < self.permits
             if not await place.wait_for(change):
                 return False
