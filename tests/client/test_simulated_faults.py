@@ -196,3 +196,22 @@ async def test_semaphore_notices_another_number_in_a_new_container(world: Simula
         async with Semaphore(other, "/permits", 1):
             world.resume(late)
             await trio.sleep(5)
+
+
+async def test_consumer_that_lost_an_item_leaves_its_next_holder_alone(
+    world: SimulatedWorld, nursery: trio.Nursery
+) -> None:
+    slow, other = await slow_client(world), await world.connect()
+    await LockingQueue(other, "/jobs").put(b"")
+
+    async def hold(task_status: trio.TaskStatus[str]) -> None:
+        with suppress(LockLost):
+            async with LockingQueue(slow, "/jobs").take() as item:
+                task_status.started(item.name)
+                await trio.sleep_forever()
+
+    await other.delete(f"/jobs/taken/{await nursery.start(hold)}")
+
+    async with LockingQueue(other, "/jobs").take() as item:
+        await trio.sleep(2)
+        item.check()

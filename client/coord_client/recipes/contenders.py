@@ -186,6 +186,8 @@ class ContenderNode:
     async def try_leave(self) -> None:
         """Make one attempt to delete the znode, if it exists. Raises the errors of its requests."""
         if self.session_id and self.session_id == self._client.session_id:
+            if self._touched is not None and self._checks:
+                self.znode = None  # another client may have taken the name since: `find` checks it
             if self.znode is None:
                 await self.find()
             if self.znode is not None:
