@@ -5,9 +5,8 @@ the client, any task may close the client, and exceptions of the caller never pa
 """
 
 import contextvars
-from collections.abc import AsyncIterator, Callable, Coroutine
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from typing import Any
 
 import anyio
 from anyio.abc import TaskGroup
@@ -27,7 +26,7 @@ async def client_tasks(session: Session) -> AsyncIterator[TaskGroup]:
     """
     body = TaskBody.of_client()
     host = _Host(session)
-    _start_top_level(host.run)
+    _start_top_level(host)
     try:
         await host.started.wait()
         with body.within(host.body_scope):
@@ -84,13 +83,14 @@ class _Host:
             self.tasks.cancel_scope.cancel()
 
 
-def _start_top_level(function: Callable[[], Coroutine[Any, Any, None]]) -> None:
-    """Start a task outside of all cancel scopes, with the caller's context variables."""
+def _start_top_level(host: _Host) -> None:
+    """Start the host's task outside of all cancel scopes, with the caller's context variables."""
     if (trio := running_trio()) is not None:
-        trio.lowlevel.spawn_system_task(function, context=contextvars.copy_context())
+        trio.lowlevel.spawn_system_task(host.run, context=contextvars.copy_context())
         return
     import asyncio  # noqa: PLC0415  (a trio program need not load it)
 
-    task = asyncio.create_task(function())
+    task = asyncio.create_task(host.run())
     _asyncio_tasks.add(task)
     task.add_done_callback(_asyncio_tasks.discard)
+    task.add_done_callback(lambda _: host.ended.set())  # a task that is cancelled before its first step runs no code

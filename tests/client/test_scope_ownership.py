@@ -11,7 +11,7 @@ import anyio
 import pytest
 import trio
 
-from coord_client import Client, sync
+from coord_client import Client, connect, sync
 from coord_client.signals import running_trio
 from coord_protocol.errors import ClientClosed, LeaseLost, LockLost
 from tests.client.ways import World, in_every_way
@@ -257,3 +257,21 @@ def test_lost_lock_interrupts_generator_that_changed_threads(client: sync.Client
 
     with pytest.raises(LockLost):
         next(steps)
+
+
+def test_connect_ends_if_all_tasks_are_cancelled_at_its_start() -> None:
+    """`asyncio.run` does that when its main task ends."""
+
+    async def work() -> None:
+        async with connect("127.0.0.1:1"):
+            pass
+
+    async def main() -> None:
+        worker = asyncio.create_task(work())
+        await asyncio.sleep(0)
+        for task in asyncio.all_tasks() - {asyncio.current_task()}:
+            task.cancel()
+        await asyncio.wait([worker], timeout=PATIENCE)
+        assert worker.cancelled()
+
+    asyncio.run(main())
