@@ -2,7 +2,7 @@
 
 The task or thread that enters a scope does not always run its body. A start-up hook calls `__aenter__` and returns. A
 thread of a pool calls `__enter__` and then serves other requests. Python does not tell a context manager how it is
-entered, so this module reads that from the call stack, once per entry:
+entered, so this module reads that from the call stack, once per entry. For rights, such as locks:
 
     entered by                                  body in async code      body in threads
     a `with` statement, also through wrappers   the entering task       the function with that statement
@@ -85,7 +85,8 @@ def _is_ours(frame: FrameType) -> bool:
 
 
 def _enters_by_hand(frame: FrameType) -> bool:
-    return "__aenter__" in frame.f_code.co_names and not _is_ours(frame)
+    names = frame.f_code.co_names
+    return "__aenter__" in names and "push_async_exit" not in names and not _is_ours(frame)
 
 
 def _may_start_body(frame: FrameType) -> bool:

@@ -25,21 +25,21 @@ async def client_tasks(session: Session) -> AsyncIterator[TaskGroup]:
     If a task fails, the session is closed, the body is cancelled, and the exit raises the task's error.
     """
     body = TaskBody.of_client()
-    host = _Host(session)
-    _start_top_level(host)
+    top = _TopTask(session)
+    _start_top_level(top)
     try:
-        await host.started.wait()
-        with body.within(host.body_scope):
-            yield host.tasks
+        await top.started.wait()
+        with body.within(top.body_scope):
+            yield top.tasks
     finally:
-        host.left.set()
+        top.left.set()
         with anyio.CancelScope(shield=True):
-            await host.ended.wait()
-        if host.failure is not None:
-            raise host.failure
+            await top.ended.wait()
+        if top.failure is not None:
+            raise top.failure
 
 
-class _Host:
+class _TopTask:
     """The top-level task of one client."""
 
     def __init__(self, session: Session) -> None:
@@ -83,14 +83,14 @@ class _Host:
             self.tasks.cancel_scope.cancel()
 
 
-def _start_top_level(host: _Host) -> None:
-    """Start the host's task outside of all cancel scopes, with the caller's context variables."""
+def _start_top_level(top: _TopTask) -> None:
+    """Start the top's task outside of all cancel scopes, with the caller's context variables."""
     if (trio := running_trio()) is not None:
-        trio.lowlevel.spawn_system_task(host.run, context=contextvars.copy_context())
+        trio.lowlevel.spawn_system_task(top.run, context=contextvars.copy_context())
         return
     import asyncio  # noqa: PLC0415  (a trio program need not load it)
 
-    task = asyncio.create_task(host.run())
+    task = asyncio.create_task(top.run())
     _asyncio_tasks.add(task)
     task.add_done_callback(_asyncio_tasks.discard)
-    task.add_done_callback(lambda _: host.ended.set())  # a task that is cancelled before its first step runs no code
+    task.add_done_callback(lambda _: top.ended.set())  # a task that is cancelled before its first step runs no code

@@ -42,6 +42,8 @@ from coord_protocol.requests import ConnectRequest, ConnectResponse, OpCode
 
 MAX_REPLY_BYTES = 64 << 20  # a list of children may be larger than any request, but not larger than this
 PASSWORD_BYTES = 16
+INVALID_BYTES = "the server sent what no server sends"  # this and the next: beginnings of `closed_because`
+SILENCE = "the server was silent"
 MAX_XID = 2**31 - 1
 _LENGTH_AND_HEADER = Struct(">iii")
 _SPECIAL_XIDS: dict[int, int] = {
@@ -228,7 +230,7 @@ class Connection:
                 else:
                     self._on_handshake(body, events)
         except (RemoteProtocolError, MarshallingError, struct_error) as error:
-            self.close(f"the server sent what no server sends: {error}")
+            self.close(f"{INVALID_BYTES}: {error}")
         return events
 
     def _on_packet(self, body: bytes, events: list[ConnectionEvent]) -> None:
@@ -295,7 +297,7 @@ class Connection:
         """
         self._advanced_at = now
         if self.phase is not Phase.CLOSED and now >= self._silent_at():
-            self.close(f"the server was silent for two thirds of {self.timeout:g} s")
+            self.close(f"{SILENCE} for two thirds of {self.timeout:g} s")
         if self.phase is not Phase.OPEN or self._ping_sent_at is not None or now < self._ping_due_at():
             return False
         self._ping_sent_at = now  # it is sent a little later, so `confirmed_at` is never too late

@@ -20,7 +20,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from coord_client.connection import ANSWER_OFFSET, Fate, Request
-from coord_protocol.errors import ClientClosed, ConnectionLost, LocalProtocolError, SessionExpired
+from coord_protocol.errors import ApiError, ClientClosed, ConnectionLost, LocalProtocolError, SessionExpired
 from coord_protocol.extensions import MergedRequest, MergedResponse
 from coord_protocol.requests import OpCode
 
@@ -63,12 +63,16 @@ async def send(session: Session, request: MergedRequest) -> MergedResponse:
     """
     is_repeatable = request.data is None or request.number > 0
     answer = Request(OpCode.MERGED, request.encode(), request.path or "", is_repeatable=is_repeatable)
+    connection = session.connections
     try:
         while answer.fate is not Fate.ANSWERED:
             with suppress(SessionExpired):  # only raised while the request waits for a connection
                 await session.call_extension(answer)
     except (ConnectionLost, ClientClosed) as error:
         error.definite = not answer.xid  # a request gets its xid when it is sent
+        raise
+    except ApiError as error:
+        error.definite = connection == session.connections  # another server may have accepted it before
         raise
     return MergedResponse.decode(answer.frame, ANSWER_OFFSET)
 

@@ -3,7 +3,7 @@
 trio and anyio let a task leave only its own innermost cancel scope. A fixture or an exit stack with a lock breaks this
 rule if another task finishes it. So the scope is first moved: it becomes the innermost scope of the leaving task.
 
-Neither library has a public function for this, and only this module uses their private attributes. Cancellation does
+Neither library has a public function for this, so this module uses their private attributes. Cancellation does
 not depend on them. If a release renames them, ordinary exits still work, and other exits raise `RuntimeError`.
 """
 
@@ -53,6 +53,7 @@ def _move_on_trio(scope: Any, leaving: Any) -> None:
 def _move_on_asyncio(scope: Any, leaving: Any) -> None:
     if scope._host_task is leaving and leaving in scope._tasks:
         return
+    # Take the scope out of the tree of scopes: its parent gets its tasks and inner scopes.
     parent = scope._parent_scope
     tasks = [task for task in scope._tasks if not task.done()]
     for _ in range(scope._pending_uncancellations):
@@ -68,6 +69,7 @@ def _move_on_asyncio(scope: Any, leaving: Any) -> None:
         scope._restart_cancellation_in_parent()
     if scope._timeout_handle is not None:
         scope._timeout_handle.cancel()
+    # Enter it again in this task. It must be the same object, because others still cancel it.
     was_cancelled = scope.cancel_called
     scope.__init__(deadline=scope.deadline)
     scope.__enter__()

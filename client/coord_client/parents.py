@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from coord_client.connection import Request
 from coord_client.transaction import Create, Op
-from coord_protocol.errors import NoAuth, NodeExists, NoNode
+from coord_protocol.errors import BadArguments, NoAuth, NodeExists, NoNode
 from coord_protocol.paths import parent_of
 from coord_protocol.records import ACL
 from coord_protocol.requests import CreateRequest, ExistsRequest, OpCode
@@ -36,10 +36,14 @@ async def create_in_containers(client: Client, create: Create, *more: Op, acl: t
     """Apply `create` and `more`, and return the new znode's path. Missing parents become containers with `acl`.
 
     All of it is one transaction, because servers never delete a container that has not had a child. A missing chroot
-    becomes a persistent znode.
+    becomes a persistent znode. So do the parents if the servers do not know `Create.automatic`: an ordinary container
+    would be deleted with the data that an application has stored in it.
     """
     creates = [create]
+    has_automatic = bool(client.session.extensions)
     while True:
+        if not has_automatic:
+            creates = [one._replace(automatic=False) for one in creates]
         try:
             return str((await client.multi([*creates, *more]))[len(creates) - 1])
         except NoNode as error:
@@ -49,7 +53,11 @@ async def create_in_containers(client: Client, create: Create, *more: Op, acl: t
             if parent == "/":
                 await client.ensure_path("/")
             else:
-                creates.insert(0, Create(parent, acl=acl, container=True))
+                creates.insert(0, Create(parent, acl=acl, automatic=True))
+        except BadArguments:
+            if not creates[0].automatic:
+                raise
+            has_automatic = False  # some members have an earlier release
         except NodeExists:
             if len(creates) == 1:
                 raise

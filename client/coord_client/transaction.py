@@ -73,16 +73,15 @@ class Create(NamedTuple):
     sequence: bool = False
     acl: Sequence[ACL] | None = None
     """ACL of the znode; None for the `default_acl` of the client that sends the request."""
-    container: bool = False
-    """Whether the servers delete the znode some time after its last child."""
+    automatic: bool = False
+    """Whether the servers delete the znode some time after its last child, unless a client has written data or an ACL
+    to it. Requires coord servers."""
 
     def request(self, path: str, acl: tuple[ACL, ...]) -> Operation:
         """Return the request; `path` is the path on the server, and `acl` the one to use."""
-        if self.container:
-            if self.ephemeral or self.sequence:
-                raise LocalProtocolError(f"{self.path}: a container cannot be ephemeral or sequential")
-            return creation_that_ends(path, self.data, acl, sequence=False, container=True, ttl=None)
-        mode = create_mode(ephemeral=self.ephemeral, sequence=self.sequence)
+        if self.automatic and (self.ephemeral or self.sequence):
+            raise LocalProtocolError(f"{self.path}: an automatic znode cannot be ephemeral or sequential")
+        mode = CreateMode.AUTOMATIC if self.automatic else create_mode(ephemeral=self.ephemeral, sequence=self.sequence)
         return OpCode.CREATE, CreateRequest(path, self.data, acl, mode)
 
 

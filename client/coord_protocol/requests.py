@@ -76,6 +76,8 @@ class CreateMode(IntEnum):
     CONTAINER = 4
     PERSISTENT_WITH_TTL = 5
     PERSISTENT_SEQUENTIAL_WITH_TTL = 6
+    AUTOMATIC = 100
+    """Extension, only in a multi: a container that stays if a client writes data or an ACL to it."""
 
 
 class AddWatchMode(IntEnum):

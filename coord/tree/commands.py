@@ -133,7 +133,7 @@ EPHEMERAL: Final = 1  # bits of a create's mode, as in ZooKeeper's flags
 SEQUENTIAL: Final = 2
 TTL_MODES: Final = (5, 6)
 """Modes with a TTL: plain and sequential."""
-_LAST_MODE: Final = 6
+AUTOMATIC: Final = 100  # see `CreateMode`
 NO_SUCH_MODE: Final = 255
 """Mode that is always refused as a bad argument."""
 NO_SPACE: Final = 254
@@ -263,7 +263,7 @@ def create(
 ) -> bytes:
     """Return a create command. `mode` holds the flags; an unknown mode is encoded as 255 and refused. `lease` is the
     owner or 0, and for modes with a TTL the TTL in milliseconds."""
-    number = mode if 0 <= mode <= _LAST_MODE else NO_SUCH_MODE
+    number = mode if 0 <= mode <= TTL_MODES[-1] or mode == AUTOMATIC else NO_SUCH_MODE
     raw_acl = _encode_acl(acl)
     if not lease and not raw_acl:
         return _on_path(_CREATE, session, epoch, number, path, data)

@@ -35,7 +35,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from coord.raft.types import MemberId
-from coord.tree.commands import TTL_MODES, CommandKind, UnreadableLog
+from coord.tree.commands import AUTOMATIC, TTL_MODES, CommandKind, UnreadableLog
 from coord.version import __version__
 
 
@@ -64,7 +64,9 @@ LEVELS: Final[dict[int, Level]] = {
         ),
         frozenset(range(max(TTL_MODES) + 1)),
     ),
-    2: Level("merged and chained subtrees", frozenset({CommandKind.MERGE, CommandKind.ARRANGE})),
+    2: Level(
+        "merged and chained subtrees", frozenset({CommandKind.MERGE, CommandKind.ARRANGE}), frozenset({AUTOMATIC})
+    ),
 }
 
 MERGES: Final = 2

@@ -13,7 +13,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from coord.tree.acl import ADMIN, CREATE, DELETE, OPEN, READ, WRITE, Acl, fix_up, permits
-from coord.tree.commands import CONTAINER, EPHEMERAL, NO_SPACE, SEQUENTIAL
+from coord.tree.commands import AUTOMATIC, CONTAINER, EPHEMERAL, NO_SPACE, SEQUENTIAL
 from coord.tree.leases import Lease, Leases, Session
 from coord.tree.outcomes import (
     BAD_ARGUMENTS,
@@ -30,7 +30,7 @@ from coord.tree.outcomes import (
 )
 from coord.tree.policies import Policies, is_policy_path
 from coord.tree.tree import SYSTEM_PATHS, Tree
-from coord.tree.znode import CONTAINER_TTL, MAX_INT32, MAX_TTL_MS, MIN_INT32, NEAR_OVERFLOW, Znode
+from coord.tree.znode import AUTOMATIC_TTL, CONTAINER_TTL, MAX_INT32, MAX_TTL_MS, MIN_INT32, NEAR_OVERFLOW, Znode
 from coord_protocol.paths import MAX_DEPTH, is_valid_path, with_sequence
 from coord_protocol.policies import POLICY_PATH
 
@@ -61,6 +61,8 @@ def create(
             return QUOTA_EXCEEDED if mode == NO_SPACE else BAD_ARGUMENTS
         if mode == CONTAINER:
             ttl_ms = CONTAINER_TTL
+        elif mode == AUTOMATIC:
+            ttl_ms = AUTOMATIC_TTL
         elif 0 < lease_id <= MAX_TTL_MS:
             ttl_ms = lease_id
             renewed_ms = tree.clock_ms

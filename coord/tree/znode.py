@@ -31,6 +31,9 @@ NEAR_OVERFLOW: Final = MAX_INT32 // 2
 """Half of the range of a Java int. A znode with so many versions or sequence numbers is reported as running out of
 them."""
 
+AUTOMATIC_TTL: Final = -2
+"""Value of `Znode.ttl_ms` for a parent that a recipe has created: a container until a client stores something in it."""
+
 CONTAINER_TTL: Final = -1
 """`Znode.ttl_ms` of a container. The cluster deletes a container some time after its last child is deleted."""
 
@@ -80,7 +83,7 @@ class Znode(msgspec.Struct, frozen=True, gc=False):
 
     ttl_ms: int
     """Time without a set_data after which the cluster deletes this znode, if it has no children; 0 for no such time.
-    `CONTAINER_TTL` for a container."""
+    `CONTAINER_TTL` or `AUTOMATIC_TTL` for a container."""
 
     children: dict[str, None] | None
     """Paths of the children: the same string objects as the keys of the tree. None without children, to save memory.
@@ -106,6 +109,8 @@ class Znode(msgspec.Struct, frozen=True, gc=False):
         ttl_ms = self.ttl_ms
         if not ttl_ms or self.child_count:
             return False
+        if ttl_ms == AUTOMATIC_TTL:
+            return self.creates > 0 and not self.aversion and not (self.version and self.data)
         return self.creates > 0 if ttl_ms == CONTAINER_TTL else clock_ms - self.renewed_ms > ttl_ms
 
     def stat_bytes(self) -> bytes:

@@ -494,7 +494,7 @@ class Keeper:
             raise _error(Code.NODE_EXISTS, path)
         parent.creates += 1
         parent.pzxid = self.zxid
-        self.znodes[path] = Znode(record.data, self.zxid, owner, self.zxid, is_container=record.flags == 4)
+        self.znodes[path] = Znode(record.data, self.zxid, owner, self.zxid, is_container=record.flags == 100)
         self._fire(EventType.CREATED, path)
         self._fire(EventType.CHILDREN_CHANGED, parent_of(path))
         return Create2Response(path, self._stat(path))

@@ -10,9 +10,10 @@ import trio
 import coord
 from coord import SimulatedWorld
 from coord_client import Client
-from coord_client.recipes import Barrier, DoubleBarrier, LockingQueue, Semaphore, Service, ServiceRegistry
+from coord_client.recipes import Barrier, Counter, DoubleBarrier, LockingQueue, Semaphore, Service, ServiceRegistry
 from coord_protocol.errors import ClientClosed, ConnectionLost, CoordError, LockLost, OperationTimeout, PermitsDiffer
 from coord_protocol.policies import policy_path
+from coord_protocol.records import READ_ACL_UNSAFE
 
 ONE_WAY = 0.05
 """Seconds from the slow client to its server."""
@@ -215,3 +216,17 @@ async def test_consumer_that_lost_an_item_leaves_its_next_holder_alone(
     async with LockingQueue(other, "/jobs").take() as item:
         await trio.sleep(2)
         item.check()
+
+
+async def test_parent_of_a_lock_stays_if_the_application_uses_it(world: SimulatedWorld) -> None:
+    client = await world.connect()
+    async with client.lock("/ids/lock"), client.lock("/protected/lock"), client.lock("/unused/lock"):
+        await Counter(client, "/ids").add(1)
+        await client.set_acl("/protected", READ_ACL_UNSAFE)
+
+    await trio.sleep(10)
+
+    assert await Counter(client, "/ids").value() == 1
+    assert await client.exists("/protected")
+    assert not await client.exists("/ids/lock")
+    assert not await client.exists("/unused")

@@ -126,7 +126,7 @@ class Semaphore:
         except NoNode:
             # Servers only delete a container that has had a child, and we may stop before we take a permit.
             child = join(self.path, "new")
-            container = Create(self.path, number, container=True)
+            container = Create(self.path, number, automatic=True)
             await create_in_containers(self._client, container, Create(child), Delete(child))
             return
         if not stored:  # kazoo creates the znode first and then writes the number
