@@ -11,8 +11,8 @@
         client = await coord_world.connect(name="worker")
         coord_world.partition({"worker"}, {1, 2, 3})
 
-Tests may be synchronous, or run on trio or asyncio; `coord_world` needs trio. coord is imported only when a test uses
-one of the fixtures.
+Tests may be synchronous, or run on trio or asyncio; `coord_world` needs pytest-trio. coord is imported only when a test
+uses one of the fixtures.
 """
 
 import os
@@ -88,6 +88,14 @@ def pytest_configure(config: pytest.Config) -> None:
         raise pytest.UsageError("--coord-seeds is the number of runs: 1 or more")
 
 
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Refuse other plugins than pytest-trio: they cannot cancel a test when its fixture fails, and would hang."""
+    if "coord_world" in getattr(item, "fixturenames", ()) and item.get_closest_marker("trio") is None:
+        remedy = "mark the test with @pytest.mark.trio, or use `async with coord.simulated(coord_seed)` in it"
+        pytest.fail(f"coord_world needs pytest-trio: {remedy}", pytrace=False)
+
+
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     """Run each simulated test with all seeds, unless it has its own: `pytest.mark.parametrize("coord_seed", …)`."""
     has_own = any("coord_seed" in str(mark.args[:1]) for mark in metafunc.definition.iter_markers("parametrize"))
@@ -101,7 +109,7 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestR
     """Add the servers' logs, or the command that repeats the seed, to the report of a failed test."""
     report = yield
     seed = item.callspec.params.get("coord_seed") if hasattr(item, "callspec") else None
-    if report.failed and seed is not None:
+    if report.failed and report.when == "call" and seed is not None:
         test = shlex.quote(
             f"{os.path.relpath(item.path, item.config.invocation_params.dir)}::{item.nodeid.partition('::')[2]}"
         )

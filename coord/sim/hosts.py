@@ -51,6 +51,7 @@ class Host:
             yield client
 
     async def _add_background_tasks(self) -> None:
+        """Add the parent of all background tasks of the client. Must run as one of them."""
         _, parent, *_ = with_parents(trio.lowlevel.current_task())
         self.tasks.add(parent)
 
@@ -71,7 +72,11 @@ class Host:
         """Stop the tasks of this machine, as SIGSTOP does. `spared`: tasks that do not count as its own."""
 
         def is_paused(task: Task) -> bool:
-            return any(one in self.tasks and one not in spared for one in with_parents(task))
+            own = [one for one in with_parents(task) if one in self.tasks and one not in spared]
+            # A nursery outside of this machine that is cancelled must be able to end, as after a failed assertion.
+            return bool(own) and not any(
+                one.parent_nursery and one.parent_nursery.cancel_scope.cancel_called for one in with_parents(own[-1])
+            )
 
         self._pauses.append(is_paused)
         self.scheduler.queue.pause(is_paused)

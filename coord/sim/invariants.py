@@ -65,7 +65,8 @@ class Invariants:
         self._beginning = beginning
         self.members = Members()
         self.znodes: dict[str, Znode] = {}
-        """Members and znodes in the newest state."""
+        self.level = 0
+        """Members, znodes and feature level in the newest state."""
         self._book = book
         self._timeline = timeline
         self._lease_clock = LeaseClock(fastest)
@@ -289,7 +290,7 @@ class Invariants:
 
     def _on_new_state(self, machine: Machine) -> None:
         """Record the newest state that any member has reached."""
-        self.members, self.znodes = machine.members, machine.znodes
+        self.members, self.znodes, self.level = machine.members, machine.znodes, machine.levels.in_force
         table = machine.leases.table
         ended = [lease for lease in self.living if lease not in table]
         if ended or len(table) != len(self.living):

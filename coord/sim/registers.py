@@ -37,7 +37,7 @@ async def register(client: CheckedSession, world: World) -> None:
     # At a member that was cut off, a client waits for its first write, and would not notice that reads are answered.
     only_reads = world.is_chained and client.number % 2 == 0
     while not world.is_stopping:
-        await trio.sleep(world.pause())
+        await trio.sleep(world.think_time())
         await client.connected()
         path = f"{root}/{world.chance.randrange(world.keys)}"
         dice = world.chance.random()

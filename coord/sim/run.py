@@ -40,6 +40,7 @@ from coord.sim.trace import Trace
 from coord.sim.verdict import Violation
 from coord.sim.workloads import audit, ephemeral, pair, probe, queue, watch
 from coord.sim.world import World
+from coord.tree.levels import LEVEL
 
 Workload = Callable[[CheckedSession, World], Awaitable[None]]
 
@@ -84,6 +85,9 @@ Followers may then time out a slow leader again and again, and each election sto
 CHANGED_WITHIN = 5.0
 """Maximum seconds for completing a change of members after its operator has gone. It usually takes far less."""
 
+LEVEL_RISES_WITHIN = 0.2
+"""Seconds after the first session in which a new, healthy cluster usually activates its feature level."""
+
 LOOK_EVERY = 0.1
 
 
@@ -123,6 +127,9 @@ class Simulation:
     scheduler: Scheduler = field(init=False)
     working: dict[int, str] = field(default_factory=dict)
     """Workloads that have not ended, by the number of their client."""
+
+    parents_may_stay: bool = False
+    """Whether a program has begun before the servers knew automatic parents."""
 
     undecided: int = 0
     replayed: int = 0
@@ -217,6 +224,9 @@ class Simulation:
         ) as client:
             program = Program(client, host, self.world)
             self.scheduler.start_soon(program.report_sessions)
+            if self.invariants.level < LEVEL:
+                await trio.sleep(LEVEL_RISES_WITHIN)
+                self.parents_may_stay |= self.invariants.level < LEVEL
             await self.scheduler.attempt(PROGRAMS[name], program)  # an error must not close the session first
             del self.working[host.number]
             await trio.sleep_forever()
@@ -279,7 +289,8 @@ class Simulation:
         await self._wait(patience, lambda: not self.invariants.living, self._unrest)
         await self._wait(SETTLE_WITHIN, self._is_at_rest, self._unrest)
         remains = [path for path in self.invariants.znodes if path.startswith(TEMPORARY) and path not in QUEUES]
-        if remains and not self.beginning.disks:  # a new cluster has what the clients of the old one were working on
+        # A new cluster has what the clients of the old one were working on.
+        if remains and not self.beginning.disks and not self.parents_may_stay:
             raise Violation("recipes leave nothing behind", str(remains))
         await self._wait(SETTLE_WITHIN, self._is_merged, lambda: "contributions are not merged")
         for server in self.cluster.present():

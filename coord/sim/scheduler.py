@@ -3,8 +3,8 @@
 Tasks take no time. When all of them wait, trio asks its clock how long to sleep. This clock does not sleep: it runs the
 timeline, and with it the servers and the network, until a task can continue.
 
-Trio orders runnable tasks at random, and has no public way to change that, or to change the clock of a run. This is the
-only module that uses its private attributes: `Runner.clock`, `Runner.runq`, `Runner.waiting_for_idle`, `Task._counter`.
+Trio orders runnable tasks at random, and has no public way to change that, or to change the clock of a run. So this
+module uses private attributes: `Task._counter`, and `clock`, `runq`, `waiting_for_idle` of `GLOBAL_RUN_CONTEXT.runner`.
 Trio's own switch for hypothesis is not used, because all threads share it, and it cannot pause a task.
 """
 
@@ -74,6 +74,10 @@ class RunQueue:
     def resume(self, pause: Pause | None = None) -> None:
         """End one pause, or all."""
         self._pauses = [other for other in self._pauses if pause not in (None, other)]
+        self.check_paused()
+
+    def check_paused(self) -> None:
+        """Ask again for each paused task whether it is paused."""
         self.woken += self._paused
         self._paused = []
 
@@ -92,6 +96,7 @@ class Scheduler(trio.abc.Clock):
         self.nursery = nursery
         self._time_limit = time_limit
         self._rounds = 0
+        self._check_at = 0.0
         self._overtime = 0.0
         """Seconds since the end of the simulation. The servers have stopped, and tasks wait for their timeouts."""
 
@@ -144,8 +149,12 @@ class Scheduler(trio.abc.Clock):
             return 0.0
         try:
             timeline.run(max(timeline.now, min(deadline, timeline.now + LONGEST_STEP)), self.queue.woken)
+            if timeline.now >= self._check_at:
+                self._check_at = timeline.now + LONGEST_STEP
+                self.queue.check_paused()
             if timeline.now > self._time_limit:
-                raise Violation("every wait ends", f"still running after time_limit={self._time_limit:g} virtual s")
+                text = f"still running after time_limit={self._time_limit:g} virtual seconds"
+                raise Violation("every wait ends", f"{text}: does it wait for a paused or isolated client?")
         except BaseException as error:  # trio would take it for an internal error
             self.fail(error)
         return 0.0

@@ -21,6 +21,8 @@ from coord.sim.swarm import LEASE_DRIFT
 from coord.sim.verdict import Violation
 from coord_client.connection import (
     ANSWER_OFFSET,
+    INVALID_BYTES,
+    SILENCE,
     Connected,
     Connection,
     ConnectionEvent,
@@ -43,8 +45,8 @@ if TYPE_CHECKING:
     from coord.sim.world import World
 
 MANY_CALLS = 50
-"""Calls that explain why a ping, which is answered after them, takes long: a simulated turn may be over after one call
-(`coord.sim.clock.random_stopwatch`)."""
+"""Number of requests before a ping that excuse a late answer to it. A simulated server may serve only one request in a
+turn (`coord.sim.clock.random_stopwatch`)."""
 
 OnAnswer = Callable[["SimulatedRequest"], None]
 """Called as soon as an answer is read, before any later message."""
@@ -149,7 +151,7 @@ class CheckedSession(Session):
                     return
                 self._check(connection, event)
                 super()._on_events(connection, [event])
-            if connection.closed_because.startswith("the server sent"):
+            if connection.closed_because.startswith(INVALID_BYTES):
                 raise Violation("servers keep to the protocol", f"{self.who}: {connection.closed_because}")
         except Violation as violation:
             self._host.scheduler.fail(violation)
@@ -182,7 +184,7 @@ class CheckedSession(Session):
                 self._on_neglect("was told that its session has expired")
 
     def _on_disconnected(self, connection: Connection) -> None:
-        if connection.closed_because.startswith("the server was silent"):
+        if connection.closed_because.startswith(SILENCE):
             self._trace.mark("client left a silent server")
             if self._calls_since_pong + len(connection._pending) < MANY_CALLS:
                 self._on_neglect(f"left its server: {connection.closed_because}")

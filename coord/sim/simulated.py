@@ -34,7 +34,8 @@ async def simulated(
 ) -> AsyncIterator["SimulatedWorld"]:
     """Run a cluster of `servers` in virtual time. The scope begins when it has a leader.
 
-    Within the scope, trio's clock is virtual for all tasks, and starts at 0. `seed` determines the order of tasks and
+    Within the scope, trio's clock is virtual for all tasks, and counts from the start of the servers.
+    `seed` determines the order of tasks and
     all delays, so the same seed gives the same run. Raises `AssertionError` if the scope lasts longer than `time_limit`
     virtual seconds.
     """
@@ -45,8 +46,7 @@ async def simulated(
     try:
         async with virtual_time(Timeline(), seed, time_limit) as scheduler:
             world = SimulatedWorld(seed, servers, scheduler)
-            while world.leader is None:
-                await trio.sleep(0.1)
+            await world.wait_for_leader()
             yield world
     except Exception as error:
         error.add_note(f"repeat this run with coord.simulated(seed={seed}, servers={servers})")
@@ -77,12 +77,21 @@ class SimulatedWorld:
         process = self._cluster.leader()
         return None if process is None else process.member
 
+    async def wait_for_leader(self) -> int:
+        """Wait until there is a leader, and return its number."""
+        while (leader := self.leader) is None:
+            await trio.sleep(0.1)
+        return leader
+
     async def connect(self, name: str | None = None, *, servers: Collection[int] = (), **options: Any) -> Client:
         """Return a connected client, which is closed at the end of the simulation.
 
         `name`: unique; "client 1" and so on by default. `servers`: the only ones that it uses. `options` and errors are
         those of `coord_client.connect`.
         """
+        if self._scheduler.nursery.cancel_scope.cancel_called:
+            await trio.lowlevel.checkpoint_if_cancelled()
+            raise RuntimeError("this simulation has ended: use the world only inside of its scope")
         number = len(self._cluster.hosts) + 1
         name = name or f"client {number}"
         if name in self._hosts:
@@ -168,8 +177,8 @@ class SimulatedWorld:
     def pause(self, target: Target) -> None:
         """Stop a server or client, as SIGSTOP or a long garbage collection does. Its clock goes on.
 
-        With a client stop all tasks that have sent a request through it, and their children. The task that calls this
-        method, and its parents, go on.
+        The tasks that have sent a request through the client stop too, and so do their children, until their nursery is
+        cancelled. The task that calls this method, and its parents, go on.
         """
         found = self._find(target)
         if isinstance(found, Host):
@@ -190,6 +199,8 @@ class SimulatedWorld:
         self._cluster.heal()
 
     def _find(self, target: Target) -> Host | Server:
+        if target is None:
+            raise ValueError("None is no server: during an election, use `await world.wait_for_leader()`")
         if isinstance(target, int):
             return self._server(target)
         if target not in self._hosts:
@@ -199,7 +210,7 @@ class SimulatedWorld:
 
     def _server(self, number: int) -> Server:
         if number not in self.servers:
-            raise ValueError(f"there is no server {number!r}: the servers are {self.servers}")
+            raise ValueError(f"there is no server {number!r}: the servers are {self.servers}; clients have `pause`")
         return self._cluster.servers[MemberId(number)]
 
 

@@ -16,7 +16,7 @@ from coord.crdt.entries import Texts as Current
 from coord.sim.programs.program import EXPECTED, Program
 from coord.sim.verdict import Violation
 from coord.tree.machine import Machine
-from coord_protocol.errors import BadArguments, NodeExists
+from coord_protocol.errors import BadArguments, ExtensionError, NodeExists
 from coord_protocol.policies import POLICY_PATH, DataType, Policy, policy_path
 
 if TYPE_CHECKING:
@@ -24,6 +24,9 @@ if TYPE_CHECKING:
 
 PATH = "/t"
 REGISTER = "/v"
+
+REFUSALS = (*EXPECTED, ExtensionError)
+"""Expected errors. A server without a quorum may not know the policy yet."""
 
 LOSSES = (
     "member wiped",
@@ -84,12 +87,12 @@ async def tally(program: Program) -> None:
     world, counter = program.world, program.client.counter(PATH)
     await _begin(program, PATH, DataType.COUNTER)
     while not world.is_stopping:
-        await trio.sleep(world.pause())
+        await trio.sleep(world.think_time())
         program.disturb()
         world.tally.unanswered += 1
         try:
             await counter.add(1)
-        except EXPECTED as error:
+        except REFUSALS as error:
             world.tally.unanswered -= error.definite
         else:
             world.tally.answered += 1
@@ -101,10 +104,10 @@ async def texts(program: Program) -> None:
     await _begin(program, REGISTER, DataType.REGISTER)
     seen, shown, connection = b"{}", set[str](), 0
     while not world.is_stopping:
-        await trio.sleep(world.pause())
+        await trio.sleep(world.think_time())
         text, before = program.new_value(), session.connections
         write = world.texts[text] = Text(shown, set())
-        with suppress(*EXPECTED):
+        with suppress(*REFUSALS):
             current, seen = await register.write(text, seen)
             write.is_answered = True
             if connection == session.connections:  # another server may not have the texts yet, and keeps them

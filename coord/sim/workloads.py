@@ -41,7 +41,7 @@ async def queue(client: CheckedSession, world: World) -> None:
     await ensure(client, world, "/q")
     count = 0
     while not world.is_stopping:
-        await trio.sleep(world.pause())
+        await trio.sleep(world.think_time())
         await client.connected()
         if world.chance.random() < 0.2:
             await sync(client, world)
@@ -51,7 +51,7 @@ async def queue(client: CheckedSession, world: World) -> None:
             payload = f"{client.number}.{count}"
             call = client.send(OpCode.CREATE, create("/q/e-", payload.encode(), CreateMode.PERSISTENT_SEQUENTIAL))
             if call.was_sent:
-                world.ledger.sent(client.number, client.connections, payload)
+                world.ledger.sent(client.session_id, client.connections, payload)
                 batch.append((payload, call))
         for payload, call in batch:
             await call
@@ -69,7 +69,7 @@ async def pair(client: CheckedSession, world: World) -> None:
         await ensure(client, world, path)
     count = 0
     while not world.is_stopping:
-        await trio.sleep(world.pause())
+        await trio.sleep(world.think_time())
         await client.connected()
         count += 1
         if world.chance.random() < 0.5:
@@ -110,7 +110,7 @@ async def watch(client: CheckedSession, world: World) -> None:
         await ensure(client, world, path)
     count = 0
     while not world.is_stopping:
-        with trio.move_on_after(world.pause()):
+        with trio.move_on_after(world.think_time()):
             await client.notified.park()
         await client.connected()
         count += 1
@@ -190,7 +190,7 @@ async def ephemeral(client: CheckedSession, world: World) -> None:
         await ensure(client, world, path)
     count = 0
     while not world.is_stopping:
-        await trio.sleep(world.pause())
+        await trio.sleep(world.think_time())
         await client.connected()
         count += 1
         dice = world.chance.random()

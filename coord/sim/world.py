@@ -77,7 +77,7 @@ class World:
     """Rule and check of each program that waits for `is_checked`, by its number."""
     is_checked: trio.Event = field(default_factory=trio.Event)
 
-    def pause(self) -> float:
+    def think_time(self) -> float:
         return self.chance.expovariate(1 / self.think)
 
 

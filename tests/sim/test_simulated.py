@@ -177,3 +177,21 @@ def test_example_finds_the_double_execution_and_its_command_repeats_it() -> None
     assert set(re.findall(r"FAILED .*?((?:un)?fenced)", found)) == {"unfenced"}
     assert re.findall(r"paid twice: \[.*", found)[0] in again
     assert "1 failed in" in again
+
+
+async def test_failed_assertion_does_not_wait_for_a_paused_task(coord_world: SimulatedWorld) -> None:
+    client = await coord_world.connect()
+
+    async def hold() -> None:
+        async with client.lock("/lock"):
+            await trio.sleep_forever()
+
+    with pytest.raises(ExceptionGroup):  # noqa: PT012
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(hold)
+            await trio.sleep(1)
+            coord_world.pause(client)
+            await trio.sleep(15)
+            raise AssertionError
+
+    assert trio.current_time() < 20

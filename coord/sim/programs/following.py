@@ -96,7 +96,7 @@ async def party(program: Program) -> None:
 
     async def step() -> None:
         async with group.join():
-            await trio.sleep(program.world.pause())
+            await trio.sleep(program.world.think_time())
 
     def difference(znodes: Znodes) -> str:
         actual = sorted(name.decode() for name in children_of(znodes, "/groups/party").values())
@@ -140,7 +140,7 @@ async def barrier(program: Program) -> None:
 
     async def step() -> None:
         await gate.create()
-        await trio.sleep(program.world.pause())
+        await trio.sleep(program.world.think_time())
         await gate.remove()
 
     if program.host.number % 2:
@@ -153,6 +153,6 @@ async def barrier(program: Program) -> None:
 async def double_barrier(program: Program) -> None:
     async def step() -> None:
         async with DoubleBarrier(program.client, "/barriers/double", 2, timeout=2.0):
-            await trio.sleep(program.world.pause())
+            await trio.sleep(program.world.think_time())
 
     await program.repeat(step)

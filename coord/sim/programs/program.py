@@ -53,7 +53,7 @@ class Program:
         """Take steps until the faults have ended."""
         world = self.world
         while not world.is_stopping:
-            await trio.sleep(2 * world.pause())
+            await trio.sleep(2 * world.think_time())
             self.disturb()
             limit = self._moment() if world.chance.random() < CANCELLED_SHARE else inf
             with trio.move_on_after(limit), suppress(*EXPECTED):
@@ -91,7 +91,7 @@ class Program:
         session, book = self.client.session, self.world.book
         with self.client.states() as states:
             async for _ in states:
-                if session.session_id < 0:
+                if session.session_id < 0:  # of a read-only server
                     self.host.cluster.trace.mark("served without a quorum")
                 elif session.session_id and session.session_id not in book.beliefs:
                     book.granted(session.session_id, belief_in(session, session.session_id, self.name))

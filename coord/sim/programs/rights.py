@@ -50,7 +50,7 @@ def _timeout(program: Program) -> float | None:
 
 async def lock(program: Program) -> None:
     async def step() -> None:
-        is_curator = program.world.keys == 2
+        is_curator = program.host.cluster.profile.seed % 2  # the same for all contenders
         async with program.client.lock(
             "/rights/lock", timeout=_timeout(program), layout="curator" if is_curator else "kazoo"
         ) as held:
@@ -109,7 +109,7 @@ async def lease(program: Program) -> None:
                 return
             if chance.random() < 0.3:
                 held.detach()  # the other clients wait until it expires
-            await trio.lowlevel.checkpoint()  # a pause may have come between the answer and this task
+            await trio.lowlevel.checkpoint()  # after a pause, the answer can come before the cancellation
             await work(program, path, stat.czxid, believes)
 
     await program.repeat(step)
@@ -122,7 +122,7 @@ async def threads(program: Program) -> None:
     def main() -> None:
         client = in_front_of(program.client, Portal(loop))
         while not world.is_stopping:
-            loop.sleep(2 * world.pause())
+            loop.sleep(2 * world.think_time())
             program.disturb()
             with suppress(*EXPECTED), client.lock("/rights/threads", timeout=_timeout(program)) as held:
                 loop.post(lambda: claim(held._target))
@@ -134,6 +134,7 @@ async def threads(program: Program) -> None:
                 world.steps += 1
 
     def claim(held: Held) -> None:
+        """Report the lock. The claim ends when `held.lost` is set, which a release also does."""
         if held.lost is None:  # unlike a task, a thread may begin its body too late
             world.exclusivity.begin(held.path, Claim(program.name, held.token, lambda: held.lost is None))
 
