@@ -1,5 +1,6 @@
 """Fixtures for several packages: a new coord for each test, one ZooKeeper for all, and an artificial feature level."""
 
+import gc
 import os
 import shutil
 import subprocess
@@ -41,6 +42,12 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     for item in items:
         if item.get_closest_marker("slow"):
             item.add_marker(pytest.mark.skip(reason="takes long: -m slow"))
+
+
+def pytest_collection_finish() -> None:
+    """Keep the garbage collector away from the modules and the thousands of tests, which live until the end."""
+    gc.freeze()
+    gc.set_threshold(20_000, 10, 10)
 
 
 @pytest.fixture

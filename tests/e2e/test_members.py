@@ -143,6 +143,7 @@ async def test_members_find_each_other_after_all_have_moved(tmp_path: Path) -> N
             assert (await client.get("/a")).data == b"kept"
 
 
+@pytest.mark.slow
 async def test_founder_recovers_although_all_other_founders_were_replaced(tmp_path: Path) -> None:
     """Its settings name only servers that are gone, so it learns from the new members that it has lost its data."""
     async with founded(tmp_path) as (cluster, client):

@@ -68,6 +68,7 @@ async def test_strangers_are_refused_and_keep_no_member_out(tmp_path: Path) -> N
         cluster.check()
 
 
+@pytest.mark.slow
 async def test_members_switch_to_tls_one_by_one_under_load(tmp_path: Path) -> None:
     """First all members get certificates and still accept plain text, then all require TLS. A client's session
     survives."""

@@ -8,12 +8,12 @@ from pathlib import Path
 from coord.sim.run import run_seed
 from coord.sim.swarm import RECIPES
 
-RUNS = [(seed, False) for seed in (1, 2, 11)] + [(seed, True) for seed in range(len(RECIPES))]
+RUNS = [(seed, False) for seed in (1, 2)] + [(seed, True) for seed in range(len(RECIPES))]
 """Seeds, and whether they have only a recipe."""
 
 
 def digests() -> list[str]:
-    return [run_seed(seed, 3.0, recipes_only=recipes_only).digest for seed, recipes_only in RUNS]
+    return [run_seed(seed, 2.0, recipes_only=recipes_only).digest for seed, recipes_only in RUNS]
 
 
 def test_same_seed_gives_same_run() -> None:

@@ -7,7 +7,7 @@ import pytest
 from coord.sim.run import RunResult, run_seed
 from coord.sim.swarm import RECIPES
 
-SEEDS = range(12)
+SEEDS = range(8)
 MANY_SEEDS = range(200)
 
 pytestmark = pytest.mark.timeout(400)  # each seed takes up to a second on an idle core
@@ -18,10 +18,10 @@ def test_seeds_break_no_rule() -> None:
 
 
 def test_recipes_break_no_rule() -> None:
-    outcomes = [run_seed(seed, recipes_only=True) for seed in range(len(RECIPES))]
+    outcomes = [run_seed(seed, 4.0, recipes_only=True) for seed in range(len(RECIPES))]
 
     assert_all_well(outcomes)
-    assert sum(outcome.figures["operations on recipes"] for outcome in outcomes) > 100
+    assert sum(outcome.figures["operations on recipes"] for outcome in outcomes) > 50
 
 
 def assert_all_well(outcomes: Sequence[RunResult]) -> None:

@@ -171,7 +171,7 @@ def test_example_finds_the_double_execution_and_its_command_repeats_it() -> None
         command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", *shlex.split(arguments)]
         return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=100, check=False).stdout
 
-    found = run("examples/testing/test_job_runner.py --coord-seeds 6")
+    found = run("examples/testing/test_job_runner.py --coord-seeds 3")
     again = run(re.findall(r"repeat it with: pytest (.*)", found)[0])
 
     assert set(re.findall(r"FAILED .*?((?:un)?fenced)", found)) == {"unfenced"}

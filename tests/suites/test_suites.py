@@ -8,7 +8,8 @@ import pytest
 from tests.suites.running import SUITES, outcomes, run
 
 SLICES = {
-    "kazoo": "TestClientTransactions or TestReconfig or TestSASLDigest",
+    # test_invalid_sasl_auth has a race: `start` reports a timeout if the refusal arrives before its thread wakes up.
+    "kazoo": "TestClientTransactions or TestReconfig or (TestSASLDigest and not test_invalid_sasl_auth)",
     "aiozk": "counter or shared_lock or transaction or treecache",
 }
 
