@@ -134,7 +134,9 @@ async def has_restored(cluster: LocalCluster, member: int) -> bool:
 
 
 @pytest.mark.parametrize(
-    "lose", [wipe, put_back_copy, put_back_files, flip_byte, damage_last_batch, lose_last_batches, remove_identity]
+    "lose",
+    [wipe, put_back_copy, flip_byte, lose_last_batches]
+    + [pytest.param(lose, marks=pytest.mark.slow) for lose in (put_back_files, damage_last_batch, remove_identity)],
 )
 async def test_member_restores_lost_data(lose: Callable[[Path, Path], None], tmp_path: Path) -> None:
     """The cluster serves meanwhile. The loss is in the log and in the status."""

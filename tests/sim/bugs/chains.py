@@ -112,7 +112,7 @@ def new_version_drops_uncommitted_updates(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ChainMember, "configure", tidy)
 
 
-@bug
+@hiding_bug
 def chain_begins_with_the_first_member(patch: pytest.MonkeyPatch) -> None:
     """If all processes of the chain have ended, the leader continues with any member, not with the newest data."""
 

@@ -17,22 +17,22 @@ from coord_client.sync.portal import Portal
 from coord_client.transaction import Op
 from coord_client.watches import Watches
 from coord_protocol.errors import CoordError
-from tests.sim.bugs.registry import client_bug
+from tests.sim.bugs.registry import recipe_bug
 
 
-@client_bug("lock")
+@recipe_bug("lock")
 def client_relies_on_its_session_until_it_is_told(patch: pytest.MonkeyPatch) -> None:
     """A client that reaches no server keeps its locks."""
     patch.setattr(Session, "deadline", property(lambda self: self._confirmed_at + 1000))
 
 
-@client_bug("election")
+@recipe_bug("election")
 def body_is_not_cancelled(patch: pytest.MonkeyPatch) -> None:
     """A leader works on after its session may have expired."""
     patch.setattr(TaskBody, "within", lambda self, scope: nullcontext())
 
 
-@client_bug("lock")
+@recipe_bug("lock")
 def lost_create_is_not_searched(patch: pytest.MonkeyPatch) -> None:
     """A contender creates a second znode after a lost reply, and waits for its own first one."""
 
@@ -42,7 +42,7 @@ def lost_create_is_not_searched(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ContenderNode, "find", nothing)
 
 
-@client_bug("party")
+@recipe_bug("party")
 def znode_is_deleted_with_one_attempt(patch: pytest.MonkeyPatch) -> None:
     """A member that leaves while it is cancelled or disconnected stays until its session ends."""
 
@@ -53,7 +53,7 @@ def znode_is_deleted_with_one_attempt(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(contenders, "clean_up", once)
 
 
-@client_bug("lock")
+@recipe_bug("lock")
 def parents_are_persistent(patch: pytest.MonkeyPatch) -> None:
     """Each lock that was ever used leaves a znode."""
     request = ContenderNode._request
@@ -65,25 +65,25 @@ def parents_are_persistent(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ContenderNode, "_request", with_parents)
 
 
-@client_bug("mail")
+@recipe_bug("mail")
 def watches_are_not_set_after_a_reconnect(patch: pytest.MonkeyPatch) -> None:
     """Consumers sleep although there are items."""
     patch.setattr(Watches, "rearm", lambda *_: [])
 
 
-@client_bug("tree_cache")
+@recipe_bug("tree_cache")
 def cache_is_not_told_of_a_gap(patch: pytest.MonkeyPatch) -> None:
     """A cache lacks the changes from the time without a connection."""
     patch.setattr(Watches, "tell_gap", lambda self: None)
 
 
-@client_bug("settings")
+@recipe_bug("settings")
 def watches_do_not_end_with_the_session(patch: pytest.MonkeyPatch) -> None:
     """A cache waits for the events of a session that has expired."""
     patch.setattr(Watches, "fail", lambda self, failure: self.__init__(""))
 
 
-@client_bug("counter")
+@recipe_bug("counter")
 def transaction_is_repeated_without_a_receipt(patch: pytest.MonkeyPatch) -> None:
     """An addition whose reply is lost counts twice."""
 
@@ -93,13 +93,13 @@ def transaction_is_repeated_without_a_receipt(patch: pytest.MonkeyPatch) -> None
     patch.setattr(IdempotentCommits, "commit", commit)
 
 
-@client_bug("read_write_lock")
+@recipe_bug("read_write_lock")
 def writer_ignores_readers(patch: pytest.MonkeyPatch) -> None:
     """A writer waits only for other writers."""
     patch.setitem(queueing.WRITE_RULES, "kazoo", queueing.LOCK_RULES["kazoo"])
 
 
-@client_bug("semaphore")
+@recipe_bug("semaphore")
 def first_in_the_queue_always_gets_a_permit(patch: pytest.MonkeyPatch) -> None:
     """The permits in use are not counted."""
 
@@ -110,7 +110,7 @@ def first_in_the_queue_always_gets_a_permit(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Semaphore, "_wait_for_permit", at_once)
 
 
-@client_bug("lease")
+@recipe_bug("lease")
 def keep_alive_extends_the_old_deadline(patch: pytest.MonkeyPatch) -> None:
     """The holder adds the ttl to its deadline, and not to the time of the keep-alive."""
 
@@ -121,7 +121,7 @@ def keep_alive_extends_the_old_deadline(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Lease, "_on_keep_alive", added)
 
 
-@client_bug("party")
+@recipe_bug("party")
 def member_does_not_join_again(patch: pytest.MonkeyPatch) -> None:
     """A member is gone for good when its session has expired."""
 
@@ -131,7 +131,7 @@ def member_does_not_join_again(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(party, "forever", never)
 
 
-@client_bug("threads")
+@recipe_bug("threads")
 def thread_is_not_told_of_a_lost_lock(patch: pytest.MonkeyPatch) -> None:
     """The calls in the body of a lost lock succeed."""
     patch.setattr(Portal, "ended_scope_around", lambda self, call: None)

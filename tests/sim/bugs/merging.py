@@ -47,7 +47,7 @@ def addition_sent_to_two_members_counts_twice(patch: pytest.MonkeyPatch) -> None
     patch.setattr(merging, "without_duplicates", lambda contribution, known: dict(contribution.entries))
 
 
-@bug
+@hiding_bug
 def answered_additions_are_forgotten_early(patch: pytest.MonkeyPatch) -> None:
     """The log remembers a client's additions only until the next contribution with additions of that client."""
 
@@ -70,7 +70,7 @@ def process_continues_the_name_of_its_predecessor(patch: pytest.MonkeyPatch) -> 
     patch.setattr(Pending, "__init__", same)
 
 
-@bug
+@hiding_bug
 def addition_is_answered_before_the_disk_has_it(patch: pytest.MonkeyPatch) -> None:
     """A client's write to merged data is answered at once."""
 

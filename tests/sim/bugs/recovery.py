@@ -103,7 +103,7 @@ def rejection_of_acknowledged_entries_is_ignored(patch: pytest.MonkeyPatch) -> N
 
     def ignore_old(self: Leader, raft: Raft, sender: MemberId, message: AppendRejected, now: float) -> None:
         peer = self.progress.get(sender)
-        if peer is None or message.prev_index > peer.match_index:
+        if peer is None or message.hint_index >= peer.match_index:
             on_append_rejected(self, raft, sender, message, now)
 
     patch.setattr(Leader, "on_append_rejected", ignore_old)

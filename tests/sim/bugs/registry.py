@@ -12,7 +12,7 @@ HIDING: list[str] = []
 """Rare bugs. It takes dozens of seeds to find them, which is too slow for every test run."""
 
 RECIPE_OF: dict[str, str] = {}
-"""Workload that finds each bug of the client library, with `coord sim --recipes`."""
+"""Workload of each bug that is searched with `coord sim --recipes`."""
 
 
 def bug(put_in: Bug) -> Bug:
@@ -27,7 +27,7 @@ def hiding_bug(put_in: Bug) -> Bug:
     return bug(put_in)
 
 
-def client_bug(recipe: str) -> Callable[[Bug], Bug]:
+def recipe_bug(recipe: str) -> Callable[[Bug], Bug]:
     def register(put_in: Bug) -> Bug:
         RECIPE_OF[put_in.__name__] = recipe
         return bug(put_in)

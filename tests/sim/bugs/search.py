@@ -1,20 +1,26 @@
 """Search for a bug by running the simulator with one seed after the other."""
 
 import json
+from itertools import islice
 from pathlib import Path
+from random import Random
 
 import pytest
 
 from coord.sim.run import run_seed
-from coord.sim.swarm import CHAINED, LOST, MERGED, RECIPES
+from coord.sim.swarm import CHAINED, LOST, MERGED, RECIPES, draw
 from tests.sim.bugs import BUGS, chains, merging, rebirth
 from tests.sim.bugs.registry import RECIPE_OF
+from tests.sim.bugs.scripts import SCRIPTS
 
 SECONDS = 5.0
 """Seconds with faults per seed. Many short runs find more bugs than a few long ones."""
 
 SEEDS = 600
 """Number of seeds to try. If none of them finds a bug, the checks or the faults are not sufficient."""
+
+MAX_SEED = 200_000
+"""Number of seeds among which those that suit a script are searched."""
 
 SEEDS_FILE = Path(__file__).with_name("seeds.json")
 """Written by `python -m tests.sim.bugs`."""
@@ -25,6 +31,9 @@ FOUND_BY: dict[str, int] = json.loads(SEEDS_FILE.read_text()) if SEEDS_FILE.exis
 
 def seeds_for(name: str, count: int) -> list[int]:
     """Return the seed that has found the bug before, and the first `count` seeds that use what the bug is about."""
+    if name in SCRIPTS:
+        suitable = (seed for seed in range(MAX_SEED) if SCRIPTS[name].suits(draw(seed, SECONDS, Random(seed))[0]))
+        return list(dict.fromkeys([FOUND_BY.get(name, 0), *islice(suitable, count)]))
     kinds = {chains.__name__: (CHAINED, 4), merging.__name__: (MERGED, 4), rebirth.__name__: (LOST, 12)}
     first, step = kinds.get(BUGS[name].__module__, (0, 1))
     if name in RECIPE_OF:
@@ -41,4 +50,6 @@ def search(name: str, count: int) -> int | None:
 
 def failure_of(name: str, seed: int) -> str | None:
     """Run a seed in the way that suits a bug, and return the broken rule."""
+    if name in SCRIPTS:
+        return run_seed(seed, SECONDS, keep=lambda drawn: SCRIPTS[name].faults).failure
     return run_seed(seed, SECONDS, recipes_only=name in RECIPE_OF).failure

@@ -19,7 +19,7 @@ from coord.tree.machine import Machine
 from coord_protocol.frames import PING_XID
 from coord_protocol.paths import parent_of
 from coord_protocol.requests import ConnectRequest
-from tests.sim.bugs.registry import bug, hiding_bug
+from tests.sim.bugs.registry import bug, hiding_bug, recipe_bug
 
 _XID_AND_OPCODE = Struct(">ii")
 
@@ -255,7 +255,7 @@ def replies_carry_the_zxid_of_the_commit(patch: pytest.MonkeyPatch) -> None:
 # -- plain leases, and the ends of sessions
 
 
-@bug
+@recipe_bug("lease")
 def keep_alive_of_a_lease_renews_nothing(patch: pytest.MonkeyPatch) -> None:
     """Keep-alives of plain leases are confirmed, and the lease expires nevertheless."""
 
@@ -278,7 +278,7 @@ def reconnecting_does_not_renew_the_session(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Leases, "renew", renew_once)
 
 
-@bug
+@recipe_bug("lock")
 def expiry_is_not_reported(patch: pytest.MonkeyPatch) -> None:
     """Clients that wait for a lock are not notified when its holder's session expires."""
 
