@@ -91,7 +91,7 @@ MOVES_AND_WHAT_COMES_OF_THEM: list[tuple[list[Fault], str]] = [
     ([Wipe(3.0, 2, 0.5), Outage(4.0, 4.0)], "data restored"),
     ([PutBack(2.0, LEADER, 0.3, 1.0)], "data restored"),
     ([DamageLog(3.0, 2, 0.3)], "data restored"),
-    ([LoseWrites(2.5 + 1.5 * number, member, 0.3) for number, member in enumerate((2, 3, 1))], "data restored"),
+    ([LoseWrites(2.0 + 0.6 * number, number % 3 + 1, 0.2) for number in range(9)], "data restored"),
 ]
 
 
@@ -113,6 +113,7 @@ def test_torn_writes_are_truncated_at_restart() -> None:
     assert sum(outcome.reached.get("torn write cut off", 0) for outcome in outcomes) > 1
 
 
+@pytest.mark.slow  # `test_command_prints_how_to_reproduce_a_failure` reduces a simpler one
 def test_failing_seed_is_reduced(monkeypatch: pytest.MonkeyPatch) -> None:
     """For this bug, only faults matter that let a member fall behind, and then cause an election."""
     bug = "vote_for_a_log_that_is_behind"
