@@ -16,7 +16,6 @@ A scope without a body interrupts no code. It reports a loss when it is left.
 from __future__ import annotations
 
 import dis
-import functools
 import inspect
 import sys
 from collections.abc import Iterator
@@ -31,6 +30,9 @@ from coord_client.movable_scope import MovableScope
 FUNCTIONS_CACHED: Final = 4096  # functions on call stacks that enter scopes; analysing one takes about a millisecond
 _EXIT_STACK_NAMES: Final = frozenset({"ExitStack", "AsyncExitStack", "enter_context"})
 
+_analysed: dict[int, tuple[CodeType, frozenset[int]]] = {}
+"""Results of `_offsets_of_with` by the id of the code, which is kept alive. Hashing code takes microseconds."""
+
 
 class TaskBody:
     """Body of the async scope that is being entered.
@@ -44,11 +46,10 @@ class TaskBody:
     @classmethod
     def of_right(cls) -> TaskBody:
         """Return the body of a lock or similar right. In case of doubt, it is the entering task."""
-        frames = list(stack_from(sys._getframe(1)))
-        if any(map(_may_start_body, frames)):
+        if any(map(_may_start_body, stack_from(sys._getframe(1)))):
             return cls(exists=True)
         is_whole_task = (anyio.get_current_task().name or "").endswith("__aenter__")  # `start_soon(lock.__aenter__)`
-        return cls(exists=not is_whole_task and not any(map(_enters_by_hand, frames)))
+        return cls(exists=not is_whole_task and not any(map(_enters_by_hand, stack_from(sys._getframe(1)))))
 
     @classmethod
     def of_client(cls) -> TaskBody:
@@ -101,10 +102,15 @@ def _may_start_body(frame: FrameType) -> bool:
 
 def _is_at_with(frame: FrameType) -> bool:
     """Return whether the frame executes a `with` or `async with` statement itself, and not a statement in its block."""
-    return frame.f_lasti in _offsets_of_with(frame.f_code)
+    code = frame.f_code
+    known = _analysed.get(id(code))
+    if known is None:
+        if len(_analysed) >= FUNCTIONS_CACHED:
+            _analysed.clear()
+        known = _analysed[id(code)] = code, _offsets_of_with(code)
+    return frame.f_lasti in known[1]
 
 
-@functools.lru_cache(FUNCTIONS_CACHED)
 def _offsets_of_with(code: CodeType) -> frozenset[int]:
     # The instructions of an entry differ between Python versions. In all versions, they have the same source position
     # as the statement's exception handler.

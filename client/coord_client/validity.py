@@ -31,11 +31,11 @@ class ValidityScope:
 
     def extend(self, deadline: float) -> None:
         """Set a new deadline. If the work had to stop already, this has no effect on it."""
-        if self.lost is None:
+        if self.lost is not None:
+            self.end(self._unconfirmed)
+        elif deadline != self.deadline:
             self.deadline = deadline
             self.scope.deadline = deadline - self._margin
-        else:
-            self.end(self._unconfirmed)
 
     def end(self, reason: str) -> None:
         """Report that the right has ended, and cancel the work. The first reason is kept."""

@@ -8,8 +8,8 @@ A caller that no longer needs the znode calls `leave`, which never fails: if the
 deleted in the background after the reconnect, or by the server when the session expires.
 """
 
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
 
 import anyio
 
@@ -143,21 +143,17 @@ class ContenderNode:
 
     # Changes by other clients.
 
-    @contextmanager
-    def telling(self, call: Callable[[str], object]) -> Iterator[None]:
-        """Call `call` if another client changes or deletes the znode while the scope is open, or did so before."""
+    def tell(self, call: Callable[[str], object]) -> None:
+        """Call `call` if another client changes or deletes the znode while it is watched, or did so before."""
         self._on_touched = call
         if self._touched is not None:
             call(self._touched)
-        try:
-            yield
-        finally:
-            self._on_touched = None
 
     async def wait_for(self, change: Change) -> bool:
         """Wait for `change`, which concerns another znode. Return False if our own znode changes first."""
         try:
-            with anyio.CancelScope() as scope, self.telling(lambda _: scope.cancel()):
+            with anyio.CancelScope() as scope:
+                self.tell(lambda _: scope.cancel())
                 await change.wait()
                 return True
             return False

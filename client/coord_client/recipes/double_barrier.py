@@ -85,11 +85,8 @@ class DoubleBarrier:
         lost = None
         try:
             members, validity = await self._enter(claim)
-            with (
-                self._client.session.guarding(validity, claim.session_id),
-                claim.telling(validity.end),
-                body.within(validity.scope),
-            ):
+            with self._client.session.guarding(validity, claim.session_id), body.within(validity.scope):
+                claim.tell(validity.end)
                 if validity.lost is None:  # as in `holding`
                     yield
             lost = validity.lost

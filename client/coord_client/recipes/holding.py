@@ -115,11 +115,8 @@ async def holding(
         validity = ValidityScope(client.session_deadline, margin=margin)
         held = held_from(claim, validity)
         try:
-            with (
-                client.session.guarding(validity, claim.session_id),
-                claim.telling(validity.end),
-                body.within(validity.scope),
-            ):
+            with client.session.guarding(validity, claim.session_id), body.within(validity.scope):
+                claim.tell(validity.end)
                 held.check()  # the reply that grants the right may have waited while this process was paused
                 yield held
             lost = validity.lost
@@ -142,12 +139,15 @@ class SingleEntry(Generic[T]):
         self._is_passed = False
         self._entered: AbstractAsyncContextManager[T] | None = None
 
-    @asynccontextmanager
-    async def through(self, scope: AbstractAsyncContextManager[T]) -> AsyncIterator[T]:
-        """Enter `scope`. Raises `LocalProtocolError` if the object is already entered."""
+    def _pass(self) -> None:
         if self._is_passed:
             raise LocalProtocolError(f"{self._sign} is in use, and not re-entrant; make one per holder")
         self._is_passed = True
+
+    @asynccontextmanager
+    async def through(self, scope: AbstractAsyncContextManager[T]) -> AsyncIterator[T]:
+        """Enter `scope`. Raises `LocalProtocolError` if the object is already entered."""
+        self._pass()
         try:
             async with scope as held:
                 yield held
@@ -156,9 +156,13 @@ class SingleEntry(Generic[T]):
 
     async def enter(self, scope: AbstractAsyncContextManager[T]) -> T:
         """Enter `scope`, for the `__aenter__` of an object that is itself a context manager."""
-        entered = self.through(scope)
-        held = await entered.__aenter__()
-        self._entered = entered
+        self._pass()
+        try:
+            held = await scope.__aenter__()
+        except BaseException:
+            self._is_passed = False
+            raise
+        self._entered = scope
         return held
 
     async def leave(
@@ -167,4 +171,7 @@ class SingleEntry(Generic[T]):
         """Leave the entered scope, for the `__aexit__` of the object."""
         entered, self._entered = self._entered, None
         assert entered is not None, "left without having been entered"
-        return await entered.__aexit__(kind, error, trace)
+        try:
+            return await entered.__aexit__(kind, error, trace)
+        finally:
+            self._is_passed = False

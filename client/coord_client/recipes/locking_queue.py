@@ -201,11 +201,8 @@ class LockingQueue:
             assert validity is not None
             assert claim is not None, "an item without a claim to it"
             try:
-                with (
-                    self._client.session.guarding(validity, claim.session_id),
-                    claim.telling(item._on_touched),
-                    body.within(validity.scope),
-                ):
+                with self._client.session.guarding(validity, claim.session_id), body.within(validity.scope):
+                    claim.tell(item._on_touched)
                     item.check()  # as in `holding`
                     yield item
                 if not item.is_over:

@@ -27,6 +27,7 @@ the holder's znode, which ends our right at once.
 
 import re
 import uuid
+from contextlib import nullcontext
 from typing import Final, Literal, NamedTuple
 
 import anyio
@@ -111,9 +112,7 @@ class ContenderQueue:
         `timeout`: seconds; 0: do not wait; None: no limit. Raises `LockTimeout`.
         """
         is_won = False
-        with anyio.CancelScope() as scope:
-            if timeout:
-                scope.deadline = anyio.current_time() + timeout
+        with anyio.move_on_after(timeout) if timeout else nullcontext():
             is_won = await self.wait_for_turn(claim, is_patient=timeout != 0)
         if not is_won:
             raise LockTimeout(f"{self.path}: not won in {timeout:g} s")
