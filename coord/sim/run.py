@@ -277,8 +277,12 @@ class Simulation:
         return ""
 
     def _leftovers(self) -> list[str]:
-        """Return the ephemeral znodes of recipes. Their sessions are alive, so only the recipes can delete them."""
-        return [path for path, znode in self.invariants.znodes.items() if znode.owner and path.startswith(TEMPORARY)]
+        """Return the znodes that recipes must delete while their clients run: the ephemeral ones, and a barrier's."""
+        return [
+            path
+            for path, znode in self.invariants.znodes.items()
+            if path.startswith(TEMPORARY) and (znode.owner or (path.endswith("/ready") and not self.beginning.disks))
+        ]
 
     async def _fall_silent(self) -> None:
         # A member whose last slow write is still in progress may hold commands of clients that have left long ago.

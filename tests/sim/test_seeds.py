@@ -65,3 +65,8 @@ def test_seeds_reach_all_rare_situations() -> None:
         "cluster made of what was left", "power lost while a directory was made",
         "watches set again", "session expired", "client left a silent server", "read-only server left",
     }  # fmt: skip
+
+
+def test_clients_get_time_to_clean_up_after_a_reconnect() -> None:
+    """Seed 102614: the run switched off two clients that were about to delete the `ready` of a double barrier."""
+    assert_all_well([run_seed(102614, recipes_only=True)])
