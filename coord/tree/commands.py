@@ -316,16 +316,11 @@ def set_data(session: int, epoch: int, path: str, data: bytes | None, version: i
     return _on_path(_SET_DATA, session, epoch, version, path, data)
 
 
-def set_ascii(session: int, epoch: int, path: bytes, data: bytes, version: int) -> bytes:
-    """Like `set_data`, for an ASCII path."""
+def on_ascii_path(kind: int, session: int, epoch: int, path: bytes, data: bytes, number: int) -> bytes:
+    """Return a set_data or delete command with the version `number`, or a create command with the open ACL and the mode
+    `number`, which has no lease or TTL."""
     length = len(path)
-    return _pack_head(_SET_DATA, _HEAD_BYTES + length + len(data), session, epoch, version, length) + path + data
-
-
-def create_ascii(session: int, epoch: int, path: bytes, data: bytes, mode: int) -> bytes:
-    """Like `create`, for an ASCII path, the open ACL, and a mode without lease or TTL."""
-    length = len(path)
-    return _pack_head(_CREATE, _HEAD_BYTES + length + len(data), session, epoch, mode, length) + path + data
+    return _pack_head(kind, _HEAD_BYTES + length + len(data), session, epoch, number, length) + path + data
 
 
 def set_acl(session: int, epoch: int, path: str, acl: Sequence[tuple[int, str, str]], version: int) -> bytes:

@@ -50,7 +50,6 @@ from coord.tree.commands import (
     decode_number,
     decode_numbers,
     decode_pairs,
-    decode_path,
     decode_raise,
     decode_set_acl,
     decode_set_data,
@@ -362,9 +361,9 @@ class Machine:
     def _delete(
         self, data: bytes, body: int, end: int, session: Session, zxid: int, version: int, path_length: int
     ) -> Outcome:
-        path = decode_path(data, body, path_length)
+        path = data[body : body + path_length].decode()
         outcome = delete(self.tree, self.leases, session, path, version, zxid)
-        if isinstance(outcome, int):
+        if not isinstance(outcome, Znode):  # a check that succeeds is faster than one that fails
             return outcome
         if self._watching:
             parent = parent_of(path)

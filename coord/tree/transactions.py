@@ -123,11 +123,11 @@ def create(
 
 def delete(tree: Tree, leases: Leases, session: Session, path: str, version: int, zxid: int) -> Znode | int:
     """Apply delete. Return the deleted znode."""
-    slash = path.rfind("/")
-    if slash < 0 or "\0" in path or path in SYSTEM_PATHS:
+    above, slash, _ = path.rpartition("/")
+    if not slash or "\0" in path or path in SYSTEM_PATHS:
         return BAD_ARGUMENTS
     znodes = tree.znodes
-    parent_path = path[:slash] or "/"
+    parent_path = above or "/"
     parent = znodes.get(parent_path)
     if parent is None:
         return NO_NODE

@@ -168,7 +168,8 @@ class Tree:
         znodes = self.znodes
         znode = znodes.pop(path)
         assert not znode.child_count, f"{path} still has children"
-        self._note(parent_path, -size_of(znode))
+        data = znode.data
+        self.sizes.noted[parent_path] -= ZNODE + len(data) if data else ZNODE
         znodes[parent_path] = replace(
             parent, pzxid=zxid, children=children or None, child_count=parent.child_count - 1, body=None
         )

@@ -413,7 +413,8 @@ class Connections:
         chunks: list[tuple[ConnectionId, bytes]] = []
         full: list[ConnectionId] = []
         for connection in speaking:
-            if connection.is_covered(now) or connection.phase is Phase.CLOSING:
+            is_recent = now - connection.covered_at <= connection.patience  # nearly always; saves the call
+            if is_recent or connection.is_covered(now) or connection.phase is Phase.CLOSING:
                 chunks.append((connection.id, b"".join(connection.out)))
                 connection.out.clear()
                 connection.is_speaking = False

@@ -13,6 +13,7 @@ from typing import Final
 from coord.replica.frontend import reply_encoding
 from coord.replica.frontend.connection import BODY, Connection, Encode
 from coord.tree import commands
+from coord.tree.commands import CommandKind, on_ascii_path
 from coord.tree.outcomes import STEP
 from coord_protocol.errors import MarshallingError
 from coord_protocol.extensions import NameSessionRequest
@@ -36,6 +37,7 @@ _PATH: Final = BODY + 4
 _unpack_int: Final = Struct(">i").unpack_from
 
 _CONTAINER: Final = int(CreateMode.CONTAINER)
+_CREATE, _DELETE, _SET_DATA = int(CommandKind.CREATE), int(CommandKind.DELETE), int(CommandKind.SET_DATA)
 
 _PLAIN_MODES: Final = {OPEN_ACL_BYTES + mode.to_bytes(4, "big"): mode for mode in range(CreateMode.CONTAINER)}
 """Modes of creates with the open ACL, by the last two fields of the request."""
@@ -77,7 +79,7 @@ def _create(connection: Connection, frame: bytes) -> bytes:
     invalid."""
     path, data, rest = _path_and_data(frame)
     if path and (plain_mode := _PLAIN_MODES.get(frame[rest:])) is not None:
-        return commands.create_ascii(connection.session, connection.epoch, path, data, plain_mode)
+        return on_ascii_path(_CREATE, connection.session, connection.epoch, path, data, plain_mode)
     request = CreateRequest.decode(frame, BODY)
     mode = request.flags
     if mode >= _CONTAINER:
@@ -101,6 +103,9 @@ def _with_ttl(session: int, epoch: int, request: CreateTTLRequest) -> bytes:
 
 
 def _delete(connection: Connection, frame: bytes) -> bytes:
+    path = frame[_PATH:-4]
+    if path and len(path) == _unpack_int(frame, BODY)[0] and path.isascii():  # as in `_path_and_data`
+        return on_ascii_path(_DELETE, connection.session, connection.epoch, path, b"", _unpack_int(frame, -4)[0])
     request = DeleteRequest.decode(frame, BODY)
     return commands.delete(connection.session, connection.epoch, request.path, request.version)
 
@@ -108,7 +113,7 @@ def _delete(connection: Connection, frame: bytes) -> bytes:
 def _set_data(connection: Connection, frame: bytes) -> bytes:
     path, data, rest = _path_and_data(frame)
     if path and len(frame) >= rest + 4:
-        return commands.set_ascii(connection.session, connection.epoch, path, data, _unpack_int(frame, rest)[0])
+        return on_ascii_path(_SET_DATA, connection.session, connection.epoch, path, data, _unpack_int(frame, rest)[0])
     request = SetDataRequest.decode(frame, BODY)
     return commands.set_data(connection.session, connection.epoch, request.path, request.data, request.version)
 
