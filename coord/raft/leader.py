@@ -403,10 +403,7 @@ class Leader:
         """Commit entries that a majority has, answer reads or start a round for them, and send messages to the
         peers."""
         if self._disk_moved:
-            self._disk_moved = False
-            self._advance_commit(raft)
-            if raft.configuration.is_joint:
-                self._end_change(raft)
+            self._commit(raft)
         if self.reads.waiting and raft.commit_index >= self.term_start:
             if self._holds_lease(raft):
                 self._answer(raft, self.reads.take_all(raft.commit_index))
@@ -421,6 +418,18 @@ class Leader:
             self._answer_confirmed(raft)
         if self.transfer is not None:
             self._go_on_with_transfer(raft, self.transfer)
+
+    def awaits_majority(self, raft: "Raft") -> bool:
+        """Return whether entries remain uncommitted after the acknowledgements of this turn."""
+        if self._disk_moved:
+            self._commit(raft)
+        return raft.commit_index < raft.log.last_index
+
+    def _commit(self, raft: "Raft") -> None:
+        self._disk_moved = False
+        self._advance_commit(raft)
+        if raft.configuration.is_joint:
+            self._end_change(raft)
 
     def _advance_commit(self, raft: "Raft") -> None:
         """Commit entries of our own term by counting replicas. Entries of older terms are committed with them (Raft

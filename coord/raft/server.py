@@ -284,6 +284,10 @@ class Raft:
             raise CannotPropose(self.leader)
         return self.role.propose(self, data, count)
 
+    def awaits_majority(self) -> bool:
+        """Return whether this member is the leader and has uncommitted entries. Call it after the turn's inputs."""
+        return isinstance(self.role, Leader) and self.role.awaits_majority(self)
+
     def change_members(self, configuration: Configuration, now: float) -> Index:
         """Append a configuration without `outgoing`; return the index of its entry.
 

@@ -60,6 +60,10 @@ class ReplicaConfig:
     turn_budget: float = 0.005
     """Seconds of a turn after which client requests wait for the next turn. Heartbeats are sent between turns."""
 
+    max_hold: float = 0.010
+    """Seconds after a proposal until the next one no longer waits for its commit (`leadership.proposer`). So slow
+    links still have several entry batches in flight."""
+
     min_session_timeout: float = 2.0
     max_session_timeout: float = 60.0
     """Range of the session timeout that clients may negotiate. ZooKeeper's default is 4 to 40 s (2 to 20 of its

@@ -307,7 +307,7 @@ class ReplicaReady(msgspec.Struct, gc=False):
 
     messages: list[tuple[MemberId, Sequence[PeerMessage]]]
     """One entry per peer."""
-    notices: list[tuple[MemberId, Sequence[PeerMessage]]]
+    notices: Sequence[tuple[MemberId, Sequence[PeerMessage]]]
     """Messages that are sent last, after the replies to clients (`coord.raft.ready`)."""
     persist: Persist | None
     committed: list[EntryBatch]

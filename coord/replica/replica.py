@@ -290,7 +290,9 @@ class Replica:
             self.snapshots.next_deadline(),
             self.background.next_deadline,
         )
-        if self.raft.leader is None:
+        if self._proposer is not None:
+            deadline = min(deadline, self._proposer.held_until)
+        elif self.raft.leader is None:
             deadline = min(deadline, self.requests.read_only.next_deadline())
         if self.installation.is_under_way:
             deadline = min(deadline, self.installation.next_deadline())
@@ -358,9 +360,7 @@ class Replica:
         if self.snapshots.chunks:
             for to, chunk in self.snapshots.take_chunks():
                 messages.setdefault(to, []).append(chunk)
-        notices: list[tuple[MemberId, Sequence[PeerMessage]]] = []
-        for to, notice in ready.notices:
-            notices.append((to, [notice]))
+        notices = [(to, [notice]) for to, notice in ready.notices] if ready.notices else ()
         return ReplicaReady(list(messages.items()), notices, ready.persist, ready.committed, ready.reads)
 
     def apply(self, turn: ReplicaReady) -> Replies:

@@ -159,6 +159,7 @@ class SimulatedCluster:
             prune_interval=10 * profile.heartbeat,
             compare_interval=40 * profile.heartbeat,
             tick=profile.tick,
+            max_hold=0.0 if profile.seed % 5 < 2 else 0.010,  # without it, more entry batches are in flight
             max_outstanding_bytes=profile.outstanding_bytes,
             handshake_deadline=profile.handshake_deadline,
             min_session_timeout=0.1,

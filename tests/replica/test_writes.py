@@ -1,4 +1,4 @@
-"""The fast path for create and setData requests produces the same commands as decoding the records."""
+"""The fast path for create, delete and setData requests produces the same commands as decoding the records."""
 
 import struct
 
@@ -13,7 +13,7 @@ from coord.tree import commands
 from coord_protocol.errors import MarshallingError
 from coord_protocol.frames import REQUEST_HEADER
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE
-from coord_protocol.requests import CreateRequest, OpCode, SetDataRequest
+from coord_protocol.requests import CreateRequest, DeleteRequest, OpCode, SetDataRequest
 
 LENGTHS = st.one_of(st.none(), st.integers(-30, 30), st.integers(-(2**31), 2**31 - 1))
 
@@ -24,6 +24,9 @@ def command_of(opcode: OpCode, frame: bytes) -> bytes | None:
         if opcode is OpCode.SET_DATA:
             request = SetDataRequest.decode(frame, BODY)
             return commands.set_data(7, 8, request.path, request.data, request.version)
+        if opcode is OpCode.DELETE:
+            delete = DeleteRequest.decode(frame, BODY)
+            return commands.delete(7, 8, delete.path, delete.version)
         create = CreateRequest.decode(frame, BODY)
     except MarshallingError:
         return None
@@ -33,13 +36,13 @@ def command_of(opcode: OpCode, frame: bytes) -> bytes | None:
 
 def rest_of(opcode: OpCode, number: int, is_open: bool) -> bytes:
     """Return the fields after the data: the ACL of a create, then flags or version."""
-    if opcode is OpCode.SET_DATA:
+    if opcode is not OpCode.CREATE:
         return struct.pack(">i", number)
     acl = OPEN_ACL_UNSAFE if is_open else (ACL(1, "world", "anyone"),)
     return CreateRequest("", b"", acl, number).encode()[8:]
 
 
-@pytest.mark.parametrize("opcode", [OpCode.SET_DATA, OpCode.CREATE])
+@pytest.mark.parametrize("opcode", [OpCode.SET_DATA, OpCode.CREATE, OpCode.DELETE])
 @given(
     path=st.text(alphabet="/aé\0", max_size=8).map(str.encode) | st.binary(max_size=8) | st.just(b"/a" * 129),
     data=st.binary(max_size=8),
@@ -65,7 +68,9 @@ def test_fast_path_produces_the_same_command(
     path_length, data_length = (
         len(part) if length is None else length for part, length in zip((path, data), lengths, strict=True)
     )
-    body = struct.pack(">i", path_length) + path + struct.pack(">i", data_length) + data
+    body = struct.pack(">i", path_length) + path
+    if opcode is not OpCode.DELETE:
+        body += struct.pack(">i", data_length) + data
     body += rest_of(opcode, number, is_open)
     frame = REQUEST_HEADER.pack(1, opcode) + body[: len(body) - cut] + extra
     connection = Connection(ConnectionId(1), "", 0.0, session=7, epoch=8)

@@ -7,6 +7,9 @@ proposer is dropped, with all its state, when leadership ends.
 The lease clock advances with the local monotonic clock, but by at most `max_step` between two calls of `advance_time`.
 A leader process that was stopped, or a leader that was partitioned, therefore never advances the clock by more than
 that: leases do not expire because of time in which clients could not renew them.
+
+Group commit: blocks are held while the previous entry batch waits for its majority, because the disks are busy anyway.
+The next batch is then fuller, and its Append carries the commit index, which saves each follower a turn.
 """
 
 from collections.abc import Collection
@@ -22,12 +25,16 @@ from coord.tree.machine import Machine
 
 _NEVER = float("inf")
 
+MAX_HELD_BYTES = 128 * 1024
+"""Length of the blocks from which on a fuller batch saves nothing."""
+
 
 class Proposer:
     def __init__(
         self, config: ReplicaConfig, raft: Raft, machine: Machine, snapshots: SnapshotWriter, now: float
     ) -> None:
         self._max_step = config.max_clock_step
+        self._max_hold = config.max_hold
         self._raft = raft
         self._machine = machine
         self._changes = MembershipChanges(config, raft, machine, snapshots)
@@ -36,6 +43,10 @@ class Proposer:
         self._clock = machine.clock_ms / 1000
         self._looked_at = now
         self._blocks: list[tuple[bytes, int]] = []
+        self._bytes = 0
+        self._proposed_at = -_NEVER
+        self.held_until = _NEVER
+        """Latest time at which the held blocks are proposed; infinity if none are held."""
         self.is_disk_full = False
         """Whether to refuse commands that need space (`coord.replica.disk_space`)."""
         self._last_taken = {member: (origin.incarnation, origin.last_seq) for member, origin in machine.origins.items()}
@@ -81,12 +92,19 @@ class Proposer:
         if self.is_disk_full:
             block = commands.without_growth(block)
         self._blocks.append((block, count))
+        self._bytes += len(block)
 
     def propose(self, now: float, wall_ms: int) -> None:
         """Propose all accepted blocks, in entry batches of bounded size, or an empty batch if a lease is due. They wait
         while this is not possible."""
+        self.held_until = _NEVER
         if not (self._blocks or self._is_lease_due) or not self._raft.can_propose:
             return
+        until = self._proposed_at + self._max_hold
+        if now < until and self._bytes < MAX_HELD_BYTES and not self._is_lease_due and self._raft.awaits_majority():
+            self.held_until = until
+            return
+        self._proposed_at = now
         self._is_lease_due = False
         self._clock_in_flight = clock_ms = int(self._clock * 1000)
         if not self._blocks:
@@ -103,4 +121,4 @@ class Proposer:
             count += commands_in_it
         assert count >= len(batch), "an entry batch has an index for each command"
         self._raft.propose(commands.batch_data(clock_ms, wall_ms, batch), count, now)
-        self._blocks = []
+        self._blocks, self._bytes = [], 0
