@@ -511,7 +511,7 @@ class Leader:
         def is_asker(peer: Progress) -> int:
             return peer.member == asker
 
-        return asker is not None and all(majority.agrees_on(1, is_asker) for majority in self._majorities)
+        return asker is not None and all(majority.agrees_on(1, is_asker) == 1 for majority in self._majorities)
 
     def _answer(self, raft: "Raft", reads: list[tuple[Index, ReadRequest]]) -> None:
         for index, request in reads:

@@ -8,6 +8,8 @@ from coord.raft.messages import (
     AppendRejected,
     AppendReply,
     PreVoteReply,
+    ReadIndex,
+    ReadIndexReply,
     RecoveringReply,
     Reply,
     RequestPreVote,
@@ -288,6 +290,19 @@ def test_member_takes_leaders_word() -> None:
     assert ready.persist is not None
     assert ready.persist.hard_state is not None
     assert (ready.persist.hard_state.voted_for, ready.persist.integrity) == (ONE, INTACT)
+
+
+def test_follower_does_not_confirm_its_read_when_majority_has_lost_data() -> None:
+    """Both followers may have forgotten a later leader."""
+    raft = leader()
+    raft.step(TWO, AppendReply(raft.term, Round(1), raft.last_index), 0.0)
+    save(raft)
+    for peer in (TWO, THREE):
+        raft.step(peer, recovering(AppendReply(raft.term, Round(1), Index(0))), 0.0)
+
+    raft.step(TWO, ReadIndex(raft.term, 1), 0.0)
+
+    assert not any(isinstance(message, ReadIndexReply) for _, message in raft.take_ready().messages)
 
 
 def test_leader_that_lost_data_steps_down() -> None:
