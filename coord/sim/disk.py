@@ -18,12 +18,12 @@ from itertools import pairwise
 from random import Random
 from typing import Any, TypeAlias
 
+from coord.raft.log import COMMITTED
 from coord.storage.errors import DirectoryInUse
 from coord.storage.files import LOCK_NAME
-from coord.storage.records import BATCH_HEAD, MAGIC, RecordKind, decode_records
+from coord.storage.records import BATCH_HEAD, MAGIC, LogRecord, RecordKind, decode_records
 
 SECTOR = 512
-ENTRIES_AND_MARKS = (RecordKind.ENTRY_BATCH, RecordKind.MARK)
 
 
 class PowerLost(BaseException):
@@ -169,8 +169,8 @@ class DiskImage:
         return True
 
     def lose_writes(self) -> bool:
-        """Replace the log's last batches by zeros, up to three that contain only entries and marks. Return whether
-        entries are lost."""
+        """Replace the log's last batches by zeros, up to three that contain only entries, marks and commit indexes.
+        Return whether entries are lost."""
         name = max(name for name in self.names if name.endswith(".wal"))
         inode = self.names[name]
         offsets = [at for at in range(0, len(inode.safe), SECTOR) if inode.safe.startswith(MAGIC, at)]
@@ -178,7 +178,7 @@ class DiskImage:
         for lost, at in enumerate(offsets[:0:-1]):
             length = BATCH_HEAD.unpack_from(inode.safe, at)[3]
             records, _ = decode_records(bytes(inode.safe[at + BATCH_HEAD.size :][:length]))
-            if lost == 3 or any(record.kind not in ENTRIES_AND_MARKS for record in records):
+            if lost == 3 or not all(map(_may_be_lost, records)):
                 break
             inode.safe[at:] = inode.cached[at:] = bytes(len(inode.safe) - at)
             entries += sum(record.kind == RecordKind.ENTRY_BATCH for record in records)
@@ -191,6 +191,13 @@ class DiskImage:
         copy.names = dict(copy._kept)
         copy._subdirectories = {name: image.copy_safe() for name, image in self._subdirectories.items()}
         return copy
+
+
+def _may_be_lost(record: LogRecord) -> bool:
+    """Return whether the leader can repair the silent loss of a record."""
+    if record.kind == RecordKind.VALUE:
+        return record.data[: record.count] == COMMITTED
+    return record.kind in (RecordKind.ENTRY_BATCH, RecordKind.MARK)
 
 
 def _apply(names: dict[str, Inode], change: tuple[str, str, str, Inode]) -> None:

@@ -36,10 +36,14 @@ from coord.sim.faults import (
 )
 from coord.sim.links import NetworkProfile
 from coord.sim.migration import draw_moves
+from coord.sim.moves import Remove, Return
 from coord.sim.server import Machinery
 
 CALM_SHARE = 0.15
-"""Share of seeds without any fault."""
+"""Share of seeds with a good network, and without faults other than those of `_draw_solitary`."""
+
+SOLITARY_SHARE = 0.5
+"""Share of the calm seeds with several members that have these faults."""
 
 UPGRADE_SHARE = 0.3
 """Share of the other seeds, except `MERGED` and `CHAINED`, in which a cluster is upgraded to this release while other
@@ -189,7 +193,9 @@ def healthy_profile(seed: int, members: int) -> Profile:
 def draw(seed: int, duration: float, chance: Random) -> tuple[Profile, list[Fault]]:
     """Draw the parameters and faults of a run. The same seed and duration give the same run."""
     profile, faults = _draw(seed, duration, chance)
-    if not faults or seed % 4 not in (MERGED, CHAINED):
+    if not faults:
+        return profile, _draw_solitary(profile)
+    if seed % 4 not in (MERGED, CHAINED):
         return profile, faults
     faults = [fault for fault in faults if fault.at > CREATED_WITHIN]
     if profile.members > 1:
@@ -404,6 +410,20 @@ def _draw_minority(chance: Random, profile: Profile) -> list[Fault]:
         at + lasts * chance.uniform(0.6, 1.0), side[0], chance.uniform(0.1, 2.0), True, chance.choice(TURN_POINTS), None
     )
     return [Split(at, lasts, side, None, holds=False), kill]
+
+
+def _draw_solitary(profile: Profile) -> list[Fault]:
+    """Draw faults that need a healthy cluster for some seconds, and therefore rarely take effect among other faults.
+
+    Either disks lose acknowledged entries while the leader stays, or a running member is removed and added again.
+    """
+    chance = Random(f"solitary {profile.seed}")  # a separate generator, so that other runs do not change
+    if profile.members == 1 or chance.random() >= SOLITARY_SHARE:
+        return []
+    first, second = sorted(profile.duration * chance.uniform(0.3, 0.8) for _ in range(2))
+    if chance.random() < 0.5:
+        return [LoseWrites(at, chance.randint(1, profile.members), chance.uniform(0.05, 0.5)) for at in (first, second)]
+    return [Remove(first, chance.randint(1, profile.members), stops=False), Return(second, is_wiped=False)]
 
 
 def _draw_upgrades(chance: Random, profile: Profile) -> list[Upgrade]:

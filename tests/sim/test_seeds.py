@@ -42,7 +42,7 @@ def test_seeds_reach_all_rare_situations() -> None:
                 totals[name] = totals.get(name, 0) + count
 
     assert figures["requests answered"] > 80_000
-    assert figures["locks won"] > 1_000
+    assert figures["locks won"] > 800
     assert figures["leases ended"] > 3_000
     assert figures["linearizable operations"] > 6_000
     assert figures["digests compared"] > 5_000
@@ -58,9 +58,9 @@ def test_seeds_reach_all_rare_situations() -> None:
     assert reached["member replaced"] > 5
     assert reached["all replaced"] > 3
     assert reached["member refused"] > 500
-    assert reached["wiped member readmitted"] > 5
+    assert reached["data restored"] > 5
     assert reached.keys() >= {
-        "member removed", "member returned wiped", "Outage", "MembersChanged",
+        "member removed", "member returned wiped", "Outage", "MembersChanged", "added again", "writes lost",
         "QuorumLost", "Truncated", "TransferStarted", "Upgrade", "LevelRaised",
         "cluster made of what was left", "power lost while a directory was made",
         "watches set again", "session expired", "client left a silent server", "read-only server left",
