@@ -59,7 +59,7 @@ class Background:
         self.log_comparison = LogComparison(raft, machine, now)
         self.pending = pending
         pending.on_change = self._wake
-        self._exchange = Exchange(raft, machine, pending)
+        self.exchange = Exchange(raft, machine, pending)
         self.chained = chained
         self.due_at = now
         """Time from which a turn does the tasks."""
@@ -76,7 +76,7 @@ class Background:
         messages = comparison.tick(now) + self.log_comparison.tick(now)
         if raft.leader is not None and disk_space.take_report(now):
             messages.append((raft.leader, NoRoom()))
-        commands, contributions = self._exchange.tick(now)
+        commands, contributions = self.exchange.tick(now)
         messages += contributions
         if raft.integrity:
             self.chained.record_loss()
@@ -85,7 +85,7 @@ class Background:
             arranged, sent = self.chained.turn(now)
             commands += arranged
             messages += sent
-        deadline = min(comparison.next_deadline(), disk_space.next_deadline(), self._exchange.next_deadline(now))
+        deadline = min(comparison.next_deadline(), disk_space.next_deadline(), self.exchange.next_deadline(now))
         if proposer is not None:
             full = disk_space.without_room(now)
             if bool(full) is not proposer.is_disk_full:
@@ -120,7 +120,7 @@ class Background:
             case InChain(content):
                 self.chained.on_message(sender, content, now)
             case Contributions():
-                self._exchange.on_message(sender, message)
+                self.exchange.on_message(sender, message)
                 self._wake()
             case StateDiffers(index):
                 if sender == self._raft.leader and index in (comparison.digested, log_comparison.hashed):

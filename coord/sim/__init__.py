@@ -15,6 +15,7 @@ The simulator runs the production code, injects faults and checks invariants aft
     workloads  registers          clients that test the servers with single requests
     programs  tally               clients that use recipes, caches, threads and merged data
     invariants  leaseclock        invariants that are checked after every turn
+    quorums  merges               checks of each decision of a leader, and of each merge
     session_checker  ledger       guarantees for one session; exactly-once guarantees of the log
     exclusivity                   at most one client believes that it holds a lock
     history  linearizability      checks that some sequential order explains all answers

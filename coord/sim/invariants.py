@@ -5,8 +5,10 @@ Those of Raft are in `coord.raft.invariants`. The others are here:
 - States at the same index have the same digest.
 - Every ephemeral znode has a living owner.
 - No lease ends while its holder believes that it has it.
+- A member numbers its commands as the state expects.
 - A level is active only if all members support it.
 - Reads are answered only by a leader that knows the commit index.
+- Decisions of a leader have a quorum (`quorums`), and merges lose and repeat nothing (`merges`).
 
 A model of the durable data is built from the completed writes (`durability`). Whenever a server starts, the model is
 compared with the simulated disk: recovery from the *durable* data must find all of it.
@@ -15,10 +17,11 @@ compared with the simulated disk: recovery from the *durable* data must find all
 from collections.abc import Iterator, Sequence
 
 from coord.raft import Persist, Raft
+from coord.raft.configuration import Configuration
 from coord.raft.invariants import InvariantChecker
 from coord.raft.messages import Message, ReadIndex, ReadIndexReply
 from coord.raft.types import BEGINNING, EntryBatch, HardState, Index, Integrity, LogId, MemberId
-from coord.replica.inputs import PeerMessage, ReplicaReady, Replies
+from coord.replica.inputs import Contributions, PeerMessage, ReplicaReady, Replies
 from coord.replica.replica import Replica
 from coord.replica.snapshots.disk_work import (
     BeginSnapshot,
@@ -34,6 +37,8 @@ from coord.sim.durability import Durable, check_safe
 from coord.sim.exclusivity import LeaseBook
 from coord.sim.growth import surplus
 from coord.sim.leaseclock import LeaseClock
+from coord.sim.merges import Merges
+from coord.sim.quorums import Quorums
 from coord.sim.server import Server
 from coord.sim.swarm import Profile
 from coord.sim.verdict import Violation
@@ -61,6 +66,10 @@ class Invariants:
         The founders' disks then contain that state, and its last log entry makes them the members.
         """
         self._chain = ChainOrder()
+        self._merges = Merges()
+        self._quorums = Quorums()
+        self._configurations: dict[MemberId, tuple[Configuration, Configuration]] = {}
+        """Configuration of each member before and after its last turn."""
         self.consensus = InvariantChecker(beginning)
         self._beginning = beginning
         self.members = Members()
@@ -161,6 +170,8 @@ class Invariants:
         machine, raft = replica.machine, replica.raft
         self.consensus.started(raft)
         self._rafts[server.member] = raft
+        self._configurations[server.member] = raft.configuration, raft.configuration
+        self._merges.observe(replica)
         steps, adopt, take_ready = machine.steps, machine.adopt, replica.take_ready
 
         def observed_take_ready() -> ReplicaReady:
@@ -169,7 +180,11 @@ class Invariants:
                 self._aware.add(raft.member)
             disks = {member: disk.stored for member, disk in self._durable.items()}
             lost = {member: disk.stored for member, disk in self._relics.items()}
+            committed = self.consensus.end
             self.consensus.check(raft, disks, lost)
+            used = self._configurations[raft.member] = self._configurations[raft.member][1], raft.configuration
+            if raft.commit_index > committed:
+                self._quorums.check_commit(raft.member, raft.term, raft.commit_index, used)
             return ready
 
         def observed_steps(batch: EntryBatch, origin: Origin, on_outcome: OnOutcome) -> Iterator[None]:
@@ -251,10 +266,14 @@ class Invariants:
                 # No other member accepts messages of a member that has lost data without knowing it.
                 if isinstance(message, Message) and not self._is_unaware(member):
                     self.consensus.sent(member, receiver, message, disk)
+                if isinstance(message, Message):
+                    self._quorums.on_message(member, receiver, message, self.consensus.end)
                 if isinstance(message, ReadIndex):
                     self._on_read_batch(member, message.read_batch)
                 elif isinstance(message, ReadIndexReply):
-                    self._check_read_index(member, message)
+                    self._check_read_index(member, receiver, message)
+                elif isinstance(message, Contributions):
+                    self._merges.on_message(member, message)
 
     def _on_read_batch(self, member: MemberId, read_batch: int) -> None:
         """Check that the numbers of read batches only increase. Otherwise a late answer to a previous process could
@@ -266,15 +285,17 @@ class Invariants:
             )
         self._read_batches[member] = read_batch
 
-    def _check_read_index(self, member: MemberId, message: ReadIndexReply) -> None:
+    def _check_read_index(self, member: MemberId, asker: MemberId, message: ReadIndexReply) -> None:
         """Check that the leader has committed an entry of its own term. Before that, it does not know the commit index
-        (Ongaro's thesis, section 6.4)."""
+        (Ongaro's thesis, section 6.4). Also check that a majority has confirmed it."""
         term = self.consensus.term_at(message.index)
         if term != message.term:
             raise Violation(
                 "a leader answers reads only from its own term on",
                 f"member {member} leads term {message.term}, answers with {message.index} of term {term}",
             )
+        if not self._rafts[member].config.lease_reads:
+            self._quorums.check_read(member, message.term, asker, message.read_batch, self._configurations[member])
 
     def on_replies(self, server: Server, replies: Replies) -> None:
         """Record that the server has sent data to these sessions. Clients treat that as a sign that their session is
@@ -339,8 +360,19 @@ class Invariants:
     def on_turn(self, server: Server) -> None:
         if server.process is not None:
             self._chain.check(server.process.replica.background.chained)
+            _check_numbering(server.process.replica)
         if server.process is not None and server.process.replica.raft.is_leader:
             self._lease_clock.on_turn(server, self._timeline.now)
+
+
+def _check_numbering(replica: Replica) -> None:
+    """Check that the state knows the applied commands of a member. Otherwise it ignores all further ones."""
+    member, machine, applied = replica.member, replica.machine, replica.command_queue.applied
+    if applied and member not in machine.origins and member in machine.members.membership.configuration.members:
+        raise Violation(
+            "a member numbers its commands as the state expects",
+            f"member {member} continues with command {applied + 1}, and the state expects command 1",
+        )
 
 
 def check_owners(machine: Machine) -> None:

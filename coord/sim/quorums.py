@@ -1,0 +1,100 @@
+"""Checks that each decision of a leader is justified by the messages that the other members have sent to it.
+
+    commit      an intact majority, or all voters, have acknowledged the entry
+    read        a majority has followed the leader after a follower sent the read; not checked with leases
+    recovery    a member gets its vote back after it has acknowledged all entries that were committed before its report
+
+A wrong decision harms a client only if further faults follow at once, which is rare. These checks need no such faults.
+A message counts when it is sent, so a correct leader never knows more than the checker.
+"""
+
+from collections import defaultdict
+from collections.abc import Collection
+from dataclasses import dataclass, field
+
+from coord.raft.configuration import Configuration
+from coord.raft.messages import AppendReply, Message, ReadIndex, RecoveringReply, SetIntegrity
+from coord.raft.types import Integrity, MemberId, Term
+from coord.sim.verdict import Violation
+
+
+@dataclass(slots=True)
+class _Sent:
+    """Summary of the messages from one member to another in one term."""
+
+    last: int = 0
+    """Number of the last message. The messages of all members are numbered together."""
+
+    acknowledged: int = 0
+    acknowledged_intact: int = 0
+    """Highest acknowledged index, and its value at the last acknowledgement of the intact member."""
+
+    reads: dict[int, int] = field(default_factory=dict)
+    """Number of the message by read batch."""
+
+    missing: dict[int, int] = field(default_factory=dict)
+    """Index that each recovering incarnation must acknowledge; 0 if it has."""
+
+
+class Quorums:
+    def __init__(self) -> None:
+        self._count = 0
+        self._sent: dict[tuple[MemberId, Term], dict[MemberId, _Sent]] = defaultdict(lambda: defaultdict(_Sent))
+        """Messages by receiver and term, then by sender."""
+
+    def on_message(self, sender: MemberId, receiver: MemberId, message: Message, committed: int) -> None:
+        """Record a message, and check it if it ends a recovery. `committed`: highest commit index of all members."""
+        sent = self._sent[receiver, message.term][sender]
+        self._count += 1
+        sent.last = self._count
+        match message:
+            case AppendReply(match_index=index):
+                sent.acknowledged = sent.acknowledged_intact = max(sent.acknowledged, index)
+            case RecoveringReply(_, incarnation, reply):
+                missing = sent.missing.setdefault(incarnation, committed)
+                if isinstance(reply, AppendReply):
+                    sent.acknowledged = max(sent.acknowledged, reply.match_index)
+                    if reply.match_index >= missing:
+                        sent.missing[incarnation] = 0
+            case ReadIndex(_, read_batch):
+                sent.reads[read_batch] = self._count
+            case SetIntegrity(term, Integrity.INTACT, incarnation):
+                if missing := self._sent[sender, term][receiver].missing.get(incarnation, 0):
+                    raise Violation(
+                        "a member votes again only with all committed entries",
+                        f"leader {sender} declares member {receiver} intact, which has not acknowledged {missing}",
+                    )
+            case _:
+                pass
+
+    def check_commit(self, leader: MemberId, term: Term, index: int, configurations: Collection[Configuration]) -> None:
+        """Check a new commit index. `configurations`: those that the leader has used in this turn."""
+        peers = self._sent[leader, term].items()
+        intact = {leader, *[member for member, sent in peers if sent.acknowledged_intact >= index]}
+        holders = {leader, *[member for member, sent in peers if sent.acknowledged >= index]}
+        if not any(_is_quorum(one, intact, holders) for one in configurations):
+            raise Violation(
+                "a commit needs an intact majority or all voters",
+                f"leader {leader} commits {index} with members {sorted(holders)}, of which {sorted(intact)} are intact",
+            )
+
+    def check_read(
+        self, leader: MemberId, term: Term, asker: MemberId, read_batch: int, configurations: Collection[Configuration]
+    ) -> None:
+        """Check the answer to a follower's read batch, from a leader that uses no lease."""
+        peers = self._sent[leader, term]
+        asked = peers[asker].reads[read_batch]
+        following = {leader, *[member for member, sent in peers.items() if sent.last >= asked]}
+        if not any(_is_quorum(one, following, following) for one in configurations):
+            raise Violation(
+                "a majority confirms the leader after a read begins",
+                f"leader {leader} answers member {asker}, confirmed only by members {sorted(following)}",
+            )
+
+
+def _is_quorum(configuration: Configuration, intact: set[MemberId], members: set[MemberId]) -> bool:
+    """Return whether each set of voters has a majority in `intact`, or is completely in `members`."""
+    return all(
+        2 * len(intact.intersection(voters)) > len(voters) or members.issuperset(voters)
+        for voters in (configuration.voters, configuration.outgoing)
+    )
