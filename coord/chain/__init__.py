@@ -18,7 +18,8 @@ grants leases only while a majority has confirmed it recently.
     state      event                                   next state, and what happens
     OUT        a version with this process as head     SERVING: its data is complete
     OUT        a version with it elsewhere             SYNCING: it asks its predecessor for what it lacks
-    SYNCING    the predecessor has sent everything     SERVING; a tail then commits all that it has
+    SYNCING    the predecessor has sent everything     SERVING. When its disk has recorded that, it answers its
+                                                       successor; a tail commits all that it has
     SYNCING    a newer version                         as from OUT. Uncommitted writes are kept
     SERVING    a newer version                         as from OUT. So each version begins at the head, and its members
                                                        follow one after another

@@ -8,6 +8,9 @@
     begun      if no process of the chain has all data any more: by a member whose disk has all data of this version.
                If there is none, the leader waits until a majority has told what it has, and chooses the newest. Writes
                are committed only by chains that contain a majority of the voters, so one of them has all
+    emptied    before that choice, if a process of the chain is among those that report: it may complete the version
+               after its report, and commit more writes. The leader lets all leases end, and proposes a version
+               without processes. Reports of that version cannot become outdated
 
 A version commits no write until all of its processes have completed it. So a process that has completed any version
 since it joined has all committed writes, and can take the place of a lost head.
@@ -17,7 +20,7 @@ from collections.abc import Collection
 from math import inf
 from typing import NamedTuple
 
-from coord.chain.messages import NONE, Chain, Granted, Order, Process, Renew
+from coord.chain.messages import NONE, UNUSABLE, Chain, Granted, Order, Process, Renew
 
 
 class Heard(NamedTuple):
@@ -37,7 +40,7 @@ class Arrangement:
         self._heard: dict[int, Heard] = {}
         self._granted_at: dict[int, float] = {}
         self._dismissed: set[int] = set()
-        """Members that get no more leases, because they leave the cluster."""
+        """Members that get no more leases, because they leave the cluster or the chain is emptied."""
 
     def on_renew(self, sender: int, renew: Renew, newest: Chain, now: float) -> Granted | None:
         """Return a lease. It is valid for half of the duration, from the time of the request.
@@ -54,9 +57,10 @@ class Arrangement:
         return Granted(renew.number)
 
     def is_kept_by(self, chain: Chain, voters: Collection[int]) -> bool:
-        """Return whether a majority of these members has all data."""
+        """Return whether a majority of these members has all data on disk."""
         complete = {process.member for process in chain.order if self._complete_in(process, chain) == chain.version}
-        return len(complete.intersection(voters)) > len(voters) // 2
+        stored = {member for member in complete if self._heard[member].renew.received != UNUSABLE}
+        return len(stored.intersection(voters)) > len(voters) // 2
 
     def next_order(
         self, chain: Chain, voters: Collection[int], members: Collection[int], leaving: Collection[int], now: float
@@ -76,7 +80,13 @@ class Arrangement:
         if is_head_lost:
             able = complete or [process for process in stay if self._has_all_commits(process, chain)]
             head = able[0] if able else self._newest(version, voters, present)
-            return None if head is None else (head, *[process for process in stay if process != head])
+            if head is None:
+                return None
+            is_certain = bool(able) or present[head.member].complete_in == version
+            if not is_certain and any(self._process(member) in order for member in present):
+                self._dismissed = {process.member for process in order}
+                return None if stay else ()
+            return (head, *[process for process in stay if process != head])
         if len(stay) < len(order):
             return tuple(stay)
         newcomers = sorted(present.keys() - {process.member for process in order} - set(leaving))

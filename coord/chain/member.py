@@ -9,6 +9,7 @@ from typing import Final, Protocol
 
 from coord.chain.messages import (
     NONE,
+    UNUSABLE,
     Ask,
     Chain,
     ChainMessage,
@@ -29,9 +30,6 @@ RENEWALS: Final = 8
 
 REPEAT_AFTER: Final = 0.2
 """Interval at which a member reports what it has, so that lost messages are sent again."""
-
-UNUSABLE: Final = -1
-"""Value of `Report.received` for data that must be replaced."""
 
 Outgoing = tuple[int, ChainMessage]
 """Receiving member, and message."""
@@ -84,6 +82,8 @@ class ChainMember:
         self._outbox: list[Outgoing] = []
         self._is_linked = False
         """Whether the successor has begun this version."""
+        self._request: Report | None = None
+        """Successor's request for missing data, until it is answered."""
         self._sent = 0
         """Last update that was sent to the successor."""
         self._reported = 0
@@ -139,6 +139,7 @@ class ChainMember:
         self._is_usable = self.phase is not Phase.OUT and self.complete_in == version - 1 and not is_overtaken
         self.version, self.order = version, order
         self._is_linked = False
+        self._request = None
         self._reported = 0
         self._report_at = -inf
         self._asked.clear()
@@ -161,6 +162,8 @@ class ChainMember:
         self._settled_at = self.received
         self.phase = Phase.SERVING
         self.complete_in = self.version
+        # Nothing is sent on or committed until `complete_in` is stored: the leader compares disks by it after a crash.
+        self.durable = UNUSABLE
 
     # Reads that need the tail.
 
@@ -223,7 +226,9 @@ class ChainMember:
                 case Enter(writes=writes) if self.is_head:
                     return writes
                 case Report() if sender == self._neighbour(1):
-                    self._on_report(sender, message)
+                    self._commit(message.committed)
+                    if message.asks:
+                        self._request = message
                 case Down() if sender == self._neighbour(-1):
                     self._on_down(message)
                 case Ask() if self.is_tail:
@@ -237,12 +242,11 @@ class ChainMember:
     def _commit(self, last: int) -> None:
         self.committed = max(self.committed, min(last, self.received))
 
-    def _on_report(self, successor: int, message: Report) -> None:
-        self._commit(message.committed)
-        if not message.asks or self.phase is not Phase.SERVING:
-            return
+    def _answer(self, successor: int, message: Report) -> None:
+        """Send what the successor lacks. At the end of a turn, a copy has all that the successor has committed."""
         if self.durable < self._settled_at:
             return  # the answer would lack updates that an earlier version may have committed
+        self._request = None
         self._is_linked = True
         self._sent = self.durable
         updates = [update for update in self.updates if update.last <= self.durable]
@@ -253,7 +257,7 @@ class ChainMember:
             self._outbox.append((successor, Down(self.version, updates, True, self._data.copy(), self.applied)))
 
     def _on_down(self, message: Down) -> None:
-        if message.state and message.applied > (self.applied if self._is_usable else UNUSABLE):
+        if message.state and message.applied > (self.received if self._is_usable else UNUSABLE):
             self._data.replace(message.state)  # first, because it may refuse the copy
             self.updates.clear()
             self._unsaved.clear()
@@ -295,6 +299,8 @@ class ChainMember:
                 self._renewals[self._renewal] = now
                 renew = Renew(self._renewal, self.me.incarnation, self.version, self.complete_in, self.durable)
                 self._outbox.append((leader, renew))
+        if self._request is not None and self.phase is Phase.SERVING:
+            self._answer(self._neighbour(1), self._request)
         if self._is_linked and self.durable > self._sent:
             updates = [update for update in self.updates if self._sent < update.last <= self.durable]
             self._sent = self.durable

@@ -22,6 +22,9 @@ Order: TypeAlias = tuple[Process, ...]
 NONE: Final = -1
 """Instead of a version, for a process that has lost data."""
 
+UNUSABLE: Final = -1
+"""Instead of `Update.last`, for data that must be replaced or is not stored yet."""
+
 
 class Chain(NamedTuple):
     """A version of the chain, as the log defines it."""
@@ -131,7 +134,7 @@ class Renew(msgspec.Struct, frozen=True, array_like=True, tag=5):
     complete_in: int
     """Last version in which the sender had all data; 0 if it never had any, NONE if its data is lost."""
     received: int
-    """`Update.last` of the last update on its disk."""
+    """`Update.last` of the last update on its disk; UNUSABLE until the disk has `complete_in` and its data."""
 
 
 class Granted(msgspec.Struct, frozen=True, array_like=True, tag=6):

@@ -1,6 +1,7 @@
 """Checks the chain after each turn (van Renesse and Schneider, section 3.1).
 
 update propagation    a member has all updates of its successor, in the same order
+in-process requests   a member keeps each update that its successor lacks
 one history           two members never apply different updates with the same number
 """
 
@@ -34,6 +35,12 @@ class ChainOrder:
                 "update propagation",
                 f"member {second.me.member} has updates up to {second.received},"
                 f" its predecessor {first.me.member} up to {first.received}",
+            )
+        if first.applied > second.received:
+            raise Violation(
+                "in-process requests",
+                f"member {first.me.member} has dropped updates up to {first.applied},"
+                f" its successor {second.me.member} has them up to {second.received}",
             )
         known = {update.number: update for update in first.updates}
         for update in second.updates:

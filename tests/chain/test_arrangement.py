@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from coord.chain.arrangement import Arrangement
-from coord.chain.messages import NONE, Chain, Granted, Order, Process, Renew
+from coord.chain.messages import NONE, UNUSABLE, Chain, Granted, Order, Process, Renew
 
 DURATION = 2.0
 ONE, TWO, THREE = Process(1, 1), Process(2, 1), Process(3, 1)
@@ -178,3 +178,26 @@ def test_process_with_a_lease_stays_when_the_chain_begins_again() -> None:
     leader.hear(again, 0.1)
 
     assert leader.order(0.1) == (again, TWO)
+
+
+def test_chain_is_emptied_before_the_report_of_an_incomplete_process_counts() -> None:
+    """Member 2 may complete version 5 after its report, and commit writes of member 1."""
+    leader = Leadership(5, ONE, TWO)
+    for now, order in ((2.0, None), (3.9, None), (4.0, ())):
+        leader.hear(TWO, now, complete_in=2)
+        leader.hear(THREE, now, complete_in=3)
+        assert leader.order(now) == order
+
+    leader.chain = leader.chain.next_version((), ALL)
+    leader.hear(THREE, 4.1, complete_in=3)
+    assert leader.order(4.1) is None
+    leader.hear(TWO, 4.1, complete_in=5)
+    assert leader.order(4.1) == (TWO,)
+
+
+def test_data_that_is_only_in_memory_does_not_keep_the_chain() -> None:
+    leader = Leadership(5, ONE, TWO)
+    leader.hear(ONE, 0.1)
+    leader.hear(TWO, 0.1, received=UNUSABLE)
+
+    assert not leader.arrangement.is_kept_by(leader.chain, ALL)

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 from coord.chain.member import REPEAT_AFTER, ChainMember, Phase
-from coord.chain.messages import NONE, Chain, Down, Granted, Process, Renew, Told, Write
+from coord.chain.messages import NONE, Chain, Down, Granted, Process, Renew, Report, Told, Write
 
 DURATION = 2.0
 ONE, TWO, THREE = Process(1, 1), Process(2, 1), Process(3, 1)
@@ -253,3 +253,64 @@ def test_member_behind_its_former_successor_drops_what_that_one_lacks() -> None:
     line.run()
 
     assert line.data[2].applied == line.data[3].applied == b"state:a"
+
+
+def test_tail_commits_only_when_its_disk_has_the_version() -> None:
+    """After a crash, its disk could look older than one that lacks the write."""
+    line = serving(ONE, TWO, THREE)
+    line.dropped = lambda sender, receiver, message: receiver == 3
+    line.write(1, b"a")
+    line.run(0.1)
+    line.configure(2, ONE, TWO)
+    tail = line.members[2]
+
+    tail.on_message(1, Down(2, [], True), line.now)
+
+    assert not tail.take_committed()
+    tail.saved(tail.received)
+    assert tail.take_committed()
+
+
+def test_head_answers_its_successor_only_when_its_disk_has_the_version() -> None:
+    line = serving(ONE, TWO)
+    line.configure(2, ONE, TWO)
+    head = line.members[1]
+
+    head.on_message(2, Report(2, 0, 0, True), line.now)
+
+    assert head.finish_turn(None, line.now) == []
+    head.saved(head.received)
+    assert head.finish_turn(None, line.now) == [(2, Down(2, [], True))]
+
+
+def test_late_copy_does_not_remove_newer_updates() -> None:
+    """The tail has committed both updates. Without the second one, member 2 would answer reads with old data."""
+    line = serving(ONE, TWO, THREE)
+    line.dropped = lambda sender, receiver, message: sender == 3
+    line.write(1, b"a")
+    line.write(1, b"b")
+    line.run(0.1)
+
+    line.members[2].on_message(1, Down(1, [], True, b"state:a", 1), line.now)
+
+    assert line.members[2].received == line.members[3].applied == 2
+
+
+def test_copy_is_not_older_than_the_data_that_it_replaces() -> None:
+    """Watches would report the deletion of znodes that no client has deleted."""
+    line = serving(ONE, TWO)
+    line.dropped = lambda sender, receiver, message: sender == 2
+    line.write(1, b"a")
+    line.run(0.1)
+    copies: list[bytes] = []
+
+    def record(sender: int, receiver: int, message: object) -> bool:
+        if isinstance(message, Down) and message.state:
+            copies.append(message.state)
+        return False
+
+    line.dropped = record
+    line.configure(3, ONE, TWO)
+    line.run()
+
+    assert copies == [b"state:a"]

@@ -127,10 +127,10 @@ class Chained:
                 if granted is not None:
                     self._outbox.append((MemberId(sender), InChain(granted)))
             return
-        znodes = self.data.machine.znodes
+        znodes, complete_in = self.data.machine.znodes, self.member.complete_in
         self._enter(self.member.on_message(sender, message, now))
-        if self.data.machine.znodes is not znodes:
-            self._saving.clear()  # those writes are of the data that a copy has replaced
+        if self.data.machine.znodes is not znodes or self.member.complete_in != complete_in:
+            self._saving.clear()  # those writes are of an earlier version, or of data that a copy has replaced
         if isinstance(message, Down):  # at once: it may have ended the wait for data, and a read may be next
             new = [update for update in message.updates if self.member.applied < update.last <= self.member.received]
             self.dirty.update(path for update in new for path in update.write.paths)
@@ -164,6 +164,8 @@ class Chained:
         member, chain = self.member, self._machine.chain
         if chain.version > member.version:
             member.configure(chain)
+            if member.is_head:
+                self._saving.clear()  # those writes are of an earlier version
             self._resend_at = now
         self._send_writes(now)
         self._number()
@@ -273,6 +275,7 @@ class Chained:
     def _arrange(self, now: float) -> list[bytes]:
         """Return the command for the next version of the chain, if this server leads and the chain must change."""
         raft, chain = self._raft, self._machine.chain
+        self._machine.departures.chained = 0
         if not isinstance(raft.role, Leader) or self._machine.applied_index < raft.role.term_start:
             self._arrangement = None  # earlier leaders may have proposed a version that is not applied here yet
             return []
@@ -283,11 +286,14 @@ class Chained:
         leaving = set(members).difference(desired.voters, desired.learners) if desired is not None else ()
         voters = raft.configuration.voters
         order = self._arrangement.next_order(chain, voters, members, leaving, now)
-        if desired is not None and self._arrangement.is_kept_by(chain, desired.voters):
-            self._machine.departures.chained = desired.index
         if order is None and chain.order and chain.quorum != chain.next_version(chain.order, voters).quorum:
             order = chain.order
-        if order is None or self._proposed.version == chain.version + 1 or not raft.can_propose:
+        if self._proposed.version == chain.version + 1:
+            return []
+        # The voters change only while the chain does not: its next version may lack a majority of the new voters.
+        if order is None and desired is not None and self._arrangement.is_kept_by(chain, desired.voters):
+            self._machine.departures.chained = desired.index
+        if order is None or not raft.can_propose:
             return []
         self._proposed = chain.next_version(order, voters)
         return [commands.plain(CommandKind.ARRANGE, encode(self._proposed))]

@@ -88,15 +88,15 @@ def new_member_serves_before_it_has_all_data(patch: pytest.MonkeyPatch) -> None:
 @bug
 def successor_does_not_get_old_updates_again(patch: pytest.MonkeyPatch) -> None:
     """After a change of the chain, a member sends its new successor only new updates."""
-    on_report = ChainMember._on_report
+    answer = ChainMember._answer
 
     def only_new(self: ChainMember, successor: int, message: Report) -> None:
-        on_report(self, successor, message)
+        answer(self, successor, message)
         self._outbox = [
             (to, replace(sent, updates=[]) if isinstance(sent, Down) else sent) for to, sent in self._outbox
         ]
 
-    patch.setattr(ChainMember, "_on_report", only_new)
+    patch.setattr(ChainMember, "_answer", only_new)
 
 
 @bug
