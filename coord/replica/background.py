@@ -83,7 +83,9 @@ class Background:
         is_chained = self.chained.is_active
         if is_chained:
             arranged, sent = self.chained.turn(now)
-            commands += arranged
+            for block in arranged:
+                assert proposer is not None, "the leader has applied the first entry of its term"
+                proposer.accept(block)
             messages += sent
         deadline = min(comparison.next_deadline(), disk_space.next_deadline(), self.exchange.next_deadline(now))
         if proposer is not None:

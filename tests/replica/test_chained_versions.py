@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from coord.chain.messages import Down, Renew
 from coord.raft.types import MemberId
-from coord.replica.inputs import FromPeer, Input, PeerMessage
+from coord.replica.inputs import Forward, FromPeer, Input, PeerMessage
 from coord_protocol.errors import Code
 from coord_protocol.extensions import ChangeMembersRequest, JoiningMember
 from coord_protocol.requests import OpCode
@@ -82,3 +82,24 @@ def test_new_voters_wait_until_a_majority_of_them_has_the_newest_write() -> None
 
     assert read(joined(world, THIRD), "/c/a") == b"new"
     assert len(world.leader.raft.configuration.voters) == 5
+
+
+def test_leader_does_not_repeat_a_removal_from_its_earlier_term() -> None:
+    """Another leader has granted the process a lease since."""
+    world, _ = start()
+    first, third = world.leader, world.replicas[THIRD].background.chained.member
+    drop(world, lambda sender, message: sender == THIRD and is_of(message, Renew))
+    world.pass_time(third.lease_until + third.duration / 2 - 0.1 - world.now)
+    world.cut_off.add(MIDDLE)
+    lose(world, Forward)
+    world.pass_time(1.5)
+    world.cut_off.clear()
+    world.pass_time(0.3)
+    assert third.may_serve(world.now)
+    before = first.machine.chain
+
+    world.leader.raft.transfer_leadership(world.now, MIDDLE)
+    world.pass_time(0.1)
+
+    assert world.leader is first
+    assert first.machine.chain == before

@@ -160,7 +160,7 @@ class Chained:
             self._store()
 
     def turn(self, now: float) -> tuple[list[bytes], list[tuple[MemberId, PeerMessage]]]:
-        """End a turn. Return commands to propose, and messages for other members."""
+        """End a turn. Return blocks for this term's proposer, and messages for other members."""
         member, chain = self.member, self._machine.chain
         if chain.version > member.version:
             member.configure(chain)
@@ -273,7 +273,7 @@ class Chained:
         return self._arrangement.on_renew(member, renew, max(self._machine.chain, self._proposed), now)
 
     def _arrange(self, now: float) -> list[bytes]:
-        """Return the command for the next version of the chain, if this server leads and the chain must change."""
+        """Return the block with the next version of the chain, if this server leads and the chain must change."""
         raft, chain = self._raft, self._machine.chain
         self._machine.departures.chained = 0
         if not isinstance(raft.role, Leader) or self._machine.applied_index < raft.role.term_start:
@@ -296,7 +296,10 @@ class Chained:
         if order is None or not raft.can_propose:
             return []
         self._proposed = chain.next_version(order, voters)
-        return [commands.plain(CommandKind.ARRANGE, encode(self._proposed))]
+        command = commands.plain(CommandKind.ARRANGE, encode(self._proposed))
+        # Not a command of this member: those are sent again in later terms, when a removed process may have a new
+        # lease. Member 0 is the cluster itself; each of its blocks has a higher incarnation.
+        return [commands.block(0, raft.term + self._proposed.version, 1, [command])]
 
 
 def _for_the_chain(block: bytes, machine: Machine) -> bytes:
