@@ -502,15 +502,23 @@ class Client:
         return SnapshotResponse.decode(answer.frame, ANSWER_OFFSET)
 
     async def change_members(
-        self, joining: Sequence[JoiningMember] = (), leaving: Sequence[int] = (), *, version: int = -1
+        self,
+        joining: Sequence[JoiningMember] = (),
+        leaving: Sequence[int] = (),
+        *,
+        version: int = -1,
+        force: bool = False,
     ) -> None:
         """Begin a change of the cluster's members; `status().change` reports its progress. Requires operator rights.
 
         A joining member becomes a voter when it has caught up, unless it is to be a learner; at that moment members in
         `leaving` lose their votes. A present member in `joining` gets the new address or role. `version`: index of the
         configuration to change, or -1 for any. Raises `BadVersion`, `ChangeRefused`, `NotOperator`.
+
+        With merged subtrees, the change is given up if a leaving member is down. `force` removes it, and loses the
+        writes that only it has.
         """
-        body = ChangeMembersRequest(list(joining), list(leaving), version).encode()
+        body = ChangeMembersRequest(list(joining), list(leaving), version, not force).encode()
         await self._call_as_operator(Request(OpCode.CHANGE_MEMBERS, body, is_repeatable=False))
 
     async def transfer_leadership(self, to: int = 0) -> None:

@@ -33,7 +33,7 @@ from zlib import crc32
 from coord_protocol.errors import CoordError, ExtensionError, MarshallingError, error_for
 from coord_protocol.jute import Record, boolean, buffer, int32, int64, pathname, ustring
 from coord_protocol.records import RequestAclsField
-from coord_protocol.requests import OpCode
+from coord_protocol.requests import OpCode, OptionalFlag
 
 EXTENSIONS_VERSION: Final = 1000
 FIRST_EXTENSION: Final = 1000
@@ -179,12 +179,14 @@ class JoiningMember(Record):
 class ChangeMembersRequest(Record):
     """Change the cluster's members. Requires operator rights (`NotOperator`). Answered when the change has begun.
 
-    `version`: index of the configuration to change; -1 for any.
+    `version`: index of the configuration to change; -1 for any. `needs_hand_over`: whether to give up the change if a
+    leaving member cannot hand over its writes to merged subtrees; None for older clients, whose record ends before it.
     """
 
     joining: list[JoiningMember]
     leaving: list[int32]
     version: int64
+    needs_hand_over: OptionalFlag
 
 
 class TransferLeadershipRequest(Record):

@@ -13,7 +13,6 @@ from coord.cli.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.exit_codes import ExitCode, Failure
 from coord.cli.lines import print_lines
 from coord.cli.parameters import Parsed
-from coord.cli.policy import subtrees_of_kind
 from coord.cli.status import any_servers_option, ask_cluster, leader_of, statuses_of
 from coord.cli.tables import plain_table, print_table
 from coord_client import Client
@@ -108,9 +107,7 @@ def remove(cluster: ClusterOptions, *, id: int, no_wait: bool, force: bool) -> N
     Stop its server afterwards. Its data directory cannot be used again: to add the member again, start with an empty
     one.
     """
-    if not force:
-        _require_hand_over(cluster, id)
-    _change(cluster, [], [id], no_wait=no_wait, done=f"member {id} is removed; stop its server")
+    _change(cluster, [], [id], no_wait=no_wait, force=force, done=f"member {id} is removed; stop its server")
 
 
 @member.command()
@@ -125,10 +122,8 @@ def replace(cluster: ClusterOptions, *, old: int, new: int, address: str, no_wai
 
     Start NEW with an empty data directory and --join, as for `coord member add`. OLD may be down: see --force.
     """
-    if not force:
-        _require_hand_over(cluster, old)
     done = f"member {new} has taken the place of member {old}"
-    _change(cluster, [JoiningMember(new, address, False)], [old], no_wait=no_wait, done=done)
+    _change(cluster, [JoiningMember(new, address, False)], [old], no_wait=no_wait, force=force, done=done)
 
 
 @member.command()
@@ -180,27 +175,20 @@ def transfer(cluster: ClusterOptions, *, to: int | None) -> None:
     click.echo(f"member {now_leads} leads")
 
 
-def _require_hand_over(cluster: ClusterOptions, leaving: int) -> None:
-    """Raise `Failure` if a member may have writes to merged subtrees, and cannot pass them to the others."""
-    if not subtrees_of_kind(cluster, "crdt") or leaving not in cluster.run(Client.status).members:
-        return
-    statuses = statuses_of(trio.run(ask_cluster, parse_hosts(cluster.servers)[0]))
-    if not any(one.member == leaving and one.leader is not None for one in statuses):
-        raise Failure(
-            f"member {leaving} is down or cut off, and may have writes to merged subtrees that no other member has:"
-            " start it first, or give up these writes with --force",
-            ExitCode.NO,
-        )
-
-
 def _change(
-    cluster: ClusterOptions, joining: Sequence[JoiningMember], leaving: Sequence[int], *, no_wait: bool, done: str
+    cluster: ClusterOptions,
+    joining: Sequence[JoiningMember],
+    leaving: Sequence[int],
+    *,
+    no_wait: bool,
+    done: str,
+    force: bool = False,
 ) -> None:
     """Start a change of members. Unless `no_wait`, wait until it is done and print `done`. Raises `Failure` with the
     reason if it is given up."""
 
     async def change(client: Client) -> None:
-        await client.change_members(joining, leaving)
+        await client.change_members(joining, leaving, force=force)
         if not no_wait:
             await _wait(client)
 

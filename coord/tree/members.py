@@ -54,6 +54,8 @@ class MembersChange(msgspec.Struct, frozen=True, array_like=True):
     """Index of the configuration that the change applies to, or -1 for any."""
     is_whole: bool = False
     """Whether `joining` is the complete new list of members."""
+    needs_hand_over: bool = False
+    """Whether to give up if a leaving member cannot hand over its writes to merged subtrees. Requires level 2."""
 
 
 class Desired(msgspec.Struct, frozen=True, array_like=True):
@@ -67,6 +69,8 @@ class Desired(msgspec.Struct, frozen=True, array_like=True):
     """Information about all target members."""
     learners_before: tuple[MemberId, ...] = ()
     """Learners before the change. They stay learners if the change is abandoned."""
+    needs_hand_over: bool = False
+    """See `MembersChange`."""
 
     def is_met_by(self, configuration: Configuration) -> bool:
         addresses = {info.member: info.address for info in configuration.infos}
@@ -86,8 +90,14 @@ _decode_change = msgspec.msgpack.Decoder(MembersChange).decode
 _decode_members = msgspec.msgpack.Decoder(tuple[Membership, list[list[Any]], Desired | None, str]).decode
 
 
+def _fields(change: MembersChange | Desired) -> tuple[object, ...]:
+    """Return the fields to encode. Without `needs_hand_over`, bytes and digests equal those of level 1."""
+    fields = msgspec.structs.astuple(change)
+    return fields if change.needs_hand_over else fields[:-1]
+
+
 def encode_change(change: MembersChange) -> bytes:
-    return _encode(change)
+    return _encode(_fields(change))
 
 
 def decode_change(data: bytes) -> MembersChange:
@@ -97,7 +107,8 @@ def decode_change(data: bytes) -> MembersChange:
 def encode_members(members: "Members") -> bytes:
     """Encode the complete `Members`, for snapshots and digests."""
     announced = [(member, *addresses) for member, addresses in sorted(members.announced.items())]
-    return _encode((members.membership, announced, members.desired, members.failure))
+    desired = None if members.desired is None else _fields(members.desired)
+    return _encode((members.membership, announced, desired, members.failure))
 
 
 def decode_members(data: bytes) -> "Members":
@@ -164,7 +175,8 @@ class Members:
             return Refusal(BAD_ARGUMENTS, f"more than {MAX_MEMBERS} members")
         known = {info.member: info for info in present.infos}
         infos = [_info_of(member, joining.get(member), known.get(member)) for member in sorted(voters | learners)]
-        self._want(Desired(index, tuple(sorted(voters)), tuple(sorted(learners)), tuple(infos), present.learners))
+        target = tuple(sorted(voters)), tuple(sorted(learners)), tuple(infos)
+        self._want(Desired(index, *target, present.learners, change.needs_hand_over))
         self.failure = ""
         return None
 

@@ -7,7 +7,7 @@ import pytest
 
 from coord.cli.exit_codes import ExitCode
 from coord.local.blocking import Cluster
-from tests.cli.commands import Shell
+from tests.cli.commands import Shell, until
 
 pytestmark = pytest.mark.e2e
 
@@ -129,6 +129,7 @@ def test_member_without_a_quorum_counts_and_is_removed_only_by_force(coord_clust
     refused = majority.ask("member", "remove", str(alone))
     assert refused.code == ExitCode.NO
     assert "--force" in refused.stderr
+    until(lambda: minority.ask("set", "/visits", "+0", "--timeout", "1").code == 0)  # it has noticed the partition
     assert minority.ask("set", "/visits", "+5").code == 0
     assert minority.ask("create", "/plain", "--timeout", "0.5").code == ExitCode.UNREACHABLE
     assert majority.ask("member", "remove", str(alone), "--force").code == 0

@@ -66,7 +66,7 @@ def test_new_voters_wait_until_a_majority_of_them_has_the_newest_write() -> None
     drop(world, lambda sender, message: sender >= THIRD and is_of(message, Renew))
     world.pass_time(1.5)
     joining = [JoiningMember(member, f"host{member}:2281", False) for member in (FOURTH, FIFTH)]
-    assert operator.ask(OpCode.CHANGE_MEMBERS, ChangeMembersRequest(joining, [], -1))[0] == Code.OK
+    assert operator.ask(OpCode.CHANGE_MEMBERS, ChangeMembersRequest(joining, [], -1, True))[0] == Code.OK
     wait_for_order(world, HEAD, MIDDLE)
     world.pass_time(0.3)
     write(clients[HEAD], b"new")

@@ -92,7 +92,7 @@ def test_member_of_previous_release_cannot_be_added(log_bytes: int, stops_at: st
     client = operator(world)
     fill(client)
     world.join(4)
-    client.request(OpCode.CHANGE_MEMBERS, ChangeMembersRequest([JoiningMember(4, address_of(4), False)], [], -1))
+    client.request(OpCode.CHANGE_MEMBERS, ChangeMembersRequest([JoiningMember(4, address_of(4), False)], [], -1, True))
 
     with pytest.raises(NewerLevel, match=f"^{stops_at}"):
         world.pass_time(2.0)

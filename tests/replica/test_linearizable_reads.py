@@ -29,7 +29,7 @@ def grown(lease_reads: bool) -> World:
     world.join(4)
     client = world.client(is_operator=True)
     client.connect()
-    client.ask(OpCode.CHANGE_MEMBERS, ChangeMembersRequest([JoiningMember(4, "host4:2281", True)], [], -1))
+    client.ask(OpCode.CHANGE_MEMBERS, ChangeMembersRequest([JoiningMember(4, "host4:2281", True)], [], -1, True))
     client.ask(OpCode.CREATE, CreateRequest("/a", b"old", OPEN_ACL_UNSAFE, CreateMode.PERSISTENT))
     world.pass_time(2.0)
     assert world.leader.raft.configuration.learners == (4,)

@@ -40,7 +40,7 @@ def operator(world: World, member: int = 1) -> Client:
 def change(client: Client, *joining: tuple[int, str] | tuple[int, str, bool], leaving: tuple[int, ...] = ()) -> str:
     """Request a change. Return the reason if it is refused, or ""."""
     request = ChangeMembersRequest(
-        [JoiningMember(*one, *[False] * (3 - len(one))) for one in joining], list(leaving), -1
+        [JoiningMember(*one, *[False] * (3 - len(one))) for one in joining], list(leaving), -1, True
     )
     code, body = client.ask(OpCode.CHANGE_MEMBERS, request)
     if code == Code.CHANGE_REFUSED:

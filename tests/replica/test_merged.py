@@ -32,6 +32,7 @@ from coord_protocol.requests import (
     GetDataRequest,
     GetDataResponse,
     OpCode,
+    ReconfigRequest,
     SetDataRequest,
 )
 from tests.replica.test_members import operator
@@ -158,7 +159,7 @@ def test_member_that_is_removed_hands_over_its_writes() -> None:
     world = merged_world("counter")
     leaving = next(member for member in (1, 2, 3) if not world.replicas[MemberId(member)].raft.is_leader)
     client, manager = joined(world, leaving), operator(world, world.leader.member)
-    manager.request(OpCode.CHANGE_MEMBERS, ChangeMembersRequest([], [leaving], -1))
+    manager.request(OpCode.CHANGE_MEMBERS, ChangeMembersRequest([], [leaving], -1, True))
     answered = 0
     for _ in range(200):
         client.request(OpCode.SET_DATA, ADD_ONE)
@@ -169,6 +170,24 @@ def test_member_that_is_removed_hands_over_its_writes() -> None:
     del world.replicas[MemberId(leaving)]
     assert world.leader.raft.configuration.members == tuple(member for member in (1, 2, 3) if member != leaving)
     assert agreed(world) == {b"%d" % answered}
+
+
+@pytest.mark.parametrize("seconds", [0.0, 1.0], ids=["just lost", "lost before"])
+def test_reconfig_removes_a_member_only_after_it_has_handed_over_its_writes(seconds: float) -> None:
+    world = merged_world("counter")
+    alone, manager = joined(world, 3), operator(world, 2)
+    world.cut_off.add(MemberId(3))
+    assert alone.ask(OpCode.SET_DATA, ADD_ONE)[0] == Code.OK
+    world.pass_time(seconds)
+
+    for code in (Code.NEW_CONFIG_NO_QUORUM, Code.OK):
+        manager.request(OpCode.RECONFIG, ReconfigRequest("", "3", "", -1))
+        world.pass_time(1.0)
+        assert manager.take()[2] == code
+        reconnected(world)
+
+    del world.replicas[MemberId(3)]
+    assert agreed(world) == {b"1"}
 
 
 def test_contribution_of_another_type_is_not_shown() -> None:
@@ -297,13 +316,14 @@ def test_size_does_not_depend_on_the_number_of_writes(writes: int) -> None:
     assert agreed(world) == {b"%d" % (10 + writes)}
 
 
-def test_previous_release_prevents_merged_subtrees() -> None:
+@pytest.mark.parametrize("text", [b"kind=crdt type=counter", b"kind=chain"])
+def test_previous_release_prevents_merged_and_chained_subtrees(text: bytes) -> None:
     world = World(3, levels={1: LEVEL, 2: LEVEL, 3: MERGES - 1})
     client = joined(world, 1)
     policy = f"{POLICY_PATH}/m"
     for path in ("/m", POLICY_PATH, policy):
         client.ask(OpCode.CREATE, CreateRequest(path, b"", OPEN, 0))
-    assert client.ask(OpCode.SET_DATA, SetDataRequest(policy, b"kind=crdt type=counter", -1))[0] == Code.BAD_ARGUMENTS
+    assert client.ask(OpCode.SET_DATA, SetDataRequest(policy, text, -1))[0] == Code.BAD_ARGUMENTS
 
 
 def test_policy_ends_only_after_the_subtree_was_closed() -> None:

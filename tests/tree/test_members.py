@@ -1,10 +1,11 @@
 """Changes of members that end in an unusual way."""
 
+import msgspec
 import pytest
 
 from coord.raft.configuration import Configuration, MemberInfo, Membership
 from coord.raft.types import Index, MemberId
-from coord.tree.members import Joining, Members, MembersChange
+from coord.tree.members import Joining, Members, MembersChange, decode_members, encode_change, encode_members
 
 ONE, TWO, THREE = MemberId(1), MemberId(2), MemberId(3)
 
@@ -19,3 +20,16 @@ def test_change_is_given_up_before_all_addresses_are_known(infos: tuple[MemberIn
 
     assert members.failure == "no answer"
     assert members.desired is None
+
+
+@pytest.mark.parametrize("needs_hand_over", [False, True])
+def test_hand_over_is_encoded_only_if_it_is_needed(needs_hand_over: bool) -> None:
+    """Members of level 1 compare these bytes with their own."""
+    members = Members(Membership(Index(1), Configuration((ONE, TWO))))
+    change = MembersChange(leaving=(TWO,), needs_hand_over=needs_hand_over)
+
+    assert members.ask(change, 5) is None
+
+    assert len(msgspec.msgpack.decode(encode_change(change))) == 4 + needs_hand_over
+    assert len(msgspec.msgpack.decode(encode_members(members))[2]) == 5 + needs_hand_over
+    assert decode_members(encode_members(members)) == members

@@ -18,6 +18,7 @@ from coord.replica.frontend.reconfig import change_of
 from coord.replica.frontend.replies import ReplyQueue
 from coord.replica.frontend.writes import RequestRefused
 from coord.tree import commands
+from coord.tree.levels import MERGES
 from coord.tree.machine import Machine
 from coord.tree.members import Joining, MembersChange, encode_change
 from coord.tree.outcomes import BAD_ARGUMENTS, BAD_VERSION, NO_AUTH, Outcome, Refusal
@@ -58,7 +59,8 @@ class MemberRequests:
         request = ChangeMembersRequest.decode(frame, BODY)
         joining = [Joining(MemberId(one.member), one.address or "", one.is_learner) for one in request.joining]
         leaving = [MemberId(member) for member in request.leaving]
-        self._ask(connection, xid, MembersChange(tuple(joining), tuple(leaving), request.version), asked)
+        change = MembersChange(tuple(joining), tuple(leaving), request.version)
+        self._ask(connection, xid, self._with_hand_over(change) if request.needs_hand_over else change, asked)
 
     def transfer(self, connection: Connection, xid: int, frame: bytes) -> None:
         """Start a transfer of leadership and answer at once. Whether it succeeds is visible in the server's status."""
@@ -82,7 +84,7 @@ class MemberRequests:
     def reconfig(self, connection: Connection, xid: int, frame: bytes) -> None:
         if not self._is_reconfig_on:
             raise RequestRefused(int(Code.RECONFIG_DISABLED))
-        change = change_of(ReconfigRequest.decode(frame, BODY))
+        change = self._with_hand_over(change_of(ReconfigRequest.decode(frame, BODY)))
         if not connection.is_operator:
             # ZooKeeper checks the version first, and one of kazoo's tests relies on it.
             is_old = change.version not in (-1, self._machine.members.membership.index)
@@ -124,6 +126,9 @@ class MemberRequests:
                     self._replies.succeed(slot, GetDataResponse(znode.data, znode.stat()).encode())
 
     # -- both
+
+    def _with_hand_over(self, change: MembersChange) -> MembersChange:
+        return replace(change, needs_hand_over=self._machine.levels.in_force >= MERGES)
 
     def _ask(
         self, connection: Connection, xid: int, change: MembersChange, asked: Callable[[Slot, int, Outcome], None]

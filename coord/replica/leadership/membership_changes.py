@@ -9,6 +9,7 @@
 
 A new member that makes no progress for `change_patience` is given up, and the old members are restored. A wrong address
 therefore costs only that time. The requested change is in the log, so the next leader continues it.
+Unless the operator forces it, a change is also given up if a leaving member is down and there are merged subtrees.
 
 The leader also writes the data directory ids that members announce into the configuration. A member knows the
 configuration as soon as it has read its log, so it can detect a peer that comes back with another directory and has
@@ -105,6 +106,12 @@ class MembershipChanges:
             self._of = desired.index
             self._newcomers = {}
             self._hand_overs = 0
+        if desired.needs_hand_over:
+            if self._given_up == desired.index:
+                return None
+            if reason := self._failed_hand_over(desired, present, now):
+                self._given_up = desired.index
+                return commands.give_up_change(desired.index, reason)
         raft, members = self._raft, self._machine.members
         newcomers = desired.newcomers(present)
         if newcomers:
@@ -134,21 +141,39 @@ class MembershipChanges:
 
     def _have_left(self, desired: Desired, present: Configuration, now: float) -> bool:
         """Return whether the members that are to be removed have handed over what only they may have: writes to merged
-        subtrees (`coord.replica.merged.exchange`), and the data of the chain. Those that do not answer are not waited
-        for."""
-        machine, role = self._machine, self._raft.role
+        subtrees (`coord.replica.merged.exchange`), and the data of the chain. A forced change does not wait for those
+        that do not answer."""
+        machine = self._machine
         if machine.tree.policies is None:
             return True
-        assert isinstance(role, Leader)
         if machine.chain.version and machine.departures.chained != desired.index:
             return False
-        for member in set(present.members).difference(desired.voters, desired.learners):
-            peer = role.progress.get(member)
-            is_present = peer is None or now - peer.contact < self._raft.config.election_timeout
-            has_merged = not machine.tree.policies.types or machine.departures.merged.get(member) == desired.index
-            if is_present and not has_merged:
-                return False
-        return True
+        silences = self._unmerged(desired, present, now).values()
+        return not any(desired.needs_hand_over or silence < self._raft.config.election_timeout for silence in silences)
+
+    def _unmerged(self, desired: Desired, present: Configuration, now: float) -> dict[MemberId, float]:
+        """Return the leaving members that may have unmerged writes, with the seconds since their last answer."""
+        machine, role = self._machine, self._raft.role
+        if machine.tree.policies is None or not machine.tree.policies.types:
+            return {}
+        assert isinstance(role, Leader)
+        return {
+            member: now - role.progress[member].contact if member in role.progress else 0.0
+            for member in sorted(set(present.members).difference(desired.voters, desired.learners))
+            if machine.departures.merged.get(member) != desired.index
+        }
+
+    def _failed_hand_over(self, desired: Desired, present: Configuration, now: float) -> str:
+        """Return why a leaving member cannot hand over its writes, or ""."""
+        # Giving up also removes the new members, which may have received much data by now.
+        patience = self._patience if self._newcomers else self._raft.config.election_timeout
+        for member, silence in self._unmerged(desired, present, now).items():
+            if silence >= patience:
+                return (
+                    f"member {member} is down or cut off, and may have writes to merged subtrees that no other member"
+                    " has: start it first, or give up these writes with `coord member remove|replace --force`"
+                )
+        return ""
 
     def _are_ready(self, newcomers: list[MemberId], now: float) -> bool:
         role = self._raft.role
