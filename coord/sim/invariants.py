@@ -4,6 +4,7 @@ Those of Raft are in `coord.raft.invariants`. The others are here:
 
 - States at the same index have the same digest.
 - Every ephemeral znode has a living owner.
+- A session accepts commands only from its newest connection.
 - No lease ends while its holder believes that it has it.
 - A member numbers its commands as the state expects.
 - A level is active only if all members support it.
@@ -196,6 +197,7 @@ class Invariants:
             if batch.last > self.frontier:
                 self.frontier = batch.last
                 self._on_new_state(machine)
+                _check_departed(machine)
                 if batch.is_configuration:
                     present = machine.members.membership.configuration.members
                     self._relics = {member: disk for member, disk in self._relics.items() if member in present}
@@ -363,6 +365,14 @@ class Invariants:
             _check_numbering(server.process.replica)
         if server.process is not None and server.process.replica.raft.is_leader:
             self._lease_clock.on_turn(server, self._timeline.now)
+
+
+def _check_departed(machine: Machine) -> None:
+    """Check that the state refuses commands of the connections that have just lost their session."""
+    for number, epoch in machine.departed:
+        session = machine.leases.session(number)
+        if session is not None and session.epoch <= epoch:
+            raise Violation("a session has one connection", f"session {number} still accepts its old epoch {epoch}")
 
 
 def _check_numbering(replica: Replica) -> None:

@@ -27,6 +27,7 @@ from coord.raft.types import Index, MemberId
 from coord.sim.clock import Timeline
 from coord.sim.greeting import agree
 from coord.sim.trace import Trace
+from coord.sim.verdict import Violation
 from coord.transport.handshake import HandshakeState
 from coord.transport.links import FAREWELL_SECONDS
 from coord_protocol.frames import LENGTH
@@ -289,6 +290,8 @@ class SimulatedLinks:
         except MalformedMessage:
             self._trace.mark("changed frame refused")
             self.break_connection(link.sender, link.receiver)
+        else:
+            raise Violation("a changed frame is refused", f"a changed frame of member {link.sender} was accepted")
 
     # Connecting and disconnecting.
 
