@@ -1,10 +1,11 @@
 """Send ZooKeeper's four-letter words to a server. They are answered without a session, also if there is no leader.
 
 These functions block for up to `patience` seconds to connect, and again for the answer. They raise `OSError` if the
-server accepts no connection. In asynchronous code, call them in a thread.
+server accepts no connection, or the TLS handshake fails. In asynchronous code, call them in a thread.
 """
 
 import socket
+from ssl import SSLContext
 from typing import Final
 
 from coord_protocol.address import Address
@@ -12,9 +13,18 @@ from coord_protocol.address import Address
 PATIENCE: Final = 1.0  # seconds; a running server answers at once, a paused one never
 
 
-def ask(server: str, word: str, patience: float = PATIENCE) -> str:
+def open_socket(address: Address, patience: float, tls: SSLContext | None) -> socket.socket:
+    """Open a blocking connection to a server, with TLS if there is a context."""
+    connection = socket.create_connection(address, patience)
+    if tls is None:
+        return connection
+    with connection:  # the TLS socket takes over its file descriptor
+        return tls.wrap_socket(connection, server_hostname=address.host)
+
+
+def ask(server: str, word: str, patience: float = PATIENCE, tls: SSLContext | None = None) -> str:
     """Return the answer of the server at HOST:PORT to a word such as `srvr`; empty if it does not answer."""
-    with socket.create_connection(Address.parse(server), patience) as connection:
+    with open_socket(Address.parse(server), patience, tls) as connection:
         answer = b""
         try:
             connection.sendall(word.encode())
@@ -25,7 +35,7 @@ def ask(server: str, word: str, patience: float = PATIENCE) -> str:
         return answer.decode(errors="replace")
 
 
-def monitor(server: str, patience: float = PATIENCE) -> dict[str, str]:
+def monitor(server: str, patience: float = PATIENCE, tls: SSLContext | None = None) -> dict[str, str]:
     """Return the values of `mntr` by key; empty if the server does not serve, or does not answer this word."""
-    lines = ask(server, "mntr", patience).splitlines()
+    lines = ask(server, "mntr", patience, tls).splitlines()
     return dict(line.split("\t", 1) for line in lines if "\t" in line)

@@ -1,5 +1,6 @@
 """The command line. Each command is a module that is imported when it is called, which keeps `coord --help` fast."""
 
+import atexit
 import gc
 import os
 import sys
@@ -31,6 +32,7 @@ SECTIONS = {
         "prove": ("coord.cli.prove", "prove", "Verify that the history of a cluster was not changed."),
         "repair": ("coord.cli.repair", "repair", "Start a single server without its damaged data."),
         "skip": ("coord.cli.skip", "skip", "Skip a log entry that no member can apply."),
+        "digest": ("coord.cli.digest", "digest", "Print the digest of a password, for the super user or an ACL."),
         "import": ("coord.cli.zookeeper_import", "import_", "Create a new cluster from ZooKeeper's data."),
     },
     "Look and change": {
@@ -43,11 +45,13 @@ SECTIONS = {
         "rm": ("coord.cli.rm", "rm", "Delete znodes, optionally with all descendants."),
         "acl": ("coord.cli.acl", "acl", "Show or replace a znode's ACL."),
         "policy": ("coord.cli.policy", "policy", "Choose how recent the data is that reads return."),
-        "watch": ("coord.cli.watch", "watch", "Print changes as they happen."),
+        "quota": ("coord.cli.quota", "quota", "Limit the znodes and bytes of a subtree."),
+        "watch": ("coord.cli.watch", "watch", "Print changes as they happen, or run a command for each."),
         "lease": ("coord.cli.leases", "lease", "List, show and revoke leases."),
         "session": ("coord.cli.leases", "session", "List sessions, and close any of them."),
     },
     "Use": {
+        "shell": ("coord.cli.shell", "shell", "Run commands in one session, at a prompt or from a script."),
         "lock": ("coord.cli.lock", "lock", "Run a command while holding a lock."),
         "elect": ("coord.cli.elect", "elect", "Keep a command running on exactly one machine."),
     },
@@ -62,6 +66,11 @@ SECTIONS = {
     },
 }
 COMMANDS = {name: command for section in SECTIONS.values() for name, command in section.items()}
+# Commands of zkCli and of Unix that have another name here.
+OTHER_NAMES = {
+    "cat": "get", "delete": "rm", "deleteall": "rm -r", "mkdir": "create", "getacl": "acl get", "setacl": "acl set",
+    "setquota": "quota set", "listquota": "quota list", "delquota": "quota clear", "reconfig": "member",
+}  # fmt: skip
 
 
 class LazyGroup(click.Group):
@@ -69,6 +78,8 @@ class LazyGroup(click.Group):
 
     def main(self, args: Sequence[str] | None = None, *others: Any, **options: Any) -> Any:
         """Run a command, or answer a shell's completion request (click's own completion scripts do not quote names)."""
+        if args is None:  # the process ends with the command
+            atexit.register(gc.freeze)  # the last garbage collections take a sixth of the time of `coord get`
         shell = os.environ.get("_COORD_COMPLETE")
         if shell is None:
             return super().main(args, *others, **options)
@@ -88,11 +99,25 @@ class LazyGroup(click.Group):
         assert isinstance(command, click.Command)
         return command
 
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        """Suggest similar names for an unknown command. click alone knows only the names of imported commands."""
+        try:
+            return super().resolve_command(ctx, args)
+        except click.NoSuchCommand as error:
+            name = error.command_name
+            if ours := OTHER_NAMES.get(name.lower()):
+                ctx.fail(f"No such command {name!r}. Did you mean {ours!r}?")
+            raise click.NoSuchCommand(name, possibilities=self.list_commands(ctx), ctx=ctx) from None
+
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        width = max(map(len, COMMANDS))
+        names = self.list_commands(ctx)
+        width = max(map(len, names))
         for section, commands in SECTIONS.items():
-            with formatter.section(section):
-                formatter.write_dl([(name.ljust(width), text) for name, (_, _, text) in commands.items()])
+            if rows := [(name.ljust(width), text) for name, (_, _, text) in commands.items() if name in names]:
+                with formatter.section(section):
+                    formatter.write_dl(rows)
 
 
 @click.group(cls=LazyGroup, context_settings={"help_option_names": ["-h", "--help"]})

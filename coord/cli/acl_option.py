@@ -28,7 +28,7 @@ def parse_acl(text: str) -> ACL:
     if scheme == "digest" and not _is_hashed(name):
         raise ValueError(
             f"{text}: expected digest:USER:HASH:PERMISSIONS; use auth::PERMISSIONS with --auth"
-            " digest:USER:PASSWORD, or make the hash with `printf USER:PASSWORD | openssl sha1 -binary | base64`"
+            " digest:USER:PASSWORD, or make USER:HASH with `coord digest USER`"
         )
     return ACL(sum(LETTERS[letter] for letter in set(letters)), scheme, name)
 

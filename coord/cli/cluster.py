@@ -1,27 +1,45 @@
 """The cluster that a command uses: the options that select it, and one session with it.
 
-@click.command()
-@cluster_options
-def sync(cluster: Cluster) -> None:
-    cluster.run(lambda client: client.sync())
+    @click.command()
+    @cluster_options
+    def sync(cluster: ClusterOptions) -> None:
+        cluster.run(lambda client: client.sync())
+
+Commands connect only through `ClusterOptions`, so that each connection has the user's TLS settings and credentials.
 """
 
-from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+import os
+import sys
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import AbstractAsyncContextManager
+from dataclasses import dataclass, field, replace
 from functools import wraps
-from typing import Any, Final, TypeVar
+from pathlib import Path
+from ssl import SSLContext
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
+import anyio
+import anyio.to_thread
 import click
-import trio
+from click.core import ParameterSource
 
-from coord.cli.exit_codes import errors_as_exit_codes
+from coord.cli.client_tls import client_context
+from coord.cli.exit_codes import ExitCode, Failure, errors_as_exit_codes
 from coord.cli.parameters import Parsed
+from coord.cli.profiles import FILE_KEYS, KEYS, read_profile
+from coord.cli.suggestions import similar_path
 from coord_client import Client, connect
+from coord_client.four_letter_words import ask, monitor
 from coord_client.host_provider import parse_hosts
-from coord_protocol.errors import LocalProtocolError, OperationTimeout
+from coord_protocol.address import Address
+from coord_protocol.errors import LocalProtocolError, NoNode, OperationTimeout
+
+if TYPE_CHECKING:
+    from anyio.from_thread import BlockingPortal
 
 DEFAULT_SERVERS: Final = "127.0.0.1:2181"
 DEFAULT_TIMEOUT: Final = 5.0  # seconds; longer than an election takes, short enough for interactive use
+RUOK_PATIENCE: Final = 0.5  # seconds; a running server answers in a few milliseconds
 
 T = TypeVar("T")
 
@@ -40,26 +58,89 @@ def parse_credentials(text: str) -> tuple[str, str]:
     return scheme, credentials
 
 
-server_list: Final = Parsed("HOST:PORT,…[/ROOT]", check_servers, LocalProtocolError)
-servers_option = click.option(
-    "--servers", type=server_list, envvar="COORD_SERVERS", default=DEFAULT_SERVERS, show_default=True,
-    show_envvar=True, help="Servers to connect to; paths are relative to ROOT, if given.",
+_FILE: Final = click.Path(dir_okay=False, readable=False, path_type=Path)
+_OPTIONS: Final = (
+    click.option(
+        "--servers", "--hosts", type=Parsed("HOST:PORT,…[/ROOT]", check_servers, LocalProtocolError),
+        envvar="COORD_SERVERS", show_envvar=True,
+        help=f"Servers to connect to, by default {DEFAULT_SERVERS}; paths are relative to ROOT, if given.",
+    ),
+    click.option(
+        "--auth", type=Parsed("SCHEME:CREDENTIALS", parse_credentials), multiple=True, envvar="COORD_AUTH",
+        show_envvar=True, help="Credentials, such as digest:user:password. `ps` shows them to all users: prefer the "
+        "variable, which can hold several, separated by spaces.",
+    ),
+    click.option(
+        "--tls-ca", type=_FILE, envvar="COORD_TLS_CA", show_envvar=True,
+        help="Use TLS, and trust only servers with a certificate of this CA.",
+    ),
+    click.option(
+        "--tls-cert", type=_FILE, envvar="COORD_TLS_CERT", show_envvar=True,
+        help="Use TLS with this client certificate. Without --tls-ca, the system's CAs are trusted.",
+    ),
+    click.option(
+        "--tls-key", type=_FILE, envvar="COORD_TLS_KEY", show_envvar=True,
+        help="Private key of --tls-cert, if that file does not contain it.",
+    ),
+    click.option(
+        "--profile", metavar="NAME", envvar="COORD_PROFILE", show_envvar=True,
+        help="Take servers, credentials and TLS files from [NAME] in ~/.config/coord.toml.",
+    ),
 )  # fmt: skip
-auth_option = click.option(
-    "--auth", type=Parsed("SCHEME:CREDENTIALS", parse_credentials), multiple=True, envvar="COORD_AUTH",
-    show_envvar=True, help="Credentials, such as digest:user:password. `ps` shows them to all users: prefer the "
-    "variable, which can hold several, separated by spaces.",
-)  # fmt: skip
+_NAMES: Final = (*KEYS, "profile")
+
+
+class SharedSession(NamedTuple):
+    """The session of `coord shell`, and the portal to the thread of its event loop."""
+
+    portal: "BlockingPortal"
+    client: Client
 
 
 @dataclass(frozen=True, slots=True)
 class ClusterOptions:
-    """Values of the cluster options."""
+    """The servers of a command, and all that it needs to connect to them."""
 
     servers: str
-    auth: tuple[tuple[str, str], ...] = ()
+    auth: tuple[tuple[str, str], ...] = field(default=(), repr=False)
     timeout: float = DEFAULT_TIMEOUT
     """Seconds to find a server, and again to get the answers."""
+
+    tls: SSLContext | None = None
+    environment: Mapping[str, str] = field(default_factory=dict)
+    """Variables with which `coord` in a child process reaches the same cluster. They contain no password."""
+
+    session: SharedSession | None = None
+    """Open session that `run` uses; None outside of `coord shell`."""
+
+    @property
+    def addresses(self) -> list[Address]:
+        return parse_hosts(self.servers)[0]
+
+    @property
+    def chroot(self) -> str:
+        """Path to which all paths are relative, or ""."""
+        return parse_hosts(self.servers)[1]
+
+    def at(self, *addresses: Address) -> "ClusterOptions":
+        """Return the options for a separate session with one of these servers, without a chroot."""
+        return replace(self, servers=",".join(map(str, addresses)), session=None)
+
+    def connect(self, **options: Any) -> AbstractAsyncContextManager[Client]:
+        """Open a new session. `options` are those of `coord_client.connect`."""
+        return connect(self.servers, auth=self.auth, tls=self.tls, **options)
+
+    async def is_up(self, address: Address) -> bool:
+        """Return whether a server runs. Without a leader it accepts no sessions, but answers four-letter words."""
+        question = (str(address), "ruok", RUOK_PATIENCE, self.tls)
+        try:
+            return await anyio.to_thread.run_sync(ask, *question, abandon_on_cancel=True) == "imok"
+        except OSError:
+            return False
+
+    async def monitor(self, address: Address, patience: float) -> dict[str, str]:
+        """Return a server's values of `mntr`. Raises `OSError` if it accepts no connection."""
+        return await anyio.to_thread.run_sync(monitor, str(address), patience, self.tls, abandon_on_cancel=True)
 
     def run(
         self,
@@ -69,38 +150,102 @@ class ClusterOptions:
         endless: bool = False,
         read_only: bool = False,
     ) -> T:
-        """Call `work` with a client in a new session and return its result. Raises `Failure` instead of `CoordError`.
+        """Call `work` with a client and return its result. Raises `Failure` instead of `CoordError`.
 
         `writes`: the error message says whether the write may have happened. `endless`: only finding a server has a
         timeout. `read_only`: also use a server without a quorum.
         """
 
-        async def speak() -> T:
-            async with connect(
-                self.servers, auth=self.auth, connect_timeout=self.timeout, read_only=read_only
-            ) as client:
-                with trio.move_on_after(float("inf") if endless else self.timeout):
+        async def in_session(client: Client) -> T:
+            try:
+                with anyio.move_on_after(None if endless else self.timeout):
                     return await work(client)
+            except NoNode as error:
+                if similar := await similar_path(client, error.path):
+                    raise Failure(f"{error}; did you mean {similar}?", ExitCode.NO) from None
+                raise
             raise OperationTimeout(f"{self.servers}: no answer in {self.timeout:g} s")
 
+        async def in_new_session() -> T:
+            async with self.connect(connect_timeout=self.timeout, read_only=read_only) as client:
+                return await in_session(client)
+
         with errors_as_exit_codes(writes=writes):
-            return trio.run(speak)
+            if self.session is None:
+                # Work that needs trio has imported it. Other commands start 55 ms sooner on asyncio (measured).
+                return anyio.run(in_new_session, backend="trio" if "trio" in sys.modules else "asyncio")
+            task = self.session.portal.start_task_soon(in_session, self.session.client)
+            try:
+                return task.result()
+            finally:
+                task.cancel()  # it still runs after Ctrl-C
+
+
+def cluster_of(context: click.Context) -> ClusterOptions:
+    """Combine the command line, the variables and the profile, in this order of precedence. Raises `Failure`."""
+    typed = [name for name in _NAMES if context.get_parameter_source(name) is ParameterSource.COMMANDLINE]
+    if (shell := context.find_object(ClusterOptions)) is not None:
+        if typed:
+            option = typed[0].replace("_", "-")
+            raise Failure(f"the shell has one session: give --{option} to `coord shell` itself", ExitCode.USAGE)
+        return shell
+    # With `--profile staging`, a forgotten COORD_SERVERS must not direct the command to production.
+    used = typed if "profile" in typed else _NAMES
+    given = {name: context.params[name] for name in used if context.params.get(name)}
+    profile = read_profile(context, context.params.get("profile"))
+    if "profile" not in given and _has_other_servers(given, profile):
+        profile = {}  # its password is not meant for them
+    values: dict[str, Any] = {"servers": DEFAULT_SERVERS} | profile | given
+    ignored = [variable for name in _NAMES if name not in used and (variable := _variable(name)) in os.environ]
+    passed_on = {
+        _variable(name): os.path.abspath(value) if name in FILE_KEYS else value
+        for name, value in values.items()
+        if name != "auth"
+    }
+    return ClusterOptions(
+        values["servers"],
+        values.get("auth", ()),
+        tls=client_context(values.get("tls_ca"), values.get("tls_cert"), values.get("tls_key")),
+        environment=dict.fromkeys(ignored, "") | passed_on,
+    )
+
+
+def _variable(name: str) -> str:
+    return f"COORD_{name.upper()}"
+
+
+def _has_other_servers(given: Mapping[str, Any], profile: Mapping[str, Any]) -> bool:
+    if "servers" not in given or "servers" not in profile:
+        return False
+    return not set(parse_hosts(given["servers"])[0]) <= set(parse_hosts(profile["servers"])[0])
+
+
+def connection_options(command: Callable[..., T]) -> Callable[..., T]:
+    """Add --servers, --auth, --tls-… and --profile. The command receives a `ClusterOptions` as its first argument."""
+
+    @wraps(command)
+    def with_cluster(*args: Any, **kwargs: Any) -> T:
+        others = {name: value for name, value in kwargs.items() if name not in _NAMES}
+        return command(cluster_of(click.get_current_context()), *args, **others)
+
+    for option in reversed(_OPTIONS):
+        option(with_cluster)
+    return with_cluster
 
 
 def cluster_options(command: Callable[..., T]) -> Callable[..., T]:
-    """Add --servers, --auth and --timeout. The command receives them as a `ClusterOptions`, its first argument."""
+    """Add `connection_options` and --timeout, for a command that calls `ClusterOptions.run`."""
 
-    @servers_option
-    @auth_option
+    @connection_options
     @click.option(
-        "--timeout", type=click.FloatRange(min=0, min_open=True), default=DEFAULT_TIMEOUT, show_default=True,
-        help="Seconds to find a server, and again to get the answers.",
+        "--timeout", type=click.FloatRange(min=0, min_open=True),
+        help=f"Seconds to find a server, and again to get the answers.  [default: {DEFAULT_TIMEOUT:g}]",
     )  # fmt: skip
     @wraps(command)
-    def with_cluster(*args: Any, servers: str, auth: tuple[tuple[str, str], ...], timeout: float, **kwargs: Any) -> T:
-        return command(ClusterOptions(servers, auth, timeout), *args, **kwargs)
+    def with_timeout(cluster: ClusterOptions, *args: Any, timeout: float | None, **kwargs: Any) -> T:
+        return command(replace(cluster, timeout=timeout or cluster.timeout), *args, **kwargs)
 
-    return with_cluster
+    return with_timeout
 
 
 json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")

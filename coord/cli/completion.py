@@ -156,7 +156,7 @@ def quote_for_bash(text: str, quote: str) -> str:
 @click.command()
 @click.argument("shell", type=click.Choice(list(SCRIPTS)))
 def completion(*, shell: str) -> None:
-    """Print a script that makes a shell complete `coord`; znode paths come from the cluster in COORD_SERVERS.
+    """Print a script that makes a shell complete `coord`; znode paths come from the cluster that the command would use.
 
     \b
         bash   echo 'eval "$(coord completion bash)"' >> ~/.bashrc

@@ -35,7 +35,7 @@ EXIT_CODES: Final = """\
 1    The answer is no: no such znode, lease or session, it exists already, it has another version, it is not empty,
      the lock was not won in time, the backup is damaged, the directory is not what it should be, or the history of the
      cluster was changed.
-2    Invalid command line.
+2    Invalid command line, profile or TLS file.
 3    No server could be reached, or the connection was lost. The message says "outcome unknown" if a write may have
      happened.
 4    Not permitted: the znode's ACL, credentials that the server refuses, or the user is not an operator.
@@ -122,6 +122,8 @@ def _failure_of(error: CoordError, *, writes: bool) -> Failure:
     message = str(error) or type(error).__name__
     if code is ExitCode.UNREACHABLE and writes:
         message += " (it did not happen)" if error.definite else " (outcome unknown: it may have happened)"
+    if isinstance(error, errors.OperationTimeout) and error.definite:
+        message += "; `coord doctor` checks the servers and the TLS settings"
     return Failure(message, code)
 
 

@@ -12,9 +12,9 @@ from typing import Any, Final, TypeVar
 import click
 
 from coord.cli.acl_option import acl_option
-from coord.cli.cluster import auth_option, servers_option
+from coord.cli.cluster import ClusterOptions, connection_options
 from coord.cli.command_guard import SLACK
-from coord_client import ACL, OPEN_ACL_UNSAFE, Client, connect
+from coord_client import ACL, OPEN_ACL_UNSAFE, Client
 
 T = TypeVar("T")
 
@@ -34,8 +34,7 @@ ENDING: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
 class Terms:
     """Values of the options."""
 
-    servers: str
-    auth: tuple[tuple[str, str], ...]
+    cluster: ClusterOptions
     acl: tuple[ACL, ...]
     """ACL of the znodes that are created; empty for the client's default."""
     name: str
@@ -44,11 +43,9 @@ class Terms:
 
     def connect(self) -> AbstractAsyncContextManager[Client]:
         """Open the session that holds the lock."""
-        return connect(
-            self.servers,
+        return self.cluster.connect(
             session_timeout=self.session_timeout,
             name=self.name,
-            auth=self.auth,
             default_acl=self.acl or OPEN_ACL_UNSAFE,
         )
 
@@ -71,7 +68,7 @@ class Terms:
     def environment(self, path: str, token: int, znode: str) -> dict[str, str]:
         """Environment variables for the command."""
         return {
-            "COORD_SERVERS": self.servers,
+            **self.cluster.environment,
             "COORD_LOCK_PATH": path,
             "COORD_LOCK_TOKEN": str(token),
             "COORD_LOCK_ZNODE": znode,
@@ -90,14 +87,12 @@ def holding_options(command: Callable[..., T]) -> Callable[..., T]:
         "--kill-after", type=click.FloatRange(min=0),
         help="Seconds from SIGTERM to SIGKILL.  [default: 2, or a fifth of the session's timeout if that is less]",
     )  # fmt: skip
-    @servers_option
-    @auth_option
+    @connection_options
     @acl_option
     @wraps(command)
     def with_terms(
+        cluster: ClusterOptions,
         *args: Any,
-        servers: str,
-        auth: tuple[tuple[str, str], ...],
         acl: tuple[ACL, ...],
         name: str | None,
         session_timeout: float,
@@ -105,7 +100,7 @@ def holding_options(command: Callable[..., T]) -> Callable[..., T]:
         **kwargs: Any,
     ) -> T:
         name = name or f"{socket.gethostname()}:{os.getpid()}"
-        return command(Terms(servers, auth, acl, name, session_timeout, kill_after), *args, **kwargs)
+        return command(Terms(cluster, acl, name, session_timeout, kill_after), *args, **kwargs)
 
     return with_terms
 

@@ -9,14 +9,13 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
-from coord.cli.cluster import ClusterOptions, cluster_options, json_option
+from coord.cli.cluster import ClusterOptions, cluster_options, connection_options, json_option
 from coord.cli.exit_codes import ExitCode, Failure
 from coord.cli.lines import print_lines
 from coord.cli.parameters import Parsed
-from coord.cli.status import any_servers_option, ask_cluster, leader_of, statuses_of
+from coord.cli.status import ask_cluster, leader_of, statuses_of
 from coord.cli.tables import plain_table, print_table
 from coord_client import Client
-from coord_client.host_provider import parse_hosts
 from coord_client.members import member_addresses
 from coord_protocol.address import Address
 from coord_protocol.errors import LocalProtocolError
@@ -49,10 +48,10 @@ def member() -> None:
 
 @member.command(name="list")
 @json_option
-@any_servers_option
-def list_members(*, servers: list[Address], as_json: bool) -> None:
+@connection_options
+def list_members(cluster: ClusterOptions, *, as_json: bool) -> None:
     """List the members: role, addresses, and how many log entries each lags behind."""
-    answers = trio.run(ask_cluster, servers)
+    answers = trio.run(ask_cluster, cluster)
     leader = leader_of(answers)
     statuses = statuses_of(answers)
     if not statuses:
@@ -152,7 +151,7 @@ def transfer(cluster: ClusterOptions, *, to: int | None) -> None:
 
     Only the leader can do this, so operators without a password run it on the leader's machine.
     """
-    answers = trio.run(ask_cluster, parse_hosts(cluster.servers)[0])
+    answers = trio.run(ask_cluster, cluster)
     leader = leader_of(answers)
     if leader is None:
         raise Failure("no server knows a leader; see `coord status`", ExitCode.UNREACHABLE)
@@ -171,7 +170,7 @@ def transfer(cluster: ClusterOptions, *, to: int | None) -> None:
                 raise Failure(f"member {leader} leads on: the other did not take over in time", ExitCode.NO)
             await trio.sleep(POLL)
 
-    now_leads = ClusterOptions(str(address), cluster.auth, cluster.timeout).run(hand_over, writes=True)
+    now_leads = cluster.at(address).run(hand_over, writes=True)
     click.echo(f"member {now_leads} leads")
 
 

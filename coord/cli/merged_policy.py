@@ -19,8 +19,6 @@ from coord.cli.exit_codes import ExitCode, Failure
 from coord.cli.status import ask_cluster, statuses_of
 from coord.crdt.entries import Texts
 from coord_client import Client
-from coord_client.host_provider import parse_hosts
-from coord_protocol.address import Address
 from coord_protocol.errors import BadVersion, NoNode
 from coord_protocol.paths import join
 from coord_protocol.policies import Policy, policy_path
@@ -31,8 +29,7 @@ PAUSE: Final = 0.1  # seconds between two looks at the members
 
 def close(cluster: ClusterOptions, path: str, policy: Policy) -> None:
     """Make the members refuse writes to a merged subtree, and wait until all of them have merged it."""
-    servers = parse_hosts(cluster.servers)[0]
-    if missing := trio.run(_unfinished, servers):
+    if missing := trio.run(_unfinished, cluster):
         raise Failure(_problem(path, missing), ExitCode.CANNOT)
 
     async def write(client: Client, policy: Policy) -> int:
@@ -41,7 +38,7 @@ def close(cluster: ClusterOptions, path: str, policy: Policy) -> None:
     closed_at = cluster.run(lambda client: write(client, policy._replace(is_closed=True)), writes=True)
     is_merged = False
     try:
-        unfinished = trio.run(_wait, servers, path, closed_at, cluster.timeout)
+        unfinished = trio.run(_wait, cluster, path, closed_at)
         is_merged = not unfinished
     finally:
         if not is_merged:
@@ -57,17 +54,17 @@ def _problem(path: str, members: Sequence[int]) -> str:
     )
 
 
-async def _wait(servers: list[Address], path: str, closed_at: int, timeout: float) -> list[int]:
-    """Wait until all members have merged the subtree. Return those that have not after `timeout`."""
-    deadline = trio.current_time() + timeout
-    while (unfinished := await _unfinished(servers, path, closed_at)) and trio.current_time() < deadline:
+async def _wait(cluster: ClusterOptions, path: str, closed_at: int) -> list[int]:
+    """Wait until all members have merged the subtree. Return those that have not after the timeout."""
+    deadline = trio.current_time() + cluster.timeout
+    while (unfinished := await _unfinished(cluster, path, closed_at)) and trio.current_time() < deadline:
         await trio.sleep(PAUSE)
     return unfinished
 
 
-async def _unfinished(servers: list[Address], path: str = "", closed_at: int = 0) -> list[int]:
+async def _unfinished(cluster: ClusterOptions, path: str = "", closed_at: int = 0) -> list[int]:
     """Return the members that do not answer or, if there is a `path`, may have something to merge there."""
-    statuses = {status.member: status for status in statuses_of(await ask_cluster(servers))}
+    statuses = {status.member: status for status in statuses_of(await ask_cluster(cluster))}
     members = {member for status in statuses.values() for member in status.members}
     finished = {member for member, status in statuses.items() if not path or _has_merged(status, path, closed_at)}
     return sorted(members - finished)

@@ -1,7 +1,6 @@
 """`coord policy`: how the znodes of a subtree are read, and how writes are replicated."""
 
 import json
-from dataclasses import replace
 from functools import partial
 
 import click
@@ -12,7 +11,6 @@ from coord.cli.exit_codes import ExitCode, Failure
 from coord.cli.tables import plain_table, print_table
 from coord.cli.znode_paths import path_argument
 from coord_client import OPEN_ACL_UNSAFE, Client
-from coord_client.host_provider import parse_hosts
 from coord_protocol.errors import LocalProtocolError, NoNode, NotEmpty
 from coord_protocol.policies import POLICY_PATH, DataType, Policy, parse_policy, policy_path
 
@@ -126,7 +124,7 @@ async def _read(client: Client, path: str) -> Policy | None:
 
 
 def _check_path(cluster: ClusterOptions, path: str = "") -> None:
-    if parse_hosts(cluster.servers)[1]:
+    if cluster.chroot:
         raise click.UsageError("policies belong to the whole cluster: use --servers without a ROOT, and absolute paths")
     if path == "/":
         raise click.UsageError("the root has no policy: set one for each subtree below it")
@@ -139,7 +137,7 @@ def _settings_of(text: str) -> dict[str, str]:
 
 def subtrees_of_kind(cluster: ClusterOptions, kind: str) -> list[str]:
     """Return the roots of the cluster's subtrees whose kind is "crdt" or "chain"."""
-    without_root = replace(cluster, servers=cluster.servers.partition("/")[0])
+    without_root = cluster.at(*cluster.addresses)
     return [path for path, text in without_root.run(_read_all) if _settings_of(text).get("kind") == kind]
 
 

@@ -7,13 +7,12 @@ from typing import Final, get_args
 import click
 
 from coord.cli.cluster import ClusterOptions, cluster_options, json_option
-from coord.cli.exit_codes import ExitCode, Failure
-from coord.cli.tables import plain_table, print_table
 from coord.cli.znode_documents import data_document, format_id, iso_time, stat_document
 from coord.cli.znode_paths import path_argument
 from coord_client import Client, Stat
 from coord_client.client import Znode
 from coord_client.reads import Level
+from coord_protocol.errors import NoNode
 
 BYTES_A_LINE: Final = 16
 
@@ -40,8 +39,8 @@ def get(
 ) -> None:
     """Write a znode's data to stdout, byte for byte.
 
-    On a terminal: text with a final newline, other data in hexadecimal. Exits with 1 if the znode does not exist. With
-    --reads or --max-age, --json also shows which server answered, and the age of its state.
+    On a terminal and in `coord shell`: text with a final newline, other data in hexadecimal. Exits with 1 if the znode
+    does not exist. With --reads or --max-age, --json also shows which server answered, and the age of its state.
     """
 
     async def read(client: Client) -> tuple[Znode, dict[str, object]]:
@@ -55,7 +54,7 @@ def get(
     (data, stat), source = cluster.run(read, read_only=level == "any")
     if as_json:
         click.echo(json.dumps({"path": path, **data_document(data), "stat": stat_document(stat), **source}))
-    elif sys.stdout.isatty():
+    elif sys.stdout.isatty() or cluster.session is not None:
         click.echo(for_people(data), nl=False)
     else:
         sys.stdout.buffer.write(data)
@@ -96,9 +95,14 @@ def stat(cluster: ClusterOptions, *, path: str, as_json: bool) -> None:
 
     Exits with 1 if the znode does not exist.
     """
-    found = cluster.run(lambda client: client.exists(path))
-    if found is None:
-        raise Failure(f"{path}: no such znode", ExitCode.NO)
+    from coord.cli.tables import plain_table, print_table  # noqa: PLC0415  (`get` starts 25 ms sooner without rich)
+
+    async def read(client: Client) -> Stat:
+        if (found := await client.exists(path)) is None:
+            raise NoNode(path)
+        return found
+
+    found = cluster.run(read)
     if as_json:
         click.echo(json.dumps({"path": path, **stat_document(found)}))
         return

@@ -1,6 +1,7 @@
 """`coord status`: the status that each member of a cluster reports."""
 
 import math
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
@@ -11,27 +12,17 @@ from rich.console import RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from coord.cli.cluster import DEFAULT_SERVERS
+from coord.cli.cluster import ClusterOptions, connection_options
 from coord.cli.lines import print_lines
-from coord.cli.parameters import Parsed
 from coord.cli.tables import plain_table, print_table
-from coord.tui.poll import is_up
 from coord.tui.subtrees import subtree_rows
-from coord_client import connect
-from coord_client.host_provider import parse_hosts
 from coord_client.members import member_addresses, members_to_ask
 from coord_protocol.address import Address
-from coord_protocol.errors import CoordError, LocalProtocolError, OperationTimeout
+from coord_protocol.errors import CoordError, OperationTimeout
 from coord_protocol.status import Role, ServerStatus, encode_json
 
 PATIENCE: Final = 2.0  # seconds for one server
-
-
-any_servers_option = click.option(
-    "--servers", type=Parsed("HOST:PORT,…", lambda text: parse_hosts(text)[0], LocalProtocolError),
-    envvar="COORD_SERVERS", default=DEFAULT_SERVERS, show_default=True, show_envvar=True,
-    help="Servers to ask; they tell the addresses of other members.",
-)  # fmt: skip
+OTHER_CLUSTER: Final = "other cluster"
 
 
 @dataclass(slots=True)
@@ -47,15 +38,15 @@ class StatusAnswer:
 
 
 @click.command(name="status")
-@any_servers_option
 @click.option("--json", "as_json", is_flag=True, help="Print everything that the servers report, as JSON.")
-def status(*, servers: list[Address], as_json: bool) -> None:
+@connection_options
+def status(cluster: ClusterOptions, *, as_json: bool) -> None:
     """Show the members of a cluster: the leader, lagging members, and those that do not answer.
 
     Each is asked in its own session, which is included in its count of sessions. Exits with 1 if no server knows a
-    leader.
+    leader, or if a server belongs to another cluster.
     """
-    answers = trio.run(ask_cluster, servers)
+    answers = trio.run(ask_cluster, cluster)
     leader = leader_of(answers)
     if as_json:
         click.echo(encode_json({"leader": leader, "servers": [_document(answer) for answer in answers]}))
@@ -65,11 +56,11 @@ def status(*, servers: list[Address], as_json: bool) -> None:
         print_lines(answer.problem for answer in answers if answer.problem)
         if unfinished := unfinished_upgrade(answers):
             click.echo(unfinished)
-    if leader is None:
+    if leader is None or any(answer.excuse == OTHER_CLUSTER for answer in answers):
         raise SystemExit(1)
 
 
-async def ask_cluster(servers: Sequence[Address]) -> list[StatusAnswer]:
+async def ask_cluster(cluster: ClusterOptions) -> list[StatusAnswer]:
     """Ask the given servers, and the other members that they know.
 
     The final status is requested from all at the same moment, after all sessions for it are open: opening a session
@@ -82,27 +73,49 @@ async def ask_cluster(servers: Sequence[Address]) -> list[StatusAnswer]:
         invited = [StatusAnswer(address) for address in addresses]
         answers.extend(invited)
         for answer in invited:
-            nursery.start_soon(_ask, answer, everybody_is_here)
+            nursery.start_soon(_ask, cluster, answer, everybody_is_here)
         for answer in invited:
             await answer.is_here.wait()
 
     async with trio.open_nursery() as nursery:
-        await invite(dict.fromkeys(servers))
-        await invite(members_to_ask(statuses_of(answers), servers))
+        await invite(dict.fromkeys(cluster.addresses))
+        cluster_id = _main_cluster_id(statuses_of(answers))
+        _exclude_other_clusters(answers, cluster_id)
+        await invite(members_to_ask(statuses_of(answers), cluster.addresses))
         everybody_is_here.set()
+    _exclude_other_clusters(answers, cluster_id)
     return answers
 
 
-async def _ask(answer: StatusAnswer, everybody_is_here: trio.Event) -> None:
+def _main_cluster_id(statuses: Sequence[ServerStatus]) -> str | None:
+    """Return the cluster of most servers; in a tie the one with more members, then that of the first server."""
+    servers: Counter[str | None] = Counter(status.cluster_id for status in statuses if status.cluster_id is not None)
+    if not servers:
+        return None
+    return max(statuses, key=lambda status: (servers[status.cluster_id], len(status.members))).cluster_id
+
+
+def _exclude_other_clusters(answers: Iterable[StatusAnswer], cluster_id: str | None) -> None:
+    """Replace each status from another cluster by a problem: its terms, indexes and members cannot be compared."""
+    for answer in answers:
+        if cluster_id is not None and answer.status is not None and answer.status.cluster_id not in (None, cluster_id):
+            answer.problem = (
+                f"{answer.address}: belongs to cluster {answer.status.cluster_id}, not to {cluster_id}; correct"
+                " --servers, or if it should be a member, start it with an empty data directory and --join"
+            )
+            answer.status, answer.excuse = None, OTHER_CLUSTER
+
+
+async def _ask(cluster: ClusterOptions, answer: StatusAnswer, everybody_is_here: trio.Event) -> None:
     try:
-        async with connect(str(answer.address), session_timeout=PATIENCE) as client:
+        async with cluster.at(answer.address).connect(session_timeout=PATIENCE) as client:
             answer.status = await client.status()
             answer.is_here.set()
             await everybody_is_here.wait()
             answer.status = await client.status()
     except OperationTimeout as error:
         answer.problem = str(error)
-        if await is_up(answer.address):
+        if await cluster.is_up(answer.address):
             answer.excuse = "no leader"
     except CoordError as error:
         answer.problem = f"{answer.address}: {error}"

@@ -9,20 +9,18 @@ import click
 import trio
 from rich.console import Console
 
+from coord.cli.cluster import ClusterOptions, connection_options
 from coord.cli.exit_codes import ExitCode, Failure
-from coord.cli.status import any_servers_option
 from coord.tui.app import App, look_once
 from coord.tui.frame import Frame
 from coord.tui.screen import Screen, Sort
 from coord.tui.terminal import Terminal
 from coord.tui.view import ScreenSize, view
-from coord_protocol.address import Address
 
 SVG_TITLE = "coord top"
 
 
 @click.command(name="top")
-@any_servers_option
 @click.option("--once", is_flag=True, help="Print one frame with all rows, and exit.")
 @click.option(
     "--svg", type=click.Path(dir_okay=False, writable=True, path_type=Path),
@@ -39,7 +37,8 @@ SVG_TITLE = "coord top"
     "--sort", type=click.Choice([str(sort) for sort in Sort]), default=str(Sort.WAITING), show_default=True,
     help="Sort order of the list.",
 )  # fmt: skip
-def top(*, servers: list[Address], once: bool, svg: Path | None, interval: float, wanted: str, sort: str) -> None:
+@connection_options
+def top(cluster: ClusterOptions, *, once: bool, svg: Path | None, interval: float, wanted: str, sort: str) -> None:
     """Watch a cluster: locks, leases and their holders, waiting clients, members, rates and events.
 
     Enter opens a lock, / filters, s sorts, p pauses, ? shows help, q quits. Continues when servers die, as long as one
@@ -55,28 +54,27 @@ def top(*, servers: list[Address], once: bool, svg: Path | None, interval: float
     screen = Screen(sort=Sort(sort), filter=wanted, zone=datetime.now().astimezone().tzinfo or UTC)
     frame: Frame | None
     if once:
-        frame = _frame_of_now(servers, interval, screen, console)
+        frame = _frame_of_now(cluster, interval, screen, console)
         if svg is None:
             console.print(frame, end="", crop=False)
     else:
-        frame = _watch(servers, interval, screen, console)
+        frame = _watch(cluster, interval, screen, console)
     if svg is not None and frame is not None:
         _save(frame, svg)
 
 
-def _frame_of_now(servers: list[Address], interval: float, screen: Screen, console: Console) -> Frame:
-    model, problems = trio.run(look_once, servers, interval)
+def _frame_of_now(cluster: ClusterOptions, interval: float, screen: Screen, console: Console) -> Frame:
+    model, problems = trio.run(look_once, cluster, interval)
     if not model.answering:
-        tried = ",".join(map(str, servers))
-        message = "\n".join([f"no server of {tried} answers; name others with --servers", *problems])
+        message = "\n".join([f"no server of {cluster.servers} answers; name others with --servers", *problems])
         raise Failure(message, ExitCode.UNREACHABLE)
     return view(model, screen, ScreenSize(console.width, None))
 
 
-def _watch(servers: list[Address], interval: float, screen: Screen, console: Console) -> Frame | None:
+def _watch(cluster: ClusterOptions, interval: float, screen: Screen, console: Console) -> Frame | None:
     if not (sys.stdin.isatty() and console.is_terminal) or console.is_dumb_terminal:
         raise click.UsageError("coord top needs a terminal for its screen and its keys; --once prints one frame")
-    return trio.run(App(servers, interval, screen, Terminal(console, sys.stdin.fileno())).run)
+    return trio.run(App(cluster, interval, screen, Terminal(console, sys.stdin.fileno())).run)
 
 
 def _save(frame: Frame, path: Path) -> None:

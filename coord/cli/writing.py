@@ -91,7 +91,7 @@ def set_(
     is_flag=True,
     help="Append a sequence number, which increases for each sequential znode with the same parent.",
 )
-@click.option("-e", "--ephemeral", is_flag=True, hidden=True)
+@click.option("-e", "--ephemeral", is_flag=True, help="Delete it when the session ends; only in `coord shell`.")
 @click.option("--container", is_flag=True, help="Delete it some time after its last child.")
 @click.option(
     "--ttl",
@@ -120,7 +120,9 @@ def create(
 
     Exits with 1 if it exists already, or its parent does not.
     """
-    if ephemeral:
+    if ephemeral and (container or ttl is not None):
+        raise click.UsageError("an ephemeral znode ends with its session: give neither --container nor --ttl")
+    if ephemeral and cluster.session is None:
         raise click.UsageError(
             "an ephemeral znode would end with this command. Hold one while something runs with `coord lock`; "
             "programs hold one with coord_client, in a session or under a lease"
@@ -135,6 +137,7 @@ def create(
         lambda client: client.create(
             path,
             data,
+            ephemeral=ephemeral,
             sequence=sequence,
             acl=acl or None,
             make_parents=parents,

@@ -1,20 +1,22 @@
 """Znode paths as arguments: validated, and completed by the shell from the cluster's znodes.
 
-The shell asks on each Tab, so the session lasts at most half a second, and any error only means that there are no
-suggestions.
+The shell asks on each Tab, so a server has half a second to accept the session, and again to answer. Any error only
+means that there are no suggestions.
 """
 
 from collections.abc import Callable
-from typing import Any, Final
+from dataclasses import replace
+from functools import partial
+from typing import Final
 
 import click
-import trio
 from click.shell_completion import CompletionItem
 
-from coord.cli.cluster import DEFAULT_SERVERS
+from coord.cli.cluster import cluster_of
+from coord.cli.exit_codes import Failure
 from coord.cli.parameters import Parsed
-from coord_client import Client, connect
-from coord_protocol.errors import BadArguments, CoordError
+from coord_client import Client
+from coord_protocol.errors import BadArguments
 from coord_protocol.paths import join, validate_path
 
 PATIENCE: Final = 0.5  # seconds
@@ -35,22 +37,11 @@ class ZnodePath(Parsed[str]):
         super().__init__("PATH", parse, BadArguments)
 
     def shell_complete(self, ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:
-        servers = ctx.params.get("servers") or DEFAULT_SERVERS
-        auth = ctx.params.get("auth") or ()
-        return [CompletionItem(path) for path in _ask(servers, auth, incomplete)]
-
-
-def _ask(servers: str, auth: Any, incomplete: str) -> list[str]:
-    async def ask() -> list[str]:
-        with trio.move_on_after(PATIENCE):
-            async with connect(servers, auth=auth, connect_timeout=PATIENCE) as client:
-                return await paths_like(client, incomplete)
-        return []
-
-    try:
-        return trio.run(ask)
-    except (CoordError, OSError):
-        return []
+        try:
+            paths = replace(cluster_of(ctx), timeout=PATIENCE).run(partial(paths_like, incomplete=incomplete))
+        except Failure:
+            return []
+        return [CompletionItem(path) for path in paths]
 
 
 async def paths_like(client: Client, incomplete: str) -> list[str]:

@@ -12,6 +12,8 @@ admits an ACL to the log only within the limits below (`is_admissible`), and eve
 the length of its input. Patterns are possessive (`*+`, `++`): they match each character once.
 """
 
+import base64
+import hashlib
 import ipaddress
 import re
 from collections.abc import Sequence
@@ -196,6 +198,16 @@ def _is_valid_id(scheme: str, name: str) -> bool:
             return _is_distinguished_name(name)
         case _:
             return False
+
+
+def digest_of(credentials: bytes) -> str:
+    """Return the identity that `USER:PASSWORD` has in the scheme `digest`.
+
+    >>> digest_of(b"super:test")
+    'super:D/InIHSb7yEEbrWz8b9l71RjZJU='
+    """
+    name = credentials.split(b":", 1)[0].decode(errors="replace")
+    return f"{name}:{base64.b64encode(hashlib.sha1(credentials).digest()).decode()}"
 
 
 def _is_digest(name: str) -> bool:

@@ -2,7 +2,6 @@
 
 import os
 import signal
-from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -11,17 +10,16 @@ import trio
 from coord.tui.frame import Frame
 from coord.tui.history import SampleHistory
 from coord.tui.model import ClusterView
-from coord.tui.poll import DETAILS_AT_ONCE, ClusterPoller, following
+from coord.tui.poll import DETAILS_AT_ONCE, ClusterPoller, Servers, following
 from coord.tui.screen import Screen, press, rows_of
 from coord.tui.terminal import Terminal
 from coord.tui.view import ScreenSize, view
-from coord_protocol.address import Address
 
 SIGNALS: Final = (signal.SIGWINCH, signal.SIGTSTP, signal.SIGCONT, signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
 class App:
-    def __init__(self, servers: Sequence[Address], interval: float, screen: Screen, terminal: Terminal) -> None:
+    def __init__(self, servers: Servers, interval: float, screen: Screen, terminal: Terminal) -> None:
         """`interval`: seconds from one query of the cluster to the next."""
         self.screen = screen
         self._servers = servers
@@ -100,7 +98,7 @@ class App:
         self._is_new.set()
 
 
-async def look_once(servers: Sequence[Address], interval: float) -> tuple[ClusterView, list[str]]:
+async def look_once(servers: Servers, interval: float) -> tuple[ClusterView, list[str]]:
     """Take two samples, `interval` seconds apart, to know rates. Also return why some servers did not answer."""
     history = SampleHistory()
     async with following(servers) as cluster:

@@ -7,15 +7,14 @@ A server that does not answer within `PATIENCE` is marked as late. The query sta
 for it. The server is queried again after it has answered.
 """
 
-from collections.abc import AsyncIterator, Collection, Iterable, Sequence
-from contextlib import asynccontextmanager
-from typing import Final
+from collections.abc import AsyncIterator, Collection, Iterable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from typing import Any, Final, Protocol
 
 import trio
 
 from coord.tui.model import OWN_NAME, Detail, Sample, ServerAnswer
-from coord_client import Client, connect
-from coord_client.four_letter_words import ask
+from coord_client import Client
 from coord_client.members import members_to_ask
 from coord_protocol.address import Address
 from coord_protocol.errors import ConnectionLost, CoordError, ExtensionUnavailable, SessionExpired
@@ -37,10 +36,24 @@ NOT_COORD: Final = "not coord"
 """The server is a plain ZooKeeper, which has no status request."""
 
 
+class Servers(Protocol):
+    """The given servers with their TLS settings and credentials: `ClusterOptions` of the layer above."""
+
+    @property
+    def addresses(self) -> list[Address]: ...
+
+    def at(self, *addresses: Address) -> "Servers": ...
+
+    def connect(self, **options: Any) -> AbstractAsyncContextManager[Client]: ...
+
+    async def is_up(self, address: Address) -> bool: ...
+
+
 class ServerPoller:
     """One server, with its connection and its last answer."""
 
-    def __init__(self, address: Address) -> None:
+    def __init__(self, servers: Servers, address: Address) -> None:
+        self._servers = servers
         self.address = address
         self.client: Client | None = None
         """Client of the open session, or None."""
@@ -67,8 +80,7 @@ class ServerPoller:
         """Answer queries until stopped or cancelled."""
         while not self._is_stopped:
             try:
-                async with connect(
-                    str(self.address),
+                async with self._servers.at(self.address).connect(
                     session_timeout=SESSION_TIMEOUT,
                     retry_timeout=RETRY_TIMEOUT,
                     connect_timeout=CONNECT_TIMEOUT,
@@ -118,7 +130,7 @@ class ServerPoller:
 
     async def _fail(self, error: CoordError) -> None:
         self.problem = str(error)
-        self._excuse(NO_LEADER if await is_up(self.address) else NO_ANSWER)
+        self._excuse(NO_LEADER if await self._servers.is_up(self.address) else NO_ANSWER)
         self.is_settled = True
 
     def _excuse(self, excuse: str) -> None:
@@ -129,7 +141,7 @@ class ServerPoller:
 
 
 @asynccontextmanager
-async def following(servers: Sequence[Address]) -> AsyncIterator["ClusterPoller"]:
+async def following(servers: Servers) -> AsyncIterator["ClusterPoller"]:
     """Connect to all servers and yield the cluster.
 
     Leaving the scope normally closes the sessions. If it is cancelled, they must expire.
@@ -145,12 +157,13 @@ async def following(servers: Sequence[Address]) -> AsyncIterator["ClusterPoller"
 class ClusterPoller:
     """All known servers, which are queried together; see `following`."""
 
-    def __init__(self, servers: Sequence[Address], nursery: trio.Nursery) -> None:
+    def __init__(self, servers: Servers, nursery: trio.Nursery) -> None:
         """Create the sources. Each runs in a task of `nursery`."""
+        self._servers = servers
         self._nursery = nursery
         self.sources: list[ServerPoller] = []
         self._details: dict[str, Detail] = {}
-        for address in dict.fromkeys(servers):
+        for address in dict.fromkeys(servers.addresses):
             self._add(address)
 
     async def settle(self) -> None:
@@ -182,7 +195,7 @@ class ClusterPoller:
         return [source.problem for source in self.sources if source.problem]
 
     def _add(self, address: Address) -> None:
-        source = ServerPoller(address)
+        source = ServerPoller(self._servers, address)
         self.sources.append(source)
         self._nursery.start_soon(source.run)
 
@@ -202,14 +215,6 @@ class ClusterPoller:
             return (False, 0) if status is None else (status.role is Role.LEADER, status.applied_index)
 
         return sorted((source for source in self.sources if source.is_answering), key=freshness, reverse=True)
-
-
-async def is_up(address: Address) -> bool:
-    """Return whether a server is running. Without a leader it accepts no sessions, but answers four-letter words."""
-    try:
-        return await trio.to_thread.run_sync(ask, str(address), "ruok", PATIENCE, abandon_on_cancel=True) == "imok"
-    except OSError:
-        return False
 
 
 async def _within_patience(

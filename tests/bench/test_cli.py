@@ -50,7 +50,7 @@ def test_bench_fails_after_wrong_answer() -> None:
 @pytest.mark.parametrize(
     ("option", "value", "message"),
     [
-        ("--hosts", "localhost", "'localhost': expected HOST:PORT"),
+        ("--hosts", "local host", "'local host': expected HOST:PORT"),
         ("--hosts", "127.0.0.1:x", "'127.0.0.1:x': expected HOST:PORT"),
         ("--mix", "90/20", "'90/20' is not set, get, sync+get, create, or a share such as 90/10"),
         ("--duration", "7200", "3600"),

@@ -88,3 +88,8 @@ def test_ctrl_c_exits_with_130() -> None:
         raise BaseExceptionGroup("of a nursery", [KeyboardInterrupt()])
 
     assert caught.value.code == 130
+
+
+@pytest.mark.parametrize(("typed", "meant"), [("bakup", "backup"), ("member lst", "list"), ("getAcl", "acl get")])
+def test_unknown_command_gets_suggestion(typed: str, meant: str) -> None:
+    assert f"Did you mean '{meant}'?" in CliRunner().invoke(main, typed).stderr

@@ -10,10 +10,12 @@ from rich.console import Console
 
 from coord.cli.status import StatusAnswer, leader_of, status, table, unfinished_upgrade
 from coord.local.cluster import running
+from coord.local.embedded import embedded
 from coord.local.ports import free_ports
 from coord_protocol.address import Address
 from coord_protocol.status import LevelStatus, MemberStatus, Part, Role
 from tests import statuses
+from tests.cli.commands import Shell
 from tests.cli.processes import coord
 
 CLIENT_ADDRESSES = {1: "a:1", 2: "b:1", 3: ""}
@@ -75,6 +77,15 @@ def test_table_lists_silent_member_known_from_others() -> None:
     rows = rows_of([answer(1), StatusAnswer(Address("b", 1)), StatusAnswer(Address("x", 9), excuse="no leader")])
 
     assert rows[1:] == [["2", "b:1", "no", "answer"], ["?", "x:9", "no", "leader"]]
+
+
+def test_server_of_another_cluster_is_no_leader(coord_address: str) -> None:
+    with embedded() as other:
+        ended = Shell(f"{coord_address},{other.address}").ask("status")
+
+    assert ended.code == 1
+    assert ended.text.count("leader") == 1
+    assert f"{other.address}: belongs to cluster" in ended.text
 
 
 def test_leader_is_that_of_highest_term() -> None:

@@ -13,6 +13,7 @@ import pytest
 import trio
 
 from coord.local.cluster import running
+from coord.local.embedded import embedded
 from coord.local.ports import free_ports
 from tests.cli.commands import PATIENCE, Shell
 
@@ -287,3 +288,47 @@ async def test_watch_reports_gap_after_reconnect(tmp_path: Path) -> None:
             event = await trio.to_thread.run_sync(process.stdout.readline)
             assert event.split()[1:] == [b"CREATED", b"/w"]
             assert process.wait(PATIENCE) == 0
+
+
+def test_missing_path_gets_suggestion(shell: Shell) -> None:
+    shell.ask("create", "-p", "/services/config")
+
+    assert "did you mean /services/config?" in shell.ask("stat", "/services/confg").stderr
+    assert "did you mean /services/new?" in shell.ask("create", "/servces/new").stderr
+    assert "did you mean" not in shell.ask("get", "/services/other").stderr
+
+
+def test_watch_runs_command_for_each_event_although_it_fails(coord_address: str) -> None:
+    shell = Shell(coord_address)
+    command = ("sh", "-c", 'echo "$COORD_EVENT_TYPE $COORD_EVENT_PATH"; exit 7')
+    with shell.on_terminal("watch", "/", "-r", "--initial", "-n3", "--", *command) as terminal:
+        terminal.until_shown("sh ended with 7 after INITIAL /")
+
+        shell.ask("create", "/$(true)")
+        shell.ask("rm", "/$(true)")
+
+        terminal.until_shown("\nCREATED /$(true)")
+        terminal.until_shown("\nDELETED /$(true)")
+        assert terminal.wait() == 0
+    assert shell.ask("watch", "/", "--initial", "--", "/no/such/program").code == 127
+
+
+def test_get_imports_no_large_package(coord_address: str) -> None:
+    """`python -m tests.bench.command_start` measures the time."""
+    ended = Shell(coord_address).coord("get", "/", PYTHONPROFILEIMPORTTIME="1")
+
+    imported = {line.split()[-1] for line in ended.stderr.splitlines()}
+    assert ended.code == 0
+    assert imported & {"click", "trio", "rich", "msgspec", "cattrs", "coord_client.recipes"} == {"click"}
+
+
+def test_digest_makes_super_user() -> None:
+    offline = Shell("")
+    digest = offline.ask("digest", "super", stdin="pä:ss word\n".encode()).text.strip()
+    with embedded(super_digest=digest) as server:
+        shell = Shell(server.address)
+        shell.ask("create", "/closed", "--acl", "world:anyone:c")
+
+        assert shell.ask("get", "/closed", "--auth", "digest:super:pä:ss word").code == 0
+        assert shell.ask("get", "/closed", "--auth", "digest:super:wrong").code == 4
+    assert offline.ask("digest", "super").code == offline.ask("digest", "super:password", stdin=b"x").code == 2

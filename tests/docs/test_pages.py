@@ -20,6 +20,7 @@ from tests.docs.reader import ROOT, Environment, examples_in, installations, run
 
 PAGES = {  # and the pages that say what to install for them
     "README.md": "README.md",
+    "coord/CLI.md": "coord/README.md",
     "coord/README.md": "coord/README.md",
     "coord/SECURITY.md": "coord/README.md",
     "coord/TESTING.md": "README.md",

@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 import trio
 
+from coord.cli.cluster import ClusterOptions
 from coord.local.cluster import LocalCluster, running
 from coord.tui.model import Sample, ServerAnswer
 from coord.tui.poll import LATE, NO_ANSWER, NO_LEADER, NOT_COORD, PATIENCE, ClusterPoller, following
 from coord_client import connect
-from coord_client.host_provider import parse_hosts
 from coord_protocol.address import Address
 from tests.e2e.clusters import PATIENCE as TEST_PATIENCE
 from tests.e2e.clusters import paused
@@ -19,13 +19,9 @@ from tests.e2e.clusters import paused
 pytestmark = pytest.mark.e2e
 
 
-def addresses(hosts: str) -> list[Address]:
-    return parse_hosts(hosts)[0]
-
-
 @asynccontextmanager
 async def asking(hosts: str) -> AsyncIterator[ClusterPoller]:
-    async with following(addresses(hosts)) as cluster:
+    async with following(ClusterOptions(hosts)) as cluster:
         await cluster.settle()
         yield cluster
 

@@ -1,33 +1,19 @@
 """`coord bench`: measure throughput and latency of servers that speak ZooKeeper's protocol."""
 
 import json
-import socket
 from typing import Any
 
 import click
 from rich.console import Console
 from rich.table import Table
 
-from coord.cli.bench.load import LoadError, Measured
+from coord.cli.bench.load import Access, LoadError, Measured
 from coord.cli.bench.scenario import Scenario, run_scenario
 from coord.cli.bench.workloads import is_mix
+from coord.cli.cluster import ClusterOptions, connection_options
 from coord.cli.parameters import Parsed
-from coord_protocol.address import Address
 from coord_protocol.errors import Code, LocalProtocolError
 from coord_protocol.policies import Policy, parse_policy
-
-
-def parse_addresses(text: str) -> list[Address]:
-    """Parse `host:port,host:port`, and resolve the host names."""
-    addresses = []
-    for each in text.split(","):
-        address = Address.parse(each.strip())
-        try:
-            found = socket.getaddrinfo(*address, type=socket.SOCK_STREAM)
-        except OSError as error:
-            raise ValueError(f"{each!r}: {error.strerror}") from None
-        addresses.append(address._replace(host=str(found[0][4][0])))
-    return addresses
 
 
 def parse_mix(text: str) -> str:
@@ -38,11 +24,6 @@ def parse_mix(text: str) -> str:
 
 
 @click.command(name="bench")
-@click.option(
-    "--hosts", type=Parsed("HOST:PORT,…", parse_addresses, LocalProtocolError, ValueError),
-    default="127.0.0.1:2181", show_default=True,
-    help="Servers to load; sessions are spread over them.",
-)  # fmt: skip
 @click.option(
     "--mix", type=Parsed("MIX", parse_mix), default="set", show_default=True,
     help="set, get, sync+get, create, or percent of reads/writes such as 90/10.",
@@ -85,9 +66,10 @@ def parse_mix(text: str) -> str:
     help="Reconnect sessions that lose their connection, to the next server.",
 )  # fmt: skip
 @click.option("--json", "as_json", is_flag=True, help="Print one line of JSON.")
+@connection_options
 def bench(
+    cluster: ClusterOptions,
     *,
-    hosts: list[Address],
     mix: str,
     sessions: int,
     outstanding: int,
@@ -99,14 +81,18 @@ def bench(
     survives_loss: bool,
     as_json: bool,
 ) -> None:
-    """Load servers that speak ZooKeeper's protocol, and measure them.
+    """Load servers that speak ZooKeeper's protocol, and measure them. Sessions are spread over the servers.
 
     Works below a znode of its own, which it removes. Exits with 1 if an answer was wrong: an error, a reply out of
     order, a zxid that went back, or no answer at all.
     """
     scenario = Scenario(mix, sessions, outstanding, size, keys, policy)
+    hosts = cluster.addresses
+    access = Access(cluster.tls, [(scheme, text.encode()) for scheme, text in cluster.auth], cluster.chroot)
     try:
-        measured = run_scenario(hosts, scenario, warmup=warmup, duration=duration, survives_loss=survives_loss)
+        measured = run_scenario(
+            hosts, scenario, warmup=warmup, duration=duration, survives_loss=survives_loss, access=access
+        )
     except LoadError as error:
         raise click.ClickException(str(error)) from None
     if as_json:

@@ -10,6 +10,7 @@ Every reply is checked: its xid must be the next one, its zxid must not be below
 error code is counted.
 
     CONNECTING   the TCP connection is not established yet
+    SECURING     the TLS handshake is under way
     GREETING     the handshake is sent
     READY        requests flow
     WAITING      connection lost; reconnects after `RECONNECT_NS` (only with `survives_loss`)
@@ -19,6 +20,7 @@ import errno
 import os
 import select
 import socket
+import ssl
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterator, Sequence
@@ -31,8 +33,8 @@ from coord.cli.bench.histogram import FINE_BELOW, FINE_SHIFT, Histogram
 from coord.cli.bench.workloads import Template, Workload
 from coord_protocol.address import Address
 from coord_protocol.errors import CoordError
-from coord_protocol.frames import LENGTH, REQUEST_HEADER, frame
-from coord_protocol.requests import ConnectRequest, ConnectResponse, OpCode
+from coord_protocol.frames import AUTH_XID, LENGTH, REQUEST_HEADER, frame
+from coord_protocol.requests import AuthPacket, ConnectRequest, ConnectResponse, OpCode
 
 REPLY = Struct(">iiqi")  # length, xid, zxid, error code
 REPLY_BYTES, unpack_reply, pack_xid = REPLY.size, REPLY.unpack_from, LENGTH.pack
@@ -61,11 +63,31 @@ class LoadError(Exception):
     """The load could not run. The message names the address and the remedy."""
 
 
+@dataclass(frozen=True, slots=True)
+class Access:
+    """Settings of all connections of a scenario."""
+
+    tls: ssl.SSLContext | None = None
+    credentials: Sequence[tuple[str, bytes]] = ()
+    chroot: str = ""
+
+
+ANONYMOUS = Access()
+
+
+def _resolve(address: Address) -> Address:
+    try:
+        return address._replace(host=str(socket.getaddrinfo(*address, type=socket.SOCK_STREAM)[0][4][0]))
+    except (OSError, UnicodeError) as error:
+        raise LoadError(f"cannot resolve {address}: {error}. See --servers") from None
+
+
 class SessionState(Enum):
     CONNECTING = 1
     GREETING = 2
     READY = 3
     WAITING = 4
+    SECURING = 5
 
 
 @dataclass(slots=True, eq=False)
@@ -77,7 +99,7 @@ class LoadSession:
     connection: socket.socket | None = None
     state: SessionState = SessionState.WAITING
     deadline: int = 0
-    """WAITING: when to connect. CONNECTING, GREETING: when to give up. In nanoseconds."""
+    """WAITING: when to connect. Until READY: when to give up. In nanoseconds."""
     session_id: int = 0
     password: bytes = bytes(16)
     zxid: int = 0
@@ -130,9 +152,12 @@ class Load:
         sessions: int,
         outstanding: int,
         survives_loss: bool = False,
+        access: Access = ANONYMOUS,
     ) -> None:
-        """`addresses`: IP addresses, not names, which would be resolved for each connection."""
+        """Resolve the host names, once for all connections. Raises `LoadError`."""
         self._addresses = addresses
+        self._resolved = [_resolve(address) for address in addresses]
+        self._access = access
         self._outstanding = outstanding
         self._survives_loss = survives_loss
         self._sessions = [
@@ -145,7 +170,7 @@ class Load:
         self._by_file: dict[int, LoadSession] = {}
         self._epoll = select.epoll()
         self._starting = 0
-        """Sessions in CONNECTING or GREETING."""
+        """Sessions in CONNECTING, SECURING or GREETING."""
         self._ready = 0
         self._is_issuing = False
         self._last_success = 0
@@ -225,9 +250,13 @@ class Load:
                     if event != select.EPOLLOUT:
                         self._receive(session)
                 elif session.state is SessionState.CONNECTING:
+                    self._on_connected(session)
+                elif session.state is SessionState.SECURING:
                     self._greet(session)
                 else:
                     self._on_greeting(session)
+            except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+                continue  # a TLS record is not complete; epoll reports the socket again
             except (OSError, EOFError) as error:
                 self._on_loss(session, error)
 
@@ -255,7 +284,7 @@ class Load:
                 break
             offset = end
             if xid != awaited:
-                if xid < 0:  # a watch event or a ping reply, not an answer to a request
+                if xid < 0:  # a watch event, or the reply to a ping or to credentials
                     continue
                 self._measured.out_of_order += 1
             awaited += 1
@@ -341,7 +370,7 @@ class Load:
             return
         try:
             sent = session.connection.send(data)
-        except BlockingIOError:
+        except (BlockingIOError, ssl.SSLWantWriteError):
             sent = 0
         if sent < len(data):
             session.unsent = data[sent:]
@@ -378,7 +407,7 @@ class Load:
         return now + RECONNECT_NS // 10
 
     def _connect(self, session: LoadSession, now: int) -> None:
-        family = socket.AF_INET6 if ":" in self._addresses[session.target].host else socket.AF_INET
+        family = socket.AF_INET6 if ":" in self._resolved[session.target].host else socket.AF_INET
         session.connection = socket.socket(family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
         session.connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         session.state = SessionState.CONNECTING
@@ -386,17 +415,30 @@ class Load:
         self._starting += 1
         self._by_file[session.connection.fileno()] = session
         self._epoll.register(session.connection, select.EPOLLIN | select.EPOLLOUT)
-        code = session.connection.connect_ex(self._addresses[session.target])
+        code = session.connection.connect_ex(self._resolved[session.target])
         if code not in {0, errno.EINPROGRESS}:
             raise OSError(code, os.strerror(code))
 
-    def _greet(self, session: LoadSession) -> None:
+    def _on_connected(self, session: LoadSession) -> None:
         assert session.connection is not None
         code = session.connection.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
         if code:
             raise OSError(code, os.strerror(code))
-        session.state = SessionState.GREETING
+        if (tls := self._access.tls) is not None:
+            name = self._addresses[session.target].host
+            session.connection = tls.wrap_socket(
+                session.connection, server_hostname=name, do_handshake_on_connect=False
+            )
+            session.state = SessionState.SECURING
+        self._greet(session)
+
+    def _greet(self, session: LoadSession) -> None:
+        """Continue the TLS handshake, if there is one, and then request the session."""
+        assert session.connection is not None
         self._epoll.modify(session.connection, select.EPOLLIN)
+        if isinstance(session.connection, ssl.SSLSocket):
+            session.connection.do_handshake()  # it waits only for input: its output fits into the empty send buffer
+        session.state = SessionState.GREETING
         hello = ConnectRequest(0, session.zxid, SESSION_TIMEOUT_MS, session.session_id, session.password, False)
         session.connection.send(frame(hello.encode()))
 
@@ -418,6 +460,10 @@ class Load:
         session.state = SessionState.READY
         self._starting -= 1
         self._ready += 1
+        for scheme, secret in self._access.credentials:
+            self._send(
+                session, frame(REQUEST_HEADER.pack(AUTH_XID, OpCode.AUTH) + AuthPacket(0, scheme, secret).encode())
+            )
         if self._is_issuing:
             self._issue(session, self._outstanding)
 
@@ -430,7 +476,7 @@ class Load:
         if not self._survives_loss:
             raise LoadError(self._explain(session, error)) from None
         if session.connection is not None:
-            del self._by_file[session.connection.fileno()]
+            self._by_file.pop(session.connection.fileno(), None)  # -1 if `wrap_socket` has failed
             session.connection.close()
             session.connection = None
         if session.state is SessionState.READY:
@@ -461,7 +507,7 @@ class Load:
                 f"no session at {address}: {why}. Has the ensemble a quorum (echo srvr | nc HOST PORT),"
                 f" and does the server allow {len(self._sessions)} connections from one address?"
             )
-        return f"cannot connect to {address}: {why}. Is a server listening there? See --hosts"
+        return f"cannot connect to {address}: {why}. Is a server listening there? See --servers"
 
     def _say_goodbye(self) -> None:
         """Close the sessions, so that the servers need not wait for them to expire. Best effort."""

@@ -3,7 +3,6 @@ connection."""
 
 import resource
 import secrets
-import socket
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -11,7 +10,9 @@ from dataclasses import dataclass
 from itertools import islice
 
 from coord.cli.bench.load import (
+    ANONYMOUS,
     SESSION_TIMEOUT_MS,
+    Access,
     Action,
     Load,
     LoadError,
@@ -21,10 +22,11 @@ from coord.cli.bench.load import (
 )
 from coord.cli.bench.workloads import build, child_path, create_request, key_path, parent_path
 from coord_client.connection import Connection, Fate, Hello, Phase, Request
+from coord_client.four_letter_words import open_socket
 from coord_protocol.address import Address
 from coord_protocol.errors import Code
 from coord_protocol.policies import POLICY_PATH, Policy, policy_path
-from coord_protocol.requests import DeleteRequest, OpCode
+from coord_protocol.requests import AuthPacket, DeleteRequest, OpCode
 
 SPARE_FILES = 64  # file descriptors for everything but sessions
 PATIENCE = 30.0  # seconds without any reply
@@ -54,10 +56,11 @@ def run_scenario(
     survives_loss: bool = False,
     meter: Meter = nothing,
     actions: Sequence[Action] = (),
+    access: Access = ANONYMOUS,
 ) -> Measured:
     """Run a scenario. `warmup`, `meter` and `actions` are those of `Load.run`. Raises `LoadError`."""
     _allow_files(scenario.sessions + SPARE_FILES)
-    root = f"/coord-bench-{secrets.token_hex(4)}"
+    root = f"{access.chroot}/coord-bench-{secrets.token_hex(4)}"
     value = bytes(97 + number * 7 % 26 for number in range(scenario.size))  # letters, not all the same
     workload = build(scenario.mix, root, scenario.keys, value)
     load = Load(
@@ -66,6 +69,7 @@ def run_scenario(
         sessions=scenario.sessions,
         outstanding=scenario.outstanding,
         survives_loss=survives_loss,
+        access=access,
     )
     is_creating = scenario.mix == "create"
     if is_creating:
@@ -73,9 +77,9 @@ def run_scenario(
     else:
         children = [key_path(root, key) for key in range(scenario.keys)]
     with (
-        temporary_znodes(addresses, [root], b""),
-        temporary_policy(addresses, root, scenario.policy),
-        temporary_znodes(addresses, children, value) as grown,
+        temporary_znodes(addresses, access, [root], b""),
+        temporary_policy(addresses, access, root, scenario.policy),
+        temporary_znodes(addresses, access, children, value) as grown,
     ):
         try:
             return load.run(warmup, duration, meter, actions)
@@ -102,14 +106,15 @@ def _allow_files(needed: int) -> None:
 class ZnodeFixture:
     """Creates and deletes many znodes over its own connection and session."""
 
-    def __init__(self, address: Address, patience: float) -> None:
+    def __init__(self, address: Address, patience: float, access: Access) -> None:
         """Open a session. Raises OSError if that fails."""
         self._connection = Connection(Hello(SESSION_TIMEOUT_MS / 1000), time.monotonic())
-        self._socket = socket.create_connection(address, patience)
+        self._socket = open_socket(address, patience, access.tls)
         try:
             self._socket.sendall(self._connection.take_bytes())
             while self._connection.phase is Phase.HANDSHAKE:
                 self._receive()
+            self.ask(OpCode.AUTH, (AuthPacket(0, *each).encode() for each in access.credentials), allowed={Code.OK})
         except BaseException:
             self._socket.close()
             raise
@@ -154,7 +159,9 @@ class ZnodeFixture:
 
 
 @contextmanager
-def temporary_znodes(addresses: Sequence[Address], paths: Sequence[str], data: bytes) -> Iterator[list[str]]:
+def temporary_znodes(
+    addresses: Sequence[Address], access: Access, paths: Sequence[str], data: bytes
+) -> Iterator[list[str]]:
     """Create the znodes `paths`, parents first, and delete them at the end.
 
     Yields a list to which the caller adds the paths of znodes that were created meanwhile; they are deleted first.
@@ -162,11 +169,11 @@ def temporary_znodes(addresses: Sequence[Address], paths: Sequence[str], data: b
     grown: list[str] = []
 
     def cleanup() -> None:
-        with znode_fixture(addresses) as last:
+        with znode_fixture(addresses, access=access) as last:
             last.delete(grown)
             last.delete(reversed(paths))
 
-    with znode_fixture(addresses) as first:  # not kept open: its session would expire during a long load
+    with znode_fixture(addresses, access=access) as first:  # not kept open: its session would expire during a long load
         first.create(paths, data)
     try:
         yield grown
@@ -178,21 +185,23 @@ def temporary_znodes(addresses: Sequence[Address], paths: Sequence[str], data: b
 
 
 @contextmanager
-def temporary_policy(addresses: Sequence[Address], root: str, policy: Policy | None) -> Iterator[None]:
+def temporary_policy(addresses: Sequence[Address], access: Access, root: str, policy: Policy | None) -> Iterator[None]:
     """Set the policy of the subtree `root`, if there is one, and remove it at the end."""
     if policy is None:
         yield
         return
-    with znode_fixture(addresses) as first:
+    with znode_fixture(addresses, access=access) as first:
         first.ask(OpCode.CREATE, [create_request(POLICY_PATH, b"")], allowed={Code.OK, Code.NODE_EXISTS})
-    with temporary_znodes(addresses, [policy_path(root)], str(policy).encode()):
+    with temporary_znodes(addresses, access, [policy_path(root)], str(policy).encode()):
         yield
 
 
 @contextmanager
-def znode_fixture(addresses: Sequence[Address], patience: float = PATIENCE) -> Iterator[ZnodeFixture]:
+def znode_fixture(
+    addresses: Sequence[Address], patience: float = PATIENCE, access: Access = ANONYMOUS
+) -> Iterator[ZnodeFixture]:
     """Connect to the first server that answers. Raises `LoadError` with all addresses if none does."""
-    found = _find(addresses, patience)
+    found = _find(addresses, patience, access)
     try:
         yield found
     except OSError as error:
@@ -201,11 +210,11 @@ def znode_fixture(addresses: Sequence[Address], patience: float = PATIENCE) -> I
         found.close()
 
 
-def _find(addresses: Sequence[Address], patience: float) -> ZnodeFixture:
+def _find(addresses: Sequence[Address], patience: float, access: Access) -> ZnodeFixture:
     failures = []
     for address in addresses:
         try:
-            return ZnodeFixture(address, patience)
+            return ZnodeFixture(address, patience, access)
         except OSError as error:
             failures.append(f"{address}: {error}")
     raise LoadError(f"no server answers ({'; '.join(failures)}). Are they up, and have they a quorum?")

@@ -8,13 +8,12 @@ from typing import Final
 import click
 import trio
 
-from coord.cli.cluster import DEFAULT_SERVERS, server_list
+from coord.cli.cluster import ClusterOptions, connection_options
 from coord.cli.doctor.configuration import check_configuration
 from coord.cli.doctor.findings import Finding, Verdict
 from coord.cli.doctor.machine import check_data, check_machine
 from coord.cli.doctor.servers import check_servers, probe_cluster
 from coord.cli.exit_codes import ExitCode, errors_as_exit_codes
-from coord_client.host_provider import parse_hosts
 from coord_protocol.printable import printable
 
 WORDS: Final = {Verdict.OK: "ok", Verdict.UNKNOWN: "?", Verdict.WARN: "warn", Verdict.BAD: "BAD"}
@@ -22,10 +21,6 @@ COLOURS: Final = {Verdict.OK: "green", Verdict.UNKNOWN: "white", Verdict.WARN: "
 
 
 @click.command()
-@click.option(
-    "--servers", type=server_list, envvar="COORD_SERVERS", show_envvar=True,
-    help=f"Servers to check, and the members they know.  [default: {DEFAULT_SERVERS}; none with --config or --data]",
-)  # fmt: skip
 @click.option(
     "--config",
     type=click.Path(path_type=Path),
@@ -35,12 +30,13 @@ COLOURS: Final = {Verdict.OK: "green", Verdict.UNKNOWN: "white", Verdict.WARN: "
     "--data", type=click.Path(path_type=Path), help="Check this existing or future data directory of a server."
 )
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
-def doctor(*, servers: str | None, config: Path | None, data: Path | None, as_json: bool) -> None:
+@connection_options
+def doctor(cluster: ClusterOptions, *, config: Path | None, data: Path | None, as_json: bool) -> None:
     """Check a cluster from here, or a machine on which a server is to run, and suggest remedies.
 
-    Checks of the servers: reachability, leader, versions, lag, disks, clocks. Checks of this machine: Python and its
-    limits; with --config, the configuration file; with --data, the directory, in which 400 writes of 4 KiB are synced
-    and then removed.
+    Checks of the servers: reachability, TLS, leader, versions, lag, disks, clocks. Checks of this machine: Python and
+    its limits; with --config, the configuration file; with --data, the directory, in which 400 writes of 4 KiB are
+    synced and then removed. With these two options, servers are checked only if --servers or --profile names them.
 
     Exits with 1 if any finding is BAD; a warning does not change the exit code.
     """
@@ -52,11 +48,10 @@ def doctor(*, servers: str | None, config: Path | None, data: Path | None, as_js
             data = settings.data
     if data is not None:
         findings += check_data(data)
-    if servers is None and config is None and data is None:
-        servers = DEFAULT_SERVERS
-    if servers is not None:
+    given = click.get_current_context().params
+    if given["servers"] or given["profile"] or (config is None and data is None):
         with errors_as_exit_codes():
-            probes = trio.run(probe_cluster, parse_hosts(servers)[0])
+            probes = trio.run(probe_cluster, cluster)
         findings += check_servers(probes)
     worst = max(finding.verdict for finding in findings)
     if as_json:

@@ -4,17 +4,19 @@ import statistics
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final
 
 import trio
 
+from coord.cli.cluster import ClusterOptions
 from coord.cli.doctor.configuration import check_voters
 from coord.cli.doctor.findings import Finding, bad, ok, unknown, warn
+from coord.cli.doctor.handshake import check_handshake
 from coord.cli.doctor.machine import judge_syncs
 from coord.cli.side_by_side import for_each
 from coord.version import __version__
-from coord_client import Client, connect
-from coord_client.four_letter_words import monitor
+from coord_client import Client
 from coord_client.members import members_to_ask
 from coord_protocol.address import Address
 from coord_protocol.errors import CoordError, ExtensionUnavailable
@@ -37,6 +39,9 @@ class Probe:
     problem: str = ""
     """Why no session could be opened."""
 
+    tls_problem: Finding | None = None
+    """The TLS setting that prevents a connection."""
+
     is_listening: bool = False
     words: dict[str, str] = field(default_factory=dict)
     """Output of `mntr`; empty if the server does not answer it."""
@@ -56,12 +61,12 @@ class Probe:
         return f"ZooKeeper {told.partition('-')[0]}" if told else None
 
 
-async def probe_cluster(servers: Sequence[Address]) -> list[Probe]:
+async def probe_cluster(cluster: ClusterOptions) -> list[Probe]:
     """Probe the given servers and the members that they know of."""
-    probes = {address: Probe(address) for address in servers}
-    await for_each(list(probes.values()), _probe)
+    probes = {address: Probe(address) for address in cluster.addresses}
+    await for_each(list(probes.values()), partial(_probe, cluster))
     others = [Probe(address) for address in members_to_ask(_members(probes.values()).values(), probes)]
-    await for_each(others, _probe)
+    await for_each(others, partial(_probe, cluster))
     return [*probes.values(), *others]
 
 
@@ -69,16 +74,20 @@ def _members(probes: Iterable[Probe]) -> dict[int, ServerStatus]:
     return {probe.status.member: probe.status for probe in probes if probe.status is not None}
 
 
-async def _probe(probe: Probe) -> None:
+async def _probe(cluster: ClusterOptions, probe: Probe) -> None:
     try:
-        server = str(probe.address)
-        probe.words = await trio.to_thread.run_sync(monitor, server, PATIENCE, abandon_on_cancel=True)
+        probe.words = await cluster.monitor(probe.address, PATIENCE)
     except OSError as error:
         probe.problem = f"it does not accept connections: {error}"
+    if not probe.words:
+        probe.tls_problem = await trio.to_thread.run_sync(
+            check_handshake, probe.address, cluster.tls, PATIENCE, abandon_on_cancel=True
+        )
+    if probe.problem or probe.tls_problem:
         return
     probe.is_listening = True
     try:
-        async with connect(str(probe.address), session_timeout=2 * PATIENCE, connect_timeout=PATIENCE) as client:
+        async with cluster.at(probe.address).connect(session_timeout=2 * PATIENCE, connect_timeout=PATIENCE) as client:
             probe.round_trip = await _round_trip(client)
             with trio.fail_after(PATIENCE):
                 before = time.time()
@@ -129,7 +138,9 @@ def check_servers(probes: Sequence[Probe]) -> Iterator[Finding]:
 def _check_reachability(probes: Sequence[Probe]) -> Iterator[Finding]:
     for probe in probes:
         check = f"server {probe.address}"
-        if not probe.is_listening:
+        if probe.tls_problem is not None:
+            yield probe.tls_problem
+        elif not probe.is_listening:
             yield bad(check, probe.problem, "start it, or see whether a firewall is between")
         elif probe.problem:
             yield bad(

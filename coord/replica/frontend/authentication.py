@@ -7,7 +7,6 @@ sends them again on its next one.
 """
 
 import base64
-import hashlib
 from collections.abc import Callable
 
 from coord.replica.config import ReplicaConfig
@@ -16,7 +15,7 @@ from coord.replica.frontend.connection import BODY, Connection, Phase, Slot
 from coord.replica.frontend.connections import Connections
 from coord.replica.frontend.replies import ReplyQueue
 from coord.tree import commands
-from coord.tree.acl import SUPER, Identity
+from coord.tree.acl import SUPER, Identity, digest_of
 from coord.tree.leases import MAX_IDENTITIES, MAX_SESSIONS_BYTES
 from coord.tree.machine import Machine, Outcome
 from coord.tree.outcomes import QUOTA_EXCEEDED
@@ -47,10 +46,7 @@ class Authentication:
         knows them."""
         request = AuthPacket.decode(frame, BODY)
         if request.scheme == "digest":
-            credentials = request.auth or b""
-            name = credentials.split(b":", 1)[0].decode(errors="replace")
-            digest = base64.b64encode(hashlib.sha1(credentials).digest()).decode()
-            identities = [("digest", f"{name}:{digest}")]
+            identities = [("digest", digest_of(request.auth or b""))]
             if self._super_digest and identities[0][1] == self._super_digest:
                 identities.insert(0, SUPER)
                 connection.is_operator = True

@@ -1,0 +1,150 @@
+"""`coord shell`: run the other commands in one session, typed or from a script.
+
+The commands are the same objects as outside of the shell. They find the shell's `ClusterOptions` in their click
+context. The session lives on an event loop in a second thread, so it sends heartbeats while the prompt waits.
+"""
+
+import os
+import shlex
+import sys
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import IO, Final
+
+import click
+from anyio.from_thread import start_blocking_portal
+
+from coord.cli import COMMANDS, SECTIONS, LazyGroup
+from coord.cli.cluster import ClusterOptions, SharedSession, cluster_options
+from coord.cli.completion import answer
+from coord.cli.exit_codes import ExitCode, Failure, errors_as_exit_codes
+
+PROMPT: Final = "coord> "
+HISTORY_LINES: Final = 1000
+ENDINGS: Final = ("exit", "quit")
+# The other commands fork, take over signals or the terminal, or use no cluster.
+OFFERED: Final = (*SECTIONS["Look and change"], "status", "member", "snapshot", "backup", "prove", "exit-codes")
+
+
+class ShellCommands(LazyGroup):
+    """The commands that run inside the shell."""
+
+    def list_commands(self, ctx: click.Context) -> list[str]:
+        return list(OFFERED)
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        if cmd_name in COMMANDS and cmd_name not in OFFERED:
+            raise Failure(f"{cmd_name} needs its own process: run `coord {cmd_name}` outside", ExitCode.USAGE)
+        return super().get_command(ctx, cmd_name)
+
+
+@click.command()
+@click.argument("script", type=click.File("rb"), required=False)
+@cluster_options
+def shell(cluster: ClusterOptions, *, script: IO[bytes] | None) -> None:
+    """Run commands such as ls, get and set in one session: typed at a prompt, or from SCRIPT or stdin.
+
+    Each line is one command without the word `coord`, quoted as in sh; nothing is expanded. Lines that begin with # are
+    ignored. `create -e` creates an ephemeral znode, which is deleted when the shell ends.
+
+    At the prompt, Tab completes commands, options and paths, Ctrl-C stops a command, and Ctrl-D or `exit` ends the
+    shell. The history is kept in ~/.local/state/coord/history, except for lines that begin with a space.
+
+    A script stops at the first command that fails, and the shell exits with the code of that command.
+    """
+    with (
+        errors_as_exit_codes(),
+        start_blocking_portal("trio") as portal,
+        portal.wrap_async_context_manager(
+            cluster.connect(name="coord shell", connect_timeout=cluster.timeout)
+        ) as client,
+    ):
+        shared = replace(cluster, session=SharedSession(portal, client))
+        commands = ShellCommands(
+            help="`help COMMAND` explains a command, `exit` ends the shell.",
+            context_settings={"obj": shared, "help_option_names": ["-h", "--help"]},
+        )
+        if script is None and sys.stdin.isatty():
+            _run_prompt(commands)
+            return
+        code = _run_script(commands, script or sys.stdin.buffer)
+    raise SystemExit(code)
+
+
+def _run_script(commands: click.Group, script: IO[bytes]) -> int:
+    for number, line in enumerate(map(os.fsdecode, script), start=1):
+        if line.strip() in ENDINGS:
+            break
+        if code := _run_line(commands, line):
+            click.echo(f"the script stopped at line {number}", err=True)
+            return code
+    return ExitCode.DONE
+
+
+def _run_prompt(commands: click.Group) -> None:
+    import readline  # noqa: PLC0415  (the import may write to the terminal, and scripts do not need it)
+
+    candidates: list[str] = []
+
+    def complete(word: str, index: int) -> str | None:
+        if index == 0:
+            line = readline.get_line_buffer()[: readline.get_endidx()]
+            found = answer(commands, "bash", [f"coord {line}", word]).split("\n")[1:]
+            candidates[:] = [f"{found[0]} "] if len(found) == 1 else found
+        return candidates[index] if index < len(candidates) else None
+
+    readline.set_completer(complete)
+    readline.set_completer_delims(" ")
+    readline.parse_and_bind("bind ^I rl_complete" if "libedit" in (readline.__doc__ or "") else "tab: complete")
+    readline.set_auto_history(False)
+    readline.set_history_length(HISTORY_LINES)
+    history = Path(os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state"), "coord", "history")
+    with suppress(OSError):  # the shell also works without a home directory
+        history.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        readline.read_history_file(history)
+    while True:
+        try:
+            line = input(PROMPT)
+            if line.strip() in ENDINGS:
+                return
+            if line[:1].strip():
+                readline.add_history(line)
+                with suppress(OSError):
+                    readline.write_history_file(history)
+            _run_line(commands, line)
+        except UnicodeDecodeError:
+            click.echo("Error: the line is not valid text; write binary data with --file", err=True)
+        except KeyboardInterrupt:
+            click.echo()
+        except EOFError:
+            click.echo()
+            return
+
+
+def _run_line(commands: click.Group, line: str) -> int:
+    """Run one command, which prints its own errors. Return its exit code."""
+    try:
+        if words := _split(line):
+            commands.main([*words[1:], "--help"] if words[0] == "help" else words, prog_name="coord")
+    except Failure as failure:
+        failure.show()
+        return failure.exit_code
+    except SystemExit as ended:
+        return int(ended.code or 0)
+    return ExitCode.DONE
+
+
+def _split(line: str) -> list[str]:
+    # Not the comments of shlex: they would cut the value `a#b`.
+    if line.lstrip().startswith("#"):
+        return []
+    if "\0" in line:
+        raise Failure("the line contains a NUL byte; write binary data with --file", ExitCode.USAGE)
+    try:
+        words = shlex.split(line)
+    except ValueError as error:
+        raise Failure(f"{str(error).lower()}: a command must end on its line", ExitCode.USAGE) from None
+    if "-" in words or "--file=-" in words:
+        raise Failure("commands in the shell cannot read stdin; give a value, or --file FILE", ExitCode.USAGE)
+    return words

@@ -1,0 +1,28 @@
+"""Suggestions for mistyped znode paths."""
+
+from contextlib import suppress
+from difflib import get_close_matches
+from typing import Final
+
+import anyio
+
+from coord_client import Client
+from coord_protocol.errors import CoordError
+from coord_protocol.paths import join, parent_of
+
+PATIENCE: Final = 2.0  # seconds by which a suggestion may delay the error
+MAX_CHILDREN: Final = 1000  # a typing error must not cost the server a long listing
+
+
+async def similar_path(client: Client, path: str) -> str | None:
+    """Return `path` with its first missing name replaced by a similar one that exists, or None."""
+    with anyio.move_on_after(PATIENCE), suppress(CoordError):
+        parent = path
+        while (stat := await client.exists(parent)) is None and parent != "/":
+            parent = parent_of(parent)
+        if stat is None or parent == path or stat.num_children > MAX_CHILDREN:
+            return None
+        name, slash, rest = path.removeprefix(parent).lstrip("/").partition("/")
+        if similar := get_close_matches(name, await client.get_children(parent), n=1):
+            return join(parent, similar[0]) + slash + rest
+    return None

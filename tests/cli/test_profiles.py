@@ -1,0 +1,71 @@
+"""Profiles, and their precedence with variables and options."""
+
+from pathlib import Path
+
+import click
+import pytest
+from click.testing import CliRunner, Result
+
+from coord.cli.cluster import ClusterOptions, connection_options
+
+PROFILES = b"""
+default = {servers = "a,b", auth = "digest:first"}
+other = {servers = "c", auth = ["digest:second one"]}
+"""
+
+
+@click.command()
+@connection_options
+def show(cluster: ClusterOptions) -> None:
+    click.echo(" ".join([cluster.servers, *(secret for _, secret in cluster.auth)]), nl=False)
+
+
+def run(directory: Path, profiles: bytes, line: str, mode: int = 0o600) -> Result:
+    """Run `show`. `line` has variables and options."""
+    (directory / "coord.toml").write_bytes(profiles)
+    (directory / "coord.toml").chmod(mode)
+    variables = dict(word.split("=") for word in line.split() if "=" in word)
+    options = [word for word in line.split() if "=" not in word]
+    return CliRunner().invoke(show, options, env={"XDG_CONFIG_HOME": str(directory), **variables})
+
+
+@pytest.mark.parametrize(
+    ("line", "expected"),
+    [
+        ("", "a,b first"),
+        ("--servers b:2181/app", "b:2181/app first"),
+        ("--servers a,x", "a,x"),
+        ("COORD_SERVERS=x", "x"),
+        ("COORD_SERVERS=x --servers y", "y"),
+        ("COORD_PROFILE=other", "c second one"),
+        ("COORD_PROFILE=other COORD_AUTH=digest:third", "c third"),
+        ("COORD_SERVERS=x COORD_AUTH=digest:third --profile other", "c second one"),
+        ("--profile other --servers y", "y second one"),
+    ],
+)
+def test_precedence(tmp_path: Path, line: str, expected: str) -> None:
+    assert run(tmp_path, PROFILES, line).output == expected
+
+
+@pytest.mark.parametrize(
+    ("profiles", "message"),
+    [
+        (PROFILES, "no profile [p]; it has: default, other"),
+        (b"[p", "invalid TOML"),
+        (b"\xff", "invalid TOML"),
+        (b"servers = 'a'", "servers is outside of a profile"),
+        (b"p.tls-ca = 'ca.pem'", "p.tls-ca: unknown key"),
+        (b"p.tls_ca = true", "p.tls_ca: expected a text"),
+        (b"p.servers = 'a:b'", "p.servers: 'a:b': expected HOST:PORT"),
+        (b"p.auth = ['secret']", "p.auth: expected SCHEME:CREDENTIALS"),
+    ],
+)
+def test_error_names_file_and_key(tmp_path: Path, profiles: bytes, message: str) -> None:
+    result = run(tmp_path, profiles, "--profile p")
+
+    assert result.exit_code == 2
+    assert f"coord.toml: {message}" in result.stderr
+
+
+def test_readable_credentials_cause_warning(tmp_path: Path) -> None:
+    assert "chmod 600" in run(tmp_path, PROFILES, "", mode=0o644).stderr

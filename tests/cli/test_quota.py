@@ -1,0 +1,43 @@
+"""`coord quota`."""
+
+import pytest
+
+from tests.cli.commands import Shell
+
+pytestmark = pytest.mark.e2e
+
+
+def test_maximum_holds_until_it_is_replaced_or_cleared(coord_address: str) -> None:
+    ask = Shell(coord_address).ask
+    ask("create", "-p", "/a/b", "four")
+
+    ask("quota", "set", "/a", "--max-znodes=2")
+    assert ask("create", "/a/c").code == 1
+    ask("quota", "set", "/a", "--max-bytes=5")
+    assert (ask("create", "/a/c").code, ask("set", "/a/c", "long").code) == (0, 1)
+    ask("quota", "set", "/a/b", "--warn-znodes=7")
+    ask("quota", "clear", "/a")
+    assert ask("set", "/a/c", "long").code == 0
+    assert ask("quota", "list").text.split()[-7:] == ["/a/b", "1", "7", "-", "4", "-", "-"]
+
+
+@pytest.mark.parametrize("server", ["coord", "zookeeper"])
+def test_quota_is_counted_and_leaves_no_znodes(server: str, request: pytest.FixtureRequest) -> None:
+    ask = Shell(request.getfixturevalue(f"{server}_address")).ask
+    ask("create", "-p", "/limited/a/b", "four")
+
+    ask("quota", "set", "/limited/a", "--warn-znodes=5", "--max-znodes=6", "--warn-bytes=7", "--max-bytes=8")
+
+    assert ["/limited/a", 2, 5, 6, 4, 7, 8] in [list(row.values()) for row in ask("quota", "list", "--json").document]
+    assert [ask("quota", "clear", "/limited/a").code for _ in range(2)] == [0, 1]
+    assert "limited" not in ask("ls", "/zookeeper/quota").lines
+
+
+def test_quota_without_effect_or_permission_is_refused(coord_address: str) -> None:
+    ask = Shell(coord_address).ask
+    ask("create", "/theirs", "--acl", "world:anyone:r")
+    codes = {"/": 2, "/zookeeper/quota": 2, "/a/zookeeper_limits": 2, "/missing": 1, "/theirs": 4}
+
+    assert {path: ask("quota", "set", path, "--max-znodes=1").code for path in codes} == codes
+    assert ask("quota", "set", "/theirs").code == 2
+    assert Shell(f"{coord_address}/theirs").ask("quota", "list").code == 2

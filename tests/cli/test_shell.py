@@ -1,0 +1,74 @@
+"""`coord shell` with scripts and at a terminal."""
+
+from pathlib import Path
+
+import pytest
+
+from tests.cli.commands import Shell
+
+pytestmark = pytest.mark.e2e
+
+
+def test_script_runs_in_one_session(coord_address: str) -> None:
+    shell = Shell(coord_address)
+    script = b"# it's a comment\n\ncreate -e '/a b' x#y\nget /a\\ b\nsession list --json\nexit\nls\n"
+
+    ended = shell.ask("shell", stdin=script)
+
+    assert (ended.code, ended.lines) == (0, ["/a b", "x#y", "[]"])
+    assert shell.ask("ls").lines == ["zookeeper"]
+
+
+@pytest.mark.parametrize(
+    ("line", "code", "message"),
+    [
+        ("get /zookeper", 1, "did you mean /zookeeper?"),
+        ("craete /a", 2, "'create'"),
+        ("get '/a", 2, "no closing quotation"),
+        ("get /\0", 2, "NUL"),
+        ("create /a -", 2, "cannot read stdin"),
+        ("ls --servers elsewhere", 2, "give --servers to `coord shell`"),
+        ("lock /a -- true", 2, "needs its own process"),
+    ],
+)
+def test_script_stops_at_failure(coord_address: str, tmp_path: Path, line: str, code: int, message: str) -> None:
+    (tmp_path / "script").write_text(f"ls\n{line}\ncreate /later\n")
+
+    ended = Shell(coord_address).ask("shell", str(tmp_path / "script"))
+
+    assert (ended.code, ended.lines) == (code, ["zookeeper"])
+    assert message in ended.stderr
+    assert "line 2" in ended.stderr
+
+
+def test_shell_without_server_exits_with_3() -> None:
+    assert Shell("127.0.0.1:1").ask("shell", "--timeout=0.05").code == 3
+
+
+def test_prompt_has_history_and_completion_and_survives_ctrl_c(
+    coord_address: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    shell = Shell(coord_address)
+    with shell.on_terminal("shell") as terminal:
+        for keys, shown in [
+            (" create -e '/a b' secret\n", "\n/a b"),
+            ("get /none\n", "no such znode"),
+            ("watch /\n", "watching /"),
+            ("ge\t/a\t\n", "secret"),
+            ("help\n", "Look and change"),
+        ]:
+            terminal.until_shown("coord> ")
+            terminal.type(keys)
+            terminal.until_shown(shown)
+            if keys.startswith("watch"):
+                terminal.type("\x03")
+        terminal.until_shown("coord> ")
+        terminal.type("\x04")
+        assert terminal.wait() == 0
+
+    with shell.on_terminal("shell") as terminal:
+        terminal.until_shown("coord> ")
+        terminal.type("\x10\n")  # Ctrl-P
+        terminal.until_shown("Look and change")
+    assert "secret" not in (tmp_path / "coord" / "history").read_text()

@@ -1,0 +1,206 @@
+"""TLS in all commands, and the findings of `coord doctor` about it."""
+
+import re
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+import click
+import pytest
+
+import coord
+from coord.cli import main, znode_paths
+from coord.local.embedded import Embedding
+from coord.local.ports import free_ports
+from coord.server.settings import Settings, TlsSettings
+from coord_client.sync import connect
+from coord_protocol.address import Address
+from tests.certificates import Authority, Papers
+from tests.cli.commands import PATIENCE, Shell
+
+pytestmark = pytest.mark.e2e
+
+WITHOUT_CLUSTER = {
+    *("serve", "dev", "demo", "tour", "sim"),  # they start their own servers
+    *("restore", "recover", "verify", "repair", "skip", "import", "digest", "completion", "exit-codes"),
+}
+ARGUMENTS = {
+    "top": "--once --interval 0.1",
+    "member add": "1 127.0.0.1:1 --no-wait",
+    "member remove": "9",
+    "member replace": "8 9 127.0.0.1:1",
+    "member move": "9 127.0.0.1:1",
+    "member transfer": "1",
+    "backup": "saved",
+    "set": "/a value",
+    "put": "/a value",
+    "acl set": "/a world:anyone:cdrwa",
+    "policy set": "/a reads=any",
+    "quota set": "/a --max-znodes 9",
+    "watch": "/a --initial --count 1",
+    "lease show": "9999",
+    "lease revoke": "9999",
+    "session close": "9999",
+    "lock": "/lock -- true",
+    "elect": "/lock --once -- true",
+    "once": "/once --every 60 -- true",
+    "bench": "--sessions 2 --keys 2 --duration 0.1 --warmup 0",
+}
+"""Arguments of the commands that need more than a path."""
+
+
+@dataclass(frozen=True)
+class Secured:
+    """A server that accepts only TLS with client certificates."""
+
+    shell: Shell
+    authority: Authority
+    papers: Papers
+
+    @property
+    def options(self) -> list[str]:
+        return [f"--tls-ca={self.authority.pem}", f"--tls-cert={self.papers.cert}", f"--tls-key={self.papers.key}"]
+
+
+@contextmanager
+def serving(directory: Path, days: int = 365) -> Iterator[Secured]:
+    authority = Authority(directory)
+    own = authority.issue("127.0.0.1", days=days)
+    tls = TlsSettings(ca=authority.pem, cert=own.cert, key=own.key, required=True)
+    with Embedding(Settings(client=Address("127.0.0.1", free_ports(1)[0]), tls=tls), in_memory=True) as server:
+        yield Secured(Shell(server.address), authority, authority.issue("alice"))
+
+
+@pytest.fixture(scope="module")
+def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Secured]:
+    with serving(tmp_path_factory.mktemp("tls")) as served:
+        yield served
+
+
+def commands_of(group: click.Group) -> Iterator[tuple[str, click.Command]]:
+    context = click.Context(group)
+    for name in group.list_commands(context):
+        if group is main and name in WITHOUT_CLUSTER:
+            continue
+        command = group.get_command(context, name)
+        assert command is not None
+        if isinstance(command, click.Group):
+            yield from ((f"{name} {inner}", each) for inner, each in commands_of(command))
+        else:
+            yield name, command
+
+
+def test_every_command_opens_its_sessions_with_tls(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    """A new command is tested, too, unless it is added to `WITHOUT_CLUSTER`."""
+    monkeypatch.chdir(tmp_path)
+    with (
+        serving(tmp_path) as secured,
+        connect(
+            secured.shell.servers, session_timeout=PATIENCE, tls=secured.authority.client_context(secured.papers)
+        ) as observer,
+    ):
+        for name, command in commands_of(main):
+            arguments = ARGUMENTS.get(name, "/a" if any(each.required for each in command.params) else "").split()
+            run = secured.shell.coord if "--" in arguments else secured.shell.ask
+            before = observer.status().commit_index
+
+            ended = run(*name.split(), *secured.options, *arguments)
+
+            assert ended.code in (0, 1), f"{name}: {ended.stderr}"
+            assert observer.status().commit_index > before, f"{name} opened no session"
+            assert "plain text" not in caplog.text, name
+
+
+def test_only_cluster_options_open_connections() -> None:
+    """Covers the branches of commands that the test above does not reach."""
+    opens = re.compile(
+        r"(?<![.\w])(?<!def )connect\(|coord_client\.(connect\(|four_letter_words)|ClusterOptions\("
+        r"|create_connection|socket\.socket\(|open_tcp_stream|connect_tcp"
+    )
+    root = Path(coord.__file__).parent
+    files = [file for package in ("cli", "tui", "backup") for file in (root / package).rglob("*.py")]
+
+    assert {str(file.relative_to(root)) for file in files if opens.search(file.read_text())} == {
+        "cli/cluster.py",
+        "cli/demo.py",  # to its own servers
+        *("cli/bench/load.py", "cli/bench/scenario.py", "cli/doctor/handshake.py"),  # with `ClusterOptions.tls`
+    }
+
+
+def test_completion_uses_tls_variables(secured: Secured, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(znode_paths, "PATIENCE", PATIENCE)
+    ca, both = str(secured.authority.pem), str(secured.papers.both)
+
+    ended = secured.shell.ask("get", "/zoo", _COORD_COMPLETE="fish", COORD_TLS_CA=ca, COORD_TLS_CERT=both)
+
+    assert "/zookeeper" in ended.lines
+
+
+def test_profile_names_tls_files_relative_to_itself(secured: Secured) -> None:
+    directory = secured.authority.pem.parent
+    (directory / "coord.toml").write_text('[default]\ntls_ca="ca.pem"\ntls_cert="alice.pem"\ntls_key="alice.key"')
+    watch = ("watch", "/", "--initial", "-n1", "--", "sh", "-c", 'test -f "$COORD_TLS_KEY"')
+
+    ended = secured.shell.ask(*watch, XDG_CONFIG_HOME=str(directory))
+
+    assert (ended.code, ended.stderr) == (0, "watching /\n")
+
+
+def test_bench_sends_large_values_with_credentials_below_chroot(secured: Secured) -> None:
+    options = [*secured.options, "--auth=digest:bob:secret"]
+    secured.shell.ask("create", "/bob", "--acl", "auth::cdrwa", *options)
+    load = ("--sessions=1", "--outstanding=16", "--keys=1", "--size=500000", "--mix=50/50", "--duration=0.1")
+
+    ended = Shell(f"{secured.shell.servers}/bob").ask("bench", *load, "--warmup=0", *options)
+
+    assert ended.code == 0, ended
+    assert secured.shell.ask("stat", "/bob", "--json", *options).document["cversion"] == 2
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ("--tls-ca=none.pem", "--tls-ca none.pem: No such file"),
+        ("--tls-ca=alice.key", "--tls-ca alice.key: expected certificates"),
+        ("--tls-key=alice.key", "give --tls-cert"),
+        ("--tls-ca=ca.pem --tls-cert=alice.key", "--tls-cert alice.key: expected a certificate"),
+        ("--tls-ca=ca.pem --tls-cert=alice.pem", "--tls-key is missing"),
+        ("--tls-ca=ca.pem --tls-cert=alice.pem --tls-key=127.0.0.1.key", "expected the private key of alice.pem"),
+    ],
+)
+def test_unusable_file_is_named(secured: Secured, monkeypatch: pytest.MonkeyPatch, options: str, message: str) -> None:
+    monkeypatch.chdir(secured.authority.pem.parent)
+
+    ended = secured.shell.ask("doctor", *options.split())
+
+    assert ended.code == 2
+    assert message in ended.stderr
+
+
+def diagnosis(shell: Shell, *options: str) -> str:
+    findings = shell.ask("doctor", "--json", *options).document["findings"]
+    return "".join(f"{each['says']}; {each['remedy']}" for each in findings if each["check"].startswith("tls "))
+
+
+def test_doctor_names_wrong_option(secured: Secured, tmp_path: Path) -> None:
+    shell, ca = secured.shell, secured.options[0]
+    stranger = Authority(tmp_path)
+    expired = secured.authority.issue("old", days=-1)
+
+    assert diagnosis(shell, *secured.options) == ""
+    assert "only TLS; give the CA of its certificate with --tls-ca" in diagnosis(shell)
+    assert "the CA that signed it with --tls-ca" in diagnosis(shell, f"--tls-ca={stranger.pem}")
+    assert "certificate required; give --tls-cert" in diagnosis(shell, ca)
+    assert "unknown ca; give --tls-cert" in diagnosis(shell, ca, f"--tls-cert={stranger.issue('eve').both}")
+    assert "renew the certificate in --tls-cert" in diagnosis(shell, ca, f"--tls-cert={expired.both}")
+    assert "add localhost to tls.cert" in diagnosis(Shell(shell.servers.replace("127.0.0.1", "localhost")), ca)
+
+
+def test_doctor_names_wrong_setting_of_server(coord_address: str, tmp_path: Path) -> None:
+    with serving(tmp_path, days=-1) as expired:
+        assert "renew the server's tls.cert" in diagnosis(expired.shell, *expired.options)
+    assert "only plain text at this port; set tls.cert" in diagnosis(Shell(coord_address), *expired.options)
+    assert diagnosis(expired.shell, *expired.options) == "", "a stopped server has no TLS problem"
