@@ -24,6 +24,7 @@ from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
 from functools import partial
 from types import TracebackType
+from typing import Final
 
 import anyio
 
@@ -34,6 +35,10 @@ from coord_client.recipes.queueing import LOCK_RULES, Contender, ContenderQueue,
 from coord_client.recipes.recovery import children_and_watch, persistently
 from coord_client.validity import ValidityScope
 from coord_protocol.errors import NoCandidate, NoNode
+
+ELECTION_MARK: Final = "e1ec7104"
+"""First hex digits of a candidate's unique name, by which `coord top` distinguishes an election from a lock. The name
+stays valid in both layouts, and keeps at least 90 random bits."""
 
 
 class Leadership(Held):
@@ -99,7 +104,7 @@ class Election:
         return await self._door.leave(kind, error, trace)
 
     def _lead(self) -> AbstractAsyncContextManager[Leadership]:
-        claim = self._queue.new_claim(self.name)
+        claim = self._queue.new_claim(self.name, ELECTION_MARK)
         win = partial(self._queue.win, claim, self.timeout)
         return holding(self._client, claim, win, partial(Leadership, self._queue), margin=self.margin)
 

@@ -101,9 +101,9 @@ class ContenderQueue:
 
     # Waiting.
 
-    def new_claim(self, name: str) -> ContenderNode:
-        """Create a contender that has not joined the queue yet."""
-        prefix = self._rules.new_prefix(self._client.session.unique_name())
+    def new_claim(self, name: str, mark: str = "") -> ContenderNode:
+        """Create a contender that has not joined the queue yet. `mark`: the first hex digits of its unique name."""
+        prefix = self._rules.new_prefix(mark + self._client.session.unique_name()[len(mark) :])
         return ContenderNode(self._client, self.path, prefix, name)
 
     async def win(self, claim: ContenderNode, timeout: float | None) -> None:
