@@ -20,6 +20,11 @@ from coord.tui.keys import Keys
 READ_BYTES: Final = 1024
 ESCAPE_DELAY: Final = 0.05  # seconds; bytes that arrive later after an escape do not belong to its sequence
 
+# Terminals and rich disagree on the width of some characters, such as U+3164. If lines wrapped, a client's name could
+# overwrite other lines or scroll the screen.
+WRAP_OFF: Final = "\x1b[?7l"
+WRAP_ON: Final = "\x1b[?7h"
+
 
 class Terminal:
     def __init__(self, console: Console, keyboard: int) -> None:
@@ -79,7 +84,7 @@ class Terminal:
         ]
         self._drawn = lines
         if changed:
-            self._console.file.write("".join(changed))
+            self._console.file.write(WRAP_OFF + "".join(changed) + WRAP_ON)
             self._console.file.flush()
 
     async def pressed(self) -> list[str] | None:

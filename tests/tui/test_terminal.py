@@ -12,7 +12,7 @@ import trio
 from rich.console import Console
 
 from coord.tui.frame import Frame
-from coord.tui.terminal import Terminal
+from coord.tui.terminal import WRAP_OFF, WRAP_ON, Terminal
 
 END = b"\x04 that was all"
 
@@ -80,7 +80,7 @@ def test_only_changed_lines_are_written(window: Window) -> None:
 
     window.terminal.draw(lines("first", "changed", "third"))
 
-    assert window.written() == f"\x1b[2;1H{'changed':<20}"
+    assert window.written() == f"{WRAP_OFF}\x1b[2;1H{'changed':<20}{WRAP_ON}"
 
 
 def test_all_lines_are_written_after_forget(window: Window) -> None:
