@@ -41,8 +41,9 @@ SVG_TITLE = "coord top"
 def top(cluster: ClusterOptions, *, once: bool, svg: Path | None, interval: float, wanted: str, sort: str) -> None:
     """Watch a cluster: locks, leases and their holders, waiting clients, members, rates and events.
 
-    Enter opens a lock, / filters, s sorts, p pauses, ? shows help, q quits. Continues when servers die, as long as one
-    is left, and reconnects to them later. Without colours if NO_COLOR is set.
+    Enter shows details, / filters, s sorts, p pauses, ? shows help, q quits. x closes a session or revokes a lease
+    after confirmation; only for operators. Continues when servers die, as long as one is left, and reconnects to them
+    later. Without colours if NO_COLOR is set.
     """
     if svg is not None and not svg.absolute().parent.is_dir():
         raise click.BadParameter(

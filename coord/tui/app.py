@@ -7,11 +7,12 @@ from typing import Final
 
 import trio
 
+from coord.tui.ending import end
 from coord.tui.frame import Frame
 from coord.tui.history import SampleHistory
 from coord.tui.model import ClusterView
-from coord.tui.poll import DETAILS_AT_ONCE, ClusterPoller, Servers, following
-from coord.tui.screen import Screen, press, rows_of
+from coord.tui.poll import ClusterPoller, Servers, following
+from coord.tui.screen import Question, Screen, opened, press
 from coord.tui.terminal import Terminal
 from coord.tui.view import ScreenSize, view
 
@@ -39,7 +40,7 @@ class App:
             with self._terminal.taken():
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(self._poll, cluster)
-                    nursery.start_soon(self._read_keys)
+                    nursery.start_soon(self._read_keys, cluster, nursery)
                     nursery.start_soon(self._heed_signals)
                     while not self.screen.is_done:
                         frame = view(self._shown, self.screen, ScreenSize(*self._terminal.size))
@@ -59,22 +60,27 @@ class App:
             self._is_new.set()
             await trio.sleep_until(next_round)
 
-    def _looked_at(self) -> list[str]:
+    def _looked_at(self) -> set[str]:
         """Return the znodes of the claim whose details are shown."""
-        claim = next((claim for claim in self._newest.claims if claim.id == self.screen.looks_at), None)
-        if claim is None:
-            return []
-        contenders = [*claim.holders, *claim.waiting][:DETAILS_AT_ONCE]
-        return [contender.znode for contender in contenders if contender.znode]
+        claim = opened(self._newest.claims, self.screen)
+        return set() if claim is None else {contender.znode for contender in claim.contenders}
 
-    async def _read_keys(self) -> None:
+    async def _read_keys(self, cluster: ClusterPoller, nursery: trio.Nursery) -> None:
         while (keys := await self._terminal.pressed()) is not None:
             for key in keys:
-                self.screen = press(self.screen, key, rows_of(self._shown.claims, self.screen))
+                self.screen = press(self.screen, key, self._shown)
+                if (question := self.screen.question) is not None and question.is_confirmed:
+                    self.screen = replace(self.screen, question=None, notice="waiting for the cluster")
+                    nursery.start_soon(self._end, cluster, question)
             if not self.screen.is_paused:
                 self._shown = self._newest
             self._is_new.set()
         self._quit()
+
+    async def _end(self, cluster: ClusterPoller, question: Question) -> None:
+        outcome = await end(cluster.clients, question.target.right, question.cluster_id)
+        self.screen = replace(self.screen, notice=outcome)
+        self._is_new.set()
 
     async def _heed_signals(self) -> None:
         with trio.open_signal_receiver(*SIGNALS) as signals:

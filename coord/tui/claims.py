@@ -1,34 +1,52 @@
-"""Derives locks and their queues from the list of sessions and leases.
+"""Derives locks, elections, semaphores and groups from the list of sessions and leases.
 
-A server knows which znodes belong to which session or lease, but it does not know locks. These are a convention of the
-clients: siblings whose names end in a number of ten digits form a queue, and the znode with the lowest number holds the
-lock that their parent stands for:
+A server knows which znodes belong to which session or lease, but it does not know recipes. These are conventions of the
+clients, and the names of a path's children show them. N is a sequence number, HEX are 32 hex digits:
 
-    coord, kazoo    <32 hex digits>__lock__0000000007; __rlock__ for shared locks
-    Curator         _c_<uuid>-lock-0000000007, -latch-; __READ__ for shared locks, __WRIT__ for exclusive ones
-    ZooKeeper docs  x-<session>-0000000007, n_0000000007; read- for shared locks, write- for exclusive ones
+               coord, kazoo                     Curator                               others
+    lock       HEX__lock__N, HEX__rlock__N      …-lock-N, …__WRIT__N, …__READ__N      write-N, read-N, x-<session>-N
+    election   coord: as lock, `ELECTION_MARK`  …-latch-N                             n_N, election-N, candidate-N
+    semaphore  HEX; queue in <path>-__lock__    leases/…-lease-N; queue in locks/
+    group      HEX__party__, HEX-<name>         any other children of several sessions or leases
 
-Shared locks are held together, as long as no exclusive lock is in front of them. Two kinds of numbered siblings do not
-form a queue: the leases of Curator's semaphore, and the items that consumers of kazoo's queue have taken.
+The lowest number holds a lock. Shared locks are held together, as long as no exclusive lock is in front of them.
+kazoo's `Election` and Curator's `LeaderSelector` create the same znodes as their locks, so they appear as locks.
 """
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from enum import StrEnum
 from typing import Final, NamedTuple
 
+from coord_client.recipes.election import ELECTION_MARK
+from coord_client.recipes.party import PARTY_PATTERN
+from coord_client.recipes.semaphore import QUEUE_SUFFIX
 from coord_protocol.extensions import LeaseInfo
-from coord_protocol.paths import SEQUENCE_DIGITS, sequence_of, split
+from coord_protocol.paths import SEQUENCE_DIGITS, join, sequence_of, split
 
-_shares = re.compile(rf"(?:__rlock__|__READ__|(?:^|-)read-)\d{{{SEQUENCE_DIGITS}}}$").search
+_NUMBER: Final = rf"[0-9]{{{SEQUENCE_DIGITS}}}$"
+_WORD: Final = r"(?<![a-z])"  # start of a word: "block-" is no "lock-"
 
-WAIT_FOR_NOBODY: Final = frozenset({"leases", "taken"})
-"""Names of parents whose numbered children all hold their claim, without a queue."""
+_is_shared = re.compile(rf"(?:__rlock__|__READ__|{_WORD}read-){_NUMBER}").search
+_is_exclusive = re.compile(rf"(?:__lock__|__WRIT__|{_WORD}(?:lock[-_]?|write-|x-[0-9]+-)){_NUMBER}").search
+_is_candidate = re.compile(rf"{_WORD}(?:n_|(?:latch|election|candidate|leader)[-_]?){_NUMBER}").search
+_has_election_mark = re.compile(rf"(?:_c_)?{ELECTION_MARK}").match
+_is_permit = re.compile(r"[0-9a-f]{32}").fullmatch
+_is_curator_permit = re.compile(rf"{_WORD}lease-{_NUMBER}").search
+_is_party_member = re.compile(rf"[0-9a-f]{{32}}(?:{PARTY_PATTERN}|-)").match
+_is_permit_count = re.compile(rb"[0-9]{1,9}").fullmatch
+
+NO_GROUPS: Final = frozenset({"", "taken"})
+"""Names of parents whose children are unrelated: the root, and the items that consumers of a queue have taken."""
 
 
 class HoldingKind(StrEnum):
     LOCK = "lock"
-    """Lock or election. They differ only in what the holder does."""
+    ELECTION = "election"
+    SEMAPHORE = "semaphore"
+
+    GROUP = "group"
+    """Membership directory: a party, the instances of a service, or the participants of a barrier."""
 
     ZNODE = "znode"
     """Ephemeral znode that exists as long as its session or lease."""
@@ -40,26 +58,39 @@ class HoldingKind(StrEnum):
     """Session without znodes. It holds nothing."""
 
 
+WITH_QUEUE: Final = frozenset({HoldingKind.LOCK, HoldingKind.ELECTION, HoldingKind.SEMAPHORE})
+
+
 class QueuedZnode(NamedTuple):
     """Session or lease (`right`) with one of its znodes. `znode` is "" for a session or lease without znodes."""
 
     znode: str
     right: LeaseInfo
-    number: int = 0
-    """Sequence number of the znode, which determines its place in the queue."""
-    is_shared: bool = False
+    identifier: str = ""
+    """Name that the znode gives its owner; "" if unknown."""
+
+    @property
+    def name(self) -> str:
+        """Display name. Only coord's clients name their sessions."""
+        return self.right.name or self.identifier or f"{self.right.address} {self.right.lease_id:#x}".lstrip()
+
+    @property
+    def basename(self) -> str:
+        return self.znode.rpartition("/")[2]
 
 
 class Holding(NamedTuple):
-    """A held lock, key, lease or session: one line of the list."""
+    """A recipe in use, a znode, a lease or a session: one line of the list."""
 
     path: str
-    """Path of the lock or key; "" for a lease or session without znodes."""
+    """Path of the recipe or znode; "" for a lease or session without znodes."""
     kind: HoldingKind
     holders: Sequence[QueuedZnode]
-    """At least one. Several only for shared locks."""
-    waiting: Sequence[QueuedZnode]
+    """At least one. Several for shared locks, semaphores and groups."""
+    waiting: Sequence[QueuedZnode] = ()
     """The queue, in order."""
+    permits: int = 0
+    """Maximum number of holders of a semaphore; 0 if unknown."""
 
     @property
     def id(self) -> str:
@@ -67,48 +98,130 @@ class Holding(NamedTuple):
         return self.path or f"#{self.holders[0].right.lease_id}"
 
     @property
-    def right(self) -> LeaseInfo:
-        """Session or lease of the first holder."""
-        return self.holders[0].right
+    def first_to_expire(self) -> LeaseInfo:
+        """Session or lease of the holder with the shortest remaining time."""
+        return min((holder.right for holder in self.holders), key=lambda right: right.remaining_ms)
+
+    @property
+    def contenders(self) -> list[QueuedZnode]:
+        return [*self.holders, *self.waiting]
 
 
-def name_of(right: LeaseInfo) -> str:
-    """Return a display name for the holder. Most ZooKeeper clients do not name their sessions."""
-    return right.name or (f"{right.address} {right.lease_id:#x}" if right.address else f"{right.lease_id:#x}")
+def claims_of(rights: Iterable[LeaseInfo], data: Mapping[str, bytes]) -> list[Holding]:
+    """Return all claims, in no particular order. Each znode is in at most one of them.
 
-
-def claims_of(rights: Iterable[LeaseInfo]) -> list[Holding]:
-    """Return all claims, in no particular order. Sessions without znodes are included, with kind SESSION."""
+    `data`: the data of `paths_to_read`, as far as it is known. Sessions without znodes are included, with kind SESSION.
+    """
     claims = []
-    queues: dict[str, list[QueuedZnode]] = {}
+    directories: dict[str, list[QueuedZnode]] = {}
     for right in rights:
         if not right.znodes:
-            claims.append(Holding("", HoldingKind(right.kind), (QueuedZnode("", right),), ()))
+            claims.append(Holding("", HoldingKind(right.kind), (QueuedZnode("", right),)))
         for znode in right.znodes:
-            number = sequence_of(znode)
-            if (
-                number is None or znode[-SEQUENCE_DIGITS - 1].isdigit()
-            ):  # a longer number is part of the name, like 20261125071500
-                claims.append(Holding(znode, HoldingKind.ZNODE, (QueuedZnode(znode, right),), ()))
-                continue
             parent, name = split(znode)
-            contender = QueuedZnode(znode, right, number, _shares(name) is not None)
-            if split(parent)[1] in WAIT_FOR_NOBODY:
-                claims.append(Holding(znode, HoldingKind.ZNODE, (contender,), ()))
-            else:
-                queues.setdefault(parent, []).append(contender)
-    claims += [_lock(path, contenders) for path, contenders in queues.items()]
+            identifier = _text(data[znode]) if znode in data and _has_identifier(name) else ""
+            directories.setdefault(parent, []).append(QueuedZnode(znode, right, identifier))
+    for children in directories.values():
+        children.sort(key=lambda child: (sequence_of(child.znode) or 0, child.znode))
+    for path in directories:
+        if semaphore := _take_semaphore(path, directories, data) or _take_curator_semaphore(path, directories):
+            claims.append(semaphore)
+    for path, children in directories.items():
+        claims += _claims_below(path, children)
     return claims
 
 
-def _lock(path: str, contenders: list[QueuedZnode]) -> Holding:
-    contenders.sort(key=_number)
-    holding = 1
-    if contenders[0].is_shared:
-        while holding < len(contenders) and contenders[holding].is_shared:
-            holding += 1
-    return Holding(path, HoldingKind.LOCK, contenders[:holding], contenders[holding:])
+def paths_to_read(rights: Iterable[LeaseInfo]) -> dict[str, int]:
+    """Return the paths whose data `claims_of` uses, the heads of all queues first.
+
+    Each has the id of a session or lease. If that changes, the znode may have been created again with other data.
+    """
+    paths = {}
+    unnamed: dict[str, list[tuple[int, str, int]]] = {}
+    for right in rights:
+        for znode in right.znodes:
+            parent, name = split(znode)
+            if _is_permit(name):
+                paths[parent] = right.lease_id
+            if not right.name and _has_identifier(name):
+                unnamed.setdefault(parent, []).append((sequence_of(name) or 0, znode, right.lease_id))
+    places = sorted(place for siblings in unnamed.values() for place in enumerate(sorted(siblings)))
+    return paths | {znode: owner for _, (_, znode, owner) in places}
 
 
-def _number(contender: QueuedZnode) -> int:
-    return contender.number
+def _is_queued(name: str) -> bool:
+    return sequence_of(name) is not None and bool(_is_exclusive(name) or _is_shared(name) or _is_candidate(name))
+
+
+def _has_identifier(name: str) -> bool:
+    """Return whether the data of a znode with this name is the name of its owner."""
+    return bool(_is_queued(name) or _is_permit(name) or _is_curator_permit(name) or _is_party_member(name))
+
+
+def _text(data: bytes) -> str:
+    """Return the data as text, or "" if it is binary."""
+    try:
+        return data.decode().strip()
+    except UnicodeDecodeError:
+        return ""
+
+
+def _take(children: list[QueuedZnode], matches: Callable[[str], object]) -> list[QueuedZnode]:
+    """Remove the children whose names match, and return them."""
+    taken = [child for child in children if matches(child.basename)]
+    if taken:
+        children[:] = [child for child in children if not matches(child.basename)]
+    return taken
+
+
+def _take_semaphore(
+    path: str, directories: Mapping[str, list[QueuedZnode]], data: Mapping[str, bytes]
+) -> Holding | None:
+    """Remove and return the semaphore of coord or kazoo at `path`, or return None."""
+    children, queue = directories[path], directories.get(path + QUEUE_SUFFIX, [])
+    permits = int(data[path]) if _is_permit_count(data.get(path, b"")) else 0
+    # The participants of a double barrier have the same names, but neither a number of permits nor a queue.
+    if not ((permits or queue) and children and all(_is_permit(child.basename) for child in children)):
+        return None
+    return Holding(path, HoldingKind.SEMAPHORE, _take(children, _is_permit), _take(queue, _is_queued), permits)
+
+
+def _take_curator_semaphore(path: str, directories: Mapping[str, list[QueuedZnode]]) -> Holding | None:
+    """Remove and return Curator's semaphore whose permits are below `path`, or return None."""
+    if not path.endswith("/leases"):
+        return None
+    base = split(path)[0]
+    if base in directories or not (holders := _take(directories[path], _is_curator_permit)):
+        return None
+    waiting = _take(directories.get(join(base, "locks"), []), _is_queued)
+    # The first client of the queue creates its permit's znode, and then waits until there are few enough.
+    if waiting and len(holders) > 1 and holders[-1].right.lease_id == waiting[0].right.lease_id:
+        waiting[0] = holders.pop()
+    return Holding(base, HoldingKind.SEMAPHORE, holders, waiting)
+
+
+def _claims_below(path: str, children: list[QueuedZnode]) -> list[Holding]:
+    queue = _take(children, _is_queued)
+    if not queue and _is_group(path, children):
+        return [Holding(path, HoldingKind.GROUP, [_group_member(child) for child in children])]
+    znodes = [Holding(child.znode, HoldingKind.ZNODE, (child,)) for child in children]
+    return [_lock_or_election(path, queue), *znodes] if queue else znodes
+
+
+def _is_group(path: str, children: Sequence[QueuedZnode]) -> bool:
+    if path.rpartition("/")[2] in NO_GROUPS:
+        return False
+    owners = {child.right.lease_id for child in children}
+    return len(owners) > 1 or any(_is_party_member(child.basename) for child in children)
+
+
+def _group_member(child: QueuedZnode) -> QueuedZnode:
+    """Name the member after its znode, unless that name is random."""
+    return child if child.right.name or _has_identifier(child.basename) else child._replace(identifier=child.basename)
+
+
+def _lock_or_election(path: str, queue: Sequence[QueuedZnode]) -> Holding:
+    names = [contender.basename for contender in queue]
+    holding = max(next((place for place, name in enumerate(names) if not _is_shared(name)), len(names)), 1)
+    is_election = any(_has_election_mark(name) or _is_candidate(name) for name in names)
+    return Holding(path, HoldingKind.ELECTION if is_election else HoldingKind.LOCK, queue[:holding], queue[holding:])

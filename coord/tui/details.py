@@ -1,67 +1,86 @@
-"""Details of one lock, key or lease: its holder, fencing token, time held, and queue."""
+"""Details of one claim: its holders, their fencing tokens and times, and its queue."""
 
 from typing import Final
 
-from coord.tui.claims import Holding, HoldingKind, QueuedZnode, name_of
-from coord.tui.frame import DOT, Line
-from coord.tui.layout import Column, heading, row, ruled, widths_of
+from coord.tui.claims import WITH_QUEUE, Holding, HoldingKind, QueuedZnode
+from coord.tui.frame import DOT, SELECTED, Line, shortened
+from coord.tui.layout import NARROW, Column, heading, row, ruled, visible, widths_of
 from coord.tui.model import ClusterView
-from coord.tui.words import LABEL, TITLE, TROUBLE, duration, remaining_bar
-from coord_protocol.paths import split
+from coord.tui.screen import Screen, contender_position, opened
+from coord.tui.words import LABEL, TITLE, TROUBLE, count, duration, remaining_bar
 from coord_protocol.printable import printable
 
 MOST_DATA: Final = 60  # characters
+MIN_TITLE_PATH: Final = 12  # cells
+
+_HOLDS: Final = {HoldingKind.ELECTION: "leads", HoldingKind.GROUP: "is in"}
 
 
-def details(model: ClusterView, claim: Holding | None, id_: str, width: int) -> list[Line]:
-    """Return the lines of the details. `id_` is the selected claim's id; `claim` is None if it is no longer held."""
+def details(model: ClusterView, screen: Screen, width: int, room: int | None) -> list[Line]:
+    """Return at most `room` lines of the details, with the contenders around the selected one."""
+    claim = opened(model.claims, screen)
     if claim is None:
-        what = f"lease {id_[1:]}" if id_.startswith("#") else id_
-        return [[(printable(what), TITLE)], [], [("  not held any more", TROUBLE)]]
-    contenders = [*claim.holders, *claim.waiting]
+        id_ = screen.looks_at
+        what = f"session or lease {int(id_[1:]):#x}" if id_.startswith("#") else id_
+        gone: list[Line] = [[(printable(what), TITLE)], [], [("  not held any more", TROUBLE)]]
+        return gone[:room]
+    contenders = claim.contenders
     holding = len(claim.holders)
-    order = {id(contender): place for place, contender in enumerate(contenders)}
+    selected = contender_position(claim, screen)
+    shown = visible(len(contenders), selected, room)
+    order = {contenders[position].znode: position for position in shown}
 
     def place(contender: QueuedZnode, _: int) -> str:
-        position = order[id(contender)]
-        return "holds" if position < holding else f"{position - holding + 1}."
+        position = order[contender.znode]
+        return _HOLDS.get(claim.kind, "holds") if position < holding else f"{position - holding + 1}."
 
+    znode_rank = 1 if claim.kind is HoldingKind.GROUP else 7  # members often have their address in this name
     columns: list[Column[QueuedZnode]] = [
+        Column("", lambda each, _: SELECTED if order[each.znode] == selected else "", 1),
         Column("", place, 5),
-        Column("who", lambda each, _: name_of(each.right), 12, share=2, most=32),
-        Column("left", lambda each, cells: remaining_bar(each.right, cells), 6, share=1, most=16, rank=1),
-        Column("", lambda each, _: duration(each.right.remaining_ms / 1000), 7, to_right=True),
+        Column("who", lambda each, _: each.name, 20 if width > NARROW else 14, share=2, most=48, is_path=True),
+        Column("", lambda each, cells: remaining_bar(each.right, cells), 6, share=1, most=16, rank=5),
+        Column("left", lambda each, _: duration(each.right.remaining_ms / 1000), 7, to_right=True),
         Column("ttl", lambda each, _: duration(each.right.ttl_ms / 1000), 7, rank=6, to_right=True),
         Column("queued", lambda each, _: _since(model, each), 7, rank=3, to_right=True),
         Column("token", lambda each, _: _token(model, each), 9, rank=2, to_right=True),
         Column("from", lambda each, _: each.right.address, 13, rank=4),
         Column("by", lambda each, _: f"{each.right.kind} {each.right.lease_id:#x}", 14, rank=5),
-        Column("znode", lambda each, _: split(each.znode)[1] if each.znode else "", 14, share=3, rank=7, is_path=True),
+        Column("znode", lambda each, _: each.basename, 14, share=3, rank=znode_rank, is_path=True),
     ]
     placed = widths_of(columns, width)
     lines: list[Line] = [_title(claim, width), heading(placed)]
-    lines += [row(placed, each, "bold" if order[id(each)] < holding else "") for each in contenders]
-    return lines + _about(model, claim, width)
+    lines += [row(placed, contenders[position], "bold" if position < holding else "") for position in shown]
+    return (lines + _about(model, contenders[selected]))[:room]
 
 
 def _title(claim: Holding, width: int) -> Line:
-    queue = f" {DOT} {len(claim.waiting)} waiting" if claim.kind is HoldingKind.LOCK else ""
-    shared = f" {DOT} shared" if len(claim.holders) > 1 else ""
-    what = printable(claim.path or name_of(claim.right))
-    return ruled(f"{claim.kind} {what}", TITLE, queue + shared, width)
+    holding = count(len(claim.holders))
+    facts = []
+    if claim.kind is HoldingKind.SEMAPHORE:
+        facts.append(f"{holding} of {count(claim.permits)} held" if claim.permits else f"{holding} held")
+    if claim.kind is HoldingKind.GROUP:
+        facts.append(f"{holding} present")
+    if claim.kind in WITH_QUEUE:
+        facts.append(f"{count(len(claim.waiting))} waiting")
+    if claim.kind is HoldingKind.LOCK and len(claim.holders) > 1:
+        facts.append("shared")
+    text = "".join(f" {DOT} {fact}" for fact in facts)
+    room = max(width - len(claim.kind) - len(text) - 3, MIN_TITLE_PATH)
+    what = shortened(claim.path or claim.holders[0].name, room, is_path=True)
+    return ruled(f"{claim.kind} {what}", TITLE, text, width)
 
 
-def _about(model: ClusterView, claim: Holding, width: int) -> list[Line]:
-    """Return lines with the holder's other znodes, and the data of its znode and lease."""
-    right = claim.right
+def _about(model: ClusterView, contender: QueuedZnode) -> list[Line]:
+    """Return lines with the contender's other znodes, and the data of its znode and lease."""
+    right = contender.right
     lines: list[Line] = [[]]
-    others = [path for path in right.znodes if path != claim.holders[0].znode]
+    others = [path for path in right.znodes if path != contender.znode]
     if others:
-        label = f"  {printable(name_of(right))} also has "
-        lines.append([(label, LABEL), (", ".join(printable(each) for each in others[:8]), "")])
-    detail = model.details.get(claim.holders[0].znode)
-    if detail is not None and detail.data:
-        lines.append([("  its data is ", LABEL), (_shown(detail.data), "")])
+        lines.append([("  it also has ", LABEL), (", ".join(printable(each) for each in others[:8]), "")])
+    detail = model.details.get(contender.znode)
+    if detail is not None and detail.data_bytes:
+        lines.append([("  its data is ", LABEL), (_shown(detail.data) or f"{count(detail.data_bytes)} bytes long", "")])
     if right.meta:
         lines.append([("  the lease says ", LABEL), (_shown(right.meta), "")])
     return lines if len(lines) > 1 else []

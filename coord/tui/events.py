@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 from itertools import chain
 from typing import Final
 
-from coord.tui.claims import Holding, HoldingKind, name_of
+from coord.tui.claims import Holding, HoldingKind, QueuedZnode
 from coord.tui.model import OWN_NAME, ClusterEvent
 from coord_protocol.status import EventKind, ServerEvent
 
@@ -55,23 +55,27 @@ class Events:
 
 
 def hand_overs(before: Iterable[Holding], now: Sequence[Holding], wall_ms: int) -> list[ClusterEvent]:
-    """Return an event for each lock whose holder has changed since the previous sample. Holders in between are not
-    seen."""
-    former = {claim.path: claim.right for claim in before if claim.kind is HoldingKind.LOCK}
+    """Return an event for each lock or election whose holder has changed since the previous sample. Holders in
+    between are not seen."""
+    former = _first_holders(before)
     moved = [
-        (claim.path, former[claim.path], claim.right)
-        for claim in now
-        if claim.path in former and former[claim.path].lease_id != claim.right.lease_id
+        (path, former[path], holder)
+        for path, holder in _first_holders(now).items()
+        if path in former and former[path].right.lease_id != holder.right.lease_id
     ]
     if not moved:
         return []
-    alive = {contender.right.lease_id for claim in now for contender in (*claim.holders, *claim.waiting)}
+    alive = {contender.right.lease_id for claim in now for contender in claim.contenders}
     return [
         ClusterEvent(
             wall_ms,
             LOCK,
-            f"{path} went from {name_of(old)} to {name_of(new)}",
-            "it was released" if old.lease_id in alive else f"its {old.kind} ended",
+            f"{path} went from {old.name} to {new.name}",
+            "it was released" if old.right.lease_id in alive else f"its {old.right.kind} ended",
         )
         for path, old, new in moved[:HAND_OVERS_AT_ONCE]
     ]
+
+
+def _first_holders(claims: Iterable[Holding]) -> dict[str, QueuedZnode]:
+    return {claim.path: claim.holders[0] for claim in claims if claim.kind in (HoldingKind.LOCK, HoldingKind.ELECTION)}

@@ -25,6 +25,7 @@ LEADS_MARK: Final = "★"
 LEVELS: Final = "▁▂▃▄▅▆▇█"
 """Levels of a sparkline, from lowest to highest."""
 RULE: Final = "─"
+SELECTED: Final = "▶"
 
 
 class Frame:

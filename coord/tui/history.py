@@ -60,7 +60,7 @@ class SampleHistory:
         for status in statuses:
             self._events.add_reports(status.events)
         if sample.rights is not None:
-            claims = claims_of(sample.rights)
+            claims = claims_of(sample.rights, {path: detail.data for path, detail in sample.details.items()})
             for event in hand_overs(self._claims, claims, self._wall_ms):
                 self._events.add(event)
             self._claims = claims

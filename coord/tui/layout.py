@@ -12,6 +12,8 @@ from coord.tui.words import HEADING, LABEL
 T = TypeVar("T")
 
 GAP = "  "
+HEADINGS = 2  # lines above the first row of the list and of the details
+NARROW = 60  # cells; screens up to this width use abbreviations
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +37,7 @@ class Column(Generic[T]):
 
     to_right: bool = False
     is_path: bool = False
-    """The texts are paths, which are cut in the middle; other texts are cut at the end."""
+    """The texts are cut in the middle, because paths and names of workers differ at their ends."""
 
 
 def widths_of(columns: Sequence[Column[T]], width: int) -> list[tuple[Column[T], int]]:
@@ -63,6 +65,17 @@ def widths_of(columns: Sequence[Column[T]], width: int) -> list[tuple[Column[T],
 
 def _needed(columns: Sequence[Column[T]]) -> int:
     return sum(column.least for column in columns) + len(GAP) * (len(columns) - 1)
+
+
+def visible(rows: int, selected: int, room: int | None) -> range:
+    """Return the positions of the rows around the selected one that fit below the headings; all if `room` is None.
+
+    >>> visible(100, 50, 5), visible(100, 99, 5)
+    (range(49, 52), range(97, 100))
+    """
+    fitting = rows if room is None else min(max(room - HEADINGS, 0), rows)
+    first = min(max(selected - fitting // 2, 0), rows - fitting)
+    return range(first, first + fitting)
 
 
 def heading(columns: Sequence[tuple[Column[T], int]]) -> Line:

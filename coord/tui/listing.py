@@ -1,36 +1,29 @@
-"""List of all claims: locks with their queues, keys, and leases. Only the visible lines are rendered."""
+"""List of all claims: recipes with their queues, znodes, and leases. Only the visible lines are rendered."""
 
 from collections.abc import Sequence
 from typing import Final
 
-from coord.tui.claims import Holding, name_of
-from coord.tui.frame import CUT, DOT, RULE, Line
-from coord.tui.layout import Column, heading, row, ruled, widths_of
+from rich.cells import cell_len
+
+from coord.tui.claims import Holding, HoldingKind
+from coord.tui.frame import CUT, DOT, RULE, SELECTED, Line
+from coord.tui.layout import NARROW, Column, heading, row, ruled, visible, widths_of
 from coord.tui.model import ClusterView
 from coord.tui.screen import Screen, Sort, position_of, rows_of
 from coord.tui.words import LABEL, TITLE, TROUBLE, count, duration, remaining_bar
 from coord_protocol.printable import printable
 
-HEADINGS: Final = 2  # lines above the first row
+_ABBREVIATIONS: Final = {HoldingKind.ELECTION: "elect", HoldingKind.SEMAPHORE: "sem", HoldingKind.SESSION: "sess"}
 
 
 def listing(model: ClusterView, screen: Screen, rows: Sequence[Holding], width: int, room: int | None) -> list[Line]:
     """Return the rows around the selected one that fit into `room` lines, or all rows if `room` is None."""
     position = position_of(rows, screen)
-    body = len(rows) if room is None else max(room - HEADINGS, 0)
-    first = min(max(position - body // 2, 0), max(len(rows) - body, 0))
-    columns: list[Column[Holding]] = [
-        Column("", lambda claim, _: [("▶" if claim is selected else " ", "bold")], 1),
-        Column("kind", lambda claim, _: claim.kind, 7, rank=3),
-        Column("path", lambda claim, _: claim.path or RULE, 14, share=4, most=64, is_path=True),
-        Column("holder", lambda claim, _: _holder(claim), 8, share=2, most=32),
-        Column("left", lambda claim, cells: remaining_bar(claim.right, cells), 6, share=1, most=16),
-        Column("", lambda claim, _: _left(claim), 7, to_right=True),
-        Column("waiting", _waiting, 8, share=3, rank=1),
-    ]
+    shown = [rows[each] for each in visible(len(rows), position, room)]
     selected = rows[position] if rows and room is not None else None  # no height: no keyboard
-    placed = widths_of(columns, width)
-    shown = rows[first : first + body]
+    if room is None:
+        shown = [line for claim in shown for line in _with_members(claim)]
+    placed = widths_of(_columns(shown, selected, width), width)
     lines = [
         _list_heading(model, screen, len(rows), width),
         heading(placed),
@@ -39,6 +32,32 @@ def listing(model: ClusterView, screen: Screen, rows: Sequence[Holding], width: 
     if not rows and model.members:
         lines.append([("  nothing is held" if not screen.filter else "  nothing matches the filter", LABEL)])
     return lines[:room]
+
+
+def _with_members(claim: Holding) -> list[Holding]:
+    """Return the claim and, for a group, a row for each member."""
+    members = claim.holders if claim.kind is HoldingKind.GROUP else ()
+    return [claim, *(Holding(member.znode, HoldingKind.ZNODE, (member,)) for member in members)]
+
+
+def _columns(shown: Sequence[Holding], selected: Holding | None, width: int) -> list[Column[Holding]]:
+    """Return the columns. Long names of holders displace the bar."""
+    longest = max((cell_len(_holder(claim)) for claim in shown), default=0)
+    for_holder = max(min(longest, (width - 20) * 2 // 5), 10)  # up to 10 cells of 40, and 24 of 80
+    kind: Column[Holding] = Column("kind", lambda claim, _: claim.kind, 9)
+    waiting: Column[Holding] = Column("waiting", _waiting, 8, share=3, rank=1)
+    if width <= NARROW:
+        kind = Column("kind", lambda claim, _: _ABBREVIATIONS.get(claim.kind, claim.kind), 5)
+        waiting = Column("wait", lambda claim, _: str(len(claim.waiting) or ""), 4, rank=1, to_right=True)
+    return [
+        Column("", lambda claim, _: [(SELECTED if claim is selected else " ", "bold")], 1),
+        kind,
+        Column("path", lambda claim, _: claim.path or RULE, 20 if width >= 80 else 12, share=4, most=64, is_path=True),
+        Column("holder", lambda claim, _: _holder(claim), for_holder, share=2, most=max(for_holder, 32), is_path=True),
+        Column("", lambda claim, cells: remaining_bar(claim.first_to_expire, cells), 6, share=1, most=16, rank=3),
+        Column("left", lambda claim, _: _left(claim), 7, rank=2, to_right=True),
+        waiting,
+    ]
 
 
 def _list_heading(model: ClusterView, screen: Screen, matching: int, width: int) -> Line:
@@ -54,13 +73,13 @@ def _list_heading(model: ClusterView, screen: Screen, matching: int, width: int)
 
 
 def _holder(claim: Holding) -> str:
-    name = name_of(claim.right)
+    name = claim.holders[0].name
     return name if len(claim.holders) == 1 else f"{name} +{len(claim.holders) - 1}"
 
 
 def _left(claim: Holding) -> str:
     """Return the remaining time. A "!" marks less than a fifth of the TTL, because colours may not be visible."""
-    right = claim.right
+    right = claim.first_to_expire
     return ("!" if right.remaining_ms * 5 < right.ttl_ms else "") + duration(right.remaining_ms / 1000)
 
 
@@ -71,5 +90,5 @@ def _waiting(claim: Holding, cells: int) -> str:
     for contender in claim.waiting:
         if len(text) >= cells:
             break
-        text += f" {printable(name_of(contender.right))}"
+        text += f" {printable(contender.name)}"
     return text if len(text) <= cells else text[: cells - 1] + CUT

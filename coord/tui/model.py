@@ -33,13 +33,17 @@ class ServerAnswer:
 
 @dataclass(frozen=True, slots=True)
 class Detail:
-    """Data of a contender's znode."""
+    """Data of the znode of a contender or semaphore."""
 
     token: int
     """Fencing token if the contender holds the lock: the zxid at which it entered the queue."""
 
     created_ms: int
     data: bytes
+    """Empty if the data is too long or not readable."""
+
+    data_bytes: int
+    """Length of the data on the server."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +58,7 @@ class Sample:
     """All sessions and leases; None if no server could return them."""
 
     details: Mapping[str, Detail] = field(default_factory=dict)
-    """Details by znode, for the claim that the user has opened."""
+    """Details by znode, for `paths_to_read` and for the claim that the user has opened."""
 
 
 class ClusterEvent(NamedTuple):

@@ -8,16 +8,17 @@ for it. The server is queried again after it has answered.
 """
 
 from collections.abc import AsyncIterator, Collection, Iterable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from typing import Any, Final, Protocol
 
 import trio
 
-from coord.tui.model import OWN_NAME, Detail, Sample, ServerAnswer
+from coord.tui.model import OWN_NAME, Sample, ServerAnswer
+from coord.tui.reading import DetailReader
 from coord_client import Client
 from coord_client.members import members_to_ask
 from coord_protocol.address import Address
-from coord_protocol.errors import ConnectionLost, CoordError, ExtensionUnavailable, SessionExpired
+from coord_protocol.errors import CoordError, ExtensionUnavailable
 from coord_protocol.extensions import LeaseInfo
 from coord_protocol.status import Role
 
@@ -27,7 +28,6 @@ RETRY_TIMEOUT: Final = 0.5  # seconds per query, to get a connection
 CONNECT_TIMEOUT: Final = 2.0
 PAUSE: Final = 0.5  # seconds between attempts to open a session
 FAREWELL_TIMEOUT: Final = 0.5  # seconds to close the sessions
-DETAILS_AT_ONCE: Final = 50  # znodes read per sample; a longer queue is complete after several samples
 
 NO_ANSWER: Final = "no answer"
 NO_LEADER: Final = "no leader"
@@ -162,7 +162,7 @@ class ClusterPoller:
         self._servers = servers
         self._nursery = nursery
         self.sources: list[ServerPoller] = []
-        self._details: dict[str, Detail] = {}
+        self._reader = DetailReader()
         for address in dict.fromkeys(servers.addresses):
             self._add(address)
 
@@ -183,12 +183,18 @@ class ClusterPoller:
         if all(source.is_settled for source in self.sources):
             self._learn()
         rights = None
-        for source in self._most_up_to_date():
-            rights = await _within_patience(source, looked_at, self._details)
+        for client in self.clients:
+            rights = await _rights_within_patience(client)
             if rights is not None:
+                with trio.move_on_after(PATIENCE):
+                    await self._reader.update(client, rights, looked_at)
                 break
-        self._details = {znode: detail for znode, detail in self._details.items() if znode in looked_at}
-        return Sample(trio.current_time(), [source.answer for source in self.sources], rights, dict(self._details))
+        return Sample(trio.current_time(), [source.answer for source in self.sources], rights, self._reader.details)
+
+    @property
+    def clients(self) -> list[Client]:
+        """Clients of the answering servers, the leader's first."""
+        return [source.client for source in self._most_up_to_date() if source.client is not None]
 
     @property
     def problems(self) -> list[str]:
@@ -217,30 +223,8 @@ class ClusterPoller:
         return sorted((source for source in self.sources if source.is_answering), key=freshness, reverse=True)
 
 
-async def _within_patience(
-    source: ServerPoller, looked_at: Collection[str], details: dict[str, Detail]
-) -> list[LeaseInfo] | None:
-    """Return all sessions and leases, or None if the server does not return them in time. Also read missing details."""
-    client = source.client
-    if client is None:
-        return None
-    with trio.move_on_after(PATIENCE):
-        try:
-            rights = await client.leases()
-            for znode in [znode for znode in looked_at if znode not in details][:DETAILS_AT_ONCE]:
-                await _look_at(client, znode, details)
-            return rights
-        except CoordError:
-            return None
+async def _rights_within_patience(client: Client) -> list[LeaseInfo] | None:
+    """Return all sessions and leases, or None if the server does not return them in time."""
+    with trio.move_on_after(PATIENCE), suppress(CoordError):
+        return await client.leases()
     return None
-
-
-async def _look_at(client: Client, znode: str, details: dict[str, Detail]) -> None:
-    """Read the data of a contender's znode that never changes. Does nothing if it is deleted or not readable."""
-    try:
-        data, stat = await client.get(znode)
-    except CoordError as error:
-        if isinstance(error, ConnectionLost | SessionExpired):
-            raise
-        return
-    details[znode] = Detail(stat.czxid, stat.ctime, data)

@@ -4,6 +4,7 @@ From top to bottom: cluster, members, subtrees with a policy, list of claims (or
 keys. No information is shown by colour alone, and no styles differ only in red and green.
 """
 
+import textwrap
 from collections.abc import Sequence
 from datetime import tzinfo
 from typing import Final, NamedTuple
@@ -13,17 +14,20 @@ from rich.cells import cell_len
 from coord.tui.details import details
 from coord.tui.events import LOCK
 from coord.tui.frame import FAILS, LEADS_MARK, Frame, Line, joined, shortened, sparkline
-from coord.tui.layout import ruled
-from coord.tui.listing import HEADINGS, listing
+from coord.tui.layout import HEADINGS, NARROW, ruled
+from coord.tui.listing import listing
 from coord.tui.members import members
 from coord.tui.model import ClusterEvent, ClusterView, Series
-from coord.tui.screen import Screen, rows_of
+from coord.tui.question import question
+from coord.tui.screen import CONFIRMATION, Screen, rows_of
 from coord.tui.subtrees import subtrees
 from coord.tui.words import LABEL, LEADS, TITLE, TROUBLE, count, duration, milliseconds, rate
 from coord_protocol.printable import printable, printable_time
 from coord_protocol.status import EventKind
 
 FEWEST_ROWS: Final = 3  # of the list; with fewer, no events are shown
+MIN_FULL_HEIGHT: Final = 16  # lines; a lower screen shows the cluster in one line
+MAX_NOTICE_LINES: Final = 6
 MOST_EVENTS: Final = 12
 EVENTS_WITHOUT_HEIGHT: Final = 10
 TROUBLES: Final = (EventKind.QUORUM_LOST, EventKind.MEMBER_LOST, EventKind.SESSION_EXPIRED, EventKind.LEASE_EXPIRED)
@@ -37,33 +41,28 @@ class ScreenSize(NamedTuple):
 
 def view(model: ClusterView, screen: Screen, size: ScreenSize) -> Frame:
     width, height = size
+    title = _title(model, screen, width)
+    footer = [*_notice(screen, width), _footer(screen, width)] if height is not None else []
+    if screen.question is not None and height is not None:
+        return Frame([title, *question(model, screen.question.target, width, max(height - 2, 1)), footer[-1]], *size)
     if screen.shows_help:
-        return Frame([*_header(model, screen, width), *_help()], width, height)
-    statuses = [member.status for member in model.members if member.status is not None]
-    top = [
-        *_header(model, screen, width),
-        *members(model, width, height),
-        *subtrees(statuses, width, height),
-    ]
-    footer = [_footer(screen)] if height is not None else []
+        return Frame([*[title, *_help()][: None if height is None else height - 1], *footer[-1:]], *size)
+    top = [title]
+    if height is None or height >= MIN_FULL_HEIGHT:
+        statuses = [member.status for member in model.members if member.status is not None]
+        top += [*_totals(model, width), *members(model, width, height), *subtrees(statuses, width, height)]
+    if height is not None:
+        del top[max(height - len(footer) - HEADINGS - FEWEST_ROWS, 1) :]
     rows = rows_of(model.claims, screen)
-    looked_into = _looked_into(model, screen, width)
-    wanted = len(looked_into) if screen.looks_at else len(rows) + HEADINGS
+    wanted = len(details(model, screen, width, height)) if screen.looks_at else len(rows) + HEADINGS
     room = None if height is None else height - len(top) - len(footer)
     for_events = _room_for_events(room, wanted, len(model.events))
     if room is not None:
         room = max(room - for_events - (1 if for_events else 0), 0)
-    middle = looked_into[:room] if screen.looks_at else listing(model, screen, rows, width, room)
+    middle = details(model, screen, width, room) if screen.looks_at else listing(model, screen, rows, width, room)
     if room is not None:
         middle += [[]] * (room - len(middle))
     return Frame([*top, *middle, *_events(model, screen.zone, for_events, width), *footer], width, height)
-
-
-def _looked_into(model: ClusterView, screen: Screen, width: int) -> list[Line]:
-    if not screen.looks_at:
-        return []
-    claim = next((claim for claim in model.claims if claim.id == screen.looks_at), None)
-    return details(model, claim, screen.looks_at, width)
 
 
 def _room_for_events(room: int | None, wanted: int, events: int) -> int:
@@ -71,7 +70,7 @@ def _room_for_events(room: int | None, wanted: int, events: int) -> int:
     it."""
     if room is None:
         return min(events, EVENTS_WITHOUT_HEIGHT)
-    if room < FEWEST_ROWS + HEADINGS + 3:
+    if room <= FEWEST_ROWS + HEADINGS + 3:
         return 0
     return min(max((room - 3) // 4, room - 2 - wanted, 2), MOST_EVENTS, events)
 
@@ -79,11 +78,16 @@ def _room_for_events(room: int | None, wanted: int, events: int) -> int:
 # Cluster.
 
 
-def _header(model: ClusterView, screen: Screen, width: int) -> list[Line]:
+def _title(model: ClusterView, screen: Screen, width: int) -> Line:
     clock = _time_of_day(model.wall_ms, screen.zone) if model.wall_ms else ""
     right: Line = [(" PAUSED ", "reverse"), (f" {clock}", "")] if screen.is_paused else [(clock, "")]
     cluster = f" {model.cluster_id}" if model.cluster_id and width >= 100 else ""
-    title: Line = [(" coord top ", TITLE), (cluster, ""), ("  ", ""), *_leadership(model)]
+    is_short = width < NARROW
+    left: Line = [(" coord top ", TITLE), (cluster, ""), ("  ", ""), *_leadership(model, is_short=is_short)]
+    return joined(left, right[:1] if is_short else right, width)
+
+
+def _totals(model: ClusterView, width: int) -> list[Line]:
     counts: list[tuple[str, str]] = []
     for label, number in (
         ("sessions", model.sessions),
@@ -98,18 +102,23 @@ def _header(model: ClusterView, screen: Screen, width: int) -> list[Line]:
     pace = _pace("requests/s", rate(model.requests[-1] if model.requests else None), model.requests, left_half)
     newest = next((value for value in reversed(model.latency_ms) if value is not None), None)
     writes = _pace("write", milliseconds(newest), model.latency_ms, width - left_half)
-    return [joined(title, right, width), joined(counts, version, width), [*pace, *writes]]
+    return [joined(counts, version, width), [*pace, *writes]]
 
 
-def _leadership(model: ClusterView) -> Line:
+def _leadership(model: ClusterView, *, is_short: bool) -> Line:
     if not model.members:
         return [("asking for the cluster", LABEL)]
     if not model.answering:
-        return [(f"{FAILS} no server answers for {duration(model.silent)}; retrying", TROUBLE)]
-    here = f"  {model.answering} of {len(model.members)} answer"
-    here_style = TROUBLE if model.answering < len(model.members) else ""
+        silent = duration(model.silent)
+        text = f"no answer {silent}" if is_short else f"no server answers for {silent}; retrying"
+        return [(f"{FAILS} {text}", TROUBLE)]
+    total = len(model.members)
+    here = f"  {model.answering}/{total}" if is_short else f"  {model.answering} of {total} answer"
+    here_style = TROUBLE if model.answering < total else ""
     if model.leader is None:
         return [(f"{FAILS} no leader", TROUBLE), (here, here_style)]
+    if is_short:
+        return [(f"{LEADS_MARK} {model.leader} leads", LEADS), (here, here_style)]
     return [(f"{LEADS_MARK} member {model.leader} leads", LEADS), (f" term {model.term}", ""), (here, here_style)]
 
 
@@ -153,42 +162,55 @@ def _time_of_day(wall_ms: int, zone: tzinfo) -> str:
 
 # Keys.
 
-_KEYS: Final = (("q", "quit"), ("enter", "details"), ("/", "filter"), ("s", "sort"), ("p", "pause"), ("?", "help"))
+# The most important keys come first: a narrow screen leaves out the last ones.
+_LIST_KEYS: Final = ("q quit", "? help", "enter details", "x end", "/ filter", "s sort", "p pause")
+_DETAILS_KEYS: Final = ("q quit", "esc back", "↑↓ select", "x end", "p pause")
+_HELP_KEYS: Final = ("q quit", "esc goes back")
 
 
-def _footer(screen: Screen) -> Line:
+def _notice(screen: Screen, width: int) -> list[Line]:
+    return [[(f" {line}", TROUBLE)] for line in textwrap.wrap(screen.notice, max(width - 1, 1))[:MAX_NOTICE_LINES]]
+
+
+def _footer(screen: Screen, width: int) -> Line:
+    if screen.question is not None:
+        return [(f" type {CONFIRMATION} and enter, or esc: {screen.question.answer}", "bold"), ("_", "blink")]
     if screen.is_typing:
         return [
             (f" filter: {printable(screen.filter)}", "bold"),
             ("_", "blink"),
             ("  enter keeps it, esc drops it", LABEL),
         ]
-    keys = (("esc", "back"), ("p", "pause"), ("q", "quit")) if screen.looks_at else _KEYS
     line: list[tuple[str, str]] = []
-    for key, what in keys:
-        line += [(" ", ""), (key, "bold"), (f" {what} ", LABEL)]
+    room = width + 1  # the last blank need not fit
+    for entry in _HELP_KEYS if screen.shows_help else _DETAILS_KEYS if screen.looks_at else _LIST_KEYS:
+        key, what = entry.split(" ", 1)
+        room -= len(entry) + 2
+        if room >= 0:
+            line += [(" ", ""), (key, "bold"), (f" {what} ", LABEL)]
     return line
 
 
 def _help() -> list[Line]:
+    """Return the help. Its list of keys fits a screen of 40 × 10."""
     keys = (
-        ("↑↓ j k", "move; also page up, page down, home, end"),
-        ("enter", "show details of the selected line; esc returns"),
-        ("/", "list only paths or holders with this in them"),
-        ("s", "sort: ends first, holder, path, longest queue"),
-        ("a", "list sessions that hold nothing, too"),
-        ("p", "pause: what is shown stays as it is"),
-        ("q", "quit"),
+        ("↑↓ j k", "move; also page keys, home"),
+        ("enter", "show details; esc returns"),
+        ("x", "close session, revoke lease"),
+        ("/", "filter by path or holder"),
+        ("s", "change the sort order"),
+        ("a", "also list idle sessions"),
+        ("p", "pause the screen"),
     )
     terms = (
-        ("left", "of the ttl, if the holder is not heard again"),
-        ("!", "less than a fifth is left"),
+        ("lock", "also kazoo's Election, Curator's LeaderSelector"),
+        ("group", "directory with a znode for each of its members"),
+        ("+2", "two more holders; the details list them"),
+        ("left", "time until the first holder expires if silent"),
+        ("!", "less than a fifth of the ttl is left"),
         ("lag", "entries committed, but not applied there yet"),
         ("rtt", "from the leader to the member and back"),
         ("requests", "include the few that this screen makes"),
     )
-    lines: list[Line] = [[]]
-    lines += [[(f"  {key:<10}", "bold"), (text, "")] for key, text in keys]
-    lines.append([])
-    lines += [[(f"  {term:<10}", LABEL), (text, "")] for term, text in terms]
-    return [*lines, [], [("  ? or esc goes back", LABEL)]]
+    lines: list[Line] = [[(f"  {key:<10}", "bold"), (text, "")] for key, text in keys]
+    return [*lines, [], *([(f"  {term:<10}", LABEL), (text, "")] for term, text in terms), []]

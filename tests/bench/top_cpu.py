@@ -37,7 +37,7 @@ async def grant_leases(client: Client, count: int) -> None:
 
     async def grant(number: int) -> None:
         async with client.lease(600.0 + number, name=f"instance {number}") as lease:
-            await lease.create(f"/services/api/10.0.{number // 250}.{number % 250}:8080", make_parents=True)
+            await lease.create(f"/services/api-{number}/10.0.{number // 250}.{number % 250}:8080", make_parents=True)
             lease.detach()
 
     for first in range(0, count, BATCH):
@@ -58,7 +58,7 @@ def on_a_terminal(command: list[str]) -> Iterator[tuple[subprocess.Popen[bytes],
     try:
         yield process, ours
     finally:
-        process.terminate()
+        process.kill()  # a clean end can wait for the terminal, which is no longer read
         process.wait()
         os.close(ours)
 

@@ -1,6 +1,6 @@
 """A process that holds a lock of Apache Curator (from the Debian package). It answers each input line with one line.
 
-python -m tests.client.curator SERVERS/CHROOT PATH KIND      KIND: mutex, read, write, leader
+python -m tests.client.curator SERVERS/CHROOT PATH KIND      KIND: mutex, read, write, leader, semaphore, latch
 
 acquire  held        when it has the lock
 release  released
@@ -9,6 +9,7 @@ release  released
 import sys
 import threading
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any, Final
 
 from tests.java import SHORT_LIVED
@@ -35,6 +36,11 @@ def main(servers: str, path: str, kind: str) -> None:
             lock = locks.InterProcessReadWriteLock(client, path).readLock()
         case "write":
             lock = locks.InterProcessReadWriteLock(client, path).writeLock()
+        case "semaphore":
+            lock = locks.InterProcessSemaphoreMutex(client, path)
+        case "latch":
+            latch = jpype.JClass("org.apache.curator.framework.recipes.leader.LeaderLatch")(client, path, "curator")
+            lock = SimpleNamespace(acquire=lambda: (latch.start(), latch.await_()), release=latch.close)
         case _:
             lock = leader_selector(client, path)
     for line in sys.stdin:

@@ -6,6 +6,7 @@ from typing import Final
 
 from coord.tui.history import SampleHistory
 from coord.tui.model import ClusterView, Detail, MemberView, Sample, ServerAnswer
+from coord_client.recipes.election import ELECTION_MARK
 from coord_protocol.extensions import LeaseInfo
 from coord_protocol.status import (
     ChainPhase,
@@ -88,14 +89,18 @@ def kazoo(path: str, number: int, pattern: str = "__lock__") -> str:
     return f"{path}/{number:032x}{pattern}{number:010d}"
 
 
+def candidate(path: str, number: int) -> str:
+    return f"{path}/{ELECTION_MARK}{number:024x}__lock__{number:010d}"
+
+
 def curator(path: str, number: int, pattern: str = "-lock-") -> str:
     return f"{path}/_c_6a1f1e62-0a5c-4c3b-8a53-{number:012x}{pattern}{number:010d}"
 
 
 RIGHTS: Final = [
-    right(0x21, "w1", "/pool/workers/w1", kazoo("/pool/leader", 3), remaining=9.2),
-    right(0x22, "w2", "/pool/workers/w2", kazoo("/pool/leader", 4), remaining=8.8),
-    right(0x23, "w3", "/pool/workers/w3", kazoo("/pool/leader", 5), remaining=4.1),
+    right(0x21, "w1", "/pool/workers/w1", candidate("/pool/leader", 3), remaining=9.2),
+    right(0x22, "w2", "/pool/workers/w2", candidate("/pool/leader", 4), remaining=8.8),
+    right(0x23, "w3", "/pool/workers/w3", candidate("/pool/leader", 5), remaining=4.1),
     right(0x24, "nightly report", kazoo("/locks/reports/2026-11-25", 1), remaining=1.4),
     right(0x25, "", curator("/billing/invoice-run", 12), remaining=27.0, ttl=30.0),
     right(0x26, "billing-b", curator("/billing/invoice-run", 13), remaining=29.5, ttl=30.0),
@@ -103,6 +108,9 @@ RIGHTS: Final = [
     right(0x28, "reader 2", kazoo("/catalogue", 9, "__rlock__"), remaining=7.5),
     right(0x29, "writer", kazoo("/catalogue", 10), remaining=9.9),
     right(0x2A, "watcher of nothing", remaining=9.0),
+    right(0x2B, "loader 1", f"/downloads/{1:032x}"),
+    right(0x2C, "loader 2", f"/downloads/{2:032x}"),
+    right(0x2D, "loader 3", kazoo("/downloads-__lock__", 3)),
     right(0x30, "maintenance window", remaining=512.0, ttl=900.0, kind="lease"),
     right(0x31, "api-7", "/services/api/10.0.2.7:8080", remaining=2.9, ttl=15.0, kind="lease"),
 ]
@@ -161,7 +169,7 @@ def model(
             for member, answer in enumerate(sample.answers, 1)
         ]
         details = {
-            znode: Detail(48_000 + number, NOON_MS - 60_000 * number, name.encode())
+            znode: Detail(48_000 + number, NOON_MS - 60_000 * number, name.encode(), len(name))
             for number, (znode, name) in enumerate((key, each.name) for each in RIGHTS for key in each.znodes)
             if looks_at and znode.startswith(looks_at)
         }

@@ -55,7 +55,9 @@ async def test_shows_lock_shared_by_kazoo_and_coord_clients(tmp_path: Path) -> N
                 await window.until_shown("3 of 3 answer", LOCK, "1: w2")
 
                 await window.press("Enter")
-                await window.until_shown(f"lock {LOCK} · 1 waiting", "holds  127.0.0.1", "its data is a kazoo client")
+                await window.until_shown(
+                    f"lock {LOCK} · 1 waiting", "holds  a kazoo client", "its data is a kazoo client"
+                )
                 await window.press("Escape")
                 await window.until_shown("HELD 1 ")
 
@@ -71,7 +73,7 @@ async def test_shows_lock_shared_by_kazoo_and_coord_clients(tmp_path: Path) -> N
 
                 await trio.to_thread.run_sync(theirs.release)
                 await window.press("p")
-                await window.until_shown(f"{LOCK} went from 127.0.0.1", "to w2: it was released")
+                await window.until_shown(f"{LOCK} went from a kazoo client", "to w2: it was released")
 
                 await window.press("q")
                 await assert_quits(window, before)
@@ -132,7 +134,7 @@ async def test_signal_ends_program_cleanly(tmp_path: Path, which: signal.Signals
 async def test_screen_fits_after_resize(tmp_path: Path) -> None:
     async with running(tmp_path, 1) as servers, terminal(160, 50) as window, watching(servers.servers, window):
         await window.until_shown("disk p50")
-        for width, height in ((60, 20), (80, 24), (120, 40)):
+        for width, height in ((40, 10), (80, 24), (120, 40)):
             await window.resize(width, height)
 
             def fits(screen: str, width: int = width, height: int = height) -> bool:

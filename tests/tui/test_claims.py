@@ -3,14 +3,16 @@
 from collections.abc import Sequence
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
-from coord.tui.claims import Holding, HoldingKind, QueuedZnode, claims_of, name_of
+from coord.tui.claims import Holding, HoldingKind, QueuedZnode, claims_of
 from coord_protocol.extensions import LeaseInfo
 from tests.tui.scene import curator, kazoo, right
 
 
 def the_claim(*rights: LeaseInfo) -> Holding:
-    (claim,) = claims_of(rights)
+    (claim,) = claims_of(rights, {})
     return claim
 
 
@@ -19,23 +21,23 @@ def names(contenders: Sequence[QueuedZnode]) -> list[str]:
 
 
 @pytest.mark.parametrize(
-    "name",
+    ("name", "kind"),
     [
-        "{0:032x}__lock__{0:010d}",  # coord, kazoo: Lock, Election
-        "_c_6a1f1e62-0a5c-4c3b-8a53-{0:012x}-lock-{0:010d}",  # Curator: InterProcessMutex, LeaderSelector
-        "_c_6a1f1e62-0a5c-4c3b-8a53-{0:012x}-latch-{0:010d}",  # Curator: LeaderLatch
-        "lock-{0:010d}",  # ZooKeeper's documentation
-        "x-7205797438-{0:010d}",  # its WriteLock
-        "n_{0:010d}",
+        ("{0:032x}__lock__{0:010d}", "lock"),  # kazoo: Lock, Election
+        ("_c_6a1f1e62-0a5c-4c3b-8a53-{0:012x}-lock-{0:010d}", "lock"),  # Curator: InterProcessMutex, LeaderSelector
+        ("_c_6a1f1e62-0a5c-4c3b-8a53-{0:012x}-latch-{0:010d}", "election"),  # Curator: LeaderLatch
+        ("lock-{0:010d}", "lock"),  # ZooKeeper's documentation
+        ("x-7205797438-{0:010d}", "lock"),  # its WriteLock
+        ("n_{0:010d}", "election"),
     ],
 )
-def test_numbered_siblings_form_a_queue(name: str) -> None:
+def test_numbered_siblings_form_a_queue(name: str, kind: str) -> None:
     """Only the number counts: the rest of the name is random, and sessions are not in queue order."""
     rights = [right(1, "third", "/a/" + name.format(30)), right(2, "first", "/a/" + name.format(4))]
 
     claim = the_claim(*rights, right(3, "second", "/a/" + name.format(5)))
 
-    assert (claim.path, claim.kind) == ("/a", HoldingKind.LOCK)
+    assert (claim.path, claim.kind) == ("/a", kind)
     assert names(claim.holders) == ["first"]
     assert names(claim.waiting) == ["second", "third"]
 
@@ -50,7 +52,7 @@ def test_readers_before_a_writer_share_the_lock(reads: str, writes: str) -> None
     claim = the_claim(*rights)
 
     assert len(claim.holders) == 2
-    assert [each.number for each in claim.waiting] == [3, 4], "a reader behind a writer waits for it"
+    assert [each.right.lease_id for each in claim.waiting] == [3, 4], "a reader behind a writer waits for it"
 
 
 def test_writer_in_front_holds_alone() -> None:
@@ -59,11 +61,40 @@ def test_writer_in_front_holds_alone() -> None:
     assert (names(claim.holders), names(claim.waiting)) == (["w"], ["r"])
 
 
-def test_semaphore_leases_are_all_held() -> None:
-    """Curator numbers the leases, but only its clients know the maximum."""
-    rights = [right(number, f"c{number}", curator("/sem/leases", number, "-lease-")) for number in (1, 2)]
+def test_curator_client_with_a_permit_and_the_inner_lock_waits() -> None:
+    claim = the_claim(
+        *(right(number, f"c{number}", curator("/s/leases", number, "-lease-")) for number in (1, 2)),
+        right(3, "c3", curator("/s/leases", 3, "-lease-"), curator("/s/locks", 3)),
+        right(4, "c4", curator("/s/locks", 4)),
+    )
 
-    assert [(claim.kind, len(claim.waiting)) for claim in claims_of(rights)] == [(HoldingKind.ZNODE, 0)] * 2
+    assert (claim.path, claim.kind) == ("/s", HoldingKind.SEMAPHORE)
+    assert (names(claim.holders), names(claim.waiting)) == (["c1", "c2"], ["c3", "c4"])
+
+
+@pytest.mark.parametrize("name", ["db{}", "member_{:010d}", "block-{:010d}", "thread-{:010d}"])
+def test_other_siblings_form_a_group_without_a_queue(name: str) -> None:
+    claim = the_claim(*(right(number, "", "/g/" + name.format(number)) for number in (2, 1)))
+
+    assert (claim.path, claim.kind, claim.waiting) == ("/g", HoldingKind.GROUP, ())
+    assert [each.name for each in claim.holders] == [name.format(1), name.format(2)]
+
+
+PARENTS = ["", "/-__lock__", "/leases", "/a", "/a-__lock__", "/a/leases", "/a/locks", "/a/leases/leases", "/a/taken"]
+NAMES = ["w", "0" * 32, "0" * 32 + "__party__", *(word + "0" * 10 for word in ("", "lock-", "lease-", "read-", "n_"))]
+
+
+@given(
+    st.lists(st.sampled_from([f"{parent}/{name}" for parent in PARENTS for name in NAMES]), unique=True),
+    st.sampled_from([b"", b"2", b"9" * 5000, b"\xff"]),
+)
+def test_mixed_recipes_hide_no_znode_and_share_no_id(znodes: list[str], data: bytes) -> None:
+    rights = [right(number, "", znode) for number, znode in enumerate(znodes)]
+
+    claims = claims_of(rights, dict.fromkeys([*PARENTS, *znodes], data))
+
+    assert sorted(each.znode for claim in claims for each in claim.contenders) == sorted(znodes)
+    assert len({claim.id for claim in claims if claim.holders}) == len(claims)
 
 
 def test_longer_number_is_part_of_the_name() -> None:
@@ -73,7 +104,7 @@ def test_longer_number_is_part_of_the_name() -> None:
 def test_session_can_be_in_two_queues() -> None:
     both = right(1, "w", kazoo("/a", 1), kazoo("/b", 2), "/w")
 
-    assert sorted((claim.path, claim.kind) for claim in claims_of([both])) == [
+    assert sorted((claim.path, claim.kind) for claim in claims_of([both], {})) == [
         ("/a", HoldingKind.LOCK),
         ("/b", HoldingKind.LOCK),
         ("/w", HoldingKind.ZNODE),
@@ -81,12 +112,12 @@ def test_session_can_be_in_two_queues() -> None:
 
 
 def test_leases_and_sessions_without_keys_are_listed() -> None:
-    lease, session = claims_of([right(7, "l", kind="lease"), right(8, "s")])
+    lease, session = claims_of([right(7, "l", kind="lease"), right(8, "s")], {})
 
     assert (lease.kind, lease.id) == (HoldingKind.LEASE, "#7")
     assert (session.kind, session.id) == (HoldingKind.SESSION, "#8")
 
 
 def test_unnamed_holder_is_shown_by_address() -> None:
-    assert name_of(right(0x25, "")) == "10.0.1.37 0x25"
-    assert name_of(right(0x25, "", kind="lease")) == "0x25"
+    assert QueuedZnode("", right(0x25, "")).name == "10.0.1.37 0x25"
+    assert QueuedZnode("", right(0x25, "", kind="lease")).name == "0x25"

@@ -17,10 +17,11 @@ from coord.tui.model import ClusterView
 from coord.tui.screen import Screen, Sort
 from coord.tui.terminal import ansi_lines
 from coord.tui.view import ScreenSize, view
-from tests.tui.scene import model, right, with_policies
+from tests.tui.scene import kazoo, model, right, with_policies
+from tests.tui.test_screen import after
 
 FOLDER = Path(__file__).parent / "frames"
-SMALL, USUAL, WIDE = ScreenSize(60, 20), ScreenSize(80, 24), ScreenSize(160, 50)
+TINY, SMALL, USUAL, WIDE = ScreenSize(40, 10), ScreenSize(60, 20), ScreenSize(80, 24), ScreenSize(160, 50)
 
 
 def check(frame: Frame, name: str) -> None:
@@ -75,6 +76,32 @@ def test_subtrees_with_a_policy(size: ScreenSize, name: str) -> None:
     check(view(with_policies(model()), Screen(), size), name)
 
 
+@pytest.mark.parametrize(
+    ("keys", "name"),
+    [("", "tiny"), ("?", "help-tiny"), ("j j j x j", "semaphore-tiny"), ("x y", "question-tiny")],
+)
+def test_tiny_screen(keys: str, name: str) -> None:
+    check(view(model(), after(*keys.split()), TINY), name)
+
+
+def test_details_scroll_to_the_selected_member() -> None:
+    seen = model(rights=[right(number, "", f"/g/w{number:03}") for number in range(100)])
+
+    assert "▶  is in  w099" in view(seen, after("enter", "end", seen=seen), TINY).text
+
+
+@pytest.mark.parametrize("name", ["\x1b[2J\x9b\r\n\u202e" * 100, "[/bold][link=x]", "名" * 1000, " " * 500 + "0x9?"])
+def test_hostile_name_cannot_change_the_question(name: str) -> None:
+    seen = model(rights=[right(7, name, *(kazoo(f"/{name}{number}", 1) for number in range(9)))])
+
+    for key in ("j", "enter", "x"):
+        lines = view(seen, after(key, seen=seen), TINY).text.split("\n")
+        assert len(lines) == TINY.height
+        assert all(line.isprintable() and cell_len(line) <= TINY.width for line in lines)
+    assert lines[1] == " close session 0x7?"
+    assert lines[-2:] == ["   … and 7 more", " type yes and enter, or esc: _"]
+
+
 def test_before_the_first_answer() -> None:
     check(view(ClusterView(0.0, 0), Screen(), SMALL), "nothing-yet")
 
@@ -90,13 +117,13 @@ def test_without_height_all_lines_are_shown() -> None:
 
 
 def test_selected_line_is_always_visible() -> None:
-    rights = [right(number, f"w{number}", f"/services/{number:04}") for number in range(1000)]
+    rights = [right(number, f"w{number}", f"/service-{number:04}") for number in range(1000)]
     seen = model(rights=rights)
 
     for number in (0, 3, 499, 998, 999):
-        text = view(seen, Screen(sort=Sort.PATH, selected=f"/services/{number:04}"), USUAL).text
+        text = view(seen, Screen(sort=Sort.PATH, selected=f"/service-{number:04}"), USUAL).text
         (line,) = [line for line in text.split("\n") if line.startswith("▶")]
-        assert f"/services/{number:04}" in line
+        assert f"/service-{number:04}" in line
 
 
 @pytest.mark.parametrize(
@@ -108,6 +135,8 @@ def test_selected_line_is_always_visible() -> None:
         lambda size, seen: view(seen, Screen(), size),
         lambda size, seen: view(seen, Screen(looks_at="/pool/leader"), size),
         lambda size, seen: view(seen, Screen(shows_help=True), size),
+        lambda size, seen: view(seen, after("x"), size),
+        lambda size, seen: view(seen, Screen(notice="long " * 100), size),
     ],
 )
 def test_frame_fills_its_size_exactly(size: ScreenSize, draw: Callable[[ScreenSize, ClusterView], Frame]) -> None:

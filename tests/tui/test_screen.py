@@ -4,19 +4,21 @@ from functools import reduce
 
 import pytest
 
-from coord.tui.claims import Holding, claims_of
+from coord.tui.claims import Holding
+from coord.tui.model import ClusterView
 from coord.tui.screen import Screen, Sort, press, rows_of
-from tests.tui.scene import RIGHTS
+from tests.tui.scene import RIGHTS, model
 
-CLAIMS = claims_of(RIGHTS)
+MODEL = model()
+CLAIMS = MODEL.claims
 
 
-def after(*keys: str, start: Screen = Screen()) -> Screen:  # noqa: B008  (it is frozen)
-    return reduce(lambda screen, key: press(screen, key, rows_of(CLAIMS, screen)), keys, start)
+def after(*keys: str, start: Screen = Screen(), seen: ClusterView = MODEL) -> Screen:  # noqa: B008  (it is frozen)
+    return reduce(lambda screen, key: press(screen, key, seen), keys, start)
 
 
 def paths(screen: Screen) -> list[str]:
-    return [claim.path or claim.right.name for claim in rows_of(CLAIMS, screen)]
+    return [claim.path or claim.holders[0].name for claim in rows_of(CLAIMS, screen)]
 
 
 def selected(screen: Screen) -> Holding:
@@ -24,7 +26,7 @@ def selected(screen: Screen) -> Holding:
 
 
 def test_default_order_is_longest_queue_first() -> None:
-    assert paths(Screen())[:4] == ["/pool/leader", "/billing/invoice-run", "/catalogue", "/locks/reports/2026-11-25"]
+    assert paths(Screen())[:4] == ["/pool/leader", "/billing/invoice-run", "/catalogue", "/downloads"]
 
 
 def test_sort_key_cycles_through_orders() -> None:
@@ -95,5 +97,30 @@ def test_idle_sessions_are_shown_on_demand() -> None:
 
 
 def test_keys_without_rows_do_nothing() -> None:
-    for key in ("down", "enter", "end"):
-        assert press(Screen(), key, []) == Screen()
+    for key in ("down", "enter", "end", "x"):
+        assert press(Screen(), key, ClusterView(0.0, 0)) == Screen()
+
+
+def confirmed(screen: Screen) -> str | None:
+    return screen.question.target.name if screen.question and screen.question.is_confirmed else None
+
+
+def test_question_keeps_its_target_when_the_list_changes() -> None:
+    assert confirmed(after(*"yes", "enter", start=after("x"), seen=model(rights=RIGHTS[1:]))) == "w1"
+
+
+@pytest.mark.parametrize("keys", ["x", "x y", "x y e s esc", "x y e s s", "x y e s backspace", "p r o x y"])
+def test_only_the_whole_answer_confirms(keys: str) -> None:
+    assert after(*keys.split(), "enter").question is None
+
+
+def test_one_of_several_holders_or_a_waiting_client_must_be_selected() -> None:
+    choosing = after("x", start=Screen(selected="/downloads"))
+
+    assert choosing.question is None
+    assert confirmed(after(*"jxyes", "enter", start=choosing)) == "loader 2"
+    assert confirmed(after(*"Gxyes", "enter", start=choosing)) == "loader 3"
+
+
+def test_filter_matches_znodes_of_a_group() -> None:
+    assert paths(Screen(filter="workers/w2")) == ["/pool/workers"]

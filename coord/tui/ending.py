@@ -1,0 +1,52 @@
+"""Closes a session or revokes a lease for the operator, through the sessions that `poll` has opened."""
+
+from collections.abc import Sequence
+from typing import Final
+
+import trio
+
+from coord_client import Client
+from coord_protocol.errors import CoordError, NoLease, NotOperator
+from coord_protocol.extensions import LeaseInfo
+
+END_TIMEOUT: Final = 10.0  # seconds; longer than an election takes
+
+NOT_OPERATOR: Final = (
+    "only for operators; run coord top on a server's machine as its user or root, or set "
+    "COORD_AUTH=digest:super:PASSWORD"
+)
+
+
+async def end(clients: Sequence[Client], right: LeaseInfo, cluster_id: str) -> str:
+    """End a session or lease of the cluster `cluster_id`, and return the outcome as a message."""
+    what = f"{right.kind} {right.lease_id:#x}"
+    ended = "closed" if right.kind == "session" else "revoked"
+    if any(client.session_id == right.lease_id for client in clients):
+        return f"{what} belongs to this coord top; quit to close it"
+    reason = "no server of its cluster answers; try again later"
+    with trio.move_on_after(END_TIMEOUT):
+        # Each client knows one server, and only a server on this machine accepts an operator without a password.
+        for client in clients:
+            if not await _is_in_cluster(client, cluster_id):
+                continue
+            try:
+                await client.end_lease(right.lease_id)
+                return f"{ended} {what}"
+            except NoLease:
+                return f"{what} has already ended"
+            except NotOperator:
+                reason = NOT_OPERATOR
+            except CoordError as error:
+                if not error.definite:
+                    return f"{what} may have been {ended}; check the list: {error}"
+                reason = str(error)
+        return f"{what} was not {ended}: {reason}"
+    return f"{what} may have been {ended}; check the list: no answer in {END_TIMEOUT:g} s"
+
+
+async def _is_in_cluster(client: Client, cluster_id: str) -> bool:
+    """Return whether the client's server answers for this cluster. A new cluster at its address reuses the ids."""
+    try:
+        return (await client.status()).cluster_id == cluster_id
+    except CoordError:
+        return False

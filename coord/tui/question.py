@@ -1,0 +1,35 @@
+"""The question before a session is closed or a lease is revoked.
+
+Text from clients is indented and has its own lines, so that it can neither displace nor imitate the id.
+"""
+
+from coord.tui.claims import QueuedZnode
+from coord.tui.frame import CUT, Line, shortened
+from coord.tui.model import ClusterView
+from coord.tui.words import LABEL, TROUBLE, count
+
+
+def question(model: ClusterView, target: QueuedZnode, width: int, room: int) -> list[Line]:
+    """Return at most `room` lines. They list the znodes that the target has in `model`, which may be newer."""
+    right = target.right
+    rights = (each.right for claim in model.claims for each in claim.contenders)
+    current = next((each for each in rights if each.lease_id == right.lease_id), None)
+    verb = "close" if right.kind == "session" else "revoke"
+    lines: list[Line] = [
+        [(f" {verb} {right.kind} {right.lease_id:#x}?", TROUBLE)],
+        [("   name ", LABEL), (shortened(target.name, width - 8, is_path=True), "")],
+    ]
+    if right.address:
+        lines.append([("   from ", LABEL), (right.address, "")])
+    if current is None:
+        return [*lines, [(" it has already ended", TROUBLE)]][:room]
+    znodes = current.znodes
+    if target.znode and target.znode not in znodes:
+        lines.append([(" it no longer has the selected znode", TROUBLE)])
+    lines.append([(" its client may not stop at once", "")])
+    lines.append([(f" znodes that will be deleted: {count(len(znodes))}", "")])
+    fitting = max(room - len(lines), 1)
+    lines += [[("   " + shortened(znode, width - 3), "")] for znode in znodes[:fitting]]
+    if len(znodes) > fitting:
+        lines[-1] = [(f"   {CUT} and {count(len(znodes) - fitting + 1)} more", LABEL)]
+    return lines[:room]

@@ -1,0 +1,55 @@
+"""Reads the znodes that the screen needs: identifiers of holders, numbers of permits, and fencing tokens.
+
+Recipes do not change this data, so each znode is read once. The limits bound the load on the server.
+"""
+
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from typing import Final
+
+import trio
+
+from coord.tui.claims import paths_to_read
+from coord.tui.model import Detail
+from coord_client import Client
+from coord_protocol.errors import CoordError, NoAuth
+from coord_protocol.extensions import LeaseInfo
+
+MAX_ZNODES_PER_SAMPLE: Final = 500  # more znodes are complete after several samples
+CONCURRENT_READS: Final = 20
+MAX_DATA_BYTES: Final = 1024  # longer data is not a name, and is not read
+
+
+class DetailReader:
+    def __init__(self) -> None:
+        self._known: dict[tuple[str, int], Detail | None] = {}
+        """Details by path and id of the owner; None if the znode is deleted or its ACL forbids the read."""
+
+    @property
+    def details(self) -> dict[str, Detail]:
+        return {path: detail for (path, _), detail in self._known.items() if detail is not None}
+
+    async def update(self, client: Client, rights: Sequence[LeaseInfo], looked_at: Collection[str]) -> None:
+        """Read missing details, first those of `looked_at`, and drop unused ones. A cancelled call keeps its reads."""
+        wanted = {znode: right.lease_id for right in rights for znode in right.znodes if znode in looked_at}
+        wanted |= paths_to_read(rights)
+        self._known = {key: self._known[key] for key in wanted.items() if key in self._known}
+        missing = [key for key in wanted.items() if key not in self._known][:MAX_ZNODES_PER_SAMPLE]
+
+        async def read(keys: Sequence[tuple[str, int]]) -> None:
+            for path, owner in keys:
+                with suppress(CoordError):  # the next sample tries again
+                    self._known[path, owner] = await _read(client, path)
+
+        async with trio.open_nursery() as nursery:
+            for first in range(min(CONCURRENT_READS, len(missing))):
+                nursery.start_soon(read, missing[first::CONCURRENT_READS])
+
+
+async def _read(client: Client, path: str) -> Detail | None:
+    stat, data = None, b""
+    with suppress(NoAuth):
+        stat = await client.exists(path)
+        if stat is not None and 0 < stat.data_length <= MAX_DATA_BYTES:
+            data, stat = await client.get(path)
+    return None if stat is None else Detail(stat.czxid, stat.ctime, data[:MAX_DATA_BYTES], stat.data_length)

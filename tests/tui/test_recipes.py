@@ -1,0 +1,171 @@
+"""Tests that the screen recognizes the real recipes of coord, kazoo and Curator, and that its reads are bounded."""
+
+import shutil
+import subprocess
+import sys
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+from kazoo.client import KazooClient
+from kazoo.security import make_digest_acl
+
+from coord.tui import reading
+from coord.tui.claims import Holding
+from coord.tui.history import SampleHistory
+from coord.tui.model import ClusterView, Sample
+from coord.tui.reading import MAX_DATA_BYTES, DetailReader
+from coord.tui.screen import Screen
+from coord.tui.view import ScreenSize, view
+from coord_client import Client, connect
+from coord_client.recipes import DoubleBarrier, Election, Party, Semaphore
+from tests.client.curator import JARS
+from tests.conftest import require
+from tests.e2e.clusters import PATIENCE
+
+
+@pytest.fixture
+def kazoo(coord_address: str) -> Iterator[KazooClient]:
+    client = KazooClient(coord_address)
+    client.start()
+    yield client
+    client.stop()
+    client.close()
+
+
+async def observed(client: Client, reader: DetailReader | None = None) -> ClusterView:
+    reader = reader or DetailReader()
+    rights = await client.leases()
+    await reader.update(client, rights, ())
+    return SampleHistory().observe(Sample(0.0, [], rights, reader.details))
+
+
+def summary(model: ClusterView) -> dict[str, str]:
+    return {each.path: " ".join([each.kind, *(one.name for one in each.holders)]) for each in model.claims if each.path}
+
+
+async def until_znodes(client: Client, number: int) -> Holding:
+    """Wait for this number of ephemeral znodes, and return the only claim that has any."""
+    with trio.fail_after(PATIENCE):
+        while sum(len(right.znodes) for right in await client.leases()) != number:
+            await trio.sleep(0.02)
+    (claim,) = [claim for claim in (await observed(client)).claims if claim.path]
+    return claim
+
+
+async def test_recipes_of_coord(coord_address: str) -> None:
+    async with (
+        connect(coord_address, name="w") as client,
+        client.lock("/a"),
+        client.election("/b"),
+        Election(client, "/c", layout="curator"),
+        Semaphore(client, "/d", 2),
+        Party(client, "/e").join(),
+        DoubleBarrier(client, "/f", 1),
+    ):
+        seen = summary(await observed(client))
+
+    assert [seen[path] for path in sorted(seen)] == [
+        f"{kind} w" for kind in ("lock", "election", "election", "semaphore", "group", "znode")
+    ]
+
+
+async def test_recipes_of_kazoo_are_shown_with_names_at_80_columns(coord_address: str, kazoo: KazooClient) -> None:
+    kazoo.Lock("/reports/nightly", "billing-7d9f8c6b54-x2x9q").acquire()
+    kazoo.ReadLock("/r", "reader").acquire()
+    kazoo.Semaphore("/s", "loader", max_leases=3).acquire()
+    kazoo.Party("/p", "guest").join()
+    kazoo.ShallowParty("/q", "shallow").join()
+
+    async with connect(coord_address) as client:
+        model = await observed(client)
+
+    assert summary(model) == {
+        "/reports/nightly": "lock billing-7d9f8c6b54-x2x9q",
+        "/r": "lock reader",
+        "/s": "semaphore loader",
+        "/p": "group guest",
+        "/q": "group shallow",
+    }
+    words = view(model, Screen(filter="billing"), ScreenSize(80, 24)).text.split()
+    assert "lock /reports/nightly billing-7d9f8c6b54-x2x9q" in " ".join(words)
+
+
+async def test_first_in_the_queue_of_a_semaphore_waits(coord_address: str, kazoo: KazooClient) -> None:
+    kazoo.Semaphore("/s", "first", max_leases=1).acquire()
+    async with connect(coord_address, name="second") as client, trio.open_nursery() as nursery:
+        nursery.start_soon(Semaphore(client, "/s", 1).__aenter__)
+        claim = await until_znodes(client, 2)
+        nursery.cancel_scope.cancel()
+
+    assert (claim.path, claim.permits, len(claim.holders)) == ("/s", 1, 1)
+    assert [each.name for each in claim.contenders] == ["first", "second"]
+
+
+@asynccontextmanager
+async def curator(servers: str, kind: str) -> AsyncIterator[None]:
+    require(shutil.which("java") is not None and all(jar.exists() for jar in JARS), "libcurator-recipes-java")
+    command = [sys.executable, "-m", "tests.client.curator", servers, "/c", kind]
+    process = await trio.lowlevel.open_process(command, stdin=subprocess.PIPE)
+    assert process.stdin is not None
+    try:
+        await process.stdin.send_all(b"acquire\n")
+        yield
+    finally:
+        process.kill()
+        await process.stdin.aclose()
+        await process.wait()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("recipe", "kind", "znodes"), [("mutex", "lock", 2), ("latch", "election", 2), ("semaphore", "semaphore", 3)]
+)
+async def test_recipes_of_curator(coord_address: str, recipe: str, kind: str, znodes: int) -> None:
+    async with connect(coord_address) as client, curator(coord_address, recipe):
+        with trio.fail_after(PATIENCE):
+            while not any(each.kind == kind and not each.waiting for each in (await observed(client)).claims):
+                await trio.sleep(0.1)
+        async with curator(coord_address, recipe):
+            claim = await until_znodes(client, znodes)
+
+    assert (claim.path, claim.kind, len(claim.holders), len(claim.waiting)) == ("/c", kind, 1, 1)
+    assert claim.holders[0].right.lease_id < claim.waiting[0].right.lease_id
+    assert claim.holders[0].identifier
+
+
+async def test_long_binary_and_forbidden_data_is_no_name(coord_address: str, kazoo: KazooClient) -> None:
+    private = [make_digest_acl("user", "password", all=True)]
+    for path, data, acl in (("/a", b"x" * (MAX_DATA_BYTES + 1), None), ("/b", b"\xff", None), ("/c", b"x", private)):
+        kazoo.create(path)
+        kazoo.create(f"{path}/lock-", data, acl, ephemeral=True, sequence=True)
+
+    async with connect(coord_address) as client:
+        seen = summary(await observed(client))
+
+    assert list(seen.values()) == [f"lock 127.0.0.1 {kazoo.client_id[0]:#x}"] * 3
+
+
+async def test_name_is_read_again_only_for_another_owner(coord_address: str, kazoo: KazooClient) -> None:
+    """Sequence numbers start again in a new parent, so another session can create the same znode."""
+    reader, znode = DetailReader(), "/a/lock-0000000000"
+    async with connect(coord_address) as client:
+        for name in ("old", "new"):
+            kazoo.create(znode, name.encode(), ephemeral=True, makepath=True)
+            await observed(client, reader)
+            kazoo.set(znode, b"changed")
+            assert summary(await observed(client, reader)) == {"/a": f"lock {name}"}
+            kazoo.restart()
+        assert (await observed(client, reader)).details == {}
+
+
+async def test_reads_per_sample_are_limited_and_start_with_holders(
+    coord_address: str, kazoo: KazooClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(reading, "MAX_ZNODES_PER_SAMPLE", 2)
+    znodes = [kazoo.create(f"/{name}/lock-", ephemeral=True, sequence=True, makepath=True) for name in "aab"]
+    reader = DetailReader()
+    async with connect(coord_address) as client:
+        assert set((await observed(client, reader)).details) == {znodes[0], znodes[2]}
+        assert set((await observed(client, reader)).details) == set(znodes)
