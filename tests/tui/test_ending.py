@@ -66,9 +66,9 @@ async def test_missing_rights_give_the_remedy_unless_another_client_has_them(rem
 
 
 @pytest.mark.e2e
-async def test_confirmed_session_is_closed_although_the_lock_has_moved(coord_address: str) -> None:
-    """The terminal has 40 × 10 cells."""
-    first, second = KazooClient(coord_address), KazooClient(coord_address)
+async def test_confirmed_session_is_closed_although_the_lock_has_moved(remote_address: str) -> None:
+    """The terminal has 40 × 10 cells, and the operator follows the remedy for missing rights."""
+    first, second = KazooClient(remote_address), KazooClient(remote_address)
     try:
         first.start()
         second.start()
@@ -76,7 +76,7 @@ async def test_confirmed_session_is_closed_although_the_lock_has_moved(coord_add
         lock = first.Lock("/report", "worker-1")
         lock.acquire()
         second.Lock("/wide", "\u3164" * 300).acquire()  # 0 cells for rich, 600 for tmux
-        async with terminal(40, 10) as window, watching(coord_address, window):
+        async with terminal(40, 10, COORD_AUTH="digest:super:secret") as window, watching(remote_address, window):
             await window.until_shown("HELD 2", "/report", "worker-1", "/wide")
             await window.press("x")
             await window.until_shown(f"close session {session:#x}?", "worker-1", "deleted: 1")
@@ -87,7 +87,7 @@ async def test_confirmed_session_is_closed_although_the_lock_has_moved(coord_add
             await window.enter("yes")
 
             await window.until_shown(f"closed session {session:#x}", "worker-2")
-        async with connect(coord_address) as client:
+        async with connect(remote_address) as client:
             assert session not in [right.lease_id for right in await client.leases()]
         assert second.Lock("/report").contenders() == ["worker-2"]
     finally:
