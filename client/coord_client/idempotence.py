@@ -10,10 +10,16 @@ The cost is one more write per transaction, but no additional round trip. Receip
 `/_receipts` at the client's root, one for each concurrent transaction of a client. For clients with their own
 `default_acl` they are below `/_protected_receipts`, where every client may create znodes, but only their creators may
 delete them. Both parents are containers: the servers delete them after the last receipt.
+
+A client that may not create znodes there puts its receipts, named `_receipt-…`, into the highest znode on the way to
+the recipe's path in which it may: into `/app`, if it has permissions only for that subtree.
 """
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from coord_client.parents import create_in_containers
@@ -24,11 +30,13 @@ from coord_protocol.errors import (
     ClientClosed,
     ConnectionLost,
     CoordError,
+    NoAuth,
     NodeExists,
+    NoNode,
     RequestTimeout,
     SessionExpired,
 )
-from coord_protocol.paths import join
+from coord_protocol.paths import join, parent_of
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE, Permission
 
 if TYPE_CHECKING:
@@ -59,13 +67,17 @@ class IdempotentCommits:
         self._parent = RECEIPTS if is_open else PROTECTED_RECEIPTS
         self._parent_acl = client.default_acl if is_open else (*client.default_acl, _ALL_MAY_CREATE)
 
-    async def commit(self, *operations: Op) -> None:
+    async def commit(self, *operations: Op, home: str | None = None) -> None:
         """Apply all of `operations` or none, exactly once. Raises the errors of `Client.multi`.
+
+        `home`: the deepest znode that may get a receipt as a child; by default the parent in the first operation.
 
         Raises `ConnectionLost` if no server is reached within the client's `retry_timeout`, and `SessionExpired` if the
         session ends before the outcome is known. `definite` of these errors is True if the transaction was not applied.
         """
-        receipt = self._take_idle() or await self._create()
+        if not operations:
+            return
+        receipt = self._take_idle() or await self._create(home or parent_of(operations[0].path))
         try:
             await self._commit(receipt, operations)
         finally:
@@ -108,14 +120,27 @@ class IdempotentCommits:
                 return receipt
         return None
 
-    async def _create(self) -> _Receipt:
+    async def _create(self, home: str) -> _Receipt:
         client = self._client
-        path = join(self._parent, self._client.session.unique_name())
+        name = client.session.unique_name()
+        with suppress(NoAuth):
+            return await self._create_at(
+                join(self._parent, name), partial(create_in_containers, client, acl=self._parent_acl)
+            )
+        parent = "/"
+        for component in home.split("/")[1:]:
+            parent = join(parent, component)
+            with suppress(NoAuth, NoNode):
+                return await self._create_at(join(parent, f"_receipt-{name}"), lambda create: client.multi([create]))
+        raise NoAuth(home, "the client must create a receipt: give it the permission CREATE here or on an ancestor")
+
+    async def _create_at(self, path: str, apply: Callable[[Create], Awaitable[object]]) -> _Receipt:
+        client = self._client
         while True:
             await client.session.wait_connected()
             receipt = _Receipt(path, client.session_id)
             try:
-                await create_in_containers(client, Create(path, ephemeral=True), acl=self._parent_acl)
+                await apply(Create(path, ephemeral=True))
             except NodeExists:
                 return receipt  # from an earlier attempt of ours: the name is random
             except (ConnectionLost, RequestTimeout) as error:

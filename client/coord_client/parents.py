@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from coord_client.connection import Request
-from coord_client.transaction import Create, Op
+from coord_client.transaction import Check, Create, Op
 from coord_protocol.errors import BadArguments, NoAuth, NodeExists, NoNode
 from coord_protocol.paths import parent_of
 from coord_protocol.records import ACL
@@ -47,9 +47,9 @@ async def create_in_containers(client: Client, create: Create, *more: Op, acl: t
         try:
             return str((await client.multi([*creates, *more]))[len(creates) - 1])
         except NoNode as error:
-            if error.op_index != 0:
-                raise
             parent = parent_of(creates[0].path)
+            if error.op_index != 0 or Check(parent) in more:  # creating a checked parent would defeat the check
+                raise
             if parent == "/":
                 await client.ensure_path("/")
             else:
@@ -58,8 +58,8 @@ async def create_in_containers(client: Client, create: Create, *more: Op, acl: t
             if not creates[0].automatic:
                 raise
             has_automatic = False  # some members have an earlier release
-        except NodeExists:
-            if len(creates) == 1:
+        except NodeExists as error:
+            if len(creates) == 1 or error.op_index != 0:
                 raise
             del creates[0]  # another client has created this parent in the meantime
 

@@ -3,6 +3,7 @@
 import anyio
 import pytest
 
+import coord
 from coord_client.recipes import Counter
 from coord_protocol.errors import LocalProtocolError, MarshallingError
 from tests.client.backends import on_both_backends
@@ -102,3 +103,34 @@ async def test_counter_refuses_and_keeps_non_numeric_data() -> None:
             with pytest.raises(MarshallingError, match="is not int"):
                 await Counter(client, PATH).add(1)
             assert keeper.znodes[PATH].data == data
+
+
+async def test_counter_expires_after_its_last_addition() -> None:
+    async with coord.simulated(seed=1, servers=1) as world:
+        client = await world.connect()
+        counter = Counter(client, PATH, ttl=20)
+        for value in (1, 2, 3):
+            assert (await counter.add(1)).value == value
+            await anyio.sleep(18)
+        await anyio.sleep(15)
+
+        assert await client.exists(PATH) is None
+        assert await counter.add(1) == (1, 0)
+
+
+@pytest.mark.parametrize("round_trips", range(3))
+async def test_slow_addition_does_not_overwrite_the_successor_of_an_expired_counter(round_trips: int) -> None:
+    async with coord.simulated(seed=1, servers=1) as world:
+        client = await world.connect(session_timeout=40)
+        slow, fast = Counter(client, PATH, ttl=5), Counter(await world.connect(), PATH, ttl=5)
+        await slow.add(100)
+        world.delay(client, 0.1)
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(slow.add, 1)
+            await anyio.sleep(0.15 + 0.2 * round_trips)
+            world.pause(client)
+            await anyio.sleep(17)
+            await fast.add(10)
+            world.heal()
+
+        assert await fast.value() in (11, 111)

@@ -9,6 +9,10 @@
 The number is stored as text in the znode's data, in the format of kazoo's `Counter`, so that both can add to it. A
 znode without data has the default value. Curator's counters are binary (4 or 8 bytes) and are refused.
 
+Expiry: with `ttl`, the servers delete the znode when it had no addition for that many seconds, and the counter has its
+default again. coord looks for such znodes every 10 s; ZooKeeper every minute, and only with `extendedTypesEnabled`. The
+addition that creates the znode sets its ttl. For a rate limit, put the number of the time window into the path.
+
 Lost replies: each `add` counts once, because its transaction also writes a receipt (`coord_client.idempotence`). If the
 session expires, or no server is reached, before the outcome is known, `add` raises `SessionExpired` or `ConnectionLost`
 with `definite` False: the addition may have been applied.
@@ -18,14 +22,16 @@ several colliding clients one always succeeds, but an individual client may have
 `add` on one `Counter` object run one after the other, in call order.
 """
 
+from contextlib import suppress
 from typing import Final, Generic, NamedTuple, TypeVar, overload
 
 import anyio
 
 from coord_client.client import Client
+from coord_client.recipes.contenders import ContenderNode
 from coord_client.retry import until_answered
-from coord_client.transaction import Set
-from coord_protocol.errors import BadVersion, LocalProtocolError, MarshallingError, NoNode
+from coord_client.transaction import Delete, Op, Set
+from coord_protocol.errors import BadVersion, LocalProtocolError, MarshallingError, NodeExists, NoNode
 
 Number = TypeVar("Number", int, float)
 
@@ -46,15 +52,20 @@ class Counter(Generic[Number]):
     """See the module docstring. `default` is the initial value; its type is the type of the number."""
 
     @overload
-    def __init__(self: "Counter[int]", client: Client, path: str, *, default: int = ...) -> None: ...
+    def __init__(
+        self: "Counter[int]", client: Client, path: str, *, default: int = ..., ttl: float | None = ...
+    ) -> None: ...
     @overload
-    def __init__(self: "Counter[float]", client: Client, path: str, *, default: float) -> None: ...
+    def __init__(
+        self: "Counter[float]", client: Client, path: str, *, default: float, ttl: float | None = ...
+    ) -> None: ...
 
-    def __init__(self, client: Client, path: str, *, default: int | float = 0) -> None:
+    def __init__(self, client: Client, path: str, *, default: int | float = 0, ttl: float | None = None) -> None:
         self._kind: type[Number] = type(default)  # type: ignore[assignment]  # the overloads ensure it
         self.path = path
         self.default: Number = self._kind(default)
         self._client = client
+        self._ttl = ttl
         self._turn = anyio.Lock()
 
     async def value(self) -> Number:
@@ -74,16 +85,38 @@ class Counter(Generic[Number]):
         async with self._turn:
             while True:
                 try:
-                    previous, version = await self._read()
-                    value = previous + amount
-                    await self._client.receipts.commit(Set(self.path, repr(value).encode(), version))
+                    return await (self._try_add(amount) if self._ttl is None else self._try_add_pinned(amount))
                 except NoNode:
-                    await until_answered(lambda: self._client.ensure_path(self.path))
+                    await until_answered(self._create)
                 except BadVersion:
                     await anyio.sleep(self._client.session.chance.uniform(0, pause))
                     pause = min(2 * pause, LONGEST_PAUSE)
-                else:
-                    return Added(value, previous)
+
+    async def _try_add(self, amount: Number, *more: Op) -> Added[Number]:
+        previous, version = await self._read()
+        value = previous + amount
+        await self._client.receipts.commit(Set(self.path, repr(value).encode(), version), *more, home=self.path)
+        return Added(value, previous)
+
+    async def _try_add_pinned(self, amount: Number) -> Added[Number]:
+        """Add while an ephemeral child prevents the expiry.
+
+        Otherwise the znode could expire after the read, and a new one could reach the same version before the write.
+        """
+        pin = ContenderNode(self._client, self.path, self._client.session.unique_name(), "", needed=self.path)
+        try:
+            added = await self._try_add(amount, Delete(await pin.stand()))
+            pin.forget()
+            return added
+        finally:
+            await pin.leave()
+
+    async def _create(self) -> None:
+        if self._ttl is None:
+            await self._client.ensure_path(self.path)
+            return
+        with suppress(NodeExists):
+            await self._client.create(self.path, ttl=self._ttl, make_parents=True)
 
     async def _read(self) -> tuple[Number, int]:
         data, stat = await self._client.get(self.path)

@@ -167,7 +167,7 @@ class LockingQueue:
         creates = [Create(prefix, value, sequence=True) for value in values]
         while creates:
             try:
-                await self._client.receipts.commit(*creates)
+                await self._client.receipts.commit(*creates, home=self.path)
                 return
             except NoNode:
                 await self._make_paths()

@@ -35,7 +35,7 @@ from coord_client.recipes.recovery import children_and_watch, persistently
 from coord_client.retry import until_answered
 from coord_client.transaction import Create, Delete
 from coord_protocol.errors import BadArguments, NoNode
-from coord_protocol.paths import join
+from coord_protocol.paths import join, parent_of, validate_path
 
 DEFAULT_PRIORITY: Final = 100  # as in kazoo
 LAST_PRIORITY: Final = 999  # three digits, so that names sort in numeric order
@@ -66,15 +66,17 @@ class Queue:
     """See the module docstring."""
 
     def __init__(self, client: Client, path: str) -> None:
+        validate_path(path)
         self.path = path
         self._client = client
+        self._receipts_home = parent_of(path)  # kazoo's consumers would take a receipt below `path` for an item
 
     async def put(self, value: bytes, priority: int = DEFAULT_PRIORITY) -> None:
         """Add an item. Returns when it is committed. Creates missing parents."""
         entry = Create(join(self.path, entry_prefix(priority)), value, sequence=True)
         while True:
             try:
-                await self._client.receipts.commit(entry)
+                await self._client.receipts.commit(entry, home=self._receipts_home)
                 return
             except NoNode:
                 await until_answered(lambda: self._client.ensure_path(self.path))
@@ -121,7 +123,7 @@ class Queue:
         path = join(self.path, name)
         try:
             value, _ = await self._client.get(path)
-            await self._client.receipts.commit(Delete(path))
+            await self._client.receipts.commit(Delete(path), home=self._receipts_home)
         except NoNode:
             return None
         return value

@@ -87,7 +87,7 @@ def watches_do_not_end_with_the_session(patch: pytest.MonkeyPatch) -> None:
 def transaction_is_repeated_without_a_receipt(patch: pytest.MonkeyPatch) -> None:
     """An addition whose reply is lost counts twice."""
 
-    async def commit(self: IdempotentCommits, *operations: Op) -> None:
+    async def commit(self: IdempotentCommits, *operations: Op, home: str | None = None) -> None:
         await until_answered(lambda: self._client.multi(list(operations)))
 
     patch.setattr(IdempotentCommits, "commit", commit)
