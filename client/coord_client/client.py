@@ -11,7 +11,7 @@ applied in the order of its calls; between tasks there is no order.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
-from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager, suppress
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeVar, overload
 
 import anyio
@@ -26,24 +26,11 @@ from coord_client.parents import ensure_path
 from coord_client.reads import Level, Reads
 from coord_client.session import Session, SessionState
 from coord_client.signals import Mailbox
-from coord_client.transaction import (
-    Create,
-    Op,
-    OpResult,
-    Transaction,
-    create_mode,
-    creation_that_ends,
-    failure_of,
-    result_of,
-)
+from coord_client.transaction import Create, Op, OpResult, Transaction, creation, failure_of, result_of
 from coord_client.watches import DEFAULT_STREAM_SIZE, Change, WatchStream
-from coord_protocol.errors import (
-    LocalProtocolError,
-    NoNode,
-)
+from coord_protocol.errors import LocalProtocolError, NodeExists, NoNode
 from coord_protocol.extensions import (
     ChangeMembersRequest,
-    CreateWithLeaseRequest,
     EndLeaseRequest,
     JoiningMember,
     LeaseInfo,
@@ -65,7 +52,6 @@ from coord_protocol.requests import (
     AddWatchRequest,
     AuthPacket,
     Create2Response,
-    CreateRequest,
     DeleteRequest,
     ExistsRequest,
     ExistsResponse,
@@ -88,6 +74,7 @@ if TYPE_CHECKING:
     from anyio.abc import TaskGroup
 
     from coord_client.recipes.election import Election
+    from coord_client.recipes.holding import Held
     from coord_client.recipes.lock import Lock
     from coord_client.recipes.queueing import Layout
     from coord_protocol.history import HistoryHead
@@ -201,22 +188,15 @@ class Client:
             raise LocalProtocolError(
                 f"{path}: it can be one of ephemeral, lease, container and ttl; a container cannot be sequential"
             )
-        mode = create_mode(ephemeral=ephemeral, sequence=sequence)
         entries = self._acl(acl)
         full = self._full(path, sequence)
+        opcode, record = creation(
+            full, data, entries, ephemeral=ephemeral, sequence=sequence, lease=lease, container=container, ttl=ttl
+        )
+        call = self.session.call if lease is None else self.session.call_extension
         while True:
             try:
-                if container or ttl is not None:
-                    opcode, record = creation_that_ends(
-                        full, data, entries, sequence=sequence, container=container, ttl=ttl
-                    )
-                    answer = await self.session.call(Request(opcode, record.encode(), full))
-                elif lease is None:
-                    body = CreateRequest(full, data, entries, mode).encode()
-                    answer = await self.session.call(Request(OpCode.CREATE2, body, full))
-                else:
-                    body = CreateWithLeaseRequest(full, data, entries, mode, lease.id, lease.secret).encode()
-                    answer = await self.session.call_extension(Request(OpCode.CREATE_WITH_LEASE, body, full))
+                answer = await call(Request(opcode, record.encode(), full))
                 break
             except NoNode:
                 if not make_parents:
@@ -227,7 +207,7 @@ class Client:
         return (created, response.stat) if include_stat else created
 
     async def ensure_path(self, path: str, *, acl: Sequence[ACL] | None = None) -> None:
-        """Create `path` and its missing parents."""
+        """Create `path` and its missing parents. If a recipe has created it as a parent, it remains temporary."""
         await ensure_path(self, self._chroot, path, self._acl(acl))
 
     def _acl(self, acl: Sequence[ACL] | None) -> tuple[ACL, ...]:
@@ -244,6 +224,16 @@ class Client:
         full = self._full(path)
         answer = await self.session.call(Request(OpCode.SET_DATA, SetDataRequest(full, data, version).encode(), full))
         return SetDataResponse.decode(answer.frame, ANSWER_OFFSET).stat
+
+    async def put(
+        self, path: str, data: bytes, *, acl: Sequence[ACL] | None = None, make_parents: bool = False
+    ) -> Stat:
+        """Write the data of a znode, or `create` it if it does not exist. Raises `NoNode` for a missing parent."""
+        while True:
+            with suppress(NoNode):
+                return await self.set(path, data)
+            with suppress(NodeExists):
+                return (await self.create(path, data, acl=acl, make_parents=make_parents, include_stat=True))[1]
 
     async def set_acl(self, path: str, acl: Sequence[ACL], version: int = ANY_VERSION) -> Stat:
         """Replace the ACL; `version` is compared with `Stat.aversion`. Raises `NoNode`, `BadVersion`, `InvalidAcl`."""
@@ -574,6 +564,15 @@ class Client:
 
         return Election(self, path, name=name, timeout=timeout, margin=margin, layout=layout)
 
+    def once_per(self, path: str, interval: float, *, wait: bool = False) -> AbstractAsyncContextManager[Held | None]:
+        """Run a job on one worker per `interval` seconds: `async with client.once_per(path, 60) as run: if run: …`.
+
+        The other workers get None, or `wait` for a later period. See `coord_client.recipes.once` for the guarantee.
+        """
+        from coord_client.recipes.once import once_per  # noqa: PLC0415  (recipes import the client)
+
+        return once_per(self, path, interval, wait=wait)
+
     def start_soon(self, function: Callable[..., Coroutine[Any, Any, None]], *args: object) -> None:
         """Run a function in the background until the client is closed; do nothing if it is closed already.
 
@@ -587,7 +586,7 @@ class Client:
     def _full(self, path: str, is_sequence: bool = False) -> str:
         """Return the path on the server, with the chroot. Raises `BadArguments` if `path` is invalid."""
         # The name of a sequential znode may be empty, as the server appends the number.
-        validate_path(f"{path}0" if is_sequence else path)
+        validate_path(f"{path}0" if is_sequence and isinstance(path, str) else path)
         if not self._chroot:
             return path
         return self._chroot if path == "/" and not is_sequence else self._chroot + path

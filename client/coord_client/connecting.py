@@ -12,9 +12,10 @@ import anyio
 
 from coord_client.client import Client
 from coord_client.client_tasks import client_tasks
-from coord_client.dialing import dial_tcp
+from coord_client.dialing import Dial, dial_tcp
 from coord_client.host_provider import HostProvider, parse_hosts
-from coord_client.session import Dial, Session
+from coord_client.session import Session
+from coord_protocol.arguments import require_seconds, wrong_type
 from coord_protocol.errors import ConnectionLost, LocalProtocolError, NoAuth, OperationTimeout, SessionExpired
 from coord_protocol.frames import MAX_FRAME_BYTES
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE
@@ -78,7 +79,7 @@ async def connect(
         chance=chance,
         chroot=chroot,
         name=name,
-        credentials=[(scheme, data.encode() if isinstance(data, str) else data) for scheme, data in auth],
+        credentials=[_credentials_of(identity) for identity in auth],
         dial=dial,
         tls=tls,
         accepts_read_only=read_only,
@@ -102,7 +103,17 @@ async def _first_connection(client: Client, hosts: str, patience: float) -> None
     raise OperationTimeout(f"{hosts}: no server reached in {patience:g} s: {session.last_error}", definite=True)
 
 
+def _credentials_of(identity: object) -> tuple[str, bytes]:
+    match identity:
+        case (str(scheme), str(text)):
+            return scheme, text.encode()
+        case (str(scheme), bytes(data)):
+            return scheme, data
+    raise wrong_type("each item of auth", identity, 'a pair such as ("digest", "user:password")')
+
+
 def _check_times(session_timeout: float, drift: float, **timeouts: float | None) -> None:
+    require_seconds(session_timeout=session_timeout, **timeouts)
     if not 0 < session_timeout <= MAX_SESSION_TIMEOUT:
         raise LocalProtocolError(f"session_timeout is above 0 and up to {MAX_SESSION_TIMEOUT} s, not {session_timeout}")
     if not 0 <= drift < 1:

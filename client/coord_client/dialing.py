@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from ipaddress import ip_address
 from socket import SOCK_STREAM
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 import anyio
 
@@ -15,9 +15,23 @@ from coord_protocol.address import Address
 if TYPE_CHECKING:
     from ssl import SSLContext
 
-    from coord_client.session import ByteStream, Dial
 
-Route = Callable[[], Awaitable["ByteStream"]]
+class ByteStream(Protocol):
+    """Byte stream of a connection: `anyio.abc.SocketStream`, or a pair of queues in tests."""
+
+    async def receive(self, max_bytes: int = ...) -> bytes:
+        """Return some bytes. Raises `anyio.EndOfStream` at the end."""
+
+    async def send(self, item: bytes) -> None:
+        """Send all of `item`."""
+
+    async def aclose(self) -> None:
+        """Close it in both directions."""
+
+
+Dial = Callable[[Address], Awaitable[ByteStream]]
+
+Route = Callable[[], Awaitable[ByteStream]]
 """Function that opens a connection to one IP address."""
 
 

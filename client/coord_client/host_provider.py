@@ -6,6 +6,7 @@ from collections.abc import Callable
 from itertools import cycle
 
 from coord_protocol.address import Address
+from coord_protocol.arguments import wrong_type
 from coord_protocol.errors import LocalProtocolError
 from coord_protocol.paths import is_valid_path
 
@@ -22,6 +23,8 @@ def parse_hosts(hosts: str) -> tuple[list[Address], str]:
     >>> parse_hosts("zk1,zk2:2182,[::1]:2183/app")
     ([Address(host='zk1', port=2181), Address(host='zk2', port=2182), Address(host='::1', port=2183)], '/app')
     """
+    if not isinstance(hosts, str):
+        raise wrong_type("hosts", hosts, 'a str such as "zk1:2181,zk2:2181"')
     servers, slash, chroot = hosts.partition("/")
     chroot = f"/{chroot}".rstrip("/") if slash else ""
     if chroot and not is_valid_path(chroot):

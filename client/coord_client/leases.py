@@ -49,6 +49,7 @@ from coord_client.session import SessionState
 from coord_client.signals import new_event
 from coord_client.transaction import Check
 from coord_client.validity import ValidityScope
+from coord_protocol.arguments import require_seconds
 from coord_protocol.errors import (
     ClientClosed,
     ConnectionLost,
@@ -250,6 +251,7 @@ class LeaseKeeper:
 
     def grant(self, ttl: float, name: str, meta: bytes) -> AbstractAsyncContextManager[Lease]:
         """Return a scope with a new lease."""
+        require_seconds(ttl=ttl)
         return self._hold(partial(self._granted, ttl, name, meta))
 
     def resume(self, key: LeaseKey) -> AbstractAsyncContextManager[Lease]:

@@ -17,7 +17,7 @@ from coord_protocol.errors import CoordError, NotOperator
 
 if TYPE_CHECKING:
     from coord_client.client import Client
-    from coord_client.session import ByteStream
+    from coord_client.dialing import ByteStream
     from coord_protocol.address import Address
 
 PATIENCE: Final = 1.0  # seconds to wait for another server; most are on other machines and not needed

@@ -15,10 +15,10 @@ sent together, and all answers received together wake their callers in the same 
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from enum import Enum
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Final
 
 import anyio
 
@@ -35,8 +35,9 @@ from coord_client.connection import (
     Pong,
     Request,
 )
-from coord_client.dialing import Route, dial_tcp, routes_to
+from coord_client.dialing import ByteStream, Dial, Route, dial_tcp, routes_to
 from coord_client.host_provider import HostProvider
+from coord_client.logs import log
 from coord_client.signals import Mailbox, event_class
 from coord_client.suspects import Suspects
 from coord_client.validity import ValidityScope
@@ -86,22 +87,6 @@ class SessionState(Enum):
     CONNECTED = "connected"
     SUSPENDED = "suspended"
     LOST = "lost"
-
-
-class ByteStream(Protocol):
-    """Byte stream of a connection: `anyio.abc.SocketStream`, or a pair of queues in tests."""
-
-    async def receive(self, max_bytes: int = ...) -> bytes:
-        """Return some bytes. Raises `anyio.EndOfStream` at the end."""
-
-    async def send(self, item: bytes) -> None:
-        """Send all of `item`."""
-
-    async def aclose(self) -> None:
-        """Close it in both directions."""
-
-
-Dial = Callable[[Address], Awaitable[ByteStream]]
 
 
 class Session:
@@ -327,6 +312,7 @@ class Session:
         for validity in self._tenures:  # first: the request passes their locks to other clients
             validity.end("the client was closed")
         if connection is not None:
+            log.info("closing session %#x", self.session_id)
             request = Request(OpCode.CLOSE_SESSION, b"")
             done = request.done = self._new_event()
             connection.submit(request)
@@ -374,6 +360,8 @@ class Session:
             connected_at = anyio.current_time()
             try:
                 await self._serve(stream, connection)
+                if not self.is_closed:
+                    log.warning("lost connection of session %#x: %s", self.session_id, connection.closed_because)
             finally:
                 self._on_disconnected(connection)
                 await _close_now(stream)
@@ -395,15 +383,17 @@ class Session:
                 with self._attempt(address, self._attempt_timeout(len(routes))):
                     stream = await route()
                     try:
-                        return stream, await self._shake_hands(stream)
+                        connection = await self._shake_hands(stream)
                     except BaseException:
                         await _close_now(stream)
                         raise
+                    log.info("connected to %s: session %#x, timeout %g s", address, self.session_id, self.timeout)
+                    return stream, connection
 
     @contextmanager
     def _attempt(self, address: Address, timeout: float) -> Iterator[None]:
         """Limit the time of the body. If it fails, store the reason in `last_error` and do not raise."""
-        self._errors.setdefault(address, "no answer yet; it may have no quorum")
+        previous = self._errors.setdefault(address, "no answer yet; it may have no quorum")
         try:
             with anyio.fail_after(timeout):
                 yield
@@ -413,6 +403,8 @@ class Session:
             self._errors[address] = f"no answer in {timeout:g} s; it may have no quorum"
         except (OSError, ValueError, anyio.BrokenResourceError, ConnectionLost) as error:
             self._errors[address] = str(error) or type(error).__name__
+        if self._errors.get(address, previous) != previous:  # one line for each reason, not for each attempt
+            log.warning("cannot connect to %s: %s", address, self._errors[address])
 
     def _attempt_timeout(self, routes: int) -> float:
         """Return a timeout that allows to try each server in 2/3 of the session's timeout, and in `connect_timeout`."""
@@ -552,6 +544,7 @@ class Session:
             self.watches.tell_gap()
 
     def _on_expired(self) -> None:
+        log.warning("session %#x has expired, with its locks and ephemeral znodes", self.session_id)
         self._losses += 1
         self.session_id = 0
         self._password = bytes(16)

@@ -14,9 +14,11 @@ result per operation: the path for a create, the `Stat` for a set, None for a de
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import NamedTuple, Self
+from typing import TYPE_CHECKING, NamedTuple, Self
 
+from coord_protocol.arguments import require_seconds
 from coord_protocol.errors import ApiError, CoordError, LocalProtocolError, error_for
+from coord_protocol.extensions import CreateWithLeaseRequest
 from coord_protocol.jute import Record
 from coord_protocol.multi import Operation, Result, culprit_of
 from coord_protocol.records import ACL, Stat
@@ -34,6 +36,9 @@ from coord_protocol.requests import (
     SetDataResponse,
 )
 
+if TYPE_CHECKING:
+    from coord_client.leases import LeaseKey
+
 
 def create_mode(*, ephemeral: bool, sequence: bool) -> CreateMode:
     """Return the flags of a create request."""
@@ -42,15 +47,28 @@ def create_mode(*, ephemeral: bool, sequence: bool) -> CreateMode:
     return CreateMode.EPHEMERAL if ephemeral else CreateMode.PERSISTENT
 
 
-def creation_that_ends(
-    path: str, data: bytes, acl: tuple[ACL, ...], *, sequence: bool, container: bool, ttl: float | None
+def creation(
+    path: str,
+    data: bytes,
+    acl: tuple[ACL, ...],
+    *,
+    ephemeral: bool,
+    sequence: bool,
+    lease: LeaseKey | None,
+    container: bool,
+    ttl: float | None,
 ) -> Operation:
-    """Return the request for a znode that the cluster deletes by itself: a container, or one with a ttl."""
-    if ttl is None:
-        assert container, "else nothing ends it"
+    """Return the request of `Client.create`; `path` is the path on the server."""
+    if container:
         return OpCode.CREATE_CONTAINER, CreateRequest(path, data, acl, CreateMode.CONTAINER)
-    mode = CreateMode.PERSISTENT_SEQUENTIAL_WITH_TTL if sequence else CreateMode.PERSISTENT_WITH_TTL
-    return OpCode.CREATE_TTL, CreateTTLRequest(path, data, acl, mode, round(ttl * 1000))
+    if ttl is not None:
+        require_seconds(ttl=ttl)
+        mode = CreateMode.PERSISTENT_SEQUENTIAL_WITH_TTL if sequence else CreateMode.PERSISTENT_WITH_TTL
+        return OpCode.CREATE_TTL, CreateTTLRequest(path, data, acl, mode, round(ttl * 1000))
+    mode = create_mode(ephemeral=ephemeral, sequence=sequence)
+    if lease is None:
+        return OpCode.CREATE2, CreateRequest(path, data, acl, mode)
+    return OpCode.CREATE_WITH_LEASE, CreateWithLeaseRequest(path, data, acl, mode, lease.id, lease.secret)
 
 
 class Check(NamedTuple):

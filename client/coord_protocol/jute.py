@@ -32,6 +32,7 @@ from typing import (
     get_origin,
 )
 
+from coord_protocol.arguments import wrong_type
 from coord_protocol.errors import MarshallingError
 
 MAX_ADDED_PIECES: Final = 3  # up to this number, `a + b` is faster than `join`
@@ -77,6 +78,8 @@ pathname = Annotated[str, Counted(text=True, nullable=False)]
 buffer = Annotated[bytes | None, Counted(text=False, nullable=True)]
 
 _TEMPORARIES: Final = frozenset({"self", "cls", "frame", "size", "n", "o", "e", "item", "new", "join", "refuse"})
+_DECODE_FAILED: Final = "except struct_error: refuse(cls, frame, o)"
+_ENCODE_FAILED: Final = "except (struct_error, TypeError, AttributeError) as e: _refuse_values(self, e)"
 
 
 # The encoded length of a text of up to 127 bytes, as text.
@@ -137,7 +140,7 @@ class Record(metaclass=_RecordType):
         type(self).__init__(self, *values, **named)
 
     def encode(self) -> bytes:
-        """Return the record's bytes. Raises `MarshallingError` for a number that does not fit its field."""
+        """Return the record's bytes. Raises `TypeError`, or `MarshallingError` for a number out of range."""
         compile_codec(type(self))
         return self.encode()
 
@@ -174,6 +177,8 @@ def compile_codec(record: type[Record]) -> None:
         "cls": record,
         "struct_error": struct_error,
         "refuse": _refuse,
+        "_refuse_values": _refuse_values,
+        "_as_buffer": _as_buffer,
         "join": b"".join,
         "new": object.__new__,
     }
@@ -181,10 +186,10 @@ def compile_codec(record: type[Record]) -> None:
     assignments = [f"self.{name} = {name}" for name in declared]
     _define(scope, f"def __init__({parameters}):", [*assignments, "return None"])
     body = ["size = len(frame)", *_Decoder(scope).source(declared), "self = new(cls)", *assignments]
-    _define(scope, "def decode(cls, frame, o=0):", _guarded([*body, "return self"], "cls, frame, o"))
-    _define(scope, "def decode_from(cls, frame, o):", _guarded([*body, "return self, o"], "cls, frame, o"))
+    _define(scope, "def decode(cls, frame, o=0):", _guarded([*body, "return self"], _DECODE_FAILED))
+    _define(scope, "def decode_from(cls, frame, o):", _guarded([*body, "return self, o"], _DECODE_FAILED))
     steps, pieces = _Encoder(scope).source(declared)
-    _define(scope, "def encode(self):", _guarded([*steps, f"return {_joined(pieces)}"], "cls"))
+    _define(scope, "def encode(self):", _guarded([*steps, f"return {_joined(pieces)}"], _ENCODE_FAILED))
     for function in ("decode", "decode_from"):
         setattr(record, function, classmethod(scope[function]))
     for function in ("__init__", "encode"):
@@ -196,14 +201,36 @@ def _define(scope: dict[str, Any], head: str, body: list[str]) -> None:
     exec(compile(source, f"<codec of {scope['cls'].__name__}>", "exec"), scope)
 
 
-def _guarded(body: list[str], culprit: str) -> list[str]:
-    """Return `body` in a `try` that converts the exceptions of `struct` to `MarshallingError`."""
-    return ["try:", *(f" {line}" for line in body), f"except struct_error: refuse({culprit})"]
+def _guarded(body: list[str], handler: str) -> list[str]:
+    """Return `body` in a `try` statement, which costs no time unless it fails."""
+    return ["try:", *(f" {line}" for line in body), handler]
 
 
-def _refuse(record: type[Record], frame: bytes | None = None, offset: int = 0) -> NoReturn:
-    if frame is None:
-        raise MarshallingError(detail=f"{record.__name__}: a number does not fit its field")
+def _as_buffer(name: str, value: object) -> bytes:
+    """Convert a value that is not `bytes`. The `len` of other buffers counts items, which may have several bytes."""
+    if isinstance(value, bytes | bytearray | memoryview):
+        return bytes(value)
+    raise wrong_type(name, value, "bytes")
+
+
+def _refuse_values(record: Record, error: Exception) -> NoReturn:
+    """Raise an error that says why the record cannot be encoded."""
+    for name, hint in type(record).wire_fields.items():
+        value = getattr(record, name)
+        kind = get_args(hint)[0] if get_origin(hint) is Annotated else hint
+        if kind in (int, str) and not isinstance(value, kind):
+            raise wrong_type(name, value, kind.__name__) from None
+        if get_origin(kind) is tuple:
+            element = get_args(kind)[0]
+            for item in value:
+                if not isinstance(item, element):
+                    raise wrong_type(f"each item of {name}", item, element.__name__) from None
+    if isinstance(error, struct_error):
+        raise MarshallingError(detail=f"{type(record).__name__}: a number does not fit its field")
+    raise error
+
+
+def _refuse(record: type[Record], frame: bytes, offset: int) -> NoReturn:
     size = len(frame)
     raise MarshallingError(detail=f"{record.__name__}: wrong or cut off at byte {min(offset, size)} of {size}")
 
@@ -342,6 +369,8 @@ class _Encoder:
             self.write_run()
             self.pieces.append(name)
         else:
+            is_other = f"{name}.__class__ is not bytes and {name} is not None"
+            self.steps.append(f"if {is_other}: {name} = _as_buffer({name!r}, {name})")
             self.run.append(("i", f"(-1 if {name} is None else len({name}))"))
             self.write_run()
             self.pieces.append(f'({name} or b"")')

@@ -8,6 +8,7 @@ and there they are pairs of surrogates.
 import re
 from typing import Final
 
+from coord_protocol.arguments import wrong_type
 from coord_protocol.errors import BadArguments
 
 _FORBIDDEN: Final = "\x00-\x1f\x7f-\x9f\ud800-\uf8ff\ufff0-\U0010ffff"
@@ -40,8 +41,11 @@ def validate_path(path: str) -> None:
     Traceback (most recent call last):
     coord_protocol.errors.BadArguments: /a//b: bad arguments: an empty component
     """
-    if _VALID(path) is None:
-        raise BadArguments(path, _what_is_wrong(path))
+    try:
+        if _VALID(path) is None:
+            raise BadArguments(path, _what_is_wrong(path))
+    except TypeError:
+        raise wrong_type("path", path, "str") from None
 
 
 def _what_is_wrong(path: str) -> str:

@@ -317,3 +317,17 @@ async def test_unanswered_transaction_has_unknown_outcome() -> None:
 
         assert not lost.value.definite
         assert "/a" in keeper.znodes
+
+
+@on_both_backends
+async def test_concurrent_puts_create_once_and_then_set() -> None:
+    versions = []
+
+    async def put() -> None:
+        versions.append((await client.put("/a/b", b"1", make_parents=True)).version)
+
+    async with client_of(Keeper()) as client, anyio.create_task_group() as tasks:
+        for _ in range(3):
+            tasks.start_soon(put)
+
+    assert sorted(versions) == [0, 1, 2]

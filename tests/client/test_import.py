@@ -5,7 +5,9 @@ import sys
 
 import pytest
 
+import coord_client.sync
 from coord_client import recipes
+from coord_protocol import errors
 
 
 def test_import_loads_no_event_loop() -> None:
@@ -40,3 +42,9 @@ def test_every_exported_recipe_can_be_imported(name: str) -> None:
 def test_import_of_unknown_recipe_fails() -> None:
     with pytest.raises(ImportError, match="Mutex"):
         from coord_client.recipes import Mutex  # type: ignore[attr-defined]  # noqa: F401
+
+
+def test_every_error_can_be_imported_from_the_client() -> None:
+    for name, kind in vars(errors).items():
+        if isinstance(kind, type) and issubclass(kind, errors.CoordError):
+            assert getattr(coord_client, name) is getattr(coord_client.sync, name) is kind

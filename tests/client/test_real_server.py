@@ -9,7 +9,7 @@ from anyio.abc import SocketAttribute
 from kazoo.client import KazooClient
 
 from coord_client import CREATOR_ALL_ACL, Client, EventType
-from coord_client.session import ByteStream
+from coord_client.dialing import ByteStream
 from coord_protocol.address import Address
 from coord_protocol.errors import (
     BadArguments,

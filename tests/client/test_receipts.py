@@ -3,7 +3,7 @@
 import anyio
 import pytest
 
-from coord_client import Check, Client, Create, Set
+from coord_client import READ_ACL_UNSAFE, Check, Client, Create, NoAuth, Set
 from coord_client.idempotence import RECEIPTS
 from coord_protocol.errors import BadVersion, ConnectionLost, CoordError, NoNode, SessionExpired
 from coord_protocol.requests import OpCode
@@ -11,6 +11,7 @@ from tests.client.backends import on_both_backends
 from tests.client.keeper import Action, Keeper, Once
 from tests.client.lost_answers import at_every_write
 from tests.client.opening import client_of
+from tests.client.ways import World, in_every_way
 
 ITEM = Create("/item-", sequence=True)
 
@@ -139,3 +140,22 @@ async def test_receipt_changed_by_another_client_raises_error() -> None:
         await client.receipts.commit(ITEM)
 
         assert len(items(keeper)) == 2
+
+
+@in_every_way(ways=["trio"])
+async def test_recipes_need_no_permission_on_the_root(world: World) -> None:
+    async with world.connect() as client:
+        for path in ("/teams/ours", "/visits", "/mails"):
+            await client.ensure_path(path)
+        for path in ("/", "/teams"):
+            await client.set_acl(path, READ_ACL_UNSAFE)
+        with pytest.raises(NoAuth, match="must create a receipt"):
+            await world.recipes.Queue(client, "/mails").put(b"1")
+
+        queue = world.recipes.Queue(client, "/teams/ours/new/mails")
+        await queue.put(b"1")
+        assert await queue.get() == b"1"
+        assert await client.get_children(queue.path) == []
+    async with world.connect() as client:
+        assert await client.get_children("/teams/ours") == ["new"]
+        assert await world.recipes.Counter(client, "/visits").add(1) == (1, 0)

@@ -12,8 +12,7 @@ from typing import Self
 import anyio
 import pytest
 
-from coord_client.dialing import dial_tcp
-from coord_client.session import ByteStream
+from coord_client.dialing import ByteStream, dial_tcp
 from coord_client.sync import Client, connect
 from coord_client.sync.portal import the_portal
 from coord_client.sync.recipes import Held, Lock

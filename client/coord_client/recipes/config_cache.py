@@ -9,6 +9,7 @@
 If `parse` raises an error, `value` keeps the last valid value, and `refused` holds the rejected data and the error
 until a valid value is read. If the znode is deleted, `value` is the default again; without a default, the last valid
 value stays, with `stat` None. If the client may no longer read the znode, the value stays, and `refused` has `NoAuth`.
+Both refusals are also logged as warnings (`coord_client.logs`).
 
 When the connection or the session is lost, the value stays, `is_live` is False, and `since` is the time of the loss.
 After the reconnect, the znode is read again, and then `is_live` is True. This class is a
@@ -24,6 +25,7 @@ from types import TracebackType
 from typing import Any, Final, Generic, Literal, NamedTuple, TypeVar, overload
 
 from coord_client.client import Client
+from coord_client.logs import log
 from coord_client.recipes.feed import Feed
 from coord_client.recipes.subtree import ChangeKind, TreeChange
 from coord_client.recipes.tree_cache import TreeCache
@@ -160,8 +162,13 @@ class ConfigCache(Generic[T]):
                 self._refused = None
             except Exception as error:  # `parse` may raise anything for invalid data: report it in `refused`
                 self._refused = RejectedData(data, stat, error)
+                # Only the type of the error: its text may quote the data, which may be secret.
+                log.warning(
+                    "%s: ignored version %d, which cannot be parsed: %s", self.path, stat.version, type(error).__name__
+                )
         elif change.kind is ChangeKind.UNREADABLE:
             self._refused = RejectedData(b"", None, NoAuth(self.path))
+            log.warning("%s: keeping the last value: the ACL does not let this client read the znode", self.path)
         elif change.kind is ChangeKind.REMOVED:
             self._stat = None
             self._refused = None

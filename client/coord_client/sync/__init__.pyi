@@ -14,26 +14,82 @@ from coord_client import (
     CREATOR_ALL_WORLD_READ_ACL,
     OPEN_ACL_UNSAFE,
     READ_ACL_UNSAFE,
+    ApiError,
+    AuthFailed,
+    BadArguments,
+    BadVersion,
+    ChangeRefused,
     Check,
+    ClientClosed,
+    ConnectionLost,
+    CoordError,
     Create,
+    DataInconsistency,
     Delete,
+    EphemeralOnLocalSession,
     EventType,
+    ExtensionError,
+    ExtensionUnavailable,
+    FrameTooLarge,
+    HistoryChanged,
+    InvalidAcl,
+    InvalidCallback,
     LeaseInfo,
     LeaseKey,
+    LeaseLost,
+    LocalProtocolError,
+    LockError,
+    LockLost,
+    LockTimeout,
+    MarshallingError,
+    NewConfigNoQuorum,
+    NoAuth,
+    NoCandidate,
+    NoChildrenForEphemerals,
+    NodeExists,
+    NoLease,
+    NoNode,
+    NotEmpty,
+    NotLeader,
+    NotOperator,
+    NotReadOnly,
+    NoWatcher,
+    OperationTimeout,
+    PermitsDiffer,
+    ProofUnavailable,
+    ProtocolError,
+    QuotaExceeded,
+    ReconfigDisabled,
+    ReconfigInProgress,
+    RemoteProtocolError,
+    RequestTimeout,
+    RequestTooLarge,
+    RuntimeInconsistency,
+    SessionExpired,
+    SessionMoved,
+    SessionRequiresSasl,
     SessionState,
     Set,
+    StaleState,
+    StaleToken,
     Stat,
+    SystemFault,
+    ThrottledOp,
+    TooManyItems,
+    Unimplemented,
+    UnknownSession,
     WatchEvent,
+    WatchOverflow,
     Znode,
 )
+from coord_client.dialing import Dial
 from coord_client.host_provider import HostProvider
 from coord_client.merged import Texts
 from coord_client.reads import Answer, Level
 from coord_client.recipes.queueing import Layout
-from coord_client.session import Dial
 from coord_client.signals import T
 from coord_client.sync.portal import ScopeEnded
-from coord_client.sync.recipes import Election, Lock
+from coord_client.sync.recipes import Election, Held, Lock
 from coord_client.transaction import Op, OpResult
 from coord_protocol.extensions import JoiningMember, SnapshotResponse
 from coord_protocol.history import HistoryHead
@@ -46,21 +102,77 @@ __all__ = [
     "CREATOR_ALL_WORLD_READ_ACL",
     "OPEN_ACL_UNSAFE",
     "READ_ACL_UNSAFE",
+    "ApiError",
+    "AuthFailed",
+    "BadArguments",
+    "BadVersion",
     "Change",
+    "ChangeRefused",
     "Check",
     "Client",
+    "ClientClosed",
+    "ConnectionLost",
+    "CoordError",
     "Create",
+    "DataInconsistency",
     "Delete",
+    "EphemeralOnLocalSession",
     "EventType",
+    "ExtensionError",
+    "ExtensionUnavailable",
+    "FrameTooLarge",
+    "HistoryChanged",
+    "InvalidAcl",
+    "InvalidCallback",
     "Lease",
     "LeaseInfo",
     "LeaseKey",
+    "LeaseLost",
+    "LocalProtocolError",
+    "LockError",
+    "LockLost",
+    "LockTimeout",
+    "MarshallingError",
+    "NewConfigNoQuorum",
+    "NoAuth",
+    "NoCandidate",
+    "NoChildrenForEphemerals",
+    "NoLease",
+    "NoNode",
+    "NoWatcher",
+    "NodeExists",
+    "NotEmpty",
+    "NotLeader",
+    "NotOperator",
+    "NotReadOnly",
+    "OperationTimeout",
+    "PermitsDiffer",
+    "ProofUnavailable",
+    "ProtocolError",
+    "QuotaExceeded",
+    "ReconfigDisabled",
+    "ReconfigInProgress",
+    "RemoteProtocolError",
+    "RequestTimeout",
+    "RequestTooLarge",
+    "RuntimeInconsistency",
     "ScopeEnded",
+    "SessionExpired",
+    "SessionMoved",
+    "SessionRequiresSasl",
     "SessionState",
     "Set",
+    "StaleState",
+    "StaleToken",
     "Stat",
+    "SystemFault",
+    "ThrottledOp",
+    "TooManyItems",
     "Transaction",
+    "Unimplemented",
+    "UnknownSession",
     "WatchEvent",
+    "WatchOverflow",
     "WatchStream",
     "Znode",
     "connect",
@@ -172,13 +284,16 @@ class Client:
         include_stat: Literal[True],
     ) -> tuple[str, Stat]: ...
     def ensure_path(self, path: str, *, acl: Sequence[ACL] | None = None) -> None:
-        """Create `path` and its missing parents."""
+        """Create `path` and its missing parents. If a recipe has created it as a parent, it remains temporary."""
 
     def delete(self, path: str, version: int = ...) -> None:
         """Delete a znode. Raises `NoNode`, `NotEmpty`, `BadVersion`."""
 
     def set(self, path: str, data: bytes, version: int = ...) -> Stat:
         """Write the data of a znode. Raises `NoNode`, `BadVersion`."""
+
+    def put(self, path: str, data: bytes, *, acl: Sequence[ACL] | None = None, make_parents: bool = False) -> Stat:
+        """Write the data of a znode, or `create` it if it does not exist. Raises `NoNode` for a missing parent."""
 
     def set_acl(self, path: str, acl: Sequence[ACL], version: int = ...) -> Stat:
         """Replace the ACL; `version` is compared with `Stat.aversion`. Raises `NoNode`, `BadVersion`, `InvalidAcl`."""
@@ -347,6 +462,11 @@ class Client:
         layout: Layout = "kazoo",
     ) -> Election:
         """Return an election: `with client.election(path) as …`; see `coord_client.recipes.election`."""
+
+    def once_per(self, path: str, interval: float, *, wait: bool = False) -> AbstractContextManager[Held | None]:
+        """Run a job on one worker per `interval` seconds: `with client.once_per(path, 60) as run: if run: …`.
+
+        The other workers get None, or `wait` for a later period. See `coord_client.recipes.once` for the guarantee."""
 
     def start_soon(self, function: Callable[..., Coroutine[Any, Any, None]], *args: object) -> None:
         """Run a function in the background until the client is closed; do nothing if it is closed already.

@@ -1,0 +1,170 @@
+"""Run a job on one of several workers, once per period.
+
+    async with client.once_per("/jobs/report", 60) as run:      # called by a scheduler on each machine
+        if run:                                                 # None on all workers but one
+            await write_report()
+
+    while True:                                                 # without a scheduler
+        async with client.once_per("/jobs/report", 60, wait=True):
+            await write_report()
+
+A lock is not enough: a job of 0.3 s has released it when a machine whose clock is a second late asks for it. So a
+worker also claims a period of `interval` seconds. Only the wall clock of the cluster's leader is used.
+
+1. Each run has its own period, in which it was claimed. Periods do not overlap.
+2. Runs do not overlap: the body holds a lock, and `run` is its `Held` (`coord_client.recipes.holding`).
+3. A call gets a run if the last period has ended and no other worker holds the lock.
+
+A period begins at the end of the previous one, but at most half an interval before its claim. So two claims are at
+least half an interval apart, and n + 1 claims at least n - 1/2 intervals. Schedulers that call once per interval get
+exactly one run for each tick, if their delays and clock errors differ by less than half an interval. Periods that begin
+at each full minute could not promise this: the calls of one tick would arrive on both sides of the boundary. With
+`wait`, the first period, and the first after an outage, begins at its claim, so runs are a whole interval apart.
+
+Failures: a period is used up by its claim. If the job raises, or its worker dies or loses its session, the next run is
+in the next period. The lock of a dead worker stays until its session expires. Missed periods are not made up for.
+Long jobs: calls during a run get None. With `wait`, the next run starts when the long one has ended.
+Lost replies: a worker recognizes its own claim by a random id.
+Clock of the leader: a step forward shortens one period. After a step back, the current period ends at most one
+interval after the next call. The election of a leader with a different clock is such a step.
+
+Znodes: the data of `path` is the last claim, as JSON. Workers write `path/clock` to get the time, and lock `path/lock`.
+"""
+
+import json
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+from typing import Final, NamedTuple
+
+import anyio
+
+from coord_client.client import Client
+from coord_client.logs import log
+from coord_client.recipes.holding import Held, holding
+from coord_client.recipes.queueing import LOCK_RULES, ContenderQueue
+from coord_client.recipes.recovery import persistently
+from coord_client.retry import until_answered
+from coord_client.transaction import Check, Set
+from coord_protocol.arguments import require_seconds
+from coord_protocol.errors import BadVersion, LocalProtocolError, MarshallingError, NoNode
+from coord_protocol.paths import join, validate_path
+
+SHORTEST_INTERVAL: Final = 0.01  # seconds; the cluster's clock counts milliseconds
+LONGEST_INTERVAL: Final = 1e9  # seconds: 31 years
+LONGEST_SLEEP: Final = 60.0  # seconds until a waiting worker reads the time again; its own clock may be slow
+
+
+@asynccontextmanager
+async def once_per(client: Client, path: str, interval: float, *, wait: bool) -> AsyncIterator[Held | None]:
+    """See the module docstring. Raises `LockLost`; without `wait` also `ConnectionLost` and `SessionExpired`."""
+    validate_path(path)
+    require_seconds(interval=interval)
+    if not SHORTEST_INTERVAL <= interval <= LONGEST_INTERVAL:
+        raise LocalProtocolError(
+            f"{path}: the interval is from {SHORTEST_INTERVAL:g} to {LONGEST_INTERVAL:g} seconds, not {interval}"
+        )
+    worker = _Worker(client, path, round(interval * 1000), waits=wait)
+    with suppress(_Skipped):
+        async with holding(client, worker.contender, worker.win, partial(Held, path), margin=0.0) as held:
+            yield held
+        return
+    yield None
+
+
+class _Skipped(Exception):
+    """The call gets no run."""
+
+
+class _Schedule(NamedTuple):
+    """State of a job. Times are Unix milliseconds on the cluster's clock."""
+
+    now_ms: int
+    due_ms: int
+    """End of the last period; 0 before the first run."""
+    version: int
+    """Version of the job's znode."""
+
+
+class _Worker:
+    """One call of `once_per`."""
+
+    def __init__(self, client: Client, path: str, interval_ms: int, *, waits: bool) -> None:
+        self._client = client
+        self._path = path
+        self._interval_ms = interval_ms
+        self._tolerance_ms = interval_ms // 2
+        self._waits = waits
+        self._queue = ContenderQueue(client, join(path, "lock"), LOCK_RULES["kazoo"])
+        self.contender = self._queue.new_claim(client.name or "")
+
+    async def win(self) -> None:
+        """Acquire the lock and claim a period. Raises `_Skipped`."""
+        if self._waits:
+            await persistently(self._wait_for_period)
+            return
+        schedule = await self._read()
+        # Only workers that can win join the queue. Otherwise frequent calls could keep it occupied for ever.
+        if schedule.now_ms < schedule.due_ms or await self._queue.first() or not await self._claim():
+            raise _Skipped
+
+    async def _wait_for_period(self) -> None:
+        while True:
+            self.contender.unwatch()
+            await self.contender.try_leave()
+            now_ms, due_ms, _ = await self._read()
+            if now_ms < due_ms:
+                await anyio.sleep(min((due_ms - now_ms) / 1000, LONGEST_SLEEP))
+            elif await self._claim():
+                return
+
+    async def _claim(self) -> bool:
+        """Return whether this worker has got the lock and a period."""
+        if not await self._queue.wait_for_turn(self.contender, is_patient=self._waits):
+            return False
+        now_ms, due_ms, version = await self._read()
+        if now_ms < due_ms:
+            return False
+        start_ms = max(due_ms, now_ms - self._tolerance_ms)
+        if self._waits and start_ms > due_ms:
+            start_ms = now_ms
+        assert self.contender.znode is not None, "the lock is not held"
+        return await self._write(start_ms, version, Check(self.contender.znode))
+
+    async def _write(self, start_ms: int, version: int, *checks: Check) -> bool:
+        """Store the start of the current period. Return False if another client has interfered."""
+        client = self._client
+        data = json.dumps({"start_ms": start_ms, "worker": client.name, "id": client.session.unique_name()}).encode()
+        try:
+            await until_answered(lambda: client.multi([*checks, Set(self._path, data, version)]))
+        except BadVersion:
+            return (await client.get(self._path)).data == data  # an attempt whose reply was lost
+        except NoNode:
+            return False
+        return True
+
+    async def _read(self) -> _Schedule:
+        client = self._client
+        while True:
+            # The claim is read before the time. So it is in the future only if the clock was set back.
+            try:
+                data, stat = await client.get(self._path)
+                start_ms = self._start_in(data) if data else None
+                now_ms = (await until_answered(lambda: client.put(join(self._path, "clock"), b""))).mtime
+            except NoNode:
+                await until_answered(lambda: client.ensure_path(self._path))
+                continue
+            if start_ms is None:
+                return _Schedule(now_ms, 0, stat.version)
+            start_ms = max(start_ms, stat.mtime - self._tolerance_ms)  # the claim may have been delayed on its way
+            if start_ms <= now_ms:
+                return _Schedule(now_ms, start_ms + self._interval_ms, stat.version)
+            log.warning("%s: the last run is in the future; check the clocks of the servers", self._path)
+            await self._write(now_ms, stat.version)
+
+    def _start_in(self, data: bytes) -> int:
+        with suppress(ValueError, RecursionError):
+            match json.loads(data):
+                case {"start_ms": int(start_ms)}:
+                    return start_ms
+        raise MarshallingError(self._path, "its data was not written by once_per; give the job its own path")

@@ -1,0 +1,53 @@
+"""Arguments of a wrong type raise a `TypeError` that names them, and nothing is sent."""
+
+from array import array
+from collections.abc import Awaitable, Callable
+from datetime import timedelta
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from coord_client import connect
+from tests.client.keeper import Keeper
+from tests.client.opening import client_of
+
+CALLS: dict[str, Callable[[Any], Awaitable[object]]] = {
+    "data must be bytes, not str: use data.encode()": lambda client: client.put("/a", "text"),
+    "data must be bytes, not dict": lambda client: client.create("/a", {}),
+    "data must be bytes, not int": lambda client: client.transaction().create("/a", 7).commit(),
+    "path must be str, not PosixPath": lambda client: client.get(Path("/a")),
+    "path must be str, not bytes": lambda client: client.create(b"/a", sequence=True),
+    "version must be int, not NoneType": lambda client: client.delete("/a", None),
+    "each item of acl must be ACL, not str": lambda client: client.create("/a", acl="world:anyone:r"),
+    "ttl must be a number of seconds, not str": lambda client: client.create("/a", ttl="5"),
+    "ttl must be a number of seconds, not timedelta": lambda client: client.lease(timedelta(1)).__aenter__(),
+    "timeout must be a number of seconds, not str": lambda client: client.lock("/a", timeout="5").__aenter__(),
+    "interval must be a number of seconds, not str": lambda client: client.once_per("/a", "5").__aenter__(),
+}
+
+
+@pytest.mark.parametrize("message", CALLS)
+async def test_operation_names_the_wrong_argument(message: str) -> None:
+    async with client_of(Keeper()) as client:
+        with pytest.raises(TypeError) as raised:
+            await CALLS[message](client)
+
+        assert str(raised.value) == message
+        assert await client.exists("/a") is None
+
+
+@pytest.mark.parametrize(("name", "value"), [("hosts", ["a:1"]), ("auth", ("digest", "a:b")), ("session_timeout", "9")])
+async def test_connect_names_the_wrong_argument(name: str, value: object) -> None:
+    options: dict[str, Any] = {"hosts": "a:1", name: value}
+
+    with pytest.raises(TypeError, match=f"{name} must be"):
+        await connect(**options).__aenter__()
+
+
+async def test_buffer_with_wide_items_is_sent_whole() -> None:
+    data: Any = memoryview(array("i", [1, 2]))
+    async with client_of(Keeper()) as client:
+        await client.create("/a", data)
+
+        assert (await client.get("/a")).data == bytes(data)

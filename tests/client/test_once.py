@@ -1,0 +1,204 @@
+"""Tests of `once_per`: one run per period, with wrong clocks, long jobs, dead workers and lost replies."""
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from itertools import combinations, pairwise
+
+import anyio
+import pytest
+import trio
+
+import coord
+from coord.sim.clock import MachineClock
+from coord_client import Client, ConnectionLost, LocalProtocolError, LockLost, MarshallingError, SessionExpired
+from tests.client.keeper import Keeper
+from tests.client.lost_answers import at_every_write
+from tests.client.opening import client_of
+from tests.client.ways import World, in_every_way
+
+PATH = "/jobs/report"
+INTERVAL = 6.0
+HOUR = 3600
+YEAR_MS = 365 * 24 * HOUR * 1000
+
+
+async def gets_run(client: Client, interval: float = INTERVAL) -> bool:
+    async with client.once_per(PATH, interval) as run:
+        return bool(run)
+
+
+class Job:
+    """Records its runs, and fails if two of them overlap."""
+
+    def __init__(self, duration: float = 0.3) -> None:
+        self.duration = duration
+        self.starts: list[float] = []
+        self.claims_ms: list[int] = []
+        self.runner: Client | None = None
+
+    @property
+    def gaps(self) -> list[float]:
+        return [later - earlier for earlier, later in pairwise(self.starts)]
+
+    async def call(self, client: Client, wait: bool = False) -> None:
+        with suppress(LockLost, *(() if wait else (ConnectionLost, SessionExpired))):
+            async with client.once_per(PATH, INTERVAL, wait=wait) as run:
+                if run:
+                    assert self.runner is None, "two runs overlap"
+                    self.runner = client
+                    self.starts.append(trio.current_time())
+                    try:
+                        self.claims_ms.append((await client.get(PATH)).stat.mtime)
+                        await trio.sleep(self.duration)
+                    finally:
+                        self.runner = None
+
+    async def repeat(self, client: Client, wait: bool) -> None:
+        while True:
+            await self.call(client, wait)
+            await trio.sleep(0 if wait else 1)
+
+
+@asynccontextmanager
+async def workers(job: Job, *, wait: bool, seed: int = 1, servers: int = 1) -> AsyncIterator[coord.SimulatedWorld]:
+    """Run three workers, "a", "b" and "c", that call `job` in a loop."""
+    async with coord.simulated(seed=seed, servers=servers) as world, trio.open_nursery() as nursery:
+        for name in "abc":
+            nursery.start_soon(job.repeat, await world.connect(name, session_timeout=4), wait)
+        yield world
+        nursery.cancel_scope.cancel()
+
+
+@in_every_way
+async def test_second_call_in_a_period_is_skipped_or_waits(world: World) -> None:
+    async with world.connect() as first, world.connect() as second:
+        async with first.once_per(PATH, HOUR) as run:
+            assert run is not None
+            await anyio.sleep(0.02)
+            assert not await gets_run(second, 0.01)
+        assert not await gets_run(second, HOUR)
+        for _ in range(2):
+            async with second.once_per(PATH, 0.05, wait=True) as later:
+                assert later is not None
+                assert later.token > run.token
+
+
+@in_every_way
+async def test_run_ends_when_its_lock_is_lost(world: World) -> None:
+    async def lose_lock() -> None:
+        async with client.once_per(PATH, HOUR) as run:
+            assert run is not None
+            await client.delete(run.znode)
+            _, change = await client.exists_and_watch("/never")
+            await change.wait()
+
+    async with world.connect() as client:
+        with pytest.raises(LockLost):
+            await lose_lock()
+        assert not await gets_run(client, HOUR)
+
+
+@at_every_write
+async def test_job_runs_once_when_any_reply_is_lost(keeper: Keeper) -> None:
+    async with client_of(keeper) as first, client_of(keeper) as second:
+        assert [await gets_run(client) for client in (first, second, first)] == [True, False, False]
+        assert keeper.children(f"{PATH}/lock") == []
+
+
+@pytest.mark.parametrize("spread", [1, 0.49 * INTERVAL])
+@pytest.mark.parametrize("phase", [0, 3])
+async def test_each_tick_of_schedulers_with_different_clocks_gives_one_run(spread: float, phase: int) -> None:
+    job = Job()
+
+    async def tick(client: Client) -> None:
+        await trio.sleep(world.random.choice([0, spread]))
+        await job.call(client)
+
+    async with coord.simulated(seed=phase, servers=1) as world:
+        clients = [await world.connect() for _ in range(3)]
+        origin = trio.current_time() + phase
+        for number in range(6):
+            await trio.sleep_until(origin + number * INTERVAL)
+            async with trio.open_nursery() as nursery:
+                for client in world.random.sample(clients, world.random.randint(1, 3)):
+                    nursery.start_soon(tick, client)
+            assert len(job.starts) == number + 1
+
+
+async def test_worker_that_calls_at_any_time_causes_no_additional_runs() -> None:
+    job = Job()
+    async with workers(job, wait=False):
+        await trio.sleep(4.2 * INTERVAL)
+
+    assert len(job.starts) == 5
+
+
+@pytest.mark.parametrize("duration", [0.3, 1.7 * INTERVAL])
+async def test_waiting_workers_run_after_the_period_and_the_previous_run(duration: float) -> None:
+    job, gap = Job(duration), max(duration, INTERVAL)
+    async with workers(job, wait=True):
+        await trio.sleep(4.5 * gap)
+
+    assert job.gaps == pytest.approx([gap] * 4, abs=0.2)
+
+
+async def test_run_of_a_dead_worker_is_not_repeated_in_its_period() -> None:
+    job = Job(duration=HOUR)
+    async with workers(job, wait=True) as world:
+        await trio.sleep(0.5)
+        assert job.runner is not None
+        world.partition({job.runner}, {1})
+        await trio.sleep(2 * INTERVAL)
+
+    assert job.gaps == pytest.approx([INTERVAL], abs=0.2)
+
+
+@pytest.mark.parametrize("step_ms", [YEAR_MS, -YEAR_MS])
+async def test_runs_continue_after_a_step_of_the_leaders_clock(step_ms: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    job, wall_ms = Job(), MachineClock.wall_ms
+    async with workers(job, wait=True):
+        await trio.sleep(INTERVAL / 2)
+        monkeypatch.setattr(MachineClock, "wall_ms", lambda clock: wall_ms(clock) + step_ms)
+        await trio.sleep(3 * INTERVAL)
+
+    assert [round(gap / INTERVAL) for gap in job.gaps] == ([1, 1, 1] if step_ms > 0 else [2, 1])
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 40))])
+async def test_runs_keep_their_distance_under_faults(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The servers' wall clocks are equal here. Otherwise each election would be a step of the cluster's clock."""
+    monkeypatch.setattr(MachineClock, "wall_ms", lambda clock: YEAR_MS + int(clock._timeline.now * 1000))
+    job = Job()
+    async with workers(job, wait=seed % 2 == 0, seed=seed, servers=3) as world:
+        for _ in range(12):
+            victim = world.random.choice("abc")
+            for name in "abc":
+                world.delay(name, 0.05)  # so that faults often hit a request
+            await trio.sleep(world.random.uniform(0, 2))
+            match world.random.randrange(3):
+                case 0:
+                    world.kill_leader()
+                case 1:
+                    world.partition({victim}, world.servers)
+                case 2:
+                    world.drop(victim)
+            await trio.sleep(world.random.uniform(0, 6))
+            world.heal()
+        before = len(job.starts)
+        await trio.sleep(3 * INTERVAL)
+
+    assert len(job.starts) >= before + 2
+    for (first, earlier), (second, later) in combinations(enumerate(job.claims_ms), 2):
+        assert later - earlier >= (second - first - 0.5) * INTERVAL * 1000
+
+
+async def test_foreign_data_and_invalid_intervals_are_refused() -> None:
+    async with client_of(Keeper()) as client:
+        for interval in (0, -1, float("nan"), float("inf")):
+            with pytest.raises(LocalProtocolError, match="the interval is from"):
+                await gets_run(client, interval)
+        for data in (b"\xff", b"7", b'{"start_ms": "7"}', b"[" * 100_000):
+            await client.put(PATH, data, make_parents=True)
+            with pytest.raises(MarshallingError, match="its own path"):
+                await gets_run(client)
+            assert (await client.get(PATH)).data == data
