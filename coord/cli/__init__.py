@@ -42,6 +42,7 @@ SECTIONS = {
         "stat": ("coord.cli.reading", "stat", "Show a znode's metadata."),
         "set": ("coord.cli.writing", "set_", "Write a znode's data, optionally only at a given version."),
         "create": ("coord.cli.writing", "create", "Create a znode."),
+        "put": ("coord.cli.writing", "put", "Write a znode's data, and create the znode if necessary."),
         "rm": ("coord.cli.rm", "rm", "Delete znodes, optionally with all descendants."),
         "acl": ("coord.cli.acl", "acl", "Show or replace a znode's ACL."),
         "policy": ("coord.cli.policy", "policy", "Choose how recent the data is that reads return."),
@@ -54,6 +55,7 @@ SECTIONS = {
         "shell": ("coord.cli.shell", "shell", "Run commands in one session, at a prompt or from a script."),
         "lock": ("coord.cli.lock", "lock", "Run a command while holding a lock."),
         "elect": ("coord.cli.elect", "elect", "Keep a command running on exactly one machine."),
+        "once": ("coord.cli.once", "once", "Run a command on one machine per period."),
     },
     "Measure": {
         "tour": ("coord.cli.tour", "tour", "Compare the ways to replicate data, healthy and partitioned."),

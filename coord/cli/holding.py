@@ -1,4 +1,4 @@
-"""Common parts of `coord lock` and `coord elect`: the options, and the session that holds the lock."""
+"""Common parts of `coord lock`, `elect` and `once`: the options, and the session that holds the lock."""
 
 import os
 import signal

@@ -1,5 +1,7 @@
 """`coord lock`: run a command while holding a lock, and stop it before the lock is lost."""
 
+from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager
 from signal import Signals
 
 import click
@@ -10,8 +12,11 @@ from coord.cli.guarded_command import GuardedCommand
 from coord.cli.holding import ENDING, PASSED_ON, Terms, command_argument, holding_options
 from coord.cli.signals import on_signals
 from coord.cli.znode_paths import path_argument
-from coord_client.recipes import ReadWriteLock
+from coord_client import Client
+from coord_client.recipes import Held, ReadWriteLock
 from coord_protocol.errors import LockLost, LockTimeout
+
+Acquire = Callable[[Client], AbstractAsyncContextManager[Held | None]]
 
 
 @click.command()
@@ -52,15 +57,24 @@ def lock(
     the lock is not acquired in time, 3 if no server answers, 75 if the lock was lost and the command was therefore
     stopped, 126 if the command cannot be run, 127 if it does not exist.
     """
+
+    def acquire(client: Client) -> AbstractAsyncContextManager[Held]:
+        both = ReadWriteLock(client, path, name=terms.name, timeout=timeout)
+        return both.read() if shared else both.write()
+
+    raise SystemExit(run_holding(terms, command, acquire, conflict_exit_code))
+
+
+def run_holding(terms: Terms, command: tuple[str, ...], acquire: Acquire, conflict: int) -> int | None:
+    """Acquire a lock and run the command. Returns the exit code, or None if `acquire` yields no lock.
+
+    `conflict`: exit code of the `Failure` that replaces `LockTimeout`.
+    """
     with GuardedCommand.prepared(command, is_interactive=True) as guarded, errors_as_exit_codes():
-        code = trio.run(_hold, terms, path, shared, timeout, conflict_exit_code, guarded)
-    raise SystemExit(code)
+        return trio.run(_hold, terms, acquire, conflict, guarded)
 
 
-async def _hold(
-    terms: Terms, path: str, is_shared: bool, timeout: float | None, conflict: int, guarded: GuardedCommand
-) -> int:
-    """Acquire the lock and run the command. Returns the exit code."""
+async def _hold(terms: Terms, acquire: Acquire, conflict: int, guarded: GuardedCommand) -> int | None:
     ended_by: Signals | None = None
 
     def act(number: Signals) -> None:
@@ -74,9 +88,11 @@ async def _hold(
     with trio.CancelScope() as waiting:
         async with on_signals(PASSED_ON, act), terms.connect() as client:
             kill_after = terms.kill_after(client.session.timeout)
-            both = ReadWriteLock(client, path, name=terms.name, timeout=timeout)
             try:
-                async with both.read() if is_shared else both.write() as held:
+                async with acquire(client) as held:
+                    if held is None:
+                        return None
+                    path = held.path
                     ended = await guarded.run(
                         terms.environment(path, held.token, held.znode), held.remaining, kill_after=kill_after
                     )

@@ -1,4 +1,4 @@
-"""`coord set` and `coord create`: one write each."""
+"""`coord set`, `coord put` and `coord create`: one write each."""
 
 import json
 import sys
@@ -41,6 +41,13 @@ def _value_of(value: str | None, file: IO[bytes] | None) -> bytes | None:
     return file.read()
 
 
+def _required_value(value: str | None, file: IO[bytes] | None) -> bytes:
+    data = _value_of(value, file)
+    if data is None:
+        raise click.UsageError("give a VALUE, - for stdin, or --file")
+    return data
+
+
 def _write(cluster: ClusterOptions, write: Callable[[Client], Awaitable[T]]) -> T:
     """Write at any server, because merged subtrees need no quorum. If that one refuses, find one with a quorum."""
 
@@ -72,9 +79,7 @@ def set_(
 
     Exits with 1 if the znode does not exist, or has another --version.
     """
-    data = _value_of(value, file)
-    if data is None:
-        raise click.UsageError("give a VALUE, - for stdin, or --file")
+    data = _required_value(value, file)
     expected = ANY_VERSION if version is None else version
     stat = _write(cluster, lambda client: client.set(path, data, expected))
     click.echo(json.dumps({"path": path, **stat_document(stat)}) if as_json else stat.version)
@@ -147,3 +152,30 @@ def create(
         ),
     )
     print_lines([json.dumps({"path": created, **stat_document(stat)}) if as_json else created])
+
+
+@click.command()
+@path_argument
+@click.argument("value", required=False)
+@file_option
+@click.option("-p", "--parents", is_flag=True, help="Also create missing parents.")
+@acl_option
+@json_option
+@cluster_options
+def put(
+    cluster: ClusterOptions,
+    *,
+    path: str,
+    value: str | None,
+    file: IO[bytes] | None,
+    parents: bool,
+    acl: tuple[ACL, ...],
+    as_json: bool,
+) -> None:
+    """Write a znode's data, or create the znode with it. Print its new version, which is 0 for a new znode.
+
+    An existing znode keeps its ACL. Exits with 1 if the parent does not exist.
+    """
+    data = _required_value(value, file)
+    stat = _write(cluster, lambda client: client.put(path, data, acl=acl or None, make_parents=parents))
+    click.echo(json.dumps({"path": path, **stat_document(stat)}) if as_json else stat.version)

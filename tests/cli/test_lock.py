@@ -1,4 +1,4 @@
-"""`coord lock` as a command: mutual exclusion, environment, signals and exit codes."""
+"""`coord lock` and `coord once` as commands: mutual exclusion, environment, signals and exit codes."""
 
 import os
 import signal
@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from coord.local.ports import free_ports
+from coord_client.sync import connect
 from tests.cli.commands import PATIENCE, Shell, is_alive, numbers_in, until
 from tests.cli.holders import holding
 
@@ -210,3 +211,22 @@ def test_pager_in_pipeline_keeps_terminal(coord_shell: Shell, tmp_path: Path) ->
         terminal.until_shown("got this")
         terminal.until_shown("over")
         assert terminal.wait() == 0
+
+
+def test_once_runs_one_command_per_period(coord_shell: Shell) -> None:
+    job = ("--", "sh", "-c", "echo $COORD_LOCK_PATH; exit 7")
+
+    first, second = (coord_shell.coord("once", "/job", "--every", "3600", *job) for _ in range(2))
+    third = coord_shell.coord("once", "/job", "--every", "3600", "-E", "9", *job)
+
+    assert (first.code, first.text) == (7, "/job\n")
+    assert (second.code, second.text, second.stderr) == (0, "", "")
+    assert (third.code, third.text) == (9, "")
+
+
+def test_once_waits_for_the_end_of_a_run(coord_shell: Shell) -> None:
+    with connect(coord_shell.servers) as client, client.once_per("/job", 0.1):
+        process = coord_shell.start("once", "/job", "--every", "0.1", "--wait", "--", "sh", "-c", "exit 7")
+        until(lambda: len(client.get_children("/job/lock")) == 2)
+
+    assert process.wait(PATIENCE) == 7

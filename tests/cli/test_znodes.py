@@ -39,6 +39,13 @@ def test_value_is_returned_byte_for_byte(shell: Shell) -> None:
     assert (got.code, got.stdout, got.stderr) == (0, value, "")
 
 
+def test_put_creates_or_sets(shell: Shell) -> None:
+    assert shell.ask("put", "/a/b", "one").code == 1
+    assert shell.ask("put", "-p", "/a/b", "one").text == "0\n"
+    assert shell.ask("put", "/a/b", "-", stdin=b"two").text == "1\n"
+    assert shell.ask("get", "/a/b").stdout == b"two"
+
+
 def test_value_comes_from_argument_file_or_stdin(shell: Shell, tmp_path: Path) -> None:
     file = tmp_path / "value"
     file.write_bytes(b"from a file")
