@@ -6,6 +6,7 @@ import signal
 import socket
 import subprocess
 import sys
+import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
@@ -52,7 +53,7 @@ def running(
     log = Path("log")
     arguments = [sys.executable, "-m", *command.split()]
     with (
-        log.open("wb") as file,
+        log.open("ab") as file,
         subprocess.Popen(arguments, stdout=file, stderr=file, pass_fds=descriptors, process_group=0) as process,
     ):
         try:
@@ -99,11 +100,17 @@ def test_pytest_asyncio_fixtures_open_and_close_their_scopes(monkeypatch: pytest
     assert " 1 passed in " in done.stdout, done.stdout + done.stderr
 
 
-def test_celery_workers_write_each_report_once(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.fixture
+def broker(monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Directory that Celery uses as its broker."""
     monkeypatch.setenv("CELERY_CONFIG_MODULE", "celeryconfig")
     options = {"data_folder_in": "broker", "data_folder_out": "broker", "polling_interval": 0.05}
     Path("broker").mkdir()
     Path("celeryconfig.py").write_text(f"broker_url = 'filesystem://'\nbroker_transport_options = {options}\n")
+    return Path("broker")
+
+
+def test_celery_workers_write_each_report_once(client: Client, broker: Path) -> None:
     sending = "from celery_tasks import write_report\nfor day in ('mon', 'mon', 'tue'): write_report.delay(day)"
     subprocess.run([sys.executable, "-c", sending], check=True)
 
@@ -112,6 +119,36 @@ def test_celery_workers_write_each_report_once(client: Client, monkeypatch: pyte
         until(lambda: Path("log").read_text().count("succeeded") == 3)
 
     assert sorted(client.get_children("/reports")) == ["mon", "tue"]
+
+
+def test_elected_celery_beat_sends_tasks(client: Client, broker: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("INTERVAL", "0.2")
+
+    with running(f"coord elect /services/beat -- {sys.executable} -m celery -A celery_beat beat") as until:
+        until(lambda: any(broker.glob("*.msg")))
+        assert client.lock("/services/beat").holder() is not None
+
+
+@pytest.mark.parametrize(
+    ("command", "results"),
+    [
+        ("apscheduler_jobs", "/digests"),
+        pytest.param("uvicorn --port 0 fastapi_periodic:app", "/cleanups", marks=pytest.mark.slow),
+    ],
+)
+def test_two_processes_run_one_job_per_period(
+    command: str, results: str, client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    interval = 0.2
+    monkeypatch.setenv("INTERVAL", str(interval))
+    client.ensure_path(results)
+
+    with running(command), running(command) as until:
+        until(lambda: bool(client.get_children(results)))
+        began, before = time.monotonic(), len(client.get_children(results))
+        until(lambda: len(client.get_children(results)) >= before + 8)
+        # The first of the eight runs may have been claimed before `began`.
+        assert time.monotonic() - began >= 5.5 * interval
 
 
 def test_forked_gunicorn_workers_open_their_own_clients(listener: socket.socket) -> None:
