@@ -20,7 +20,7 @@ record. With OpenSSL's state it takes 24 KB of memory, a plain connection 2 KB (
 """
 
 import ssl
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Final
 
@@ -90,7 +90,7 @@ class TlsConnection:
     def take(self, sealed: bytes) -> bytes | None:
         """Decrypt bytes that were already received. Return the same as `receive`."""
         try:
-            said = list(self._open(sealed))
+            said = self._open(sealed)
             self._has_large_records = 0 < len(said) * _LARGE_BYTES <= len(sealed)
             if said and not self._is_identified:
                 self._identify()
@@ -104,12 +104,29 @@ class TlsConnection:
     def send(self, data: bytes) -> bool:
         """Encrypt and send data. Return False if the connection must be closed: it is broken, or the reader is too far
         behind."""
+        return self._send_records(_pieces(data))
+
+    def send_frames(self, frames: bytes) -> bool:
+        """Send complete frames as `send` does, each in its own records.
+
+        kazoo reads one frame whenever its socket is readable. Other frames of the same record would stay in its OpenSSL
+        until the answer to the next ping arrives, seconds later.
+        """
+        records: list[bytes | memoryview] = []
+        start = 0
+        while start < len(frames):
+            end = start + 4 + int.from_bytes(frames[start : start + 4])
+            records += _pieces(frames[start:end])
+            start = end
+        return self._send_records(records)
+
+    def _send_records(self, records: Iterable[bytes | memoryview]) -> bool:
         sealed = []
         try:
-            for piece in _pieces(data):
-                written = 0
-                while written < len(piece):
-                    written += self._ssl.write(piece[written:])
+            for record in records:
+                written = self._ssl.write(record)
+                while written < len(record):  # the other end has asked for short records
+                    written += self._ssl.write(record[written:])
                 sealed.append(self._sealed_out.read())
         except ssl.SSLError:
             return False  # the client or OpenSSL has closed the connection
@@ -127,19 +144,23 @@ class TlsConnection:
         if certificate is not None:
             self.subject = subject_of(certificate)
 
-    def _open(self, sealed: bytes) -> Iterator[bytes]:
-        """Yield the content of each complete record. The last one is b"" if the client has closed the connection."""
+    def _open(self, sealed: bytes) -> list[bytes]:
+        """Return the content of each complete record. The last one is b"" if the client has closed the connection."""
+        said = []
         for piece in _pieces(sealed):
             self._sealed_in.write(piece)
-            with suppress(ssl.SSLWantReadError):  # the record, or the handshake, is still incomplete
+            try:
                 while self._sealed_in.pending:
-                    data = self._ssl.read(_PIECE_BYTES)
-                    yield data
-                    if not data:
-                        return
+                    said.append(self._ssl.read(_PIECE_BYTES))
+                    if not said[-1]:
+                        return said
+            except ssl.SSLWantReadError:
+                continue  # the record, or the handshake, is still incomplete
+        return said
 
 
-def _pieces(data: bytes) -> Iterator[memoryview]:
+def _pieces(data: bytes) -> Iterable[bytes | memoryview]:
+    if len(data) <= _PIECE_BYTES:
+        return (data,)
     view = memoryview(data)
-    for start in range(0, len(data), _PIECE_BYTES):
-        yield view[start : start + _PIECE_BYTES]
+    return [view[start : start + _PIECE_BYTES] for start in range(0, len(data), _PIECE_BYTES)]
