@@ -95,7 +95,10 @@ class LazyGroup(click.Group):
         if cmd_name not in COMMANDS:
             return None
         module, name, _ = COMMANDS[cmd_name]
-        gc.disable()  # collection takes a sixth of the import time, and an import leaves no garbage
+        if cmd_name == "serve":  # memory matters more than time here: collection saves 0.3 MB
+            _import_shutil_without_compression()
+        else:
+            gc.disable()  # collection takes a sixth of the import time
         command = getattr(import_module(module), name)
         gc.enable()
         assert isinstance(command, click.Command)
@@ -120,6 +123,15 @@ class LazyGroup(click.Group):
             if rows := [(name.ljust(width), text) for name, (_, _, text) in commands.items() if name in names]:
                 with formatter.section(section):
                     formatter.write_dl(rows)
+
+
+def _import_shutil_without_compression() -> None:
+    """Save 0.3 MB: trio imports `shutil`, which loads these libraries, if they exist, for `make_archive`."""
+    hidden: dict[str, Any] = dict.fromkeys({"bz2", "lzma"} - sys.modules.keys())
+    sys.modules.update(hidden)
+    import_module("shutil")
+    for name in hidden:
+        del sys.modules[name]
 
 
 @click.group(cls=LazyGroup, context_settings={"help_option_names": ["-h", "--help"]})

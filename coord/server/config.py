@@ -12,7 +12,6 @@ from pathlib import Path
 from typing import Any
 
 import cattrs
-import tomli
 from cattrs.errors import ForbiddenExtraKeysError
 
 from coord.server.settings import ConfigError, Settings, check
@@ -42,6 +41,8 @@ def load_settings(path: Path | None, flags: Mapping[str, Any]) -> Settings:
     if not given."""
     raw: dict[str, Any] = {}
     if path is not None:
+        import tomli  # noqa: PLC0415 - takes 0.3 MB, and many servers have no file
+
         try:
             raw = tomli.loads(path.read_text(encoding="utf-8"))
         except OSError as error:

@@ -3,6 +3,7 @@
 import contextlib
 import ctypes
 import gc
+import linecache
 import logging
 import resource
 import signal
@@ -54,6 +55,7 @@ def _return_large_memory() -> None:
         library = ctypes.CDLL(None)
         library.mallopt(MMAP_THRESHOLD, LARGE_BYTES)
         library.mallopt(TRIM_THRESHOLD, TRIMMED_BYTES)
+        library.malloc_trim(0)  # what the imports and the recovery have freed
 
 
 def _tune_collector() -> None:
@@ -61,6 +63,7 @@ def _tune_collector() -> None:
 
     Znodes and log records are not tracked by the collector at all.
     """
+    linecache.clearcache()  # the source of the methods that attrs has generated for trio
     gc.collect()
     gc.freeze()
     gc.set_threshold(50_000, 20, 50)

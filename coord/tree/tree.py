@@ -110,10 +110,11 @@ class Tree:
     def data_bytes(self) -> int:
         """Return the approximate size of all paths and data, for `mntr`. Only the first `SAMPLED_ZNODES` znodes are
         measured."""
-        sample = list(islice(self.znodes.items(), SAMPLED_ZNODES))
-        assert sample, "the system znodes always exist"
-        size = sum(len(path) + len(znode.data or b"") for path, znode in sample)
-        return size * len(self.znodes) // len(sample)
+        znodes = self.znodes
+        assert znodes, "the system znodes always exist"
+        size = sum(map(len, islice(znodes, SAMPLED_ZNODES)))
+        size += sum([len(znode.data) for znode in islice(znodes.values(), SAMPLED_ZNODES) if znode.data])
+        return size * len(znodes) // min(len(znodes), SAMPLED_ZNODES)
 
     def add(self, path: str, znode: Znode, parent_path: str, parent: Znode, zxid: int) -> None:
         """Add a new znode, and update the counters of its parent."""
