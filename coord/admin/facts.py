@@ -1,7 +1,7 @@
 """Data about a server for monitoring and administration.
 
 The same data is returned as text by the four-letter words (`four_letter_words.py`) and as JSON over HTTP
-(`commands.py`). A `FactsSource` provides it.
+(`commands.py`), and as metrics (`metrics.py`). A `FactsSource` provides it.
 
 Answers are created in the server's main loop, and any client that can connect may request them. So their cost is
 limited:
@@ -12,12 +12,13 @@ limited:
            (`Recent`).
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 from time import perf_counter
 from typing import Any, Protocol, TypeVar
 
+from coord.replica.durations import Durations
 from coord.tree.watches import WatchCount
 from coord.version import __version__
 from coord_protocol.status import DurationStatistics, Part, ServerStatus
@@ -142,7 +143,7 @@ class Leading:
     """Number of other members that the leader can reach, including learners."""
 
     synced_followers: int
-    """Number of voters, and of learners, that have everything that is committed on disk."""
+    """Number of voters, and of learners, that answer the leader and keep up with its log."""
 
     synced_observers: int
 
@@ -242,6 +243,22 @@ class Statistics:
     """Returns the number of open descriptors. This may list a directory."""
 
     max_file_descriptors: int
+
+    durations: Mapping[str, Durations]
+    """Measured durations, by ZooKeeper's names for them."""
+
+    why_not_ready: str = ""
+    """Reason why clients should use another server; "" if this one is ready."""
+
+    started_ms: int = 0
+    """Wall-clock time of the start. The following numbers count from then."""
+
+    leader_searches: int = 0
+    expired_sessions: int = 0
+    expired_leases: int = 0
+    lost_audit_records: int = 0
+    is_audit_failing: bool = False
+    is_disk_full: bool = False
 
     @property
     def voters(self) -> int:

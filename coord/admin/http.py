@@ -2,6 +2,9 @@
 
   GET /commands          links to all commands
   GET /commands/<name>   JSON
+  GET /metrics           for Prometheus (`metrics.py`)
+  GET /health/live       200 as long as the main loop runs: a restart does not help a server that lacks a quorum
+  GET /health/ready      200 if clients can use this server, otherwise 503 and the reason
 
 Each connection has one request, and only a few connections are open at a time: this is for administrators, health
 checks and monitoring. h11 implements the protocol.
@@ -18,6 +21,8 @@ import h11
 import trio
 
 from coord.admin.commands import Commands
+from coord.admin.facts import FactsSource
+from coord.admin.metrics import CONTENT_TYPE, exposition
 
 MAX_CONNECTIONS = 50
 """Limit for the number of connections. At the limit, the address with the most connections loses its oldest one. A
@@ -39,8 +44,9 @@ _ROOT = "/commands"
 
 
 class HttpServer:
-    def __init__(self, commands: Commands) -> None:
-        self._commands = commands
+    def __init__(self, source: FactsSource) -> None:
+        self._source = source
+        self._commands = Commands(source)
         self._connections: dict[trio.CancelScope, str] = {}
         """Address of each connection, oldest connection first."""
         self._answering = trio.Lock()
@@ -110,10 +116,18 @@ class HttpServer:
             status, headers, body = _text(405, "only GET\n")
             return status, [*headers, ("Allow", "GET, HEAD")], body
         path = request.target.partition(b"?")[0].decode("ascii").rstrip("/")
+        if path == "/metrics":
+            metrics = self._source.recent.get(path, lambda: exposition(self._source.look()))
+            return 200, [("Content-Type", CONTENT_TYPE)], metrics
+        if path == "/health/live":
+            return _text(200, "live\n")
+        if path == "/health/ready":
+            reason = self._source.look().why_not_ready
+            return _text(503, f"not ready: {reason}\n") if reason else _text(200, "ready\n")
         if path == _ROOT:
             return _page(f'<a href="{_ROOT}/{name}">{name}</a>\n<br/>\n' for name in self._commands.names)
         if not path.startswith(f"{_ROOT}/"):
-            return _text(404, f"nothing here; see {_ROOT}\n")
+            return _text(404, f"nothing here; see {_ROOT}, /metrics, /health/live and /health/ready\n")
         status, document = self._commands.page(path.removeprefix(f"{_ROOT}/"))
         return status, [("Content-Type", "application/json")], document
 

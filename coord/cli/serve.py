@@ -4,7 +4,6 @@ import logging
 import os
 import re
 import stat
-import sys
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
@@ -16,7 +15,7 @@ from coord.admin.four_letter_words import DEFAULT_WORDS
 from coord.cli.exit_codes import errors_as_exit_codes
 from coord.server.config import load_settings, parse_members
 from coord.server.listeners import CannotListen
-from coord.server.log_lines import OneLine
+from coord.server.log_lines import log_to_stderr
 from coord.server.process import serve_until_signal
 from coord.server.settings import ConfigError
 from coord.storage.errors import StorageError
@@ -47,13 +46,15 @@ FLAGS: Final = {
     "sasl_users FILE": "JSON file with the passwords of SASL users by name.",
     "four_letter_words stat,mntr,…": "Enabled four-letter words, as in ZooKeeper's whitelist; * for all.  "
     f"[default: {','.join(DEFAULT_WORDS)}]",
-    "admin HOST:PORT": "Address for HTTP, with the commands of ZooKeeper's AdminServer.  [default: none]",
+    "admin HOST:PORT": "Address for HTTP: /metrics, health probes, and ZooKeeper's /commands.  [default: none]",
     "tls.cert FILE": "Certificate in PEM. --client then accepts TLS as well as plain text.",
     "tls.key FILE": "Its private key.",
     "tls.ca FILE": "Accept TLS only from clients with a certificate of this CA.",
     "tls.required": "Refuse clients that use plain text.  [default: no]",
     "tls.client HOST:PORT": "Additional client address that accepts only TLS.",
     "log_level TEXT": "Log level: debug, info, warning or error.  [default: info]",
+    "log_format TEXT": "Format of the log on stderr: text or json.  [default: text]",
+    "audit_log FILE": "File that records which client changed what, as lines of JSON.  [default: none]",
     "timing.heartbeat FLOAT": "Seconds between heartbeats of the leader.",
     "timing.election FLOAT": "Seconds without a heartbeat before an election.",
     "timing.lease_reads": "Serve linearizable reads from a leader lease, which relies on clocks, without a round trip. "
@@ -113,9 +114,7 @@ def serve(config: Path | None, **flags: Any) -> None:
         if flags["four_letter_words"] is not None:
             flags["four_letter_words"] = flags["four_letter_words"].split(",")
         settings = load_settings(config, {name.replace("__", "."): value for name, value in flags.items()})
-        handler = logging.StreamHandler(sys.stderr)
-        handler.setFormatter(OneLine(f"%(asctime)s member {settings.id} %(levelname)s %(name)s: %(message)s"))
-        logging.basicConfig(level=settings.log_level.upper(), handlers=[handler])
+        log_to_stderr(settings.id, settings.log_level, settings.log_format)
         digest_in = settings.super_digest_file
         if settings.super_digest and digest_in is None and flags["super_digest"] is None:
             digest_in = config

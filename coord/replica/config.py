@@ -85,6 +85,9 @@ class ReplicaConfig:
     sasl_users: Mapping[str, str] = field(default_factory=dict)
     """Passwords of the users that may authenticate with SASL, by user name. Empty: SASL is off."""
 
+    audit: bool = False
+    """Whether requests that change something are reported as `Audited` events."""
+
     read_only_mode: bool = False
     """Whether clients that accept it are served possibly stale data while no leader is known
     (`coord.replica.frontend.read_only`)."""

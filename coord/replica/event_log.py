@@ -8,7 +8,7 @@ Events are kept in two bounded parts, so that a thousand expiries do not push ou
 """
 
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from operator import attrgetter
 from typing import Final
 
@@ -44,6 +44,8 @@ class EventLog:
         """Whether this member is running a pre-vote. An election without a pre-vote was requested by the leader
         (leadership transfer)."""
         self._lost: set[MemberId] = set()
+        self.on_ended: Callable[[Sequence[EndedLease], int], None] = lambda ended, at_ms: None
+        """Called with all ends that `ended` records, including those for which there is no room here."""
 
     def events(self) -> tuple[ServerEvent, ...]:
         """Return the events, oldest first."""
@@ -97,6 +99,7 @@ class EventLog:
         """Record sessions and leases that an entry batch ended. Closed sessions are recorded only if they had ephemeral
         znodes."""
         worth_telling = [one for one in ended if one.how is not End.CLOSED or one.deleted]
+        self.on_ended(worth_telling, at_ms)
         self._noted += max(0, len(worth_telling) - KEPT)
         for lease, how, deleted, paths in worth_telling[-KEPT:]:
             name = f' "{lease.name}"' if lease.name else f" from {lease.address}" if lease.address else ""

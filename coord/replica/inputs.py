@@ -282,8 +282,25 @@ class PeerRefused(msgspec.Struct, frozen=True, gc=False):
     reason: str
 
 
+class Audited(msgspec.Struct, frozen=True, gc=False):
+    """Event: a client has requested a change. Only with `ReplicaConfig.audit`."""
+
+    session: int
+    session_name: str
+    address: str
+    identities: tuple[tuple[str, str], ...]
+    is_operator: bool
+    request: bytes
+    """The request's frame, without its length."""
+    reply: bytes | None
+    """The reply's frame, with its length; None if the outcome is unknown."""
+    zxid: int
+    """Entry of the log that decided the outcome; 0 if it was decided elsewhere."""
+
+
 Event = (
     Happened
+    | Audited
     | ClusterKnown
     | MembersKnown
     | LevelRaised

@@ -250,7 +250,7 @@ class Replica:
             case SnapshotWritten():
                 self.snapshots.on_written(item.log_id)
             case SnapshotSaved():
-                self.snapshots.on_saved(item)
+                self.snapshots.on_saved(item, self.now)
             case SnapshotAbandoned(log_id):
                 self.snapshots.on_abandoned(log_id, self.now)
             case ChunkRead():

@@ -77,8 +77,6 @@ MAX_UNSENT_BYTES = 256 * 1024
 MAX_CLOSED = 64
 """Connections closed at once because they timed out."""
 
-COMPLAINT_PAUSE = 1.0  # seconds between two log lines about clients that reach the same limit
-
 # Seconds within which a connection must send its first request, or read its last replies before it is closed.
 PATIENCE = 10.0
 
@@ -112,8 +110,6 @@ class SocketHub:
         self._next_id = 0
         self._busy_until = 0.0
         self._shared_at = 0.0
-        self._complaints: dict[str, tuple[float, int]] = {}
-        """Time when each text was last logged, and how often it was omitted since then."""
         self.refused_connections = 0
         self.dropped_connections = 0
         """Accepted connections that were closed because they left too much unread, or broke while data was sent."""
@@ -177,20 +173,6 @@ class SocketHub:
         if self._is_waiting:
             self._wake.wake()
 
-    def complain(self, text: str, *details: object) -> None:
-        """Log a warning. Each `text` is logged only once per `COMPLAINT_PAUSE`, so that a misbehaving client cannot
-        fill the disk."""
-        now = monotonic()
-        logged_at, left_out = self._complaints.get(text, (-math.inf, 0))
-        if now < logged_at + COMPLAINT_PAUSE:
-            self._complaints[text] = logged_at, left_out + 1
-            return
-        self._complaints[text] = now, 0
-        if left_out:
-            log.warning(f"{text} (%d more such lines were left out)", *details, left_out)
-        else:
-            log.warning(text, *details)
-
     # -- open and close connections
 
     def listen(self, listener: socket.socket, tls_setting: str = "") -> None:
@@ -221,7 +203,7 @@ class SocketHub:
             self.refused_connections += 1
             sock.close()
             text = "refused a client from %s: %s is reached (%d so far)"
-            self.complain(text, address, reason, self.refused_connections)
+            log.warning(text, address, reason, self.refused_connections)
             return
         self._next_id += 1
         limit = self._limits.max_output_bytes
@@ -252,7 +234,7 @@ class SocketHub:
 
     def refuse_peer(self, member: MemberId, reason: str) -> None:
         """Close the link to `member` because it sent an invalid message. The link is then established again."""
-        self.complain("closed the link to member %d: %s", member, reason)
+        log.warning("closed the link to member %d: %s", member, reason)
         self.drop_peer(member)
 
     @property
@@ -326,13 +308,15 @@ class SocketHub:
             else:
                 self.drop(client)
         elif length > MAX_FIRST_BYTES:
-            self.complain("disconnected the client at %s: its first bytes are not a ZooKeeper request", client.address)
+            log.warning("disconnected the client at %s: its first bytes are not a ZooKeeper request", client.address)
             self.drop(client)
         elif len(data) < 4 + length:
             client.first_bytes = data
         else:
             client.first_bytes = b""
             client.is_known = True
+            if client.tls is not None:
+                client.send = client.tls.send_frames
             del self._expiring[client.id]
             self._admission.spoke(client)
             batch.append(Opened(client.id, client.address, client.subject, client.is_operator))
@@ -354,7 +338,7 @@ class SocketHub:
         """Close the connection and notify the replica."""
         self.dropped_connections += 1
         if client.output.size > self._limits.max_output_bytes:
-            self.complain(
+            log.warning(
                 "disconnected the client at %s: it left more unread than limits.max_output_bytes = %d",
                 client.address,
                 self._limits.max_output_bytes,
@@ -390,12 +374,12 @@ class SocketHub:
         client.first_bytes = b""
         if not data.startswith(FIRST_BYTE):
             text = "disconnected the client at %s: it speaks plain text, and %s allows only TLS"
-            self.complain(text, client.address, client.tls_setting)
+            log.warning(text, client.address, client.tls_setting)
         elif self._certificates is None:
-            self.complain("disconnected the client at %s: it wants TLS, but there is no tls.cert", client.address)
+            log.warning("disconnected the client at %s: it wants TLS, but there is no tls.cert", client.address)
         else:
             self._admission.starts_tls(client)
-            complain = partial(self.complain, "TLS with the client at %s failed: %s", client.address)
+            complain = partial(log.warning, "TLS with the client at %s failed: %s", client.address)
             tls = TlsConnection(self._certificates.context, client.socket.recv, client.output.send, complain)
             client.start_tls(tls)
             if tls.take(data) != b"":
@@ -420,7 +404,7 @@ class SocketHub:
             for client in self._unread.take_stalled(now):
                 text = "disconnected the client at %s: it left %d bytes unread, and all together more than %s = %d"
                 limit = self._limits.max_total_output_bytes
-                self.complain(text, client.address, client.output.size, "limits.max_total_output_bytes", limit)
+                log.warning(text, client.address, client.output.size, "limits.max_total_output_bytes", limit)
                 self.lose(client)
         deadline = self._unread.look_at
         if self._expiring:
@@ -509,7 +493,7 @@ class _Listener:
             except OSError as error:
                 # Most likely the process has no file descriptors left. The client stays in the backlog and is accepted
                 # later.
-                self._hub.complain("cannot accept a client: %s; raise the limit of open files (ulimit -n)", error)
+                log.warning("cannot accept a client: %s; raise the limit of open files (ulimit -n)", error)
                 self._hub.rest(self)
                 break
             sock.setblocking(False)
@@ -527,7 +511,7 @@ class _Listener:
             self._hub.accept(sock, PEER_ADDRESS, self._tls_setting)
         else:
             sock.close()
-            self._hub.complain("refused user %d on the socket for operators: only root and the server's user may", user)
+            log.warning("refused user %d on the socket for operators: only root and the server's user may", user)
 
     def on_writable(self) -> int:
         raise AssertionError("never registered for writing")

@@ -1,14 +1,81 @@
-"""One line of the log for each record, whatever the text in it: clients choose paths, names and addresses.
+"""The log of a server process: one line of text or JSON for each record, with repeated lines folded.
 
-A path may have a million characters, and a name may have a line break that makes the rest look like a line of ours.
+Clients choose paths, names and addresses. A path may have a million characters, a name may have a line break that makes
+the rest look like a line of ours, and a client may cause the same warning thousands of times per second. So pass such
+values as arguments of the log call: lines with the same format string are folded together.
 """
 
+import json
 import logging
+import sys
+import threading
+from collections import Counter
+from datetime import UTC, datetime
 from typing import Final
 
 from coord_protocol.printable import printable
 
 MAX_CHARACTERS: Final = 2000  # of a line; the longest of ours, without what clients have chosen, takes 400
+
+FOLD_SECONDS: Final = 60.0
+MAX_EQUAL: Final = 3
+MAX_SIMILAR: Final = 30
+"""Numbers of equal lines, and of lines with the same format string, that are written in `FOLD_SECONDS`."""
+
+
+def log_to_stderr(member: int, level: str, log_format: str) -> None:
+    """Configure the logging of this process with the settings `id`, `log_level` and `log_format`."""
+    handler = logging.StreamHandler(sys.stderr)
+    text = OneLine(f"%(asctime)s member {member} %(levelname)s %(name)s: %(message)s")
+    handler.setFormatter(JsonLine(member) if log_format == "json" else text)
+    logging.basicConfig(level=level.upper(), handlers=[Folding(handler)])
+    logging.captureWarnings(True)
+
+
+class Folding(logging.Handler):
+    """Passes records to another handler, except for repeated ones. At the end of the period, the last of those follows
+    with their number in the attribute `folded`."""
+
+    def __init__(self, target: logging.Handler, period: float = FOLD_SECONDS) -> None:
+        super().__init__()
+        self._target = target
+        self._period = period
+        self._written: dict[str, Counter[str]] = {}
+        """Messages of this period by format string."""
+        self._folded: dict[str, logging.LogRecord] = {}
+        """Last omitted record by format string."""
+        self._timer: threading.Timer | None = None
+
+    def emit(self, record: logging.LogRecord) -> None:
+        try:
+            self._fold(record)
+        except Exception:  # as in all handlers: logging must not stop the server
+            self.handleError(record)
+
+    def _fold(self, record: logging.LogRecord) -> None:
+        kind, message = str(record.msg), record.getMessage()[:MAX_CHARACTERS]
+        written = self._written.setdefault(kind, Counter())
+        if written[message] < MAX_EQUAL and written.total() < MAX_SIMILAR:
+            written[message] += 1
+            self._target.handle(record)
+        else:
+            record.folded = getattr(self._folded.pop(kind, None), "folded", 0) + 1
+            self._folded[kind] = record
+        if self._timer is None:
+            timer = threading.Timer(self._period, self.flush)
+            timer.daemon = True
+            timer.start()
+            self._timer = timer
+
+    def flush(self) -> None:
+        """End the period. `logging` also calls this when the process ends."""
+        assert self.lock is not None
+        with self.lock:
+            if self._timer is not None:
+                self._timer.cancel()
+            for record in self._folded.values():
+                self._target.handle(record)
+            self._written, self._folded, self._timer = {}, {}, None
 
 
 class OneLine(logging.Formatter):
@@ -16,7 +83,39 @@ class OneLine(logging.Formatter):
 
     def formatMessage(self, record: logging.LogRecord) -> str:  # noqa: N802 - named by `logging`
         """The line, without its traceback."""
-        return bounded(super().formatMessage(record))
+        line = bounded(super().formatMessage(record))
+        return f"{line} (the last of {record.folded} folded lines)" if hasattr(record, "folded") else line
+
+
+class JsonLine(logging.Formatter):
+    """A formatter for log collectors: one JSON object in ASCII, which includes the traceback."""
+
+    def __init__(self, member: int) -> None:
+        super().__init__()
+        self._member = member
+
+    def format(self, record: logging.LogRecord) -> str:
+        fields = {
+            "time": timestamp(record.created),
+            "level": record.levelname.lower(),
+            "member": self._member,
+            "logger": record.name,
+            "message": bounded(record.getMessage()),
+        }
+        if hasattr(record, "folded"):
+            fields["folded"] = record.folded
+        if record.exc_info:
+            fields["exception"] = self.formatException(record.exc_info)
+        return json.dumps(fields)
+
+
+def timestamp(seconds: float) -> str:
+    """Return a wall-clock time in the format of RFC 3339.
+
+    >>> timestamp(1_700_000_000.25)
+    '2023-11-14T22:13:20.250+00:00'
+    """
+    return datetime.fromtimestamp(seconds, UTC).isoformat(timespec="milliseconds")
 
 
 def bounded(text: str) -> str:

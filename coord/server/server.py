@@ -10,26 +10,27 @@ This module does not change the process: `process.py` does so for a server with 
 
 import contextlib
 import logging
+import math
 import random
 import secrets
 import time
 import traceback
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 
 import trio
 
-from coord.admin.commands import Commands
 from coord.admin.descriptors import max_file_descriptors, room_for_clients
 from coord.admin.four_letter_words import Words
-from coord.admin.http import HttpServer
 from coord.raft.ready import (
     BecameFollower,
     BecameLeader,
     QuorumLost,
 )
 from coord.raft.types import Integrity, MemberId, Term
+from coord.replica.frontend.audit import AuditedReplies
 from coord.replica.inputs import (
+    Audited,
     ClusterKnown,
     DataLost,
     DiskRoom,
@@ -45,6 +46,7 @@ from coord.replica.inputs import (
 from coord.replica.replica import Replica
 from coord.replica.restart import RestartNeeded, StateDiverged
 from coord.replica.stored_starts import StoredStarts
+from coord.server.audit_log import AuditLog
 from coord.server.certificates import Certificates, Renewed
 from coord.server.clock import monotonic
 from coord.server.driver import drive
@@ -64,6 +66,7 @@ from coord.transport.credentials import Credentials
 from coord.transport.handshake import HandshakeState
 from coord.transport.links import Links
 from coord.tree.alerts import RunningOut, SoftQuotaPassed
+from coord.tree.leases import EndedLease
 from coord.version import __version__
 from coord_protocol.address import Address
 
@@ -73,6 +76,8 @@ log = logging.getLogger("coord.server")
 # timeout.
 HAND_OVER_PATIENCE = 1.0
 HAND_OVER_POLL = 0.005
+
+AUDIT_PATIENCE = 30.0  # seconds after which a request without an outcome is audited; at most twice as many
 
 
 class MonotonicClock:
@@ -103,11 +108,12 @@ async def serve(settings: Settings, until: Until, files: Files | None = None) ->
             limits=_within_descriptors(settings.limits),
         )
         directory = str(settings.data) if files is None else ""
+        audit = None if settings.audit_log is None else resources.enter_context(AuditLog(settings.audit_log, member))
         is_over = False
         while not is_over:
             disk = RealFiles(directory, waits_for_room=True) if files is None else files
             store = Store.open(disk, member, repairs=listeners.members is not None)
-            server = _Server(settings, listeners, store, users, certificates, credentials, directory)
+            server = _Server(settings, listeners, store, users, certificates, credentials, directory, audit)
             try:
                 await server.run(until)
                 is_over = True
@@ -132,6 +138,7 @@ class _Server:
         certificates: Certificates | None,
         credentials: Renewed[Credentials],
         directory: str,
+        audit: AuditLog | None,
     ) -> None:
         """`directory`: path of the data directory; "" if the files are in memory."""
         self._settings = settings
@@ -139,6 +146,7 @@ class _Server:
         self._certificates = certificates
         self._credentials = credentials
         self._store = store
+        self._audit = audit
         self._failed = trio.Event()
         self._failure: Exception | None = None
         self._trio = trio.lowlevel.current_trio_token()
@@ -156,7 +164,8 @@ class _Server:
             store.read_state(),
             time.perf_counter,
         )
-        self._monitor = Monitor(settings, directory, self._replica, hub=lambda: self._hub)
+        self._monitor = Monitor(settings, directory, self._replica, lambda: self._hub, audit)
+        self._replica.event_log.on_ended = self._on_ended
         self._hub: SocketHub = SocketHub(settings.limits, Words(self._monitor, settings.answered_words), certificates)
         self._disk = Disk(store, self._hub.post, self._fail, self._replica.log_writes)
         join = "" if settings.join is None else str(settings.join)
@@ -205,6 +214,8 @@ class _Server:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(drive, self._replica, self._hub, self._disk, self._clock)
             nursery.start_soon(self._watch_disk)
+            if isinstance(self._replica.requests.replies, AuditedReplies):
+                nursery.start_soon(self._audit_undecided, self._replica.requests.replies)
             if self._certificates is not None:
                 nursery.start_soon(self._certificates.keep_up)
             if listeners.members is not None:
@@ -212,8 +223,10 @@ class _Server:
                 nursery.start_soon(self._credentials.keep_up)
                 nursery.start_soon(self._links.run, SparingListener(listeners.members))
             if listeners.http is not None:
+                from coord.admin.http import HttpServer  # noqa: PLC0415 - takes 0.3 MB
+
                 log.info("answers HTTP on http://%s/commands", address_of(listeners.http))
-                nursery.start_soon(HttpServer(Commands(self._monitor)).run, SparingListener(listeners.http))
+                nursery.start_soon(HttpServer(self._monitor).run, SparingListener(listeners.http))
             await until(settings.client)
             self._hub.stop_listening(listeners.clients)
             if listeners.tls_clients is not None:
@@ -242,6 +255,14 @@ class _Server:
         if patience.cancelled_caught:
             log.warning("no leadership transfer within %g s: the other members will elect a leader", HAND_OVER_PATIENCE)
 
+    async def _audit_undecided(self, replies: AuditedReplies) -> None:
+        try:
+            while True:
+                await trio.sleep(AUDIT_PATIENCE)
+                replies.give_up(before=monotonic() - AUDIT_PATIENCE)
+        finally:
+            replies.give_up(before=math.inf)
+
     async def _watch_disk(self) -> None:
         await self._failed.wait()
         assert self._failure is not None
@@ -255,7 +276,19 @@ class _Server:
     def _handshake_state(self) -> HandshakeState:
         return handshake_state_of(self._replica, self._store, self._stored_starts)
 
+    def _on_ended(self, ended: Sequence[EndedLease], at_ms: int) -> None:
+        if at_ms < self._monitor.started_ms:
+            return  # an old entry of the log, which is applied again after the start
+        for one in ended:
+            self._monitor.on_ended(one)
+            if self._audit is not None and one.deleted:
+                self._audit.add(one)
+
     def _on_event(self, event: Event) -> None:
+        if self._audit is not None and isinstance(event, Audited):
+            self._audit.add(event)
+            return
+        self._monitor.on_event(event)
         match event:
             case ClusterKnown(cluster_id):
                 self._disk.adopt_cluster(cluster_id)
@@ -264,19 +297,19 @@ class _Server:
                 self._links.members_changed()
                 self._membership_log.tell(membership)
             case FrameTooLong(address, length, limit):
-                self._hub.complain(
+                log.warning(
                     "disconnected the client at %s: a request of %d bytes, and limits.max_frame_bytes is %d",
                     address,
                     length,
                     limit,
                 )
             case LimitReached(address, what, limit):
-                self._hub.complain("the client at %s reached the limit %s: %s", address, limit, what)
+                log.warning("the client at %s reached the limit %s: %s", address, limit, what)
             case RequestFailed(address, error):
                 text = "disconnected the client at %s, whose request failed; please report this: %s"
-                self._hub.complain(text, address, "".join(traceback.format_exception(error)[-4:]))
+                log.warning(text, address, "".join(traceback.format_exception(error)[-4:]))
             case ReplyTooLong(address, path, length, limit):
-                self._hub.complain(
+                log.warning(
                     "sent the client at %s %d bytes for %s: ZooKeeper's clients read %d at most unless jute.maxbuffer"
                     " is larger there, and disconnect",
                     address,
@@ -285,9 +318,9 @@ class _Server:
                     limit,
                 )
             case SoftQuotaPassed(path, what, used, limit):
-                self._hub.complain("%s holds %d %s, and the soft limit of its quota is %d", path, used, what, limit)
+                log.warning("%s holds %d %s, and the soft limit of its quota is %d", path, used, what, limit)
             case RunningOut(path, what):
-                self._hub.complain(
+                log.warning(
                     "%s has used up half of its %s: after 2147483647 they are negative, as in ZooKeeper; have the"
                     " clients go on below another znode in time",
                     path,

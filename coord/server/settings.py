@@ -168,8 +168,11 @@ class Settings:
     four_letter_words: Sequence[str] = DEFAULT_WORDS
     """Four-letter words that are answered (`coord.admin.four_letter_words`); `*` means all."""
     admin: Address | None = None
-    """Address for HTTP commands as of ZooKeeper's AdminServer (`coord.admin.http`), or None."""
+    """Address for metrics, health probes and the commands of ZooKeeper's AdminServer (`coord.admin.http`), or None."""
     log_level: str = "info"
+    log_format: str = "text"
+    audit_log: Path | None = None
+    """File that records which client changed what (`coord.server.audit_log`), or None."""
     timing: TimingSettings = TimingSettings()
     limits: Limits = Limits()
     snapshots: SnapshotSettings = SnapshotSettings()
@@ -246,6 +249,7 @@ class Settings:
             super_digest=self.super_digest,
             sasl_users=sasl_users,
             reconfig=self.reconfig,
+            audit=self.audit_log is not None,
             read_only_mode=self.read_only_mode,
             change_patience=self.timing.change_patience,
             prune_interval=self.timing.prune,
@@ -313,6 +317,8 @@ def check(settings: Settings) -> None:
         raise ConfigError("super_digest: expected super:BASE64, the digest of super:PASSWORD")  # the value is secret
     if settings.log_level not in {"debug", "info", "warning", "error"}:
         raise ConfigError(f"log_level = {settings.log_level!r}: expected debug, info, warning or error")
+    if settings.log_format not in {"text", "json"}:
+        raise ConfigError(f"log_format = {settings.log_format!r}: expected text or json")
 
 
 def _check_tls(tls: TlsSettings) -> None:

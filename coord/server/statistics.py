@@ -1,10 +1,11 @@
-"""Statistics for the four-letter words and the HTTP commands, collected on request.
+"""Statistics for the four-letter words, the HTTP commands and the metrics, collected on request.
 
 The main loop maintains no counters for them, except those that it needs itself or that cost only an addition per
 request.
 """
 
 import os
+import time
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 
@@ -21,21 +22,37 @@ from coord.admin.facts import (
     ZooKeeperSettings,
 )
 from coord.raft.leader import Leader
+from coord.raft.ready import BecameFollower, BecameLeader, ElectionStarted, QuorumLost
+from coord.replica.durations import Durations
 from coord.replica.frontend.connection import Connection
+from coord.replica.inputs import Event
 from coord.replica.replica import Replica
-from coord.replica.status import status_of
+from coord.replica.status import role_of, status_of
+from coord.server.audit_log import AuditLog
 from coord.server.hub import PATIENCE, SocketHub
 from coord.server.settings import BACKLOG, Settings
 from coord.storage.snapshot_files import SNAPSHOTS_NAME
 from coord.storage.snapshot_format import name_of
+from coord.tree.leases import End, EndedLease
 from coord.tree.tree import CONFIG_PATH
 from coord_protocol.status import DurationStatistics, RequestCounts, Role, ServerStatus
+
+MAX_SYNCED_LAG = 10_000
+"""Committed entries that a synced member may lack. Under load, the slower follower always lacks the newest batch."""
+
+_NOT_READY = {
+    Role.JOINING: "this server is not a member yet; add it with `coord member add`",
+    Role.REMOVED: "this server was removed from the cluster; stop it",
+    Role.RECOVERING: "this member restores lost data from the leader",
+}
 
 
 class Monitor:
     """Implements `coord.admin.facts.FactsSource`."""
 
-    def __init__(self, settings: Settings, directory: str, replica: Replica, hub: Callable[[], SocketHub]) -> None:
+    def __init__(
+        self, settings: Settings, directory: str, replica: Replica, hub: Callable[[], SocketHub], audit: AuditLog | None
+    ) -> None:
         """`directory`: path of the data directory; "" if the files are in memory. `hub` is a function because the hub
         is created after the monitor."""
         self._configuration = _configuration(settings, directory)
@@ -45,6 +62,26 @@ class Monitor:
         self._requests_before = RequestCounts(received=0, sent=0, outstanding=0)
         self._writes_before = DurationStatistics()
         self.recent = Recent()
+        self.started_ms = _ms(time.time())
+        self._audit = audit
+        self._elections = Durations()
+        self._searching_since: float | None = replica.now
+        """Time since when no leader is known; None while there is one."""
+        self._expired = {"session": 0, "lease": 0}
+
+    def on_event(self, event: Event) -> None:
+        """Measure the time without a leader."""
+        now, since = self._replica.now, self._searching_since
+        match event:
+            case ElectionStarted() | QuorumLost() | BecameFollower(_, None):
+                self._searching_since = now if since is None else since
+            case BecameLeader() | BecameFollower():
+                self._elections.add(0.0 if since is None else now - since)
+                self._searching_since = None
+
+    def on_ended(self, ended: EndedLease) -> None:
+        """Count a session or lease if it has expired."""
+        self._expired[ended.lease.kind] += ended.how is End.EXPIRED
 
     def look(self) -> Statistics:
         replica, hub = self._replica, self._hub()
@@ -73,6 +110,20 @@ class Monitor:
             writes=_difference(status.latency, self._writes_before),
             open_file_descriptors=open_file_descriptors,
             max_file_descriptors=max_file_descriptors(),
+            durations={
+                "updatelatency": replica.requests.replies.latency,
+                "fsynctime": replica.log_writes,
+                "snapshottime": replica.snapshots.durations,
+                "election_time": self._elections,
+            },
+            why_not_ready=why_not_ready(replica),
+            started_ms=self.started_ms,
+            leader_searches=self._elections.count + (self._searching_since is not None),
+            expired_sessions=self._expired["session"],
+            expired_leases=self._expired["lease"],
+            lost_audit_records=0 if self._audit is None else self._audit.lost,
+            is_audit_failing=self._audit is not None and self._audit.is_failing,
+            is_disk_full=not replica.background.disk_space.has_room,
         )
 
     def restart_statistics(self) -> None:
@@ -91,6 +142,19 @@ class Monitor:
         if not told.log_directory:
             return Directories()
         return measure(told.log_directory, told.snapshot_directory, name_of(self._replica.snapshots.newest))
+
+
+def why_not_ready(replica: Replica) -> str:
+    """Return why clients should use another server, and a rolling restart should wait; "" if this server is ready."""
+    role = role_of(replica)
+    if role in _NOT_READY:
+        return _NOT_READY[role]
+    if not replica.is_serving:
+        return "no leader is known; check that a majority of the members run and reach each other"
+    # A server announces itself through the log. When that command is applied, so is everything before its start.
+    if not replica.command_queue.applied or replica.installation.is_under_way:
+        return "this member catches up with the leader's log"
+    return ""
 
 
 def _configuration(settings: Settings, directory: str) -> ZooKeeperSettings:
@@ -127,7 +191,8 @@ def _leading(replica: Replica) -> Leading | None:
     if not isinstance(raft.role, Leader) or raft.configuration.members == (raft.member,):
         return None
     others = raft.role.progress.values()
-    synced = [peer.member for peer in others if peer.match_index >= raft.commit_index]
+    heard = [peer for peer in others if replica.now - peer.contact <= replica.config.raft.election_timeout]
+    synced = [peer.member for peer in heard if peer.match_index >= max(1, raft.commit_index - MAX_SYNCED_LAG)]
     return Leading(
         followers=sum(peer.is_reachable for peer in others),
         synced_followers=sum(member in raft.configuration.voters for member in synced),

@@ -72,11 +72,6 @@ FAREWELL_SECONDS = 1.0
 
 NO_DESCRIPTORS_PAUSE = 0.1
 
-# Number of refusals that are remembered, and not logged again before the next link is made. Beyond it, further refusals
-# are not logged for MUTE_SECONDS, because any host can cause new texts.
-MAX_REMEMBERED = 64
-MUTE_SECONDS = 60.0
-
 
 class LinkHub(Protocol):
     """Receiver of the finished links."""
@@ -147,9 +142,6 @@ class Links:
         self._changed = trio.Event()
         self._pending: dict[trio.CancelScope, str] = {}
         """Handshakes of accepted connections, the oldest first, with the host that dialled."""
-        self._logged: set[str] = set()
-        """Warnings of the accepting side since the last link."""
-        self._is_mute_until = 0.0
 
     async def run(self, listener: trio.abc.Listener[trio.SocketStream]) -> None:
         """Keep a link to every other member, until cancelled. `listener` accepts connections to this member's peer
@@ -203,7 +195,7 @@ class Links:
             try:
                 stream = await listener.accept()
             except OSError as error:
-                self._warn(f"cannot accept a member: {error}; raise the limit of open files (ulimit -n)")
+                log.warning("cannot accept a member: %s; raise the limit of open files (ulimit -n)", error)
                 await trio.sleep(NO_DESCRIPTORS_PAUSE)
                 continue
             if len(self._pending) == MAX_PENDING:
@@ -228,13 +220,14 @@ class Links:
                 self._pending.pop(scope, None)
             if link is not None:
                 hello, guard = link
-                self._logged.clear()
                 if not self._keeps_its_own(hello):  # our own link may have been made meanwhile
                     await self._hand_over(stream, hello, guard, is_dialled=False)
             elif scope.cancelled_caught:
-                self._warn(
-                    f"gave up on {host}: something connected to the peer port of member {self._me} and did not finish "
-                    "its hello; only members belong there, clients use the client port"
+                log.warning(
+                    "gave up on %s: something connected to the peer port of member %d and did not finish "
+                    "its hello; only members belong there, clients use the client port",
+                    host,
+                    self._me,
                 )
 
     async def _answer(self, stream: trio.SocketStream, host: str) -> tuple[LinkHello, LinkGuard | None] | None:
@@ -254,7 +247,7 @@ class Links:
             if isinstance(refusal, _AlreadyLinked):
                 log.debug("refused %s: %s", host, refusal)
             else:
-                self._warn(f"refused {host}: {refusal}")
+                log.warning("refused %s: %s", host, refusal)
             await _send_last(stream, encode_refusal(refusal))
             return None
 
@@ -373,19 +366,6 @@ class Links:
         if self._links.get(member) is link:
             del self._links[member]
         log.info("lost the link to member %d (its incarnation %d)", member, hello.incarnation)
-
-    def _warn(self, text: str) -> None:
-        """Log a warning, but only once if retries repeat it."""
-        if text in self._logged:
-            return
-        now = trio.current_time()
-        if len(self._logged) == MAX_REMEMBERED:
-            if now < self._is_mute_until:
-                return
-            self._logged.clear()
-        self._logged.add(text)
-        self._is_mute_until = now + MUTE_SECONDS
-        log.warning("%s", text)
 
 
 async def _tell_loss(stream: trio.SocketStream, guard: LinkGuard | None) -> None:

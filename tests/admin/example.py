@@ -86,6 +86,7 @@ FOLLOWER = Statistics(
     writes=statuses.LEADER.latency,
     open_file_descriptors=lambda: 62,
     max_file_descriptors=20_000,
+    durations={},
 )
 LEADER = replace(
     FOLLOWER,

@@ -144,6 +144,16 @@ def test_monitor_has_no_keys_unknown_to_zookeeper(pair: Pair) -> None:
     assert {key for key in ours.keys() - theirs.keys() if not key.startswith("coord_")} == set()
 
 
+def test_metrics_without_a_prefix_exist_in_zookeeper(pair: Pair) -> None:
+    """Debian has no PrometheusMetricsProvider. It exports the registry of `monitor`, where a summary has `cnt_`."""
+    theirs = pair.zookeeper.get("monitor").keys() | {"quorum_size"}  # a standalone ZooKeeper has no quorum
+    with urllib.request.urlopen(f"http://{pair.coord.admin}/metrics", timeout=10) as answer:
+        ours = re.findall(r"# TYPE (?!coord_|process_)(\w+) (\w+)", answer.read().decode())
+
+    assert ours
+    assert {f"cnt_{name}" if kind == "summary" else name for name, kind in ours} - theirs == set()
+
+
 def test_values_are_of_the_same_type(pair: Pair) -> None:
     """Scripts that compute with a number must not get text."""
     for name in ("configuration", "watch_summary", "dirs", "last_snapshot", "monitor"):

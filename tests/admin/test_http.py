@@ -11,7 +11,6 @@ import trio
 import trio.testing
 
 from coord.admin import http
-from coord.admin.commands import Commands
 from coord.admin.http import MAX_HEAD_BYTES, HttpServer
 from coord.server.listeners import CannotListen
 from coord.server.server import serve
@@ -26,7 +25,7 @@ async def serving() -> AsyncIterator[int]:
     """Run an HTTP server and yield its port."""
     async with trio.open_nursery() as nursery:
         (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
-        nursery.start_soon(HttpServer(Commands(Told())).run, listener)
+        nursery.start_soon(HttpServer(Told()).run, listener)
         yield listener.socket.getsockname()[1]
         nursery.cancel_scope.cancel()
 

@@ -1,11 +1,19 @@
 """Log lines with text from clients: such text cannot forge log lines, and cannot fill the log."""
 
+import json
 import logging
+import sys
+from logging.handlers import QueueHandler
+from pathlib import Path
+from queue import SimpleQueue
 
 import pytest
 
-from coord.server.log_lines import MAX_CHARACTERS, OneLine
-from tests.server.stage import stage
+from coord.local.ports import free_ports
+from coord.server.log_lines import MAX_CHARACTERS, MAX_EQUAL, MAX_SIMILAR, Folding, JsonLine, OneLine
+from coord_client.four_letter_words import ask
+from tests.conftest import serving
+from tests.e2e.clusters import PATIENCE
 
 
 def written(text: str, *details: object) -> str:
@@ -21,19 +29,66 @@ def test_path_of_a_client_takes_one_short_line() -> None:
     assert len(written("%s", "/" + "x" * 1_000_000)) < MAX_CHARACTERS + 50
 
 
-async def test_frequent_warning_is_logged_rarely(
-    caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Other warnings are still logged. The next line shows how many were omitted."""
-    async with stage() as one:
-        for number in range(1000):
-            one.hub.complain("refused %d", number)
-        one.hub.complain("disconnected %d", 1)
-        monkeypatch.setattr("coord.server.hub.COMPLAINT_PAUSE", 0.0)
-        one.hub.complain("refused %d", 1000)
+def folding(period: float) -> tuple[logging.Logger, SimpleQueue[logging.LogRecord]]:
+    """Return a logger that folds, and the queue of its lines."""
+    lines: SimpleQueue[logging.LogRecord] = SimpleQueue()
+    log, target = logging.Logger("test"), QueueHandler(lines)
+    target.setFormatter(OneLine())
+    log.addHandler(Folding(target, period))
+    return log, lines
 
-    assert [record.getMessage() for record in caplog.records] == [
-        "refused 0",
-        "disconnected 1",
-        "refused 1000 (999 more such lines were left out)",
+
+def test_equal_and_similar_lines_are_folded() -> None:
+    log, lines = folding(period=1000)
+
+    for number in range(100):
+        log.warning("refused %d", number)
+    for term in [7] * 100 + [8]:
+        log.info("pre-vote for term %d", term)
+    log.handlers[0].flush()
+    log.warning("refused %d", 100)
+    log.handlers[0].flush()
+
+    assert [lines.get().msg for _ in range(lines.qsize())] == [
+        *(f"refused {number}" for number in range(MAX_SIMILAR)),
+        *["pre-vote for term 7"] * MAX_EQUAL,
+        "pre-vote for term 8",
+        "refused 99 (the last of 70 folded lines)",
+        "pre-vote for term 7 (the last of 97 folded lines)",
+        "refused 100",
     ]
+
+
+def test_folded_lines_are_reported_without_a_further_line() -> None:
+    log, lines = folding(period=0.01)
+
+    log.handlers[0].acquire()  # keeps the period from ending between the lines
+    for _ in range(MAX_EQUAL + 2):
+        log.warning("again")
+    log.handlers[0].release()
+
+    assert [lines.get(timeout=PATIENCE).msg for _ in range(MAX_EQUAL + 1)][-1] == "again (the last of 2 folded lines)"
+
+
+def test_json_has_hostile_text_and_a_traceback_in_one_line() -> None:
+    error = ValueError, ValueError("a\nb"), None
+    line = JsonLine(2).format(logging.LogRecord("coord", logging.ERROR, "", 0, "%s", ('"}\n\ud800\u2028',), error))
+
+    assert line.isprintable()
+    assert json.loads(line)["exception"] == "ValueError: a\nb"
+
+
+@pytest.mark.e2e
+def test_server_logs_only_json_and_folds_a_flood(tmp_path: Path) -> None:
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    options = f"--client={address}", f"--data={tmp_path}/data", "--log-format=json", f"--audit-log={tmp_path}/audit"
+    with serving([sys.executable, "-m", "coord", "serve", *options], address, tmp_path) as process:
+        for _ in range(MAX_EQUAL + 20):
+            ask(address, "junk")
+        process.terminate()
+        process.wait(PATIENCE)
+
+    lines = [json.loads(line) for line in (tmp_path / "log").read_text().splitlines()]
+    assert list(lines[0]) == ["time", "level", "member", "logger", "message"]
+    assert [line.get("folded") for line in lines if "first bytes" in line["message"]] == [None] * MAX_EQUAL + [20]
+    assert (tmp_path / "audit").exists()

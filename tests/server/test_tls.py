@@ -22,6 +22,7 @@ from coord.server.server import serve
 from coord.server.settings import Settings, TlsSettings
 from coord.storage.memory import MemoryFiles
 from coord_protocol.address import Address
+from coord_protocol.frames import frame
 from tests.certificates import Authority, Papers
 from tests.e2e.clusters import PATIENCE
 from tests.server.stage import FIRST_REQUEST, Stage, is_closed, stage
@@ -92,6 +93,17 @@ async def test_one_port_accepts_plain_text_and_tls(authority: Authority, strict:
                 assert sealed.recv(100) == b"sealed"
 
 
+async def test_no_record_contains_parts_of_two_frames(authority: Authority, certificates: Certificates) -> None:
+    """kazoo waits for its socket after each frame, so it would not see the rest of a record."""
+    frames = [frame(bytes(size)) for size in (16, 0, 16_380, 16, 16_381, 16)]
+    async with stage(certificates) as one:
+        with await while_it_serves(one, lambda: knock(one.address, authority.client_context())) as sock:
+            one.hub.reply(Replies([(FIRST, b"".join(frames))], []))
+
+            for size in 20, 4, 16_384, 20, 16_384, 1, 20:
+                assert len(sock.recv(100_000)) == size  # one call returns one record
+
+
 async def test_tls_port_refuses_plain_text(
     authority: Authority, certificates: Certificates, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -136,11 +148,9 @@ async def test_client_without_a_valid_certificate_is_refused(
     authority: Authority,
     strict: Certificates,
     tmp_path: Path,
-    monkeypatch: pytest.MonkeyPatch,
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     """The client is told the reason, and it is logged."""
-    monkeypatch.setattr(hub, "COMPLAINT_PAUSE", 0.0)
     stranger = Authority(tmp_path).issue("mallory@example.org")
     late = authority.issue("late@example.org", days=-1)
     refused = [
@@ -237,7 +247,7 @@ async def test_tls_client_that_does_not_read_is_disconnected(
     async with stage(certificates, max_output_bytes=100_000) as one:
         with await while_it_serves(one, lambda: knock(one.address, authority.client_context())):
             for _ in range(200):
-                one.hub.reply(Replies([(FIRST, bytes(50_000))], []))
+                one.hub.reply(Replies([(FIRST, frame(bytes(50_000)))], []))
             assert Closed(FIRST) in await one.gather()
             assert "left more unread than limits.max_output_bytes = 100000" in caplog.text
 

@@ -291,7 +291,7 @@ async def test_member_of_other_cluster_is_refused(journal: Journal) -> None:
         two.cluster = 7
         await one.next_link()
 
-        assert len(journal.matching(text)) == 2
+        assert len(journal.matching("no link", text)) == 1
 
 
 async def test_invalid_bytes_on_peer_port_are_refused(journal: Journal) -> None:
@@ -591,4 +591,4 @@ async def test_removed_member_logs_remedy_and_dials_rarely(journal: Journal) -> 
             "WARNING no link to member 1", "member 2 was removed", "its data directory is no longer needed"
         )
 
-        assert len(journal.matching("refused 127.0.0.1")) == 1
+        assert journal.matching("refused 127.0.0.1")

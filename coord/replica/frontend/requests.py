@@ -32,6 +32,7 @@ from coord.replica.chained.requests import ChainedRequests
 from coord.replica.command_queue import CommandQueue
 from coord.replica.config import ReplicaConfig
 from coord.replica.frontend import reply_encoding
+from coord.replica.frontend.audit import AuditedReplies
 from coord.replica.frontend.authentication import Authentication
 from coord.replica.frontend.backup_requests import BackupRequests
 from coord.replica.frontend.connection import (
@@ -137,10 +138,10 @@ class Requests:
         self._local = reads.handlers
         self._merged_reads = MergedReads(reads, background.pending)
         self._watch_again = reads.watch_again
-        self.intake = Intake(
-            connections, budget, self._serve, config.max_frame_bytes, config.max_waiting_bytes, on_event
-        )
-        self.replies = replies = ReplyQueue(machine, command_queue, connections, self.intake, on_event)
+        serve, queue = (self._serve_audited, AuditedReplies) if config.audit else (self._serve, ReplyQueue)
+        self.intake = Intake(connections, budget, serve, config.max_frame_bytes, config.max_waiting_bytes, on_event)
+        replies: ReplyQueue = queue(machine, command_queue, connections, self.intake, on_event)
+        self.replies = replies
         self._count_queued = replies.count_queued  # saves an attribute access for each request
         self._writes: Mapping[int, Write] = {**WRITES, **LeaseWrites(machine).table}
         self.merged = MergedWrites(raft, machine, background.pending, replies, background.disk_space)
@@ -182,6 +183,10 @@ class Requests:
             partial(self._write_apart, self.merged),
             self.freshness.check,
         )
+
+    def _serve_audited(self, connection: Connection, frame: bytes) -> bool:
+        assert isinstance(self.replies, AuditedReplies)
+        return self.replies.serve(self._serve, connection, frame)
 
     def _greet(self, connection: Connection, frame: bytes) -> None:
         request = self._connections.greet(connection, frame)

@@ -20,6 +20,7 @@ from math import inf
 from coord.raft import Raft
 from coord.raft.types import BEFORE_FIRST, BEGINNING, Index, LogId, MemberId
 from coord.replica.config import ReplicaConfig
+from coord.replica.durations import Durations
 from coord.replica.inputs import Event, FetchSnapshot, SnapshotChunk, SnapshotTaken
 from coord.replica.snapshots.disk_work import (
     BeginSnapshot,
@@ -62,6 +63,9 @@ class SnapshotWriter:
         """Place of the newest snapshot; BEGINNING if there is none."""
         self.size = 0
         """Size of the newest snapshot in bytes; 0 if this process did not write it."""
+        self.durations = Durations()
+        """Times from the beginning of a snapshot until it was durable."""
+        self._begun_at = 0.0
         self._log_bytes = 0
         """Bytes of the entry batches applied since the newest snapshot."""
         self._log_bytes_frozen = 0
@@ -146,6 +150,7 @@ class SnapshotWriter:
     def take_work(self, now: float) -> list[SnapshotWork]:
         if self._frozen is None:
             if not self._is_ending and self._is_due(now):
+                self._begun_at = now
                 self._begin()
         elif self.is_freezing:
             self._freeze_on(self._frozen)
@@ -205,7 +210,7 @@ class SnapshotWriter:
         if log_id == self._log_id and self._pieces_under_way:
             self._pieces_under_way -= 1
 
-    def on_saved(self, saved: SnapshotSaved) -> None:
+    def on_saved(self, saved: SnapshotSaved, now: float) -> None:
         if saved.log_id != self._log_id or not self._is_ending:
             return  # given up, because another member's snapshot was installed meanwhile
         assert self._frozen is None, "the last piece was written before"
@@ -213,6 +218,7 @@ class SnapshotWriter:
         self._is_ending = False
         self._log_bytes -= self._log_bytes_frozen
         self._become_newest(saved)
+        self.durations.add(now - self._begun_at)
         self._on_event(SnapshotTaken(saved.log_id.index, saved.size))
         served, self._served = self._served, []
         for waiter in served:

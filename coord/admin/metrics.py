@@ -1,0 +1,147 @@
+"""`/metrics` in the text format of Prometheus, version 0.0.4.
+
+Names without a prefix are those of ZooKeeper's PrometheusMetricsProvider, with its types and units: durations are in
+milliseconds, and counters do not end in `_total`. Values that coord does not measure are left out. Names that begin
+with `coord_` or `process_` follow the conventions of Prometheus.
+
+No label contains text that a client has chosen, so the number of series is bounded. The package `prometheus_client`
+does not fit: it appends `_total` to ZooKeeper's counters.
+"""
+
+import resource
+import time
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Final
+
+from coord.admin.facts import Statistics
+from coord.admin.four_letter_words import monitored
+from coord_protocol.status import Role
+
+CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
+
+QUANTILES: Final = (0.5, 0.9, 0.99)
+
+_GAUGES: Final = {
+    "znode_count": "Znodes.",
+    "ephemerals_count": "Znodes of sessions and leases.",
+    "approximate_data_size": "Bytes of all paths and data, estimated from a sample.",
+    "watch_count": "Watches of the clients of this server.",
+    "global_sessions": "Sessions in the cluster.",
+    "local_sessions": "Always 0.",
+    "num_alive_connections": "Connections of clients.",
+    "outstanding_requests": "Writes that wait for the log.",
+    "packets_received": "Requests since the start or srst.",
+    "packets_sent": "Replies and watch events since the start or srst.",
+    "min_latency": "Shortest write since the start or srst, in ms.",
+    "avg_latency": "Mean duration of writes since the start or srst, in ms.",
+    "max_latency": "Longest write since the start or srst, in ms.",
+    "open_file_descriptor_count": "Open files.",
+    "max_file_descriptor_count": "Limit of open files.",
+    "uptime": "Time since the start, in ms.",
+    "quorum_size": "Voters.",
+    "leader_uptime": "Time since this member became the leader, in ms.",
+    "learners": "Other members that the leader reaches.",
+    "synced_followers": "Other voters that keep up with the leader.",
+    "synced_observers": "Members without a vote that keep up with the leader.",
+    "synced_non_voting_followers": "Always 0.",
+    "pending_syncs": "Always 0.",
+    "coord_term": "Raft term.",
+    "coord_commit_index": "Last entry that is known to be committed.",
+    "coord_applied_index": "Last applied entry.",
+    "coord_leases": "Leases, without sessions.",
+    "coord_unmerged_entries": "Entries of merged subtrees that the log does not contain yet.",
+    "coord_chain_serving": "1 if this member serves reads of chained subtrees.",
+    "coord_chain_dirty_updates": "Updates of chained subtrees that are not known to be committed.",
+    "coord_znodes_running_out_of_numbers": "Znodes that have used half of their versions or sequence numbers.",
+}
+"""Help texts of the gauges that `mntr` has under the same name."""
+
+_SUMMARIES: Final = {
+    "updatelatency": "Duration of writes in ms, with one sample for each entry batch.",
+    "fsynctime": "Duration of writes to the log on disk, in ms.",
+    "snapshottime": "Duration of snapshots in ms, with the pauses between their pieces.",
+    "election_time": "Time without a known leader, in ms.",
+}
+
+
+def exposition(now: Statistics) -> bytes:
+    """Return all metrics. Unlike `mntr`, they are also available without a leader."""
+    return "".join([*_zookeeper(now), *_own(now), *_peers(now), *_process(now)]).encode()
+
+
+def _zookeeper(now: Statistics) -> Iterator[str]:
+    values = monitored(now) | {"quorum_size": now.voters}
+    for name, text in _GAUGES.items():
+        if name in values:
+            yield _family(name, "gauge", text, {"": values[name]})
+    yield _counter("connection_rejected", "Connections that were refused at a limit.", now.rejected_connections)
+    yield _counter("connection_drop_count", "Connections that broke or were too slow.", now.dropped_connections)
+    yield _counter("looking_count", "Searches for a leader.", now.leader_searches)
+    yield _counter("stale_sessions_expired", "Sessions that have expired in the cluster.", now.expired_sessions)
+    for name, durations in now.durations.items():
+        quantiles = {
+            f'{{quantile="{fraction}"}}': "NaN" if seconds is None else round(seconds * 1000, 3)
+            for fraction, seconds in zip(QUANTILES, durations.quantiles(*QUANTILES), strict=True)
+        }
+        totals = {"_count": durations.count, "_sum": round(durations.total * 1000, 3)}
+        yield _family(name, "summary", _SUMMARIES[name], {**quantiles, **totals})
+
+
+def _own(now: Statistics) -> Iterator[str]:
+    status = now.status
+    labels = f'{{member="{status.member}",version="{status.version}",cluster_id="{status.cluster_id or ""}"}}'
+    yield _family("coord_info", "gauge", "Identity of this server.", {labels: 1})
+    roles = {f'{{role="{role}"}}': int(role is status.role) for role in Role}
+    yield _family("coord_role", "gauge", "1 for the current role.", roles)
+    yield _gauge("coord_has_leader", "1 if a leader is known.", int(status.leader is not None))
+    yield _gauge("coord_ready", "1 if /health/ready answers with 200.", int(not now.why_not_ready))
+    yield _gauge("coord_disk_full", "1 if the disk has no room for new data.", int(now.is_disk_full))
+    yield _gauge("coord_snapshot_index", "Last entry in the newest snapshot.", status.snapshot.index)
+    yield _gauge("coord_level", "Feature level that is in force.", status.level.in_force)
+    yield _counter("coord_leases_expired_total", "Leases that have expired in the cluster.", now.expired_leases)
+    yield _counter("coord_replies_too_long_total", "Replies above ZooKeeper's default limit.", now.long_replies)
+    yield _gauge("coord_audit_failing", "1 if the audit log cannot be written.", int(now.is_audit_failing))
+    yield _counter("coord_audit_lost_total", "Records that the audit log has dropped.", now.lost_audit_records)
+
+
+def _peers(now: Statistics) -> Iterator[str]:
+    """Yield what only a leader knows about the members."""
+    lag, silence, round_trip = {}, {}, {}
+    for id_, member in now.status.members.items():
+        label = f'{{peer="{id_}"}}'
+        if member.match_index is not None:
+            lag[label] = max(0, now.status.commit_index - member.match_index)
+        if member.silent_ms is not None:
+            silence[label] = member.silent_ms / 1000
+        if member.round_trip_ms is not None:
+            round_trip[label] = member.round_trip_ms / 1000
+    yield _family("coord_peer_lag_entries", "gauge", "Committed entries that a member lacks.", lag)
+    yield _family("coord_peer_silence_seconds", "gauge", "Time since a member last answered the leader.", silence)
+    yield _family("coord_peer_round_trip_seconds", "gauge", "Round trip from the leader to a member.", round_trip)
+
+
+def _process(now: Statistics) -> Iterator[str]:
+    yield _counter("process_cpu_seconds_total", "Processor time.", round(time.process_time(), 3))
+    yield _gauge("process_open_fds", "Open files.", now.open_file_descriptors())
+    yield _gauge("process_max_fds", "Limit of open files.", now.max_file_descriptors)
+    yield _gauge("process_start_time_seconds", "Start of the server in seconds since 1970.", now.started_ms / 1000)
+    try:
+        pages = int(Path("/proc/self/statm").read_bytes().split()[1])
+    except OSError:  # no file descriptor is left
+        return
+    yield _gauge("process_resident_memory_bytes", "Resident memory.", pages * resource.getpagesize())
+
+
+def _gauge(name: str, text: str, value: float) -> str:
+    return _family(name, "gauge", text, {"": value})
+
+
+def _counter(name: str, text: str, value: float) -> str:
+    return _family(name, "counter", text, {"": value})
+
+
+def _family(name: str, kind: str, text: str, samples: Mapping[str, object]) -> str:
+    """Return the lines of one metric. `samples`: values by what follows the name, which is a suffix or labels."""
+    lines = "".join(f"{name}{rest} {value}\n" for rest, value in samples.items())
+    return lines and f"# HELP {name} {text}\n# TYPE {name} {kind}\n{lines}"

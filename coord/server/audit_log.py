@@ -1,0 +1,150 @@
+"""The file of the audit log: one line of JSON for each change.
+
+The main loop only queues events. A thread encodes and writes them, so the server never waits for this file. While the
+disk is slow or full, events wait in memory. Above `MAX_QUEUED_BYTES` they are dropped, and a record says how many.
+
+The path is checked before each write, so the file can be renamed, deleted or truncated without a signal.
+"""
+
+import json
+import logging
+import os
+import threading
+import time
+from collections import deque
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from coord.replica.inputs import Audited
+from coord.server.audit_records import Fields, record_of_end, record_of_request
+from coord.server.log_lines import timestamp
+from coord.server.settings import ConfigError
+from coord.tree.leases import EndedLease
+
+log = logging.getLogger("coord.server")
+
+MAX_QUEUED_BYTES: Final = 32 * 1024 * 1024  # 50,000 small writes
+EVENT_BYTES: Final = 512  # memory of an event without its request and reply
+WRITE_BYTES: Final = 1024 * 1024  # length of the lines after which a write begins
+WRITE_PAUSE: Final = 0.05  # seconds for which events are collected
+CLOSE_PATIENCE: Final = 5.0  # seconds that a stopping server waits for the disk
+
+
+class AuditLog:
+    """An audit log, which is written for the duration of a `with` block."""
+
+    def __init__(self, path: Path, member: int) -> None:
+        """Raises `ConfigError` if the file cannot be opened."""
+        self._path = path
+        self._member = member
+        try:
+            self._file = _open(path)
+        except OSError as error:
+            raise ConfigError(f"audit_log = {str(path)!r}: {error.strerror}; give a writable file") from error
+        self._queue: deque[tuple[float, int, Audited | EndedLease]] = deque()
+        """Wall-clock time, memory in bytes, and event."""
+        self._closing = threading.Event()
+        self._thread = threading.Thread(target=self._run, name="audit log", daemon=True)
+
+        # Only the main loop changes these:
+        self._added_bytes = 0
+        self.lost = 0
+        """Number of dropped events."""
+
+        # Only the thread changes these:
+        self._taken_bytes = 0
+        self._lost_recorded = 0
+        self._lines = b"\n" if _ends_within_line(path) else b""
+        self._written = 0
+        """Number of bytes of `_lines` that are in the file."""
+        self.is_failing = False
+        """Whether the last write failed."""
+
+    def __enter__(self) -> "AuditLog":
+        self._thread.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._closing.set()
+        self._thread.join(CLOSE_PATIENCE)
+        if self._thread.is_alive() or self.is_failing:
+            log.error("the audit log %s lacks its last records: check its disk", self._path)
+
+    def add(self, event: Audited | EndedLease) -> None:
+        """Queue an event, or drop it if the queue is full."""
+        if self._added_bytes - self._taken_bytes > MAX_QUEUED_BYTES:
+            self.lost += 1
+            return
+        size = EVENT_BYTES + (len(event.request) + len(event.reply or b"") if isinstance(event, Audited) else 0)
+        self._added_bytes += size
+        self._queue.append((time.time(), size, event))
+
+    def _run(self) -> None:
+        is_last = False
+        while not is_last:
+            is_last = self._closing.wait(WRITE_PAUSE)
+            try:
+                self._write_queued()
+            except OSError as error:
+                log.error("cannot write the audit log %s: %s; check its disk", self._path, error.strerror)
+                self.is_failing = True
+            else:
+                self.is_failing = False
+        os.close(self._file)
+
+    def _write_queued(self) -> None:
+        while lines := self._lines or self._take_lines():
+            self._lines = lines
+            self._follow_rotation()
+            while self._written < len(lines):
+                self._written += os.write(self._file, memoryview(lines)[self._written :])
+            self._lines, self._written = b"", 0
+
+    def _follow_rotation(self) -> None:
+        """Open the path again if it names another file, or an empty one. An unfinished line is repeated there."""
+        with suppress(FileNotFoundError):
+            found = self._path.stat()
+            if os.path.samestat(found, os.fstat(self._file)) and (found.st_size or not self._written):
+                return
+        old, self._file = self._file, _open(self._path)
+        self._written = self._lines.rfind(b"\n", 0, self._written) + 1
+        os.close(old)
+
+    def _take_lines(self) -> bytes:
+        lines = bytearray()
+        while self._queue and len(lines) < WRITE_BYTES:
+            at, size, event = self._queue.popleft()
+            self._taken_bytes += size
+            try:
+                fields = record_of_request(event) if isinstance(event, Audited) else record_of_end(event)
+            except Exception:  # no request may end the audit log
+                log.exception("cannot encode a record of the audit log; please report this")
+                fields = {"operation": "records_lost", "count": 1}
+            if fields is not None:
+                lines += self._line(at, fields)
+        if count := self.lost - self._lost_recorded:
+            self._lost_recorded += count
+            log.error("the audit log %s has lost %d records: its disk was too slow or full", self._path, count)
+            lines += self._line(time.time(), {"operation": "records_lost", "count": count})
+        return bytes(lines)
+
+    def _line(self, at: float, fields: Fields) -> bytes:
+        # `json` escapes everything but printable ASCII, so a client's text cannot begin a line or control a terminal.
+        return json.dumps({"time": timestamp(at), "member": self._member, **fields}).encode() + b"\n"
+
+
+def _open(path: Path) -> int:
+    # Without O_NONBLOCK, opening a pipe would wait for a reader.
+    file = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NONBLOCK, 0o640)
+    os.set_blocking(file, True)
+    return file
+
+
+def _ends_within_line(path: Path) -> bool:
+    """Return whether an earlier process has left an unfinished line."""
+    if path.is_file():
+        with suppress(OSError), path.open("rb") as file:  # it may be empty, or only writable
+            file.seek(-1, os.SEEK_END)
+            return file.read(1) != b"\n"
+    return False

@@ -1,0 +1,115 @@
+"""Content of the audit log: the client, its request, and the result. `coord/MONITORING.md` lists the fields.
+
+A record contains no data of znodes, no secret of a lease, and no digest of a password.
+"""
+
+from contextlib import suppress
+from typing import Any, Final
+
+from coord.replica.frontend.audit import AUDITED, opcode_of
+from coord.replica.frontend.connection import BODY
+from coord.replica.inputs import Audited
+from coord.tree.leases import EndedLease
+from coord_protocol.errors import Code, MarshallingError
+from coord_protocol.extensions import ChangeMembersRequest, LeaseGrantResponse, MergedRequest
+from coord_protocol.frames import LENGTH, REPLY_HEADER
+from coord_protocol.jute import Record
+from coord_protocol.multi import culprit_of, decode_multi_request, decode_multi_response
+from coord_protocol.records import Permission
+from coord_protocol.requests import CreateMode, CreateResponse, OpCode
+
+Fields = dict[str, Any]
+
+_REPLY_BODY: Final = LENGTH.size + REPLY_HEADER.size
+
+_COPIED: Final = ("path", "ttl_ms", "name", "joining", "leaving", "new_members")
+"""Fields of requests that are recorded as they are."""
+
+_OPERATIONS: Final = {int(op): "create" if op.name.startswith("CREATE") else op.name.lower() for op in OpCode}
+_RESULTS: Final = {int(code): code.name.lower() for code in Code}
+_MODES: Final = {int(mode): mode.name.lower() for mode in CreateMode}
+_LETTERS: Final = {int(Permission[name]): name[0].lower() for name in ("CREATE", "DELETE", "READ", "WRITE", "ADMIN")}
+
+
+def record_of_request(event: Audited) -> Fields | None:
+    """Return the record of a request; None for a read of merged data, which has the opcode of a write."""
+    op, reply = opcode_of(event.request), event.reply
+    fields: Fields = {
+        "session": hex(event.session),
+        "session_name": event.session_name,
+        "ip": event.address,
+        "users": [_user(scheme, id_) for scheme, id_ in event.identities if scheme != "ip"],
+        "operator": event.is_operator,
+        "operation": _OPERATIONS[op],
+        "result": "unknown" if reply is None else _RESULTS[REPLY_HEADER.unpack_from(reply, LENGTH.size)[2]],
+    }
+    if event.zxid:
+        fields["zxid"] = event.zxid
+    success = reply if fields["result"] == "ok" else None
+    record = AUDITED[op]
+    with suppress(MarshallingError):  # the server has refused the request
+        if record is None:
+            return fields | _multi(event.request, success)
+        request = record.decode(event.request, BODY)
+        if isinstance(request, MergedRequest) and request.data is None:
+            return None
+        fields |= _arguments(request)
+    if success and fields["operation"] == "create":
+        fields["path"] = CreateResponse.decode_from(success, _REPLY_BODY)[0].path  # with its sequence number
+    elif success and op == OpCode.LEASE_GRANT:
+        fields["lease"] = hex(LeaseGrantResponse.decode(success, _REPLY_BODY).lease_id)
+    return fields
+
+
+def record_of_end(ended: EndedLease) -> Fields:
+    """Return the record of a session or lease whose end has deleted znodes."""
+    kind = ended.lease.kind
+    return {
+        kind: hex(ended.lease.id),
+        "operation": f"{kind}_{ended.how}",
+        "result": "ok",
+        "deleted": ended.deleted,
+        "first_paths": ended.first_deleted,
+    }
+
+
+def _multi(request: bytes, reply: bytes | None) -> Fields:
+    operations = [{"operation": _OPERATIONS[op], **_arguments(one)} for op, one in decode_multi_request(request, BODY)]
+    results = decode_multi_response(reply, _REPLY_BODY) if reply else []
+    culprit = culprit_of(results)
+    if culprit is not None:
+        return {"result": _RESULTS[culprit[1]], "failed": culprit[0], "operations": operations}
+    for operation, (_, result) in zip(operations, results, strict=False):
+        operation["path"] = getattr(result, "path", operation["path"])
+    return {"operations": operations}
+
+
+def _arguments(request: Record) -> Fields:
+    fields = {name: getattr(request, name) for name in _COPIED if hasattr(request, name)}
+    if hasattr(request, "data"):
+        fields["bytes"] = len(request.data or b"")
+    if hasattr(request, "flags"):
+        fields["mode"] = _MODES.get(request.flags, "invalid")
+    if hasattr(request, "acl"):
+        fields["acl"] = [f"{_user(scheme, id_)}:{_letters(perms)}" for perms, scheme, id_ in request.acl]
+    if hasattr(request, "lease_id"):
+        fields["lease"] = hex(request.lease_id)
+    if hasattr(request, "member"):
+        fields["target"] = request.member
+    if isinstance(request, ChangeMembersRequest):  # as text, like those of a reconfig
+        joining = (f"{one.member}={one.address}{':observer' if one.is_learner else ''}" for one in request.joining)
+        fields |= {"joining": ",".join(joining), "leaving": ",".join(map(str, request.leaving))}
+    return fields
+
+
+def _user(scheme: str, id_: str) -> str:
+    """Return an identity without a password or its digest. Clients often put a password into the id of `auth`.
+
+    >>> _user("digest", "alice:aYXlLOpEooaV1cRAvUL1fp9Qt7E="), _user("ip", "::1")
+    ('digest:alice', 'ip:::1')
+    """
+    return f"{scheme}:{id_.partition(':')[0] if scheme in ('digest', 'auth') else id_}"
+
+
+def _letters(permissions: int) -> str:
+    return "".join(letter for bit, letter in _LETTERS.items() if permissions & bit)

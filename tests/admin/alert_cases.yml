@@ -1,0 +1,159 @@
+# For `promtool test rules`: each alert fires for the instance "bad", and no other alert fires.
+rule_files: [../../coord/packaging/monitoring/alerts.yml]
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'up{instance="bad"}', values: 1 0x20}
+      - {series: 'up{instance="good"}', values: 1x20}
+      - {series: 'up{instance="zookeeper"}', values: 1 0x20}
+      - {series: 'coord_info{instance="bad"}', values: 1 stale}
+      - {series: 'coord_info{instance="good"}', values: 1x20}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: [{labels: '{alertname="CoordDown", instance="bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'coord_has_leader{instance="bad"}', values: 0x20}
+      - {series: 'coord_has_leader{instance="good"}', values: 1x14 0 1x5}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: [{labels: '{alertname="CoordNoLeader", instance="bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'coord_ready{instance="bad"}', values: 0x20}
+      - {series: 'coord_ready{instance="good"}', values: 1x10 0x10}
+      - {series: 'coord_has_leader{instance="bad"}', values: 1x20}
+      - {series: 'coord_has_leader{instance="good"}', values: 1x20}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: [{labels: '{alertname="CoordNotReady", instance="bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'coord_peer_silence_seconds{instance="bad"}', values: 0+60x20}
+      - {series: 'coord_peer_silence_seconds{instance="good"}', values: 0.05x20}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: [{labels: '{alertname="CoordMemberSilent", instance="bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'coord_peer_lag_entries{instance="bad"}', values: 50000x20}
+      - {series: 'coord_peer_lag_entries{instance="good"}', values: 900x20}
+      - {series: 'coord_peer_silence_seconds{instance="bad"}', values: 0x20}
+      - {series: 'coord_peer_silence_seconds{instance="good"}', values: 0x20}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: [{labels: '{alertname="CoordMemberLags", instance="bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'election_time_count{instance="bad"}', values: 1+1x20}
+      - {series: 'election_time_count{instance="good"}', values: 1x9 3x10}
+      - {series: 'election_time_count{instance="zookeeper"}', values: 1+1x20}
+      - {series: 'coord_info{instance="bad"}', values: 1x20}
+      - {series: 'coord_info{instance="good"}', values: 1x20}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: [{labels: '{alertname="CoordFrequentElections", instance="bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'fsynctime_sum{instance="bad"}', values: 0+2000x20}
+      - {series: 'fsynctime_sum{instance="good"}', values: 0+20000x20}
+      - {series: 'fsynctime_sum{instance="zookeeper"}', values: 0+2000x20}
+      - {series: 'fsynctime_count{instance="bad"}', values: 0+10x20}
+      - {series: 'fsynctime_count{instance="good"}', values: 0+10000x20}
+      - {series: 'fsynctime_count{instance="zookeeper"}', values: 0+10x20}
+      - {series: 'coord_info{instance="bad"}', values: 1x20}
+      - {series: 'coord_info{instance="good"}', values: 1x20}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: [{labels: '{alertname="CoordSlowDisk", instance="bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'updatelatency_sum{instance="bad"}', values: 0+9000x20}
+      - {series: 'updatelatency_sum{instance="good"}', values: 7x20}
+      - {series: 'updatelatency_sum{instance="zookeeper"}', values: 0+9000x20}
+      - {series: 'updatelatency_count{instance="bad"}', values: 0+10x20}
+      - {series: 'updatelatency_count{instance="good"}', values: 1x20}
+      - {series: 'updatelatency_count{instance="zookeeper"}', values: 0+10x20}
+      - {series: 'coord_info{instance="bad"}', values: 1x20}
+      - {series: 'coord_info{instance="good"}', values: 1x20}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: [{labels: '{alertname="CoordSlowWrites", instance="bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'coord_disk_full{instance="bad"}', values: 1x20}
+      - {series: 'coord_disk_full{instance="good"}', values: 0x20}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: [{labels: '{alertname="CoordDiskFull", instance="bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'process_open_fds{instance="bad"}', values: 900x20}
+      - {series: 'process_open_fds{instance="good"}', values: 100x20}
+      - {series: 'process_open_fds{instance="zookeeper"}', values: 900x20}
+      - {series: 'process_max_fds{instance="bad"}', values: 1024x20}
+      - {series: 'process_max_fds{instance="good"}', values: 1024x20}
+      - {series: 'process_max_fds{instance="zookeeper"}', values: 1024x20}
+      - {series: 'coord_info{instance="bad"}', values: 1x20}
+      - {series: 'coord_info{instance="good"}', values: 1x20}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: [{labels: '{alertname="CoordFewDescriptors", instance="bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'connection_rejected{instance="bad"}', values: 0+1x20}
+      - {series: 'connection_rejected{instance="good"}', values: 7x20}
+      - {series: 'connection_rejected{instance="zookeeper"}', values: 0+1x20}
+      - {series: 'coord_info{instance="bad"}', values: 1x20}
+      - {series: 'coord_info{instance="good"}', values: 1x20}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: [{labels: '{alertname="CoordConnectionsRefused", instance="bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'coord_znodes_running_out_of_numbers{instance="bad"}', values: 1x20}
+      - {series: 'coord_znodes_running_out_of_numbers{instance="good"}', values: 0x20}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: [{labels: '{alertname="CoordNumbersRunningOut", instance="bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'coord_audit_failing{instance="bad"}', values: 1x20}
+      - {series: 'coord_audit_failing{instance="good"}', values: 0x20}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: [{labels: '{alertname="CoordAuditFailing", instance="bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'coord_audit_lost_total{instance="bad"}', values: 0x9 5x10}
+      - {series: 'coord_audit_lost_total{instance="good"}', values: 5x20}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: [{labels: '{alertname="CoordAuditRecordsLost", instance="bad"}', value: 1}]

@@ -1,0 +1,172 @@
+"""Metrics and health probes of real servers, and the alert rules and the dashboard that use them."""
+
+import json
+import re
+import shutil
+import subprocess
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+import trio
+
+from coord.local.ports import LOOPBACK, free_ports
+from coord.raft.types import MemberId
+from coord.server.server import serve
+from coord.server.settings import Settings
+from coord.server.statistics import why_not_ready
+from coord.storage.memory import MemoryFiles
+from coord_client import connect
+from coord_protocol.address import Address
+from coord_protocol.extensions import ChangeMembersRequest, JoiningMember
+from coord_protocol.requests import OpCode
+from tests.admin.test_http import get
+from tests.conftest import require
+from tests.docs.reader import ROOT, examples_in
+from tests.e2e.clusters import PATIENCE
+from tests.replica.test_members import operator
+from tests.replica.world import World
+
+ALERTS = ROOT / "coord/packaging/monitoring/alerts.yml"
+DASHBOARD = ALERTS.with_name("dashboard.json")
+CASES = Path(__file__).with_name("alert_cases.yml")
+
+SUPER_DIGEST = "super:D/InIHSb7yEEbrWz8b9l71RjZJU="  # of super:test
+
+OF_ZOOKEEPERS_ALERTS = {
+    *("znode_count", "num_alive_connections", "approximate_data_size", "watch_count", "election_time_count"),
+    *("open_file_descriptor_count", "fsynctime_sum", "snapshottime_sum", "avg_latency"),
+}
+"""Metrics in the alert rules of ZooKeeper's monitoring guide, without those of the JVM."""
+
+
+@dataclass
+class Seen:
+    """Metrics of a leader with its only follower; and its metrics and probes after that has stopped."""
+
+    healthy: str = ""
+    alone: str = ""
+    probes: tuple[int, ...] = ()
+
+
+def samples(text: str) -> dict[str, float]:
+    return {name: float(value) for name, value in re.findall(r"^([^#\s]+) (\S+)$", text, re.MULTILINE)}
+
+
+async def scrape_until(port: int, sample: str) -> str:
+    while f"\n{sample}\n" not in (text := (await get(port, "/metrics"))[2].decode()):
+        await trio.sleep(0.02)
+    return text
+
+
+async def lose_quorum() -> Seen:
+    ports, seen = iter(free_ports(4)), Seen()
+    members, admins = ({member: Address(LOOPBACK, next(ports)) for member in (1, 2)} for _ in range(2))
+    stops = {member: trio.Event() for member in members}
+
+    async def run(member: int, task_status: trio.TaskStatus[Address]) -> None:
+        async def until(address: Address) -> None:
+            task_status.started(address)
+            await stops[member].wait()
+
+        client = Address(LOOPBACK, 0)
+        settings = Settings(id=member, client=client, members=members, admin=admins[member], super_digest=SUPER_DIGEST)
+        await serve(settings, until, MemoryFiles())
+
+    with trio.fail_after(2 * PATIENCE):
+        async with trio.open_nursery() as nursery:
+            addresses = {member: str(await nursery.start(run, member)) for member in members}
+            leader = 1 if samples(await scrape_until(admins[1].port, "coord_ready 1")).get("learners") else 2
+            port = admins[leader].port
+            async with connect(addresses[leader]) as client:
+                await client.add_auth("digest", "super:test")
+                await client.create("/mine", ephemeral=True)
+                await client.snapshot()
+                seen.healthy = await scrape_until(port, "ephemerals_count 1")
+                ready = (await get(port, "/health/ready"))[0]
+            stops[3 - leader].set()
+            seen.alone = await scrape_until(port, "coord_has_leader 0")
+            seen.probes = ready, (await get(port, "/health/ready"))[0], (await get(port, "/health/live"))[0]
+            stops[leader].set()
+    return seen
+
+
+@pytest.fixture(scope="module")
+def seen() -> Seen:
+    return trio.run(lose_quorum)
+
+
+def promtool(*arguments: str | Path, text: str = "") -> tuple[int, str]:
+    require(shutil.which("promtool") is not None, "prometheus")
+    made = subprocess.run(["promtool", *arguments], input=text, capture_output=True, text=True, check=False)
+    return made.returncode, made.stdout + made.stderr
+
+
+def queries_of_dashboard() -> list[str]:
+    panels = json.loads(DASHBOARD.read_text())["panels"]
+    return [target["expr"].replace("$__rate_interval", "1m") for panel in panels for target in panel["targets"]]
+
+
+def test_metrics_show_what_happened(seen: Seen) -> None:
+    values = samples(seen.healthy)
+
+    assert (values["quorum_size"], values["synced_followers"], values["snapshottime_count"]) == (2, 1, 1)
+    for name in "election_time_sum", "snapshottime_sum", 'updatelatency{quantile="0.9"}', "fsynctime_count":
+        assert values[name] > 0, name
+    assert samples(seen.alone)["looking_count"] > values["looking_count"]
+
+
+def test_server_without_a_quorum_is_live_but_not_ready(seen: Seen) -> None:
+    assert seen.probes == (200, 503, 200)
+    assert samples(seen.alone)["coord_ready"] == 0
+
+
+@pytest.mark.parametrize("is_learner", [False, True])
+def test_new_member_is_ready_only_while_it_follows_a_leader(is_learner: bool) -> None:
+    world = World(3)
+    world.join(4)
+    new = world.replicas[MemberId(4)]
+    assert "not a member yet" in why_not_ready(new)
+
+    change = ChangeMembersRequest([JoiningMember(4, "host4:2281", is_learner)], [], -1)
+    operator(world).ask(OpCode.CHANGE_MEMBERS, change)
+    world.pass_time(2.0, step=0.05)
+    assert why_not_ready(new) == ""
+
+    world.cut_off.add(new.member)
+    world.pass_time(2.0, step=0.05)
+    assert "no leader" in why_not_ready(new)
+
+
+def test_alerts_and_dashboard_use_only_metrics_that_exist(seen: Seen) -> None:
+    queries = " ".join([*re.findall(r"expr: (.*)", ALERTS.read_text()), *queries_of_dashboard()])
+    without_syntax = re.sub(r"\{.*?\}|\[.*?\]|\bon \(.*?\)|\band\b|\w+\(", " ", queries)
+    used = set(re.findall(r"[a-z]\w+", without_syntax)) | OF_ZOOKEEPERS_ALERTS
+
+    assert used - {name.partition("{")[0] for name in samples(seen.healthy)} == {"up"}  # from Prometheus itself
+
+
+def test_promtool_objects_only_to_the_names_of_zookeeper(seen: Seen) -> None:
+    for text in seen.healthy, seen.alone:
+        _, output = promtool("check", "metrics", text=text)
+
+        assert output
+        assert [line for line in output.splitlines() if not re.match(r"(?!coord_|process_).* suffix$", line)] == []
+
+
+def test_promtool_accepts_the_documented_configuration_and_the_dashboard(tmp_path: Path) -> None:
+    (example,) = [example for example in examples_in("coord/MONITORING.md") if example.language == "yaml"]
+    rules = [{"record": f"query{number}", "expr": query} for number, query in enumerate(queries_of_dashboard())]
+    (tmp_path / "prometheus.yml").write_text(example.text)
+    (tmp_path / ALERTS.name).write_text(f"{ALERTS.read_text()}  - {json.dumps({'name': 'panels', 'rules': rules})}\n")
+
+    code, output = promtool("check", "config", tmp_path / "prometheus.yml")
+
+    assert code == 0, output
+
+
+def test_each_alert_fires_for_its_fault_only() -> None:
+    code, output = promtool("test", "rules", CASES)
+
+    assert code == 0, output
+    assert re.findall(r"alert: (\w+)", ALERTS.read_text()) == re.findall(r'alertname="(\w+)"', CASES.read_text())

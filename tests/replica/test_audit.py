@@ -1,0 +1,161 @@
+"""Each request that changes something has exactly one audit record, with its true result."""
+
+from math import inf
+
+import pytest
+
+from coord.replica.frontend import audit
+from coord.replica.frontend.audit import AUDITED, AuditedReplies
+from coord.replica.frontend.replies import ReplyQueue
+from coord.replica.frontend.requests import LONG_MULTI_BYTES
+from coord.replica.inputs import Audited
+from coord.server.audit_records import Fields, record_of_request
+from coord.tree.acl import OPEN
+from coord_protocol.extensions import ChangeMembersRequest, JoiningMember, MergedRequest
+from coord_protocol.multi import encode_multi_request
+from coord_protocol.policies import POLICY_PATH
+from coord_protocol.records import ACL
+from coord_protocol.requests import (
+    AuthPacket,
+    CreateMode,
+    CreateRequest,
+    DeleteRequest,
+    GetDataRequest,
+    OpCode,
+    SetDataRequest,
+    SyncRequest,
+)
+from tests.replica.test_members import operator
+from tests.replica.test_merged import joined
+from tests.replica.world import World
+
+
+def take_records(world: World) -> list[Fields]:
+    events, world.events = world.events, []
+    return [record for event in events if isinstance(event, Audited) and (record := record_of_request(event))]
+
+
+def take_lines(world: World) -> list[str]:
+    return [f"{one['operation']} {one.get('path', '-')} {one['result']}" for one in take_records(world)]
+
+
+def test_server_without_an_audit_log_runs_no_code_for_it() -> None:
+    requests = World().leader.requests
+
+    assert type(requests.replies) is ReplyQueue
+    assert requests.intake._serve == requests._serve
+
+
+def test_new_request_is_audited_or_listed_here() -> None:
+    requests = World().leader.requests
+
+    assert {OpCode(op).name for op in (*requests._writes, *requests._special) if op not in AUDITED} == {
+        *("PING", "SYNC", "AUTH", "SASL", "SET_WATCHES", "SET_WATCHES2", "HISTORY", "FRESHNESS"),
+        *("NAME_SESSION", "LEASE_KEEP_ALIVE", "CLOSE_SESSION"),
+    }
+
+
+@pytest.mark.parametrize("body", [b"", bytes(64), b"\xff" * 64, b"\0\0\0\1\xff" + bytes(64)], ids=len)
+def test_request_with_any_body_has_one_record(body: bytes) -> None:
+    world = World(audit=True)
+    for op in AUDITED.keys() - {OpCode.MERGED}:
+        for client in joined(world, 1), operator(world):
+            client.request(OpCode(op), body)
+            world.settle()
+
+            assert len(take_records(world)) == 1, op
+
+
+def test_client_that_disconnects_at_once_is_recorded_without_its_secrets() -> None:
+    world = World(3, audit=True)
+    client = joined(world, 2)
+
+    client.request(OpCode.AUTH, AuthPacket(0, "digest", b"alice:secret"))
+    acl = ACL(3, "digest", "bob:secret"), ACL(31, "auth", "alice:secret")
+    client.request(OpCode.CREATE, CreateRequest("/a", b"secret", acl, CreateMode.PERSISTENT_SEQUENTIAL))
+    client.leave()
+    world.settle()
+
+    (record,) = take_records(world)
+    assert (record["ip"], record["users"], record["result"]) == ("10.1.2.3", ["digest:alice"], "ok")
+    assert world.leader.machine.znodes[record["path"]].czxid == record["zxid"]
+    assert record["acl"] == ["digest:bob:rw", "auth:alice:cdrwa"]
+    assert "secret" not in str(record)
+
+
+def test_requests_with_the_same_xid_keep_their_results() -> None:
+    world = World(audit=True)
+    client = joined(world, 1)
+
+    client.request(OpCode.SYNC, SyncRequest("/"))
+    for _ in range(2):
+        client.request(OpCode.GET_DATA, GetDataRequest("/a", False))
+        client.request(OpCode.CREATE, CreateRequest("/a", b"", OPEN, 0))
+    world.settle()
+
+    assert take_lines(world) == ["create /a ok", "create /a node_exists"]
+
+
+@pytest.mark.parametrize("size", [1, LONG_MULTI_BYTES])
+def test_multi_lists_its_operations(size: int) -> None:
+    world = World(audit=True)
+    client = joined(world, 1)
+    create = OpCode.CREATE, CreateRequest("/s", bytes(size), OPEN, CreateMode.PERSISTENT_SEQUENTIAL)
+
+    client.request(OpCode.MULTI, encode_multi_request([create]))
+    client.request(OpCode.MULTI, encode_multi_request([create, (OpCode.DELETE, DeleteRequest("/x", -1))]))
+    world.settle()
+
+    done, failed = take_records(world)
+    assert done["operations"][0]["path"] in world.leader.machine.znodes
+    assert (failed["result"], failed["operations"][failed["failed"]]["path"]) == ("no_node", "/x")
+
+
+@pytest.mark.parametrize("policy", [b"kind=chain", b"kind=crdt type=counter"])
+def test_writes_outside_of_the_log_are_recorded(policy: bytes) -> None:
+    world = World(3, audit=True)
+    client = joined(world, 2)
+    for path, data in (("/p", b""), (POLICY_PATH, b""), (f"{POLICY_PATH}/p", policy)):
+        client.ask(OpCode.CREATE, CreateRequest(path, data, OPEN, 0))
+    world.pass_time(3.0, step=0.05)
+    assert take_lines(world)[-1] == f"create {POLICY_PATH}/p ok"
+
+    client.ask(OpCode.SET_DATA, SetDataRequest("/p/x", b"+1", -1))
+    client.ask(OpCode.MERGED, MergedRequest("/p", None, None, 0, 0, None))
+    client.ask(OpCode.MERGED, MergedRequest("/p", b"+1", None, 0, 0, None))
+    client.request(OpCode.SET_DATA, SetDataRequest("/p", b"+1", -1))
+    client.leave()
+    world.settle()
+
+    merged = "merged /p ok" if b"crdt" in policy else "merged /p bad_arguments"
+    assert take_lines(world) == ["set_data /p/x no_node", merged, "set_data /p ok"]
+
+
+def test_requests_for_operators_are_recorded_also_when_refused() -> None:
+    world = World(3, audit=True)
+
+    for client in joined(world, 1), operator(world):
+        client.ask(OpCode.CHANGE_MEMBERS, ChangeMembersRequest([JoiningMember(4, "host4:2281", False)], [], -1))
+
+    assert [(one["operator"], one["result"], one["joining"]) for one in take_records(world)] == [
+        (False, "not_operator", "4=host4:2281"),
+        (True, "ok", "4=host4:2281"),
+    ]
+
+
+def test_undecided_requests_are_bounded_and_recorded_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(audit, "MAX_UNDECIDED_BYTES", 1)
+    world = World(3, audit=True)
+    client = joined(world, 2)
+    replies = world.replicas[client.member].requests.replies
+    assert isinstance(replies, AuditedReplies)
+
+    for path in "/a", "/b":
+        client.request(OpCode.DELETE, DeleteRequest(path, -1))
+    world.turn(client.member)
+    replies.give_up(before=world.now)
+    assert take_lines(world) == ["delete /a unknown"]
+
+    replies.give_up(before=inf)
+    world.settle()
+    assert take_lines(world) == ["delete /b unknown"]

@@ -1,0 +1,108 @@
+"""The file of the audit log: hostile text, rotation, and disks that are full or do not respond."""
+
+import json
+import os
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from coord.replica.inputs import Audited
+from coord.server import audit_log
+from coord.server.audit_log import AuditLog
+from coord.server.server import serve
+from coord.server.settings import ConfigError, Settings
+from coord_client import connect
+from coord_protocol.address import Address
+from coord_protocol.frames import REQUEST_HEADER
+from coord_protocol.requests import DeleteRequest, OpCode
+from tests.cli.commands import until
+from tests.docs.reader import examples_in
+
+
+@pytest.fixture
+def file(tmp_path: Path) -> Path:
+    return tmp_path / "audit.log"
+
+
+def deletion(path: str) -> Audited:
+    request = REQUEST_HEADER.pack(1, OpCode.DELETE) + DeleteRequest(path, -1).encode()
+    return Audited(5, path, "10.0.0.1", (("sasl", path),), False, request, None, 0)
+
+
+def column(file: Path, name: str) -> list[Any]:
+    return [json.loads(line).get(name) for line in file.read_text().splitlines()]
+
+
+async def test_server_records_changes_once_across_a_restart(file: Path, tmp_path: Path) -> None:
+    async def change(address: Address) -> None:
+        async with connect(str(address)) as client:
+            await client.create("/a", ephemeral=True)
+            await client.get("/a")
+            await client.set("/a", b"new")
+
+    for _ in range(2):
+        await serve(Settings(data=tmp_path / "data", client=Address("127.0.0.1", 0), audit_log=file), change)
+
+    assert column(file, "operation") == ["create", "set_data", "session_closed"] * 2
+    assert column(file, "first_paths")[-1] == ["/a"]
+    (example,) = [example for example in examples_in("coord/MONITORING.md") if example.language == "json"]
+    assert list(json.loads(file.read_text().splitlines()[1])) == list(json.loads(example.text))
+    assert not file.stat().st_mode & 0o007
+
+
+def test_record_is_one_line_after_a_crash_and_with_hostile_text(file: Path) -> None:
+    file.write_text('{"unfinished')
+    path = '/"}\n{"result": "ok"}\r\x1b[2J\x7f\x85\u2028\u202e'
+
+    with AuditLog(file, 1) as log:
+        log.add(deletion(path))
+
+    _, line = file.read_text().splitlines()
+    assert line.isprintable()
+    assert json.loads(line)["path"] == path
+
+
+def test_renamed_file_is_replaced(file: Path, tmp_path: Path) -> None:
+    with AuditLog(file, 1) as log:
+        log.add(deletion("/old"))
+        until(lambda: file.stat().st_size > 0)
+        old = file.rename(tmp_path / "old")
+        log.add(deletion("/new"))
+
+    assert (column(old, "path"), column(file, "path")) == (["/old"], ["/new"])
+
+
+def test_full_disk_delays_records_and_counts_the_dropped_ones(file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(audit_log, "MAX_QUEUED_BYTES", 1)
+    file.symlink_to("/dev/full")
+    with AuditLog(file, 1) as log:
+        log.add(deletion("/first"))
+        until(lambda: log.is_failing)
+        for number in range(10):
+            log.add(deletion(f"/{number}"))
+        file.unlink()
+        until(lambda: not log.is_failing)
+
+    assert column(file, "path") == ["/first", "/0", None]
+    assert column(file, "count")[-1] == log.lost == 9
+
+
+def test_stalled_disk_blocks_neither_the_server_nor_its_end(
+    file: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(audit_log, "CLOSE_PATIENCE", 0.1)
+    os.mkfifo(file)
+    with open(os.open(file, os.O_RDONLY | os.O_NONBLOCK), "rb") as pipe:
+        with AuditLog(file, 1) as log:
+            for _ in range(10):
+                log.add(deletion("/" * 100_000))
+
+        assert "lacks its last records" in caplog.text
+        os.set_blocking(pipe.fileno(), True)
+        assert len(pipe.readlines()) == 10
+
+
+def test_unusable_path_is_an_error_at_the_start(tmp_path: Path) -> None:
+    with pytest.raises(ConfigError, match=r"audit_log = .*give a writable file"):
+        AuditLog(tmp_path, 1)
