@@ -62,11 +62,14 @@ class TlsConnection:
         self._complain = complain
         self._is_identified = False
         self._has_large_records = False
+        self._is_member = False
         self.subject = ""
         """Subject of the client's certificate (`subject_of`), or "". Known when its first data is received."""
 
     def attach(self, receive: Callable[[int], bytes], send: Callable[[bytes], bool]) -> None:
-        """Replace the functions that were given to the constructor."""
+        """Replace the functions that were given to the constructor, when the other end has proved to be a member. Its
+        reads are not limited then: an entry batch after a heartbeat would take two turns."""
+        self._is_member = True
         self._receive = receive
         self._send = send
 
@@ -84,7 +87,7 @@ class TlsConnection:
     def receive(self, size: int) -> bytes | None:
         """Receive up to `size` encrypted bytes and return the decrypted data: b"" at the end, None if there is no data
         yet. Raises the same exceptions as a non-blocking socket."""
-        sealed = self._receive(size if self._has_large_records else min(size, _PIECE_BYTES))
+        sealed = self._receive(size if self._is_member or self._has_large_records else min(size, _PIECE_BYTES))
         return self.take(sealed) if sealed else sealed
 
     def take(self, sealed: bytes) -> bytes | None:
