@@ -128,7 +128,7 @@ def test_new_member_is_ready_only_while_it_follows_a_leader(is_learner: bool) ->
     new = world.replicas[MemberId(4)]
     assert "not a member yet" in why_not_ready(new)
 
-    change = ChangeMembersRequest([JoiningMember(4, "host4:2281", is_learner)], [], -1)
+    change = ChangeMembersRequest([JoiningMember(4, "host4:2281", is_learner)], [], -1, False)
     operator(world).ask(OpCode.CHANGE_MEMBERS, change)
     world.pass_time(2.0, step=0.05)
     assert why_not_ready(new) == ""

@@ -135,7 +135,7 @@ def test_requests_for_operators_are_recorded_also_when_refused() -> None:
     world = World(3, audit=True)
 
     for client in joined(world, 1), operator(world):
-        client.ask(OpCode.CHANGE_MEMBERS, ChangeMembersRequest([JoiningMember(4, "host4:2281", False)], [], -1))
+        client.ask(OpCode.CHANGE_MEMBERS, ChangeMembersRequest([JoiningMember(4, "host4:2281", False)], [], -1, False))
 
     assert [(one["operator"], one["result"], one["joining"]) for one in take_records(world)] == [
         (False, "not_operator", "4=host4:2281"),
