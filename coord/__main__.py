@@ -1,6 +1,16 @@
-"""Entry point of `python -m coord`, the same as `coord`."""
+"""Entry point of `coord` and of `python -m coord`."""
 
-from coord.cli import main
+import signal
+import sys
+from importlib import import_module
+
+
+def main() -> None:
+    """Run the command line. A server ignores SIGHUP whenever it does not handle it, also during the imports."""
+    if sys.argv[1:2] == ["serve"]:
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)
+    import_module("coord.cli").main(prog_name="coord")
+
 
 if __name__ == "__main__":
-    main(prog_name="coord")
+    main()

@@ -4,7 +4,7 @@ import logging
 import os
 import re
 import stat
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
@@ -13,11 +13,13 @@ import trio
 
 from coord.admin.four_letter_words import DEFAULT_WORDS
 from coord.cli.exit_codes import errors_as_exit_codes
-from coord.server.config import load_settings, parse_members
+from coord.server.config import load_settings
+from coord.server.environment import parse_setting, settings_in, warn_of_misspelled
 from coord.server.listeners import CannotListen
 from coord.server.log_lines import log_to_stderr
 from coord.server.process import serve_until_signal
-from coord.server.settings import ConfigError
+from coord.server.settings import ConfigError, Settings
+from coord.server.zookeeper_data import require_import
 from coord.storage.errors import StorageError
 from coord.tree.commands import CannotApply, UnreadableLog
 from coord.tree.snapshots import DamagedState
@@ -77,7 +79,8 @@ FLAGS: Final = {
     "limits.max_watch_bytes INTEGER": "Maximum memory in bytes for the watches of all clients.",
     "snapshots.log_bytes INTEGER": "Bytes that are added to the log between snapshots.",
 }
-"""Settings that are flags, with the form of the value, and the help text. Those without a value are switches."""
+"""Settings that are flags, with the form of the value, and the help text. Those without a value are switches.
+Secrets are not flags, because other users can read the command line."""
 
 TYPES: Final = {"INTEGER": int, "FLOAT": float, "": bool}  # others are text, which `load_settings` parses
 
@@ -105,22 +108,34 @@ def serve(config: Path | None, **flags: Any) -> None:
 
     Without options: a cluster of one on 127.0.0.1:2181 with its data in ./coord-data. With --join: a new member of a
     running cluster, after `coord member add` has announced it.
+
+    Each key of the configuration file is also a variable: timing.election is COORD_TIMING_ELECTION. Options override
+    variables, which override the file. SIGHUP reloads certificates and peer secrets.
     """
     with errors_as_exit_codes(*EXPECTED):
-        if flags["members"] is not None:
-            flags["members"] = parse_members(flags["members"])
-        for secret in "super_digest", "peer_secret":  # no flags, because other users can read the command line
-            flags[secret] = os.environ.get(f"COORD_{secret.upper()}")
-        if flags["four_letter_words"] is not None:
-            flags["four_letter_words"] = flags["four_letter_words"].split(",")
-        settings = load_settings(config, {name.replace("__", "."): value for name, value in flags.items()})
+        settings = settings_of(config, flags)
+    run_server(settings, config)
+
+
+def settings_of(config: Path | None, flags: Mapping[str, Any], defaults: Mapping[str, Any] | None = None) -> Settings:
+    """Return the settings from the flags, the environment, the file and `defaults`, in this order of precedence."""
+    given = {name.replace("__", "."): value for name, value in flags.items() if value is not None}
+    parsed = {key: parse_setting(key, value) if isinstance(value, str) else value for key, value in given.items()}
+    return load_settings(config, settings_in(os.environ) | parsed, defaults)
+
+
+def run_server(settings: Settings, config: Path | None) -> None:
+    """Set up the log, and run one member until SIGTERM. `config`: the file that the settings were read from."""
+    with errors_as_exit_codes(*EXPECTED):
         log_to_stderr(settings.id, settings.log_level, settings.log_format)
         digest_in = settings.super_digest_file
-        if settings.super_digest and digest_in is None and flags["super_digest"] is None:
+        if settings.super_digest and digest_in is None and not os.environ.get("COORD_SUPER_DIGEST"):
             digest_in = config
         _warn_of_readable(
             digest_in, settings.sasl_users, settings.tls.key, settings.peer_secret_file, settings.peer_tls.key
         )
+        warn_of_misspelled(os.environ)
+        require_import(settings, [settings.data])
         trio.run(serve_until_signal, settings)
 
 

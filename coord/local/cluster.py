@@ -23,9 +23,13 @@ import trio
 from coord.local.network import Network, open_network
 from coord.local.ports import LOOPBACK, free_ports
 from coord.local.processes import end, open_process
+from coord.server.environment import VARIABLES
 from coord_client import connect
 from coord_client.four_letter_words import monitor
 from coord_protocol.errors import OperationTimeout
+
+NOT_INHERITED: Final = dict.fromkeys({*VARIABLES, "NOTIFY_SOCKET"} - {"COORD_SUPER_DIGEST"}, "")
+"""Variables that are meant for another server, or for client commands, as COORD_TLS_CA is."""
 
 START_PATIENCE: Final = 30.0  # seconds until the first session; a start takes one, more on a busy machine
 LEADER_PATIENCE: Final = 20.0  # seconds; an election takes less than one, more on a busy machine
@@ -148,7 +152,7 @@ class LocalCluster:
         self.directory.mkdir(parents=True, exist_ok=True)
         if self._secret is None:
             self._secret = "" if self.environments else os.environ.get("COORD_PEER_SECRET") or token_hex(32)
-        environment = {"COORD_PEER_SECRET": self._secret, **self.environments.get(member, {})}
+        environment = {**NOT_INHERITED, "COORD_PEER_SECRET": self._secret, **self.environments.get(member, {})}
         if output is None:
             with open(self.log(member), "ab") as log:
                 process = await open_process(self._command(member), log.fileno(), environment)

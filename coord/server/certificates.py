@@ -1,4 +1,4 @@
-"""PEM files for TLS, read at the start and again whenever they change.
+"""PEM files for TLS, read at the start and again whenever they change or the operator requests it.
 
 Certificates are renewed while a server runs, so the files are checked every few seconds. New connections use the new
 certificates; existing connections keep theirs. If the new files do not match, for example because only one of two is
@@ -34,14 +34,23 @@ class Renewed(Generic[T]):
         self._seen = self._state()
         self._trouble = ""
         """Error of the last attempt to read changed files. It was logged."""
+        self._requested = trio.Event()
         self.value = read()
         """Current value, for new connections."""
 
     async def keep_up(self) -> NoReturn:
         """Check the files periodically and read them again when they change. Runs until cancelled."""
         while True:
-            await trio.sleep(LOOK_AGAIN)
+            with trio.move_on_after(LOOK_AGAIN):
+                await self._requested.wait()
+                self._requested = trio.Event()
+                self._seen, self._trouble = [], ""
             await trio.to_thread.run_sync(self._look)
+
+    def reload(self) -> None:
+        """Make `keep_up` treat the files as changed, at once."""
+        if any(self._files):
+            self._requested.set()
 
     def _look(self) -> None:
         state = self._state()  # before reading, so that a change while reading is noticed the next time
@@ -70,6 +79,7 @@ class Certificates:
         files = settings.cert, settings.key, settings.ca
         self._renewed = Renewed("the certificates for clients", files, partial(context_of, settings))
         self.keep_up = self._renewed.keep_up
+        self.reload = self._renewed.reload
 
     @property
     def context(self) -> ssl.SSLContext:

@@ -36,9 +36,9 @@ def parse_members(text: str) -> dict[str, str]:
     return members
 
 
-def load_settings(path: Path | None, flags: Mapping[str, Any]) -> Settings:
+def load_settings(path: Path | None, flags: Mapping[str, Any], defaults: Mapping[str, Any] | None = None) -> Settings:
     """Return the settings from a TOML file, if any, and flags, which override it. `flags`: values by dotted name; None
-    if not given."""
+    if not given. `defaults`: values by dotted name for keys that neither of them has."""
     raw: dict[str, Any] = {}
     if path is not None:
         import tomli  # noqa: PLC0415 - takes 0.3 MB, and many servers have no file
@@ -51,16 +51,25 @@ def load_settings(path: Path | None, flags: Mapping[str, Any]) -> Settings:
             raise ConfigError(f"{path}: not TOML: {error}") from error
     for dotted, value in flags.items():
         if value is not None:
-            *tables, key = dotted.split(".")
-            table = raw
-            for name in tables:
-                table = table.setdefault(name, {})
+            table, key = _place_of(dotted, raw)
             table[key] = value
+    for dotted, value in (defaults or {}).items():
+        table, key = _place_of(dotted, raw)
+        table.setdefault(key, value)
     settings = _structure(Settings, raw, "")
     if settings.super_digest_file is not None:
         settings = replace(settings, super_digest=_read_digest(settings.super_digest_file, settings.super_digest))
     check(settings)
     return settings
+
+
+def _place_of(dotted: str, raw: dict[str, Any]) -> tuple[dict[str, Any], str]:
+    """Return the table in `raw` that holds a setting, and the setting's key in it."""
+    name, _, key = dotted.rpartition(".")
+    table = raw.setdefault(name, {}) if name else raw
+    if not isinstance(table, dict):
+        raise ConfigError(f"{name} = {table!r}: expected a table, [{name}]")
+    return table, key
 
 
 def _read_digest(path: Path, other: str) -> str:
@@ -79,7 +88,7 @@ def _read_digest(path: Path, other: str) -> str:
     return digest
 
 
-_EXPECTED = {
+EXPECTED_VALUES = {
     int: "a whole number",
     float: "a number of seconds",
     str: "text",
@@ -130,7 +139,7 @@ def _explain(group: cattrs.ClassValidationError, kind: Any, raw: Any, prefix: st
         elif isinstance(error, LocalProtocolError):
             sentences.append(f"{prefix}{name} = {error}")
         else:
-            expected = _EXPECTED.get(types.get(name), str(error) or "another type")  # type: ignore[arg-type]
+            expected = EXPECTED_VALUES.get(types.get(name), str(error) or "another type")  # type: ignore[arg-type]
             sentences.append(f"{prefix}{name} = {value!r}: expected {expected}")
     return sentences
 

@@ -1,12 +1,14 @@
-"""Run a server in its own process: tune the process, and stop on a signal."""
+"""Run a server in its own process: tune the process, handle signals, and report to systemd."""
 
 import contextlib
 import ctypes
 import gc
 import linecache
 import logging
+import os
 import resource
 import signal
+import socket
 
 import trio
 
@@ -21,6 +23,7 @@ LARGE_BYTES = 512 * 1024
 TRIMMED_BYTES = 16 * 1024 * 1024
 """Free memory at the end of the heap that is kept for the next turn. When the other threshold is set, glibc's default
 is 128 KiB, and each turn would request its memory from the system again."""
+NOTIFY_PATIENCE = 1.0  # seconds to wait for room in systemd's queue, which may be full while the machine boots
 
 log = logging.getLogger("coord.server")
 
@@ -28,16 +31,34 @@ log = logging.getLogger("coord.server")
 async def serve_until_signal(settings: Settings) -> None:
     """Run one member until SIGTERM or SIGINT. Must run in the main thread. Raises the same exceptions as `serve`."""
     _raise_limit_of_files()
-    await serve(settings, _until_signal)
+    with trio.open_signal_receiver(signal.SIGHUP) as hangups:
+        await serve(settings, _until_signal, hangups=hangups)
 
 
 async def _until_signal(_: Address) -> None:
     _tune_collector()
     _return_large_memory()
     with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as received:
+        # Not after the election: the start of the first member would wait for the others, and time out.
+        _notify(b"READY=1")
         async for which in received:
             log.info("%s: stopping", signal.Signals(which).name)
+            _notify(b"STOPPING=1")
             return
+
+
+def _notify(state: bytes) -> None:
+    """Send a state to systemd, if it has started this process (sd_notify(3))."""
+    address = os.environ.get("NOTIFY_SOCKET")
+    if not address:
+        return
+    try:
+        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
+            sock.settimeout(NOTIFY_PATIENCE)
+            sock.connect("\0" + address[1:] if address.startswith("@") else address)
+            sock.send(state)
+    except OSError as error:
+        log.warning("cannot notify systemd at NOTIFY_SOCKET = %r: %s; outside of systemd, unset it", address, error)
 
 
 def _raise_limit_of_files() -> None:

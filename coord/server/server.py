@@ -15,7 +15,7 @@ import random
 import secrets
 import time
 import traceback
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterable, Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 
 import trio
@@ -91,9 +91,12 @@ Until = Callable[[Address], Awaitable[object]]
 """Called with the address for clients as soon as the server accepts them. The server stops cleanly when it returns."""
 
 
-async def serve(settings: Settings, until: Until, files: Files | None = None) -> None:
+async def serve(
+    settings: Settings, until: Until, files: Files | None = None, hangups: AsyncIterable[int] | None = None
+) -> None:
     """Run one member until `until` returns. Its data is in `files`, by default those in `settings.data`.
 
+    `hangups`: SIGHUPs, after each of which certificates and peer secrets are read again.
     If a port is 0, the kernel chooses one. Raises `StorageError`, `CannotListen`, and errors of the main loop.
     """
     member = MemberId(settings.id)
@@ -115,7 +118,7 @@ async def serve(settings: Settings, until: Until, files: Files | None = None) ->
             store = Store.open(disk, member, repairs=listeners.members is not None)
             server = _Server(settings, listeners, store, users, certificates, credentials, directory, audit)
             try:
-                await server.run(until)
+                await server.run(until, hangups)
                 is_over = True
             except* RestartNeeded as reasons:
                 log.error("%s", reasons.exceptions[0])
@@ -196,7 +199,7 @@ class _Server:
         if store.torn is not None:
             log.warning("the last write before a crash was not finished, and is cut off: %s", store.torn)
 
-    async def run(self, until: Until) -> None:
+    async def run(self, until: Until, hangups: AsyncIterable[int] | None) -> None:
         settings, listeners = self._settings, self._listeners
         self._hub.listen(listeners.clients, "tls.required" if settings.tls.required else "")
         log.info(
@@ -214,6 +217,8 @@ class _Server:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(drive, self._replica, self._hub, self._disk, self._clock)
             nursery.start_soon(self._watch_disk)
+            if hangups is not None:
+                nursery.start_soon(self._reload_on, hangups)
             if isinstance(self._replica.requests.replies, AuditedReplies):
                 nursery.start_soon(self._audit_undecided, self._replica.requests.replies)
             if self._certificates is not None:
@@ -254,6 +259,13 @@ class _Server:
                 await trio.sleep(HAND_OVER_POLL)
         if patience.cancelled_caught:
             log.warning("no leadership transfer within %g s: the other members will elect a leader", HAND_OVER_PATIENCE)
+
+    async def _reload_on(self, hangups: AsyncIterable[int]) -> None:
+        async for _ in hangups:
+            log.info("SIGHUP: reloading certificates and peer secrets; other settings need a restart")
+            self._credentials.reload()
+            if self._certificates is not None:
+                self._certificates.reload()
 
     async def _audit_undecided(self, replies: AuditedReplies) -> None:
         try:

@@ -1,0 +1,72 @@
+"""Settings as environment variables: `timing.election` is COORD_TIMING_ELECTION.
+
+The names and types follow from `Settings`, so a new setting needs no code here. An empty variable counts as not set.
+"""
+
+import logging
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import fields, is_dataclass
+from typing import Any, Final
+
+from coord.server.config import EXPECTED_VALUES, parse_members
+from coord.server.settings import ConfigError, Settings
+
+log = logging.getLogger("coord.server")
+
+SWITCHES: Final = {"true": True, "yes": True, "1": True, "false": False, "no": False, "0": False}
+SIMILAR: Final = 0.9  # ratio of difflib from which a name counts as misspelled: about one letter in ten differs
+
+
+def _types(table: Any, prefix: str = "") -> Iterator[tuple[str, Any]]:
+    for field in fields(table):
+        if is_dataclass(field.type):
+            yield from _types(field.type, f"{field.name}.")
+        else:
+            yield prefix + field.name, field.type
+
+
+_TYPES: Final = dict(_types(Settings))
+VARIABLES: Final = {"COORD_" + key.upper().replace(".", "_"): key for key in _TYPES}
+"""Dotted key of the setting for each variable."""
+
+
+def parse_setting(key: str, text: str) -> Any:
+    """Convert a text to the value that the configuration file would have for `key`. Raises `ConfigError`.
+
+    >>> parse_setting("tls.required", "True"), parse_setting("four_letter_words", "stat, mntr")
+    (True, ['stat', 'mntr'])
+    """
+    kind = _TYPES[key]
+    if key == "members":
+        return parse_members(text)
+    if kind == Sequence[str]:
+        return [item.strip() for item in text.split(",")]
+    try:
+        if kind is bool:
+            return SWITCHES[text.lower()]
+        return kind(text) if kind in (int, float) else text
+    except (KeyError, ValueError):
+        raise ConfigError(f"{key} = {text!r}: expected {EXPECTED_VALUES[kind]}") from None
+
+
+def settings_in(environment: Mapping[str, str]) -> dict[str, Any]:
+    """Return the settings that the environment has, by dotted key. Raises `ConfigError`."""
+    values = {}
+    for name, key in VARIABLES.items():
+        if text := environment.get(name):
+            try:
+                values[key] = parse_setting(key, text)
+            except ConfigError as error:
+                raise ConfigError(f"{name}: {error}") from None
+    return values
+
+
+def warn_of_misspelled(names: Iterable[str]) -> None:
+    """Log each variable that resembles a setting. Others are normal: clients and Kubernetes use the prefix, too."""
+    for name in names:
+        if name.startswith("COORD_") and name not in VARIABLES:
+            from difflib import get_close_matches  # noqa: PLC0415 (most servers do not need its memory)
+
+            with_table = [known for known in VARIABLES if known.endswith(name.removeprefix("COORD"))]
+            if similar := with_table or get_close_matches(name, VARIABLES, 1, SIMILAR):
+                log.warning("%s is not a setting, and is ignored: did you mean %s?", name, " or ".join(similar))

@@ -1,0 +1,52 @@
+"""Settings as environment variables."""
+
+from pathlib import Path
+
+import pytest
+
+from coord.cli.serve import settings_of
+from coord.local.cluster import running
+from coord.server.config import load_settings
+from coord.server.environment import VARIABLES, settings_in, warn_of_misspelled
+from coord.server.settings import ConfigError, Settings
+from tests.server.test_configuration_table import defaults
+
+
+def test_each_documented_setting_is_a_variable() -> None:
+    table = dict(defaults(Settings()))
+    variables = {"COORD_" + key.upper().replace(".", "_"): text.strip("–") for key, text in table.items()}
+
+    assert [VARIABLES[name] for name in variables] == list(table)
+    assert dict(defaults(load_settings(None, settings_in(variables)))) == table
+
+
+def test_precedence_is_flag_variable_file_default(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    file = tmp_path / "coord.toml"
+    file.write_text("[timing]\nelection = 3\ntick = 3\nprune = 3")
+    for name, text in {"ELECTION": "2", "TICK": "2", "PRUNE": ""}.items():
+        monkeypatch.setenv(f"COORD_TIMING_{name}", text)
+
+    flags = {"timing__election": 1.0, "timing__tick": None}
+    timing = settings_of(file, flags, {"timing.prune": 4, "timing.min_session": 4}).timing
+
+    assert (timing.election, timing.tick, timing.prune, timing.min_session) == (1, 2, 3, 4)
+
+
+@pytest.mark.parametrize("name", ["COORD_ID", "COORD_TIMING_TICK", "COORD_TLS_REQUIRED", "COORD_MEMBERS"])
+def test_error_names_the_variable(name: str) -> None:
+    with pytest.raises(ConfigError, match=f"^{name}: .* = 'junk': expected"):
+        settings_in({name: "junk"})
+
+
+def test_only_misspelled_settings_are_reported(caplog: pytest.LogCaptureFixture) -> None:
+    warn_of_misspelled(["COORD_MEMBER", "COORD_ELECTION", "COORD_ID", "COORD_SERVERS", "COORD_AUTH", "COORD_PORT"])
+
+    assert [line.split()[-1] for line in caplog.messages] == ["COORD_MEMBERS?", "COORD_TIMING_ELECTION?"]
+
+
+@pytest.mark.e2e
+async def test_local_cluster_ignores_variables_of_clients(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("COORD_TLS_CA", "/nowhere")
+
+    async with running(tmp_path, 1) as cluster:
+        cluster.check()
