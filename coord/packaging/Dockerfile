@@ -1,0 +1,33 @@
+# In the root of the repository: docker build -f coord/packaging/Dockerfile -t coord .
+
+# Not python:slim, whose standard library has no bytecode: an unprivileged server would compile it at each start.
+FROM debian:bookworm-slim AS base
+RUN apt-get update \
+    && apt-get install -y --no-install-recommends python3 tini \
+    && rm -rf /var/lib/apt/lists/*
+
+FROM base AS build
+RUN apt-get update \
+    && apt-get install -y --no-install-recommends ca-certificates python3-venv \
+    && python3 -m venv /opt/uv \
+    && /opt/uv/bin/pip install uv==0.13.15
+WORKDIR /source
+COPY pyproject.toml uv.lock README.md LICENSE ./
+COPY examples/worker_pool.py examples/
+COPY client client
+COPY coord coord
+RUN UV_PROJECT_ENVIRONMENT=/opt/coord /opt/uv/bin/uv sync --frozen --no-dev --no-editable --python /usr/bin/python3
+# Builders round the times of files. Bytecode that depends on them would be compiled again at each start.
+RUN python3 -m compileall -q -f --invalidation-mode unchecked-hash /opt/coord/lib
+
+FROM base
+# 1000 is the user of the official ZooKeeper image, and so the owner of its volumes.
+RUN useradd --uid 1000 --user-group --home-dir /data coord && install -d -o 1000 -g 1000 /data
+COPY --from=build /opt/coord /opt/coord
+ENV PATH=/opt/coord/bin:$PATH
+USER 1000:1000
+VOLUME /data
+EXPOSE 2181 2888 8080
+HEALTHCHECK --interval=15s --timeout=10s --start-period=120s CMD ["python", "-P", "-m", "coord.packaging.healthcheck"]
+# tini forwards signals: process 1 would lose a SIGTERM during its start. The server handles SIGHUP once it has started.
+ENTRYPOINT ["tini", "--", "env", "--ignore-signal=HUP", "python", "-P", "-m", "coord.packaging.entrypoint"]

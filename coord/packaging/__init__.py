@@ -1,0 +1,1 @@
+"""Files that install coord, and the programs of its container image. See README.md here."""

@@ -1,0 +1,146 @@
+{{- include "coord.check" . }}
+{{- $name := include "coord.name" . }}
+{{- $domain := include "coord.domain" . }}
+{{- $members := list }}
+{{- range until (int .Values.founders) }}
+{{- $members = append $members (printf "%d=%s-%d.%s:2888" (add1 .) $name . $domain) }}
+{{- end }}
+{{- $secrets := dict "peer-secret" .Values.peerSecret "peer-tls" .Values.peerTlsSecret "tls" .Values.tlsSecret }}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  labels: {{- include "coord.labels" . | nindent 4 }}
+spec:
+  serviceName: {{ $name }}-headless
+  replicas: {{ .Values.replicas }}
+  # The first pod is not ready without a second one. Updates still replace one pod at a time.
+  podManagementPolicy: Parallel
+  updateStrategy:
+    type: RollingUpdate
+  minReadySeconds: 10
+  selector:
+    matchLabels: {{- include "coord.labels" . | nindent 6 }}
+      # Kubernetes refuses changes of the selector. With more founders, new pods could form a second cluster.
+      coord/founders: {{ .Values.founders | quote }}
+  template:
+    metadata:
+      labels: {{- include "coord.labels" . | nindent 8 }}
+        coord/founders: {{ .Values.founders | quote }}
+      annotations: {{ toJson .Values.podAnnotations }}
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      securityContext: {{ toJson .Values.podSecurityContext }}
+      imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
+      nodeSelector: {{ toJson .Values.nodeSelector }}
+      tolerations: {{ toJson .Values.tolerations }}
+      {{- if .Values.affinity }}
+      affinity: {{ toJson .Values.affinity }}
+      {{- else }}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {{- include "coord.labels" . | nindent 20 }}
+      {{- end }}
+      containers:
+        - name: coord
+          image: {{ required "image is missing: build coord/packaging/Dockerfile, push it, and set image" .Values.image | quote }}
+          command:
+            - tini
+            - --
+            - sh
+            - -ec
+            - |
+              trap '' HUP
+              id=$((${POD_NAME##*-} + 1))
+              cluster=--members={{ join "," $members }}
+              [ "$id" -le {{ .Values.founders }} ] || cluster=--join={{ $name }}-0.{{ $domain }}:2888
+              exec python -P -m coord.packaging.entrypoint --id="$id" "$cluster" "$@"
+            - coord
+          # Options, not variables: commands in `kubectl exec` would take COORD_TLS_CERT as their own certificate.
+          args:
+            - --data=/data/coord
+            - --client={{ .Values.listenAddress }}:2181
+            - --peer={{ .Values.listenAddress }}:2888
+            - --admin={{ .Values.listenAddress }}:8080
+            - --advertise-client=$(POD_NAME).{{ $domain }}:2181
+            {{- if .Values.peerSecret }}
+            - --peer-secret-file=/etc/coord/peer-secret/peers
+            {{- end }}
+            {{- if .Values.peerTlsSecret }}
+            - --peer-tls-ca=/etc/coord/peer-tls/ca.crt
+            - --peer-tls-cert=/etc/coord/peer-tls/tls.crt
+            - --peer-tls-key=/etc/coord/peer-tls/tls.key
+            {{- end }}
+            {{- if .Values.tlsSecret }}
+            - --tls-cert=/etc/coord/tls/tls.crt
+            - --tls-key=/etc/coord/tls/tls.key
+            {{- end }}
+            {{- if .Values.tlsClientAuth }}
+            - --tls-ca=/etc/coord/tls/ca.crt
+            {{- end }}
+          env:
+            - name: POD_NAME
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+            - name: COORD_SERVERS
+              value: $(POD_NAME).{{ $domain }}:2181
+            {{- range .Values.env }}
+            - {{ toJson . }}
+            {{- end }}
+          ports:
+            - {name: client, containerPort: 2181}
+            - {name: peer, containerPort: 2888}
+            - {name: admin, containerPort: 8080}
+          # Ten minutes to load the tree.
+          startupProbe:
+            httpGet: {path: /health/live, port: admin}
+            periodSeconds: 2
+            failureThreshold: 300
+          livenessProbe:
+            httpGet: {path: /health/live, port: admin}
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /health/ready, port: admin}
+            periodSeconds: 2
+            timeoutSeconds: 2
+          resources: {{ toJson .Values.resources }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          volumeMounts:
+            - {name: data, mountPath: /data}
+            # The server creates its operator socket here.
+            - {name: tmp, mountPath: /tmp}
+            {{- range $volume, $secret := $secrets }}
+            {{- if $secret }}
+            - {name: {{ $volume }}, mountPath: /etc/coord/{{ $volume }}, readOnly: true}
+            {{- end }}
+            {{- end }}
+      volumes:
+        - {name: tmp, emptyDir: {}}
+        {{- range $volume, $secret := $secrets }}
+        {{- if $secret }}
+        - name: {{ $volume }}
+          secret: {secretName: {{ quote $secret }}, defaultMode: 0440}
+        {{- end }}
+        {{- end }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ quote .Values.storage.size }}

@@ -1,0 +1,88 @@
+"""The systemd unit, and what it expects of a server: notifications and SIGHUP."""
+
+import os
+import re
+import shutil
+import signal
+import socket
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.certificates import Authority
+from tests.conftest import require
+from tests.e2e.clusters import PATIENCE
+from tests.e2e.test_tls import serial_of
+from tests.packaging.processes import PACKAGING, finished, new_network, started
+
+UNIT = (PACKAGING / "coord.service").read_text().replace("/opt/coord", sys.prefix)
+
+HANGUPS = """
+import atexit, os, signal, sys
+def hang_up():
+    os.kill(os.getpid(), signal.SIGHUP)
+def audit(event, arguments):
+    if event == "fcntl.flock" or event == "import" and arguments[0] in ("click", "trio"):
+        hang_up()
+sys.addaudithook(audit)
+atexit.register(hang_up)
+"""
+"""A `sitecustomize` module that sends SIGHUP during the imports, while the data is opened, and at the exit."""
+
+
+def command_of(key: str) -> str:
+    return str(re.findall(rf"^{key}=(.*)", UNIT, re.MULTILINE)[0])
+
+
+def test_unit_is_valid_and_hardened(tmp_path: Path) -> None:
+    require(shutil.which("systemd-analyze") is not None, "systemd")
+    unit = tmp_path / "coord.service"
+    unit.write_text(UNIT)
+
+    verified = finished(["systemd-analyze", "verify", str(unit)], {})
+    rated = finished(["systemd-analyze", "security", "--offline=true", "--threshold=20", str(unit)], {})
+
+    assert verified.returncode == 0, verified.stderr
+    assert unit.name not in verified.stderr  # an unknown key is only a warning
+    assert rated.returncode == 0, rated.stdout
+
+
+@pytest.mark.e2e
+def test_server_notifies_systemd_and_reloads_on_sighup(tmp_path: Path) -> None:
+    """The server has no quorum, like the first member of a new cluster."""
+    host, authority = f"{new_network()}.1", Authority(tmp_path)
+    papers, address = authority.issue(host), f"{host}:2181"
+    (tmp_path / "coord.toml").write_text(f"client = '{address}'\npeer_secret_file = 'peers'")
+    (tmp_path / "peers").write_text("0123456789abcdef")
+    (tmp_path / "sitecustomize.py").write_text(HANGUPS)
+    command = re.sub(r" /(etc/coord|var/lib)", f" {tmp_path}", command_of("ExecStart")).split()
+    variables = {
+        "COORD_MEMBERS": f"1={host}:2888,2={host}:2889",
+        "COORD_TLS_CERT": str(papers.cert),
+        "COORD_TLS_KEY": str(papers.key),
+        "NOTIFY_SOCKET": f"@{host}",
+        "PYTHONPATH": str(tmp_path),
+    }
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
+        systemd.bind(f"\0{host}")
+        systemd.settimeout(PATIENCE)
+        with started(command, variables, tmp_path / "log") as server:
+            assert systemd.recv(100) == b"READY=1"
+            server.until_logged("certificates for clients have changed, and are in use")
+            server.until_logged("credentials for other members have changed, and are in use")
+            before = serial_of(address, authority.client_context())
+
+            # The same size and time, so that only the signal reveals the change.
+            status = papers.key.stat()
+            papers.key.write_bytes(bytes(status.st_size))
+            os.utime(papers.key, ns=(status.st_atime_ns, status.st_mtime_ns))
+            finished(["sh", "-c", command_of("ExecReload")], {"MAINPID": str(server.process.pid)})
+            server.until_logged("the earlier ones stay in use")
+            assert serial_of(address, authority.client_context()) == before
+
+            authority.issue(host)
+            server.process.send_signal(signal.SIGHUP)
+            server.until(lambda: serial_of(address, authority.client_context()) != before)
+            server.stop()
+            assert systemd.recv(100) == b"STOPPING=1"

@@ -1,0 +1,45 @@
+"""Wheels and sdists from one command."""
+
+import sys
+import zipfile
+from pathlib import Path
+
+import pytest
+
+from coord.version import __version__
+from coord_client.sync import connect
+from tests.docs.conftest import uv
+from tests.e2e.clusters import PATIENCE
+from tests.packaging.processes import new_network, started
+
+
+@pytest.fixture(scope="module")
+def dist(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """uv builds the wheels from the sdists, so the tests cover both."""
+    directory = tmp_path_factory.mktemp("dist")
+    uv("build", "--all-packages", "--out-dir", directory)
+    assert len(list(directory.glob("*.tar.gz"))) == 2
+    return directory
+
+
+@pytest.mark.e2e
+def test_installed_wheels_serve(dist: Path, tmp_path: Path) -> None:
+    address, scripts, versions = f"{new_network()}.1:2181", tmp_path / "venv" / "bin", tmp_path / "versions"
+    uv("export", "--frozen", "--no-hashes", "--no-emit-workspace", "--output-file", versions)
+    uv("venv", "--python", sys.executable, scripts.parent)
+    uv("pip", "install", "--python", scripts / "python", "--constraints", versions, *dist.glob("*.whl"))
+
+    with started([str(scripts / "coord"), "serve"], {"COORD_CLIENT": address}, tmp_path / "log") as server:
+        server.until_logged("became leader")
+        with connect(address, connect_timeout=PATIENCE) as client:
+            client.create("/installed")
+        server.stop()
+
+
+def test_server_requires_a_client_that_pypi_cannot_hold(dist: Path) -> None:
+    """PyPI refuses local versions (PEP 440), and `==` with a local version matches no other."""
+    (wheel,) = dist.glob("coord-*.whl")
+    with zipfile.ZipFile(wheel) as archive:
+        metadata = archive.read(f"coord-{__version__}.dist-info/METADATA").decode()
+
+    assert f"Requires-Dist: coord-client=={__version__}+source\n" in metadata
