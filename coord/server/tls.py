@@ -94,9 +94,10 @@ class TlsConnection:
         """Decrypt bytes that were already received. Return the same as `receive`."""
         try:
             said = self._open(sealed)
-            self._has_large_records = 0 < len(said) * _LARGE_BYTES <= len(sealed)
-            if said and not self._is_identified:
-                self._identify()
+            if not self._is_member:
+                self._has_large_records = 0 < len(said) * _LARGE_BYTES <= len(sealed)
+                if said and not self._is_identified:
+                    self._identify()
         except (ssl.SSLError, ValueError) as error:
             self._complain(str(error))
             said = [b""]
@@ -107,7 +108,13 @@ class TlsConnection:
     def send(self, data: bytes) -> bool:
         """Encrypt and send data. Return False if the connection must be closed: it is broken, or the reader is too far
         behind."""
-        return self._send_records(_pieces(data))
+        if len(data) > _PIECE_BYTES:
+            return self._send_records(_pieces(data))
+        try:  # one record, as nearly always between members
+            written = self._ssl.write(data)
+        except ssl.SSLError:
+            return False
+        return self._send(self._sealed_out.read()) if written == len(data) else self._send_records([data[written:]])
 
     def send_frames(self, frames: bytes) -> bool:
         """Send complete frames as `send` does, each in its own records.
