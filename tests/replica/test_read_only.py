@@ -348,3 +348,22 @@ def test_policy_lets_a_server_answer_alone() -> None:
     assert reader.connect(read_only=True).read_only
     assert reader.call(OpCode.GET_DATA, GetDataRequest("/a", False), GetDataResponse).data == b"data"
     assert reader.ask(OpCode.SET_DATA, SetDataRequest("/a", b"", -1))[0] == Code.NOT_READ_ONLY
+
+
+@pytest.mark.parametrize("has_led", [False, True])
+def test_client_that_connects_before_the_server_notices_the_partition_is_served(has_led: bool) -> None:
+    world = World(3, read_only_mode=True)
+    write(world, "/a")
+    member = next(member for member, replica in world.replicas.items() if replica.raft.is_leader is has_led)
+    world.cut_off.add(member)
+    client = world.client(member)
+
+    client.greet(read_only=True)
+    world.pass_time(SILENCE + PATIENCE * ELECTION)
+
+    assert client.welcome().read_only
+    assert client.ask(OpCode.EXISTS, ExistsRequest("/a", False))[0] == Code.OK
+    world.cut_off.clear()
+    world.pass_time(1.0)
+    assert client.is_closed
+    assert not client.frames, "the handshake is answered once"

@@ -75,6 +75,8 @@ class Connections:
         self._touched: list[Connection] = []
         self.arriving: dict[ConnectionId, tuple[Connection, ConnectRequest]] = {}
         """Handshakes that wait until a leader is known. They leave no state behind if their clients disconnect."""
+        self.accepting_read_only: dict[ConnectionId, tuple[Connection, ConnectRequest]] = {}
+        """Unanswered handshakes that accept read-only mode, including those that a leader was asked to commit."""
         self._has_leader = False
         self._flush_at = 0.0
         self._is_flush_urgent = False
@@ -120,6 +122,7 @@ class Connections:
         self._strangers.pop(connection, None)
         self.held.pop(connection, None)
         self.arriving.pop(connection, None)
+        self.accepting_read_only.pop(connection, None)
         if self.by_session.get(gone.session) is gone:
             del self.by_session[gone.session]
         self._watches.drop(connection)
@@ -178,6 +181,8 @@ class Connections:
     def arrive(self, connection: Connection, request: ConnectRequest) -> None:
         """Attach the connection to the requested session, or to a new one, as soon as a leader is known."""
         assert connection.phase is Phase.ATTACHING, "its handshake was decoded"
+        if request.read_only:
+            self.accepting_read_only[connection.id] = connection, request
         if self._has_leader:
             self._attach_later(connection, request)
         else:
@@ -229,7 +234,7 @@ class Connections:
         connection = slot.connection
         assert connection is not None
         if connection.phase is not Phase.ATTACHING:
-            return  # it disconnected meanwhile; its session expires if no client attaches to it
+            return  # it has disconnected or is read-only by now; its session expires if no client attaches to it
         if outcome == QUOTA_EXCEEDED:
             self.close_at_limit(connection, f"MAX_SESSIONS_BYTES = {MAX_SESSIONS_BYTES}")
         elif not isinstance(outcome, Lease):
@@ -286,6 +291,7 @@ class Connections:
     def _welcome(self, connection: Connection) -> None:
         cluster = self._machine.cluster
         assert cluster is not None, "the first leader puts the secret into the log before anything else"
+        self.accepting_read_only.pop(connection.id, None)
         self.resume(connection)
         password = password_of(cluster.secret, connection.session)
         self._answer_handshake(connection, connection.timeout_ms, connection.session, password)

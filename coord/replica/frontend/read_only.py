@@ -114,7 +114,8 @@ class ReadOnly:
         self._served, self._silent_at = [], inf
 
     def next_deadline(self) -> float:
-        if self._has_begun or not self._connections.arriving or self._machine.cluster is None:
+        has_handshakes = self._connections.arriving or self._connections.accepting_read_only
+        if self._has_begun or not has_handshakes or self._machine.cluster is None:
             return self._silent_at
         return min(self._silent_at, self._alone_since + self._patience)
 
@@ -131,7 +132,7 @@ class ReadOnly:
         """Serve clients that waited for the mode, and disconnect silent ones. Called in each turn without a leader."""
         if not self._has_begun and self.is_on:
             self._has_begun = True
-            for connection, request in list(self._connections.arriving.values()):
+            for connection, request in list(self._connections.accepting_read_only.values()):
                 if self.takes(connection, request):
                     self._connections.arriving.pop(connection.id, None)
         if self._connections.now >= self._silent_at:
