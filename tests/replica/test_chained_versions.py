@@ -6,12 +6,27 @@ from msgspec.structs import replace
 
 from coord.chain.messages import Down, Renew
 from coord.raft.types import MemberId
-from coord.replica.inputs import Forward, FromPeer, Input, PeerMessage
+from coord.replica.inputs import Forward, FromPeer, Input, PeerMessage, Persisted
+from coord.tree.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.extensions import ChangeMembersRequest, JoiningMember
-from coord_protocol.requests import OpCode
+from coord_protocol.policies import POLICY_PATH
+from coord_protocol.requests import CreateRequest, OpCode
 from tests.replica.test_chained import joined, read
-from tests.replica.test_chained_faults import FIFTH, FOURTH, HEAD, MIDDLE, THIRD, intercept, is_of, lose, start, write
+from tests.replica.test_chained_faults import (
+    FIFTH,
+    FOURTH,
+    HEAD,
+    MIDDLE,
+    THIRD,
+    create,
+    create_subtree,
+    intercept,
+    is_of,
+    lose,
+    start,
+    write,
+)
 from tests.replica.world import World
 
 
@@ -103,3 +118,46 @@ def test_leader_does_not_repeat_a_removal_from_its_earlier_term() -> None:
 
     assert world.leader is first
     assert first.machine.chain == before
+
+
+def test_single_voter_gets_no_other_voters_while_the_first_version_is_proposed() -> None:
+    """That version commits writes on one disk. The new voters would be a majority without it."""
+    world = World(1)
+    first, operator = world.leader, world.client(is_operator=True)
+    operator.connect()
+    joining = [JoiningMember(member, f"host{member}:2281", False) for member in (2, 3)]
+    world.join(2)
+    world.join(3)
+    learners = [JoiningMember(one.member, one.address, True) for one in joining]
+    assert operator.ask(OpCode.CHANGE_MEMBERS, ChangeMembersRequest(learners, [], -1, True))[0] == Code.OK
+    world.pass_time(1.0)
+    world.cut_off.add(first.member)
+    create(operator, POLICY_PATH)
+    create_subtree(operator, "/c", b"kind=chain")
+    assert operator.ask(OpCode.CHANGE_MEMBERS, ChangeMembersRequest(joining, [], -1, True))[0] == Code.OK
+    operator.request(OpCode.CREATE, CreateRequest("/c/a", b"new", OPEN, 0))
+    stored: list[Input] = []
+
+    def with_slow_disk(member: MemberId, item: Input) -> Input:
+        if member == first.member and isinstance(item, Persisted):
+            stored.append(item)
+            return FromPeer(THIRD, [])
+        return item
+
+    intercept(world, with_slow_disk)
+    world.pass_time(0.3)
+    world.cut_off.clear()
+    world.pass_time(0.3)
+    assert first.machine.chain.version == 0
+    drop(world, lambda sender, message: sender != first.member and first.machine.chain.version > 0)
+    for item in stored:
+        world.give(first.member, item)
+    world.pass_time(0.4)
+    assert operator.take()[2] == Code.OK
+    world.cut_off.add(first.member)
+    lose(world)
+    world.pass_time(5.0)
+    world.cut_off.clear()
+    world.pass_time(5.0)
+
+    assert read(joined(world, THIRD), "/c/a") == b"new"
