@@ -6,7 +6,7 @@ them has. "Most up-to-date" is defined as in Raft's elections: the higher term o
 ones, and keeping too much does no harm.
 
 If a majority of the last members is present, no acknowledged write is missing. Otherwise the missing members may have
-committed entries that none of the present ones has.
+committed entries that none of the present ones has. All of this holds for the log only; see `Survivor.values`.
 """
 
 from collections.abc import Iterator, Sequence
@@ -42,6 +42,8 @@ class Survivor:
             found = recover(self._files, identity.member)
             if not found.sequence:
                 raise CannotFound(f"{directory} has lost its log: recover without it")
+            self.values = found.values
+            """Data of this member alone: unmerged writes and chained subtrees. It is not recovered."""
             self._snapshots = files.subdirectory(SNAPSHOTS_NAME)
             self._head, self._batches, self.end, self.chain = _joined(found, self._snapshots, directory)
         except BaseException:

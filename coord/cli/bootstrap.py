@@ -27,6 +27,7 @@ from coord.tree.machine import Machine
 from coord.tree.znode import MAX_INT32
 from coord_protocol.address import Address
 from coord_protocol.errors import LocalProtocolError
+from coord_protocol.printable import printable
 
 FRESH_MS: Final = 24 * 3600 * 1000
 """Maximum age of `--founded`. All members of a new cluster are created within a day; an older time belongs to another
@@ -105,6 +106,18 @@ class Plan:
         for member in others:
             line = [*again, "--id", str(member), "--members", listed, "--founded", founded, "--data"]
             click.echo(f"{shlex.join(line)} …")
+
+
+def policy_warnings(machine: Machine) -> list[str]:
+    """Return a warning for each subtree that may have acknowledged writes outside the log."""
+    policies = machine.tree.policies
+    if policies is None:
+        return []
+    chained, merged = (map(printable, sorted(roots)) for roots in (policies.chained, policies.types))
+    return [
+        *(f"warning: {path} is chained, and is empty in the new cluster: write its data again" for path in chained),
+        *(f"warning: {path} is merged, and the new cluster lacks writes that were still unmerged" for path in merged),
+    ]
 
 
 def founding_options(command: Callable[..., T]) -> Callable[..., T]:

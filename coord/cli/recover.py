@@ -12,11 +12,13 @@ from rich.console import Console
 from coord.backup.bootstrap import load
 from coord.backup.errors import DATA_ERRORS
 from coord.backup.survivors import Survivor, losses, most_up_to_date
-from coord.cli.bootstrap import Plan, founding_options
+from coord.cli.bootstrap import Plan, founding_options, policy_warnings
 from coord.cli.exit_codes import errors_as_exit_codes
 from coord.raft.types import MemberId
+from coord.replica.merged.pending import unmerged_paths
 from coord.storage.files import StoppedFiles
 from coord.tree.machine import Machine
+from coord_protocol.printable import printable
 
 
 @click.command()
@@ -33,6 +35,8 @@ def recover(plan: Plan, *, directories: tuple[Path, ...], yes: bool) -> None:
     stopped. The most up-to-date directory is used, and none is changed. The command reports what may be lost, and asks
     for confirmation. Then run it for the other members of the new cluster, as described in `coord restore --help`.
     Members of the old cluster that come back are refused.
+
+    Only the log is recovered: chained subtrees are empty, and merged subtrees lack the unmerged writes.
 
     Exits with 1 if a directory is in use or damaged, and names it: leave it out if necessary.
     """
@@ -73,7 +77,22 @@ def _tell_losses(survivors: Sequence[Survivor], best: Survivor, machine: Machine
     click.echo(f"{best.directory} is the most up-to-date. Its last entry is from {moment}.", err=True)
     missing = _listed(lost.missing) or "none"
     click.echo(f"Members were {_listed(lost.members)}; missing or incomplete: {missing}.", err=True)
-    if lost.is_complete:
+    warnings = policy_warnings(machine)
+    for survivor in survivors:
+        if paths := unmerged_paths(survivor.values, machine):
+            warnings.append(
+                f"warning: {survivor.directory} has unmerged writes that the new cluster lacks;"
+                f" znodes: {len(paths):,}, such as {printable(min(paths))}"
+            )
+    for warning in warnings:
+        click.echo(warning, err=True)
+    if lost.is_complete and warnings:
+        click.echo(
+            "A majority is here, so no recovery is needed: start these members again, and replace the others. That"
+            " keeps their chained data and unmerged writes.",
+            err=True,
+        )
+    elif lost.is_complete:
         click.echo(
             "A majority is here, so nothing that was acknowledged is missing, and no recovery is needed: start these"
             " members again, and replace the others.",

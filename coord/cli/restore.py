@@ -9,7 +9,7 @@ from rich.console import Console
 from coord.backup.archive import SavedBackup
 from coord.backup.bootstrap import load
 from coord.backup.errors import DATA_ERRORS
-from coord.cli.bootstrap import Plan, founding_options
+from coord.cli.bootstrap import Plan, founding_options, policy_warnings
 from coord.cli.exit_codes import errors_as_exit_codes
 from coord.storage.files import StoppedFiles
 
@@ -30,7 +30,8 @@ def restore(plan: Plan, *, backup: Path) -> None:
     all values that the old cluster ever assigned. So do the numbers of sequential znodes, unless since the backup the
     old cluster created more than a million of them below one parent, and more than ever before.
 
-    Chained subtrees are empty, because backups do not contain their data.
+    Chained subtrees are empty, because backups do not contain their data; their sequence numbers start at 0 again.
+    Merged subtrees lack the writes that were unmerged at the time of the backup.
 
     Exits with 1 if the backup is damaged, and names the place, or if --data is not empty.
     """
@@ -38,4 +39,6 @@ def restore(plan: Plan, *, backup: Path) -> None:
         saved = SavedBackup.open(files)
         with Console(stderr=True).status("loading"):
             machine = load(saved)
+        for warning in policy_warnings(machine):
+            click.echo(warning, err=True)
         plan.carry_out(machine, saved, ["coord", "restore", str(backup)])

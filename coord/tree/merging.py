@@ -51,6 +51,11 @@ class Merging:
         last = self.numbers.get(id_.writer)
         return id_.incarnation <= self.forgotten if last is None else id_.number <= last
 
+    def last_incarnation(self, member: int) -> int:
+        """Return the highest incarnation of a member for which `has` can be true; 0 if there is none."""
+        writers = [writer.split(".") for writer in self.numbers]
+        return max([self.forgotten, *(int(incarnation) for one, incarnation in writers if int(one) == member)])
+
     def contains(self, writer: str, serial: int) -> bool:
         """Return whether the writes of `writer` up to this serial number are merged."""
         return number_of(serial) <= self.numbers.get(writer, 0)

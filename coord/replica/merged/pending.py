@@ -376,6 +376,13 @@ class Pending:
         return commands.plain(CommandKind.MERGE, self.held[own].contribution.encode())
 
 
+def unmerged_paths(values: dict[bytes, bytes], machine: Machine) -> set[str]:
+    """Return the znodes with writes that a member's disk contains and the state does not."""
+    keys = [key for key in values if key.startswith(_KIND) and not key.startswith(_CLIENT, _KEY.size)]
+    unmerged = [key for key in keys if not machine.merging.has(ContributionId(*_KEY.unpack_from(key)[1:]))]
+    return {key[_KEY.size :].decode() for key in unmerged}
+
+
 def _growth(contribution: Contribution, entries: dict[str, Entry], additions: dict[bytes, Additions]) -> int:
     """Return by how many bytes these changes lengthen a contribution."""
     old_entries = {path: contribution.entries[path] for path in entries if path in contribution.entries}

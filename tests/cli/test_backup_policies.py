@@ -1,0 +1,108 @@
+"""`coord backup`, `restore` and `recover` with merged and chained subtrees."""
+
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+import trio
+
+from coord import embedded
+from coord.local.blocking import Cluster
+from coord.raft.types import MemberId
+from coord.storage import RealFiles, Store
+from coord.storage.identity import read_identity, write_identity
+from coord_client import connect
+from coord_client.merged import send
+from coord_protocol.extensions import MergedRequest
+from tests.cli.commands import Shell, until
+
+pytestmark = pytest.mark.e2e
+
+OFFLINE = Shell("127.0.0.1:1")
+HOUR_MS = 3_600_000
+
+
+@contextmanager
+def serving(data: Path) -> Iterator[Shell]:
+    with embedded(data) as server:
+        yield Shell(str(server.address))
+
+
+def set_policy(shell: Shell, path: str, *settings: str) -> None:
+    """Set a policy as soon as the cluster's level allows it."""
+    until(lambda: shell.ask("policy", "set", path, *settings).code == 0)
+
+
+def add_five(servers: str, number: int) -> int:
+    """Send the addition with this number, always with the same client id. Return the counter's value."""
+
+    async def add() -> int:
+        async with connect(servers, read_only=True, connect_timeout=30) as client:
+            response = await send(client.session, MergedRequest("/visits", b"+5", bytes(12), number, 1, None))
+        return int(response.data or 0)
+
+    return trio.run(add)
+
+
+def wait_until_merged(shell: Shell) -> None:
+    until(lambda: "unmerged 0" in " ".join(shell.ask("status").text.split()))
+
+
+def incarnation_in(data: Path, skipped: int = 0) -> int:
+    """Return the incarnation of the last start, after adding `skipped` to it."""
+    with closing(RealFiles(str(data))) as files:
+        identity = read_identity(files)
+        assert identity is not None
+        write_identity(files, replace(identity, incarnation=identity.incarnation + skipped))
+    return identity.incarnation + skipped
+
+
+@pytest.mark.parametrize("command", ["restore", "recover"])
+def test_new_cluster_counts_each_addition_once_and_has_an_empty_chain(command: str, tmp_path: Path) -> None:
+    """The clock of the old server was ahead, so the clock alone does not make the new incarnations higher."""
+    old, backup, new = tmp_path / "old", tmp_path / "backup", tmp_path / "new"
+    Store.open(RealFiles(str(old)), MemberId(1)).close()
+    incarnation_in(old, skipped=HOUR_MS)
+    with serving(old) as shell:
+        set_policy(shell, "/visits", "kind=crdt", "type=counter")
+        set_policy(shell, "/flags", "kind=chain")
+        assert add_five(shell.servers, 1) == 5
+        assert shell.ask("create", "/flags/dark", "on").code == 0
+        wait_until_merged(shell)
+        saved = shell.ask("backup", str(backup))
+
+    source = [str(backup)] if command == "restore" else [str(old), "--yes"]
+    done = OFFLINE.ask(command, *source, "--data", str(new))
+
+    with serving(new) as shell:
+        assert [add_five(shell.servers, number) for number in (1, 2, 2)] == [5, 10, 10]
+        assert shell.ask("create", "/flags/dark", "off").code == 0
+        assert shell.ask("get", "/flags/dark").text == "off"
+        wait_until_merged(shell)
+        assert shell.ask("get", "/visits").text == "10"
+    assert incarnation_in(new) > incarnation_in(old)
+    for ended in (saved, done):
+        assert "/flags is chained" in ended.stderr
+        assert "/visits is merged" in ended.stderr
+    assert "nothing that was acknowledged is missing" not in done.stderr
+    assert "has unmerged writes" not in done.stderr
+
+
+def test_recover_names_directory_with_unmerged_writes(coord_cluster: Cluster, tmp_path: Path) -> None:
+    shell, left = Shell(coord_cluster.address(1)), next(tmp_path.rglob("member-1"))
+    set_policy(shell, "/visits", "kind=crdt", "type=counter")
+    add_five(shell.servers, 1)
+    wait_until_merged(shell)
+    coord_cluster.kill(2)
+    coord_cluster.kill(3)
+    assert add_five(shell.servers, 2) == 10
+    coord_cluster.kill(1)
+
+    done = OFFLINE.ask("recover", str(left), "--yes", "--data", str(tmp_path / "new"))
+
+    assert f"{left} has unmerged writes that the new cluster lacks; znodes: 1, such as /visits" in done.stderr
+    with serving(tmp_path / "new") as shell:
+        assert shell.ask("get", "/visits").text == "5"
+        assert add_five(shell.servers, 2) == 10
