@@ -154,7 +154,7 @@ class SimulatedCluster:
             peer_address=address_of(member),
             directory_id=store.directory_id,
             level=server.level,
-            read_only_mode=True,
+            read_only_mode=not profile.is_mixed,  # there, the policies switch it on
             change_patience=profile.change_patience,
             prune_interval=10 * profile.heartbeat,
             compare_interval=40 * profile.heartbeat,

@@ -7,7 +7,7 @@ Those of Raft are in `coord.raft.invariants`. The others are here:
 - A session accepts commands only from its newest connection.
 - No lease ends while its holder believes that it has it.
 - A member numbers its commands as the state expects.
-- A level is active only if all members support it.
+- A level or a policy is active only if all members support it.
 - Reads are answered only by a leader that knows the commit index.
 - Decisions of a leader have a quorum (`quorums`), and merges lose and repeat nothing (`merges`).
 
@@ -44,6 +44,7 @@ from coord.sim.server import Server
 from coord.sim.swarm import Profile
 from coord.sim.verdict import Violation
 from coord.storage.store import Store
+from coord.tree.levels import MERGES
 from coord.tree.machine import Machine, OnOutcome, Origin
 from coord.tree.members import Members
 from coord.tree.snapshots import ReplicatedState
@@ -314,6 +315,11 @@ class Invariants:
     def _on_new_state(self, machine: Machine) -> None:
         """Record the newest state that any member has reached."""
         self.members, self.znodes, self.level = machine.members, machine.znodes, machine.levels.in_force
+        policies = machine.tree.policies
+        if self.level < MERGES and policies and (policies.types or policies.chained or policies.stale_count):
+            raise Violation(
+                "a policy is refused until all members support it", f"{sorted(policies.reads)} at level {self.level}"
+            )
         table = machine.leases.table
         ended = [lease for lease in self.living if lease not in table]
         if ended or len(table) != len(self.living):

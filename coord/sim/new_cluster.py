@@ -7,6 +7,9 @@ The following must hold:
 - The remaining directories are valid.
 - A majority of them has everything that any client was told. Fewer have a prefix of the same history.
 - The new cluster's indexes and counters continue above all numbers that were ever visible.
+- A merged counter has no addition twice. From a majority of the disks, it has all merged additions; unmerged ones are
+  lost. The new cluster counts each of its own additions once.
+- Chained subtrees are empty, and linearizable from then on.
 """
 
 from collections.abc import Mapping
@@ -21,6 +24,8 @@ from coord.sim.disk import DiskImage, PowerLost, VirtualFiles
 from coord.sim.faults import Fault, Kill
 from coord.sim.invariants import Invariants
 from coord.sim.operator import address_of
+from coord.sim.programs.program import Znodes
+from coord.sim.tally import count_in
 from coord.sim.verdict import Violation
 from coord.tree.machine import Machine
 from coord.tree.rebirth import Reborn
@@ -41,10 +46,11 @@ class Beginning(NamedTuple):
 
     log_id: LogId
     disks: Mapping[MemberId, DiskImage]
+    znodes: Znodes
 
     @classmethod
     def nothing(cls) -> "Beginning":
-        return cls(BEGINNING, {})
+        return cls(BEGINNING, {}, {})
 
 
 @dataclass(slots=True)
@@ -63,17 +69,21 @@ class Rebirth:
         survivors = [Survivor(VirtualFiles(server.image, f"/server-{server.member}")) for server in left]
         best = most_up_to_date(survivors)
         machine = load(best)
-        self._check_history(best, machine, is_complete=losses(survivors, machine).is_complete)
+        is_complete = losses(survivors, machine).is_complete
+        self._check_history(best, machine, is_complete=is_complete)
         shown = max(self.invariants.frontier, machine.applied_index)
         if machine.cluster is None:
             return Beginning.nothing()  # nothing was ever acknowledged
         before = {path: znode.creates for path, znode in machine.znodes.items()}
         disks, reborn, machine = self._found(best)
         self._check_numbers(machine, reborn, shown, before)
+        kept, merged = count_in(machine.znodes), count_in(self.invariants.znodes)
+        if is_complete and kept < merged:
+            raise Violation("a majority of disks has all merged additions", f"the counter has {kept} of {merged}")
         for survivor in survivors:
             survivor.close()
         cluster.trace.mark("cluster made of what was left")
-        return Beginning(reborn.log_id, disks)
+        return Beginning(reborn.log_id, disks, machine.znodes)
 
     def _check_history(self, best: Survivor, machine: Machine, *, is_complete: bool) -> None:
         frontier, committed_at = self.invariants.frontier, self.invariants.consensus.committed_at

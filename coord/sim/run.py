@@ -34,8 +34,9 @@ from coord.sim.registers import register
 from coord.sim.replay import Replay
 from coord.sim.scheduler import Scheduler, virtual_time
 from coord.sim.session import CheckedSession
-from coord.sim.swarm import CHAINED, LEASE_DRIFT, NEVER, Profile, draw, draw_for_recipes
-from coord.sim.tally import judge, tally, texts
+from coord.sim.stale_reads import stale_reads
+from coord.sim.swarm import CHAINED, LEASE_DRIFT, MIXED_WORKLOADS, NEVER, Profile, draw, draw_for_recipes
+from coord.sim.tally import carry_over, judge, tally, texts
 from coord.sim.trace import Trace
 from coord.sim.verdict import Violation
 from coord.sim.workloads import audit, ephemeral, pair, probe, queue, watch
@@ -50,7 +51,7 @@ PROGRAMS: dict[str, Callable[[Program], Awaitable[None]]] = {
     one.__name__: one
     for one in (
         *(rights.lock, rights.read_write_lock, rights.semaphore, rights.election, rights.lease, rights.threads),
-        *(once.counter, once.mail, once.jobs, tally, texts),
+        *(once.counter, once.mail, once.jobs, tally, texts, stale_reads),
         *(following.tree_cache, following.settings, following.party, following.services),
         *(following.barrier, following.double_barrier),
     )
@@ -150,7 +151,7 @@ class Simulation:
             frontier=lambda: self.invariants.frontier,
             think=profile.think,
             keys=profile.keys,
-            is_chained=profile.seed % 4 == CHAINED,
+            is_chained=profile.seed % 4 == CHAINED or profile.is_mixed,
         )
         disks = self.beginning.disks
         self.cluster = SimulatedCluster(profile, self.timeline, self.chance, self.trace, self.invariants, disks)
@@ -182,7 +183,8 @@ class Simulation:
             self.profile,
             members=len(beginning.disks),
             duration=self.timeline.now + LIVES_ON,
-            workloads=("lock", "lock", "lease"),  # workloads that need no data of the old cluster
+            # Other workloads need the old cluster's history. Texts stay unique: their writers have lower numbers now.
+            workloads=MIXED_WORKLOADS if self.profile.is_mixed else ("lock", "lock", "lease"),
             early=(),
             is_lost=False,
         )
@@ -190,6 +192,7 @@ class Simulation:
         self.heir = Simulation(
             profile, faults, self.chance, self.trace, Timeline(self.timeline.now), beginning=beginning
         )
+        carry_over(self.world, self.heir.world, beginning.znodes)
 
     def _begin(self, number: int, name: str, workload: Workload | None = None) -> Host:
         """Start a client with one of `PROGRAMS`, or with this workload."""
@@ -212,15 +215,15 @@ class Simulation:
             await workload(session, self.world)
             del self.working[host.number]
             return
-        is_merged = name in ("tally", "texts")
+        needs_no_quorum = name in ("tally", "texts", "stale_reads")
         async with host.connect(
             members,
             name=f"client {host.number}",
             session_timeout=timeout,
             connect_timeout=inf,
-            retry_timeout=inf if is_merged else timeout,
+            retry_timeout=inf if needs_no_quorum else timeout,
             drift=LEASE_DRIFT,
-            read_only=is_merged,
+            read_only=needs_no_quorum,
         ) as client:
             program = Program(client, host, self.world)
             self.scheduler.start_soon(program.report_sessions)
@@ -299,7 +302,8 @@ class Simulation:
         await self._wait(SETTLE_WITHIN, self._is_merged, lambda: "contributions are not merged")
         for server in self.cluster.present():
             assert server.process is not None
-            judge(self.world, server.process.replica.machine, self.trace.marks)
+            # The marks include the losses of the old cluster. The faults of a new one lose no data.
+            judge(self.world, server.process.replica.machine, () if self.beginning.disks else self.trace.marks)
             self.invariants.check_digest(server.member, server.process.replica.machine)
             self.invariants.check_level(server)
         if self.profile.snapshot_log_bytes < NEVER:

@@ -36,7 +36,7 @@ from coord.sim.faults import (
 )
 from coord.sim.links import NetworkProfile
 from coord.sim.migration import draw_moves
-from coord.sim.moves import Remove, Return
+from coord.sim.moves import Move, Remove, Return
 from coord.sim.server import Machinery
 
 CALM_SHARE = 0.15
@@ -69,9 +69,19 @@ CHAINED = 2
 LOST = 11
 """Remainder of the seeds, divided by 12, in which the cluster is lost and a new one is made of its disks."""
 
+MIXED = range(700, 800)
+"""Remainders of the seeds, divided by 1000, whose clients use merged and chained subtrees and `reads=any` together.
+Odd seeds have the timeouts of `MERGED`, even seeds those of `CHAINED`."""
+
+MIXED_LOST = range(700, 740)
+MIXED_UPGRADED = range(740, 770)
+"""Parts of `MIXED` in which the cluster is lost, or is upgraded while clients try to set the policies."""
+
+MIXED_WORKLOADS = ("texts", "tally", "stale_reads") * 2 + ("register",) * 3
+
 CREATED_WITHIN = 1.5
-"""Seconds without faults in these seeds, so that the subtrees are created before most of the faults. They have no
-upgrades either: the subtrees can only be created after them."""
+"""Seconds without faults in seeds with merged or chained subtrees, so that these are created before most of the
+faults. Only `MIXED_UPGRADED` has upgrades: the subtrees can only be created after them."""
 
 RECIPES = (
     *("lock", "read_write_lock", "semaphore", "election", "lease", "threads", "counter", "mail", "jobs"),
@@ -152,6 +162,11 @@ class Profile:
         )
 
     @property
+    def is_mixed(self) -> bool:
+        """Whether clients use all kinds of subtrees; see `MIXED`."""
+        return "stale_reads" in self.workloads
+
+    @property
     def clients(self) -> int:
         return len(self.workloads)
 
@@ -192,15 +207,32 @@ def healthy_profile(seed: int, members: int) -> Profile:
 
 def draw(seed: int, duration: float, chance: Random) -> tuple[Profile, list[Fault]]:
     """Draw the parameters and faults of a run. The same seed and duration give the same run."""
-    profile, faults = _draw(seed, duration, chance)
+    if seed % 1000 in MIXED:
+        return _draw_mixed(seed, duration, chance)
+    profile, faults = _draw(seed, seed % 4, duration, chance)
     if not faults:
         return profile, _draw_solitary(profile)
     if seed % 4 not in (MERGED, CHAINED):
         return profile, faults
+    return profile, _for_subtrees(faults, chance, profile)
+
+
+def _draw_mixed(seed: int, duration: float, chance: Random) -> tuple[Profile, list[Fault]]:
+    profile, faults = _draw(seed, MERGED if seed % 2 else CHAINED, duration, chance, is_mixed=True)
+    if seed % 1000 not in MIXED_UPGRADED:
+        return replace(profile, is_lost=seed % 1000 in MIXED_LOST), _for_subtrees(faults, chance, profile)
+    upgrades = _draw_upgrades(chance, replace(profile, duration=duration / 2))  # leaves time to use the subtrees
+    faults = [*upgrades, *[fault for fault in faults if not isinstance(fault, Move)]]
+    early = tuple(sorted(upgrade.member for upgrade in upgrades))
+    return replace(profile, early=early, is_lost=False), sorted(faults, key=lambda fault: fault.at)
+
+
+def _for_subtrees(faults: list[Fault], chance: Random, profile: Profile) -> list[Fault]:
+    """Return the faults after `CREATED_WITHIN`, and those of `_draw_minority`."""
     faults = [fault for fault in faults if fault.at > CREATED_WITHIN]
     if profile.members > 1:
         faults = sorted([*faults, *_draw_minority(chance, profile)], key=lambda fault: fault.at)
-    return profile, faults
+    return faults
 
 
 def draw_for_recipes(seed: int, duration: float, chance: Random) -> tuple[Profile, list[Fault]]:
@@ -225,10 +257,12 @@ def draw_for_recipes(seed: int, duration: float, chance: Random) -> tuple[Profil
     return profile, [MAKERS[chance.choice(kinds)](_Draw(chance, profile, at, long_share=0.5)) for at in moments]
 
 
-def _draw(seed: int, duration: float, chance: Random) -> tuple[Profile, list[Fault]]:
-    kind = seed % 4
+def _draw(
+    seed: int, kind: int, duration: float, chance: Random, *, is_mixed: bool = False
+) -> tuple[Profile, list[Fault]]:
+    of_kind = {MERGED: ("tally", "texts") * 3, CHAINED: ("register",) * 4}.get(kind, ())
     is_calm = chance.random() < CALM_SHARE
-    keeps_drift = chance.random() < 0.85 or kind == CHAINED  # reads of the chain depend on leases
+    keeps_drift = chance.random() < 0.85 or kind == CHAINED or is_mixed  # reads of the chain depend on leases
     slowest = chance.uniform(0.9, 1.0)
     heartbeat = chance.choice((0.05, 0.1, 0.1, 0.15))
     # A minority gets the clients of merged subtrees when their sessions have ended. It keeps those of the chain until
@@ -258,7 +292,7 @@ def _draw(seed: int, duration: float, chance: Random) -> tuple[Profile, list[Fau
         rates=(slowest, slowest * (1 + LEASE_DRIFT)) if keeps_drift else (0.5, 2.0),
         keeps_drift=keeps_drift,
         session_timeout=(timeout * 0.7, timeout * 1.3),
-        workloads=_draw_workloads(chance) + {MERGED: ("tally", "texts") * 3, CHAINED: ("register",) * 4}.get(kind, ()),
+        workloads=_draw_workloads(chance) + (MIXED_WORKLOADS if is_mixed else of_kind),
         think=0.06 if kind == CHAINED else chance.choice((0.06, 0.15, 0.4)),
         keys=chance.choice((1, 2) if kind == CHAINED else (1, 2, 4)),
         snapshot_log_bytes=chance.choice((300, 300, 1000, 5000, 20_000, NEVER)),

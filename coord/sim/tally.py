@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from coord.crdt.entries import Texts as Current
-from coord.sim.programs.program import EXPECTED, Program
+from coord.sim.programs.program import EXPECTED, Program, Znodes
 from coord.sim.verdict import Violation
 from coord.tree.machine import Machine
 from coord_protocol.errors import BadArguments, ExtensionError, NodeExists
@@ -68,11 +68,26 @@ class Tally:
 
 def judge(world: "World", machine: Machine, marks: Container[str]) -> None:
     """Check the final state of a member. `marks`: those in the trace."""
-    counter, register = machine.znodes.get(PATH), machine.znodes.get(REGISTER)
     may_lack = any(loss in marks for loss in LOSSES)
-    world.tally.judge(int((counter and counter.data) or 0), may_lack=may_lack)
-    if register is not None and not may_lack:
-        _judge_texts(world.texts, set(Current.of(register.data).shown().decode().split()))
+    world.tally.judge(count_in(machine.znodes), may_lack=may_lack)
+    if REGISTER in machine.znodes and not may_lack:
+        _judge_texts(world.texts, _texts_in(machine.znodes))
+
+
+def carry_over(old: "World", new: "World", recovered: Znodes) -> None:
+    """Check the recovered counter, and make the recovered values the initial ones of the new cluster."""
+    old.tally.judge(count_in(recovered), may_lack=True)  # unmerged additions are lost
+    new.tally.answered = count_in(recovered)
+    new.texts = {text: Text(set(), set(), is_answered=True) for text in sorted(_texts_in(recovered))}
+
+
+def count_in(znodes: Znodes) -> int:
+    """Return the number of merged additions."""
+    return int(znodes[PATH].data or 0) if PATH in znodes else 0
+
+
+def _texts_in(znodes: Znodes) -> set[str]:
+    return set(Current.of(znodes[REGISTER].data).shown().decode().split()) if REGISTER in znodes else set()
 
 
 def _judge_texts(texts: dict[str, Text], shown: set[str]) -> None:
@@ -85,7 +100,7 @@ def _judge_texts(texts: dict[str, Text], shown: set[str]) -> None:
 
 async def tally(program: Program) -> None:
     world, counter = program.world, program.client.counter(PATH)
-    await _begin(program, PATH, DataType.COUNTER)
+    await create_subtree(program, PATH, Policy(type=DataType.COUNTER))
     while not world.is_stopping:
         await trio.sleep(world.think_time())
         program.disturb()
@@ -101,7 +116,7 @@ async def tally(program: Program) -> None:
 
 async def texts(program: Program) -> None:
     world, session, register = program.world, program.client.session, program.client.register(REGISTER)
-    await _begin(program, REGISTER, DataType.REGISTER)
+    await create_subtree(program, REGISTER, Policy(type=DataType.REGISTER))
     seen, shown, connection = b"{}", set[str](), 0
     while not world.is_stopping:
         await trio.sleep(world.think_time())
@@ -115,14 +130,19 @@ async def texts(program: Program) -> None:
             shown, connection = set(current), before
 
 
-async def _begin(program: Program, root: str, type_: DataType) -> None:
-    """Create a merged znode. It has to wait until all members know merged subtrees."""
-    client, data = program.client, str(Policy(type=type_)).encode()
+async def create_subtree(program: Program, root: str, policy: Policy) -> None:
+    """Create a znode with a policy. Servers refuse the policy until all members support it."""
+    client, data = program.client, str(policy).encode()
     while not program.world.is_stopping:
-        with suppress(*EXPECTED, BadArguments):
+        try:
             for path, content in ((root, b""), (POLICY_PATH, b""), (policy_path(root), data)):
                 if await client.exists(path) is None:
                     with suppress(NodeExists):
                         await client.create(path, content)
+        except BadArguments:
+            program.host.cluster.trace.mark("policy refused")
+        except EXPECTED:
+            pass
+        else:
             return
         await trio.sleep(0.1)

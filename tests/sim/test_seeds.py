@@ -17,6 +17,18 @@ def test_seeds_break_no_rule() -> None:
     assert_all_well([run_seed(seed) for seed in SEEDS])
 
 
+@pytest.mark.parametrize(
+    ("seed", "situation"),
+    [(736, "cluster made of what was left"), (760, "policy refused"), (779, "read without a quorum")],
+)
+def test_seeds_with_all_kinds_of_subtrees_break_no_rule(seed: int, situation: str) -> None:
+    """One seed for each part of `coord.sim.swarm.MIXED`."""
+    outcome = run_seed(seed, 5.0)
+
+    assert outcome.failure is None
+    assert situation in outcome.reached
+
+
 def test_recipes_break_no_rule() -> None:
     outcomes = [run_seed(seed, 4.0, recipes_only=True) for seed in range(len(RECIPES))]
 
