@@ -4,7 +4,8 @@ import logging
 import os
 import re
 import stat
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
 
@@ -12,7 +13,7 @@ import click
 import trio
 
 from coord.admin.four_letter_words import DEFAULT_WORDS
-from coord.cli.exit_codes import errors_as_exit_codes
+from coord.cli.exit_codes import ExitCode, errors_as_exit_codes
 from coord.server.config import load_settings
 from coord.server.environment import parse_setting, settings_in, warn_of_misspelled
 from coord.server.listeners import CannotListen
@@ -112,7 +113,7 @@ def serve(config: Path | None, **flags: Any) -> None:
     Each key of the configuration file is also a variable: timing.election is COORD_TIMING_ELECTION. Options override
     variables, which override the file. SIGHUP reloads certificates and peer secrets.
     """
-    with errors_as_exit_codes(*EXPECTED):
+    with reporting_errors(flags["log_format"]), errors_as_exit_codes(*EXPECTED):
         settings = settings_of(config, flags)
     run_server(settings, config)
 
@@ -126,7 +127,7 @@ def settings_of(config: Path | None, flags: Mapping[str, Any], defaults: Mapping
 
 def run_server(settings: Settings, config: Path | None) -> None:
     """Set up the log, and run one member until SIGTERM. `config`: the file that the settings were read from."""
-    with errors_as_exit_codes(*EXPECTED):
+    with reporting_errors(settings.log_format), errors_as_exit_codes(*EXPECTED):
         log_to_stderr(settings.id, settings.log_level, settings.log_format)
         digest_in = settings.super_digest_file
         if settings.super_digest and digest_in is None and not os.environ.get("COORD_SUPER_DIGEST"):
@@ -137,6 +138,23 @@ def run_server(settings: Settings, config: Path | None) -> None:
         warn_of_misspelled(os.environ)
         require_import(settings, [settings.data])
         trio.run(serve_until_signal, settings)
+
+
+@contextmanager
+def reporting_errors(log_format: str | None) -> Iterator[None]:
+    """Log an error of the body and exit, if the log is JSON. `log_format`: None for that of the environment."""
+    try:
+        yield
+    except Exception as error:
+        if (log_format or os.environ.get("COORD_LOG_FORMAT")) != "json":
+            raise
+        if not logging.root.handlers:  # the settings are invalid
+            log_to_stderr(None, "error", "json")
+        if isinstance(error, click.ClickException):
+            log.critical("exiting: %s", error.message)
+            raise SystemExit(error.exit_code) from None
+        log.critical("exiting after an unexpected error; please report this", exc_info=True)
+        raise SystemExit(ExitCode.NO) from None
 
 
 def _warn_of_readable(*secrets: Path | None) -> None:

@@ -11,7 +11,7 @@ from typing import Any, Final
 import click
 
 from coord.cli.exit_codes import errors_as_exit_codes
-from coord.cli.serve import run_server, serve, settings_of
+from coord.cli.serve import reporting_errors, run_server, serve, settings_of
 from coord.packaging.zoo_variables import translate
 from coord.server.settings import ConfigError
 from coord.server.zookeeper_data import require_import
@@ -22,7 +22,7 @@ BITNAMI_VOLUME: Final = Path("/bitnami/zookeeper")
 
 @click.command(params=list(serve.params), help=serve.help)
 def serve_in_image(config: Path | None, **flags: Any) -> None:
-    with errors_as_exit_codes(ConfigError, OSError):
+    with reporting_errors(flags["log_format"]), errors_as_exit_codes(ConfigError, OSError):
         defaults, directories = translate(os.environ)
         settings = settings_of(config, flags, defaults)
         if "members" in defaults and settings.id != defaults["id"]:

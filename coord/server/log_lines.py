@@ -23,8 +23,8 @@ MAX_SIMILAR: Final = 30
 """Numbers of equal lines, and of lines with the same format string, that are written in `FOLD_SECONDS`."""
 
 
-def log_to_stderr(member: int, level: str, log_format: str) -> None:
-    """Configure the logging of this process with the settings `id`, `log_level` and `log_format`."""
+def log_to_stderr(member: int | None, level: str, log_format: str) -> None:
+    """Configure the logging of this process with the settings `id` (None if unknown), `log_level` and `log_format`."""
     handler = logging.StreamHandler(sys.stderr)
     text = OneLine(f"%(asctime)s member {member} %(levelname)s %(name)s: %(message)s")
     handler.setFormatter(JsonLine(member) if log_format == "json" else text)
@@ -90,7 +90,7 @@ class OneLine(logging.Formatter):
 class JsonLine(logging.Formatter):
     """A formatter for log collectors: one JSON object in ASCII, which includes the traceback."""
 
-    def __init__(self, member: int) -> None:
+    def __init__(self, member: int | None) -> None:
         super().__init__()
         self._member = member
 

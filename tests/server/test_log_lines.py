@@ -2,6 +2,7 @@
 
 import json
 import logging
+import subprocess
 import sys
 from logging.handlers import QueueHandler
 from pathlib import Path
@@ -9,6 +10,7 @@ from queue import SimpleQueue
 
 import pytest
 
+from coord.cli.serve import reporting_errors
 from coord.local.ports import free_ports
 from coord.server.log_lines import MAX_CHARACTERS, MAX_EQUAL, MAX_SIMILAR, Folding, JsonLine, OneLine
 from coord_client.four_letter_words import ask
@@ -92,3 +94,30 @@ def test_server_logs_only_json_and_folds_a_flood(tmp_path: Path) -> None:
     assert list(lines[0]) == ["time", "level", "member", "logger", "message"]
     assert [line.get("folded") for line in lines if "first bytes" in line["message"]] == [None] * MAX_EQUAL + [20]
     assert (tmp_path / "audit").exists()
+
+
+@pytest.mark.e2e
+@pytest.mark.parametrize(
+    ("command", "variable", "member", "text"),
+    [
+        ("coord serve --client=127.0.0.1:0 --audit-log=. --log-format=json", "text", 1, "give a writable file"),
+        ("coord.packaging.entrypoint --log-level=loud", "json", None, "log_level = 'loud'"),
+    ],
+)
+def test_error_that_ends_the_server_is_json(
+    tmp_path: Path, command: str, variable: str, member: int | None, text: str
+) -> None:
+    arguments, variables = [sys.executable, "-m", *command.split()], {"COORD_LOG_FORMAT": variable}
+
+    ended = subprocess.run(arguments, env=variables, cwd=tmp_path, capture_output=True, timeout=PATIENCE, check=False)
+
+    *_, last = map(json.loads, ended.stderr.splitlines())
+    assert (ended.returncode, last["level"], last["member"]) == (1, "critical", member)
+    assert text in last["message"]
+
+
+def test_unexpected_error_is_logged_with_its_traceback(caplog: pytest.LogCaptureFixture) -> None:
+    with pytest.raises(SystemExit, match="1"), reporting_errors("json"):
+        raise ExceptionGroup("main loop", [KeyError("defect")])
+
+    assert "KeyError: 'defect'" in caplog.text
