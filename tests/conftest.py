@@ -14,6 +14,7 @@ from hypothesis import HealthCheck, settings
 
 import coord
 from coord.local.ports import free_ports
+from coord.server.environment import VARIABLES
 from coord.tree.commands import CONTAINER, CommandKind
 from coord.tree.levels import LEVEL, LEVELS, Level
 from coord_client.four_letter_words import ask
@@ -33,6 +34,8 @@ settings.load_profile("busy machine")  # other tests run at the same time
 
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "slow: takes minutes, or searches many seeds; runs only with -m slow")
+    for name in (*VARIABLES, "COORD_SERVERS", "COORD_AUTH", "COORD_PROFILE"):
+        os.environ.pop(name, None)  # servers and commands of the tests must not use the developer's cluster or data
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
