@@ -126,7 +126,10 @@ class LazyGroup(click.Group):
 
 
 def _import_shutil_without_compression() -> None:
-    """Save 0.3 MB: trio imports `shutil`, which loads these libraries, if they exist, for `make_archive`."""
+    """Save 0.3 MB: trio imports `shutil`, which loads these libraries, if they exist, for `make_archive`.
+
+    An import fails while its entry in `sys.modules` is None.
+    """
     hidden: dict[str, Any] = dict.fromkeys({"bz2", "lzma"} - sys.modules.keys())
     sys.modules.update(hidden)
     import_module("shutil")

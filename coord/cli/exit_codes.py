@@ -42,8 +42,8 @@ EXIT_CODES: Final = """\
 5    The server cannot do this: it is a plain ZooKeeper and lacks an extension, or it failed.
 130  Ctrl-C.
 
-Of `coord lock`, `coord once` and `coord elect --once`, after the command was started: its own exit code, or 128 plus
-the number of the signal that ended it. Beside those:
+`coord lock`, `coord once` and `coord elect --once` exit with the code of their command, or with 128 plus the number of
+the signal that ended it. They also use these codes:
 
 75   The lock was lost, and the command was therefore stopped.
 126  The command could not be run.

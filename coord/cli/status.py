@@ -66,14 +66,14 @@ async def ask_cluster(cluster: ClusterOptions) -> list[StatusAnswer]:
     The final status is requested from all at the same moment, after all sessions for it are open: opening a session
     adds a log entry, which would look like a lag.
     """
-    everybody_is_here = trio.Event()
+    all_have_answered = trio.Event()
     answers: list[StatusAnswer] = []
 
     async def invite(addresses: Iterable[Address]) -> None:
         invited = [StatusAnswer(address) for address in addresses]
         answers.extend(invited)
         for answer in invited:
-            nursery.start_soon(_ask, cluster, answer, everybody_is_here)
+            nursery.start_soon(_ask, cluster, answer, all_have_answered)
         for answer in invited:
             await answer.is_here.wait()
 
@@ -82,7 +82,7 @@ async def ask_cluster(cluster: ClusterOptions) -> list[StatusAnswer]:
         cluster_id = _main_cluster_id(statuses_of(answers))
         _exclude_other_clusters(answers, cluster_id)
         await invite(members_to_ask(statuses_of(answers), cluster.addresses))
-        everybody_is_here.set()
+        all_have_answered.set()
     _exclude_other_clusters(answers, cluster_id)
     return answers
 
@@ -106,12 +106,12 @@ def _exclude_other_clusters(answers: Iterable[StatusAnswer], cluster_id: str | N
             answer.status, answer.excuse = None, OTHER_CLUSTER
 
 
-async def _ask(cluster: ClusterOptions, answer: StatusAnswer, everybody_is_here: trio.Event) -> None:
+async def _ask(cluster: ClusterOptions, answer: StatusAnswer, all_have_answered: trio.Event) -> None:
     try:
         async with cluster.at(answer.address).connect(session_timeout=PATIENCE) as client:
             answer.status = await client.status()
             answer.is_here.set()
-            await everybody_is_here.wait()
+            await all_have_answered.wait()
             answer.status = await client.status()
     except OperationTimeout as error:
         answer.problem = str(error)

@@ -129,8 +129,8 @@ def create(
         raise click.UsageError("an ephemeral znode ends with its session: give neither --container nor --ttl")
     if ephemeral and cluster.session is None:
         raise click.UsageError(
-            "an ephemeral znode would end with this command. Hold one while something runs with `coord lock`; "
-            "programs hold one with coord_client, in a session or under a lease"
+            "an ephemeral znode would end with this command. Create it in `coord shell`, or hold one while a program "
+            "runs with `coord lock`; programs hold one with coord_client, in a session or under a lease"
         )
     if container and (ttl is not None or sequence):
         raise click.UsageError("a container ends with its children, not by a --ttl, and has no number")

@@ -61,8 +61,8 @@ class ReplicaConfig:
     """Seconds of a turn after which client requests wait for the next turn. Heartbeats are sent between turns."""
 
     max_hold: float = 0.010
-    """Seconds after a proposal until the next one no longer waits for its commit (`leadership.proposer`). So slow
-    links still have several entry batches in flight."""
+    """Maximum seconds for which a proposal delays the next one while it is uncommitted (`leadership.proposer`). So
+    slow links still have several entry batches in flight."""
 
     min_session_timeout: float = 2.0
     max_session_timeout: float = 60.0

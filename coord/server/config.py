@@ -1,4 +1,4 @@
-"""Read the configuration: a TOML file, whose keys are also command line flags. Flags override the file.
+"""Read the configuration: a TOML file, whose keys are also variables (`environment.py`) and flags.
 
 All keys are in the table of `coord/README.md`. Their types are in `settings.py`, which does not need cattrs.
 

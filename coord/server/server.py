@@ -77,7 +77,7 @@ log = logging.getLogger("coord.server")
 HAND_OVER_PATIENCE = 1.0
 HAND_OVER_POLL = 0.005
 
-AUDIT_PATIENCE = 30.0  # seconds after which a request without an outcome is audited; at most twice as many
+AUDIT_PATIENCE = 30.0  # seconds; a request without an outcome is audited after one to two such periods
 
 
 class MonotonicClock:

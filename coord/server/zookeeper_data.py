@@ -1,4 +1,4 @@
-"""Prevent that a server starts with an empty tree where the operator expects ZooKeeper's data."""
+"""Prevent a server from starting with an empty tree where the operator expects ZooKeeper's data."""
 
 import os
 from collections.abc import Sequence

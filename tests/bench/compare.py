@@ -248,7 +248,7 @@ def conditions(results: Results, rounds: int, warmup: float) -> Iterator[str]:
 def machine() -> str:
     """Description of the machine, and the date."""
     return (
-        f"{os.cpu_count()} cores, Linux {platform.release()}, Python {platform.python_version()},"
+        f"{os.cpu_count()} cores, Linux {platform.release().partition('-')[0]}, Python {platform.python_version()},"
         f" {time.strftime('%Y-%m-%d')}"
     )
 

@@ -22,7 +22,7 @@ at each full minute could not promise this: the calls of one tick would arrive o
 `wait`, the first period, and the first after an outage, begins at its claim, so runs are a whole interval apart.
 
 Failures: a period is used up by its claim. If the job raises, or its worker dies or loses its session, the next run is
-in the next period. The lock of a dead worker stays until its session expires. Missed periods are not made up for.
+in the next period. The lock of a dead worker stays until its session expires. Missed periods are skipped.
 Long jobs: calls during a run get None. With `wait`, the next run starts when the long one has ended.
 Lost replies: a worker recognizes its own claim by a random id.
 Clock of the leader: a step forward shortens one period. After a step back, the current period ends at most one

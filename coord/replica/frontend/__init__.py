@@ -5,6 +5,7 @@ connection           the state of one connection, and of each request that has n
 intake               splits bytes from clients into frames and serves them within the time budget of a turn
 requests             dispatches each request
 replies              keeps the replies in request order
+audit                pairs each change with its reply, for the audit log
 writes               requests that become a command of the log
 reads, listings      requests that are answered from the local tree
 lease_requests       coord's leases

@@ -26,7 +26,7 @@ from coord.tree.machine import Machine
 _NEVER = float("inf")
 
 MAX_HELD_BYTES = 128 * 1024
-"""Length of the blocks from which on a fuller batch saves nothing."""
+"""Bytes of held blocks at which they are proposed at once: a larger batch saves nothing."""
 
 
 class Proposer:
