@@ -71,10 +71,10 @@ def done(xid: int, zxid: int, outcome: Outcome) -> bytes:
 
 def stat(xid: int, zxid: int, outcome: Outcome) -> bytes:
     """Encode the reply to setData and setACL."""
-    if type(outcome) is int:
-        return error(xid, zxid, outcome)
-    assert isinstance(outcome, Znode)
-    return pack_head(_STAT_REPLY_BYTES, xid, zxid, 0) + outcome.stat_bytes()
+    if type(outcome) is Znode:
+        return pack_head(_STAT_REPLY_BYTES, xid, zxid, 0) + outcome.stat_bytes()
+    assert isinstance(outcome, int)
+    return error(xid, zxid, outcome)
 
 
 def created(xid: int, zxid: int, outcome: Outcome) -> bytes:
