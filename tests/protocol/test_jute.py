@@ -22,7 +22,6 @@ from coord_protocol.records import (
     encode_acls,
 )
 from coord_protocol.requests import (
-    ConnectRequest,
     CreateRequest,
     GetChildrenResponse,
     GetDataRequest,
@@ -48,11 +47,11 @@ def test_records_decode_to_what_was_encoded(data: st.DataObject, record: type[Re
     assert record.decode(before + body, len(before)) == sent
 
 
-@given(st.data(), st.sampled_from([record for record in ALL_RECORDS if record is not ConnectRequest]))
+@given(st.data(), st.sampled_from(ALL_RECORDS))
 def test_bytes_after_a_record_are_ignored(data: st.DataObject, record: type[Record]) -> None:
-    """ZooKeeper ignores them, too (measured). Handshakes are an exception, as their last byte is optional."""
+    """ZooKeeper ignores them, too (measured). Records whose last byte is optional are an exception."""
     sent = data.draw(records_of(record))
-    if type(sent).__name__ == "ConnectResponse":
+    if type(sent).__name__ in ("ConnectRequest", "ConnectResponse", "ChangeMembersRequest"):
         return
 
     assert record.decode(sent.encode() + b"more") == sent

@@ -392,7 +392,7 @@ async def test_links_follow_changes_of_members(journal: Journal, monkeypatch: py
 
         one.learn(3, configuration(one, two, three))
         two.learn(3, configuration(one, two, three))
-        await until(lambda: sorted(three.standing) == [ONE, TWO])
+        await until(lambda: all(len(each.standing) == 2 for each in (one, two, three)))
 
         one.learn(4, configuration(one, two))
         link = next(link for link in one.links if link.member == THREE)
