@@ -1,7 +1,10 @@
 """The file of the audit log: one line of JSON for each change.
 
-The main loop only queues events. A thread encodes and writes them, so the server never waits for this file. While the
+The main loop queues events. A thread encodes and writes them, so the server never waits for this file. While the
 disk is slow or full, events wait in memory. Above `MAX_QUEUED_BYTES` they are dropped, and a record says how many.
+
+Clients can send requests faster than the thread encodes them, and could so hide a change among dropped records. Hence
+the main loop encodes events itself while the thread is behind, which slows the clients down.
 
 The path is checked before each write, so the file can be renamed, deleted or truncated without a signal.
 """
@@ -24,9 +27,10 @@ from coord.tree.leases import EndedLease
 
 log = logging.getLogger("coord.server")
 
-MAX_QUEUED_BYTES: Final = 32 * 1024 * 1024  # 50,000 small writes
+MAX_QUEUED_BYTES: Final = 32 * 1024 * 1024  # 40,000 small writes
+BEHIND_BYTES: Final = 1024 * 1024  # size of the queue from which the main loop encodes
 EVENT_BYTES: Final = 512  # memory of an event without its request and reply
-WRITE_BYTES: Final = 1024 * 1024  # length of the lines after which a write begins
+WRITE_BYTES: Final = 8 * 1024 * 1024  # length of the lines after which a write begins
 WRITE_PAUSE: Final = 0.05  # seconds for which events are collected
 CLOSE_PATIENCE: Final = 5.0  # seconds that a stopping server waits for the disk
 
@@ -42,8 +46,8 @@ class AuditLog:
             self._file = _open(path)
         except OSError as error:
             raise ConfigError(f"audit_log = {str(path)!r}: {error.strerror}; give a writable file") from error
-        self._queue: deque[tuple[float, int, Audited | EndedLease]] = deque()
-        """Wall-clock time, memory in bytes, and event."""
+        self._queue: deque[tuple[float, int, Audited | EndedLease | bytes]] = deque()
+        """Wall-clock time, memory in bytes, and the event or its line."""
         self._closing = threading.Event()
         self._thread = threading.Thread(target=self._run, name="audit log", daemon=True)
 
@@ -73,12 +77,18 @@ class AuditLog:
 
     def add(self, event: Audited | EndedLease) -> None:
         """Queue an event, or drop it if the queue is full."""
-        if self._added_bytes - self._taken_bytes > MAX_QUEUED_BYTES:
+        queued = self._added_bytes - self._taken_bytes
+        if queued > MAX_QUEUED_BYTES:
             self.lost += 1
             return
         size = EVENT_BYTES + (len(event.request) + len(event.reply or b"") if isinstance(event, Audited) else 0)
+        at, line = time.time(), None
+        # Requests without a reply are given up all at once, outside of the time budget of a turn.
+        if queued > BEHIND_BYTES and not (isinstance(event, Audited) and event.reply is None):
+            line = self._encode(at, event)
+            size = EVENT_BYTES + len(line)
         self._added_bytes += size
-        self._queue.append((time.time(), size, event))
+        self._queue.append((at, size, event if line is None else line))
 
     def _run(self) -> None:
         is_last = False
@@ -116,18 +126,20 @@ class AuditLog:
         while self._queue and len(lines) < WRITE_BYTES:
             at, size, event = self._queue.popleft()
             self._taken_bytes += size
-            try:
-                fields = record_of_request(event) if isinstance(event, Audited) else record_of_end(event)
-            except Exception:  # no request may end the audit log
-                log.exception("cannot encode a record of the audit log; please report this")
-                fields = {"operation": "records_lost", "count": 1}
-            if fields is not None:
-                lines += self._line(at, fields)
+            lines += event if isinstance(event, bytes) else self._encode(at, event)
         if count := self.lost - self._lost_recorded:
             self._lost_recorded += count
             log.error("the audit log %s has lost %d records: its disk was too slow or full", self._path, count)
             lines += self._line(time.time(), {"operation": "records_lost", "count": count})
         return bytes(lines)
+
+    def _encode(self, at: float, event: Audited | EndedLease) -> bytes:
+        try:
+            fields = record_of_request(event) if isinstance(event, Audited) else record_of_end(event)
+            return b"" if fields is None else self._line(at, fields)
+        except Exception:  # no request may end the audit log
+            log.exception("cannot encode a record of the audit log; please report this")
+            return self._line(at, {"operation": "records_lost", "count": 1})
 
     def _line(self, at: float, fields: Fields) -> bytes:
         # `json` escapes everything but printable ASCII, so a client's text cannot begin a line or control a terminal.

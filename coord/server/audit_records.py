@@ -9,6 +9,7 @@ from typing import Any, Final
 from coord.replica.frontend.audit import AUDITED, opcode_of
 from coord.replica.frontend.connection import BODY
 from coord.replica.inputs import Audited
+from coord.tree.acl import digest_of
 from coord.tree.leases import EndedLease
 from coord_protocol.errors import Code, MarshallingError
 from coord_protocol.extensions import ChangeMembersRequest, LeaseGrantResponse, MergedRequest
@@ -21,6 +22,11 @@ from coord_protocol.requests import CreateMode, CreateResponse, OpCode
 Fields = dict[str, Any]
 
 _REPLY_BODY: Final = LENGTH.size + REPLY_HEADER.size
+
+MAX_NAME_BYTES: Final = 64
+"""Length at which unverified names are cut. Each record repeats them: 22 bytes of a request could take 90 KB."""
+
+_PUBLIC_SCHEMES: Final = ("world", "ip", "sasl", "x509")
 
 _COPIED: Final = ("path", "ttl_ms", "name", "joining", "leaving", "new_members")
 """Fields of requests that are recorded as they are."""
@@ -36,7 +42,7 @@ def record_of_request(event: Audited) -> Fields | None:
     op, reply = opcode_of(event.request), event.reply
     fields: Fields = {
         "session": hex(event.session),
-        "session_name": event.session_name,
+        "session_name": _shortened(event.session_name),
         "ip": event.address,
         "users": [_user(scheme, id_) for scheme, id_ in event.identities if scheme != "ip"],
         "operator": event.is_operator,
@@ -108,7 +114,16 @@ def _user(scheme: str, id_: str) -> str:
     >>> _user("digest", "alice:aYXlLOpEooaV1cRAvUL1fp9Qt7E="), _user("ip", "::1")
     ('digest:alice', 'ip:::1')
     """
-    return f"{scheme}:{id_.partition(':')[0] if scheme in ('digest', 'auth') else id_}"
+    if scheme in _PUBLIC_SCHEMES:
+        return f"{scheme}:{id_}"
+    name, colon, _ = id_.partition(":")
+    is_password = not colon or id_ == digest_of(name.encode())  # credentials without a colon become the name
+    return f"{scheme}:{'' if is_password else _shortened(name)}"
+
+
+def _shortened(name: str) -> str:
+    encoded = name.encode()
+    return name if len(encoded) <= MAX_NAME_BYTES else encoded[:MAX_NAME_BYTES].decode(errors="ignore") + "..."
 
 
 def _letters(permissions: int) -> str:

@@ -159,3 +159,15 @@ def test_undecided_requests_are_bounded_and_recorded_once(monkeypatch: pytest.Mo
     replies.give_up(before=inf)
     world.settle()
     assert take_lines(world) == ["delete /b unknown"]
+
+
+def test_passwords_in_malformed_identities_are_not_recorded() -> None:
+    world = World(audit=True)
+    client = joined(world, 1)
+
+    client.ask(OpCode.AUTH, AuthPacket(0, "digest", b"secret"))
+    acl = ACL(1, "Digest", "bob:secret"), ACL(1, "bob", "secret"), ACL(1, "digest", "secret"), ACL(1, "auth", "secret")
+    client.ask(OpCode.CREATE, CreateRequest("/a", b"", acl, 0))
+
+    (record,) = take_records(world)
+    assert "secret" not in str(record)

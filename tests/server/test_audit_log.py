@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from coord.replica.frontend import reply_encoding
 from coord.replica.inputs import Audited
 from coord.server import audit_log
 from coord.server.audit_log import AuditLog
@@ -106,3 +107,19 @@ def test_stalled_disk_blocks_neither_the_server_nor_its_end(
 def test_unusable_path_is_an_error_at_the_start(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r"audit_log = .*give a writable file"):
         AuditLog(tmp_path, 1)
+
+
+def test_flood_of_expensive_requests_displaces_no_record(file: Path) -> None:
+    """The thread starts only afterwards: a busy main loop leaves it little time."""
+    request = REQUEST_HEADER.pack(1, OpCode.DELETE) + DeleteRequest("/flood", -1).encode() + bytes(1_000_000)
+    users = (("digest", "\1" * 990 + ":digest"),) * 15
+    log = AuditLog(file, 1)
+
+    for _ in range(50):
+        log.add(Audited(5, "\1" * 1024, "10.0.0.1", users, False, request, reply_encoding.ok(1, 1), 1))
+    log.add(deletion("/hidden"))
+    with log:
+        pass
+
+    assert column(file, "path") == ["/flood"] * 50 + ["/hidden"]
+    assert file.stat().st_size < 50 * 7000
