@@ -7,9 +7,11 @@ values as arguments of the log call: lines with the same format string are folde
 
 import json
 import logging
+import os
 import sys
 import threading
-from collections import Counter
+from collections import Counter, deque
+from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Final
 
@@ -22,14 +24,65 @@ MAX_EQUAL: Final = 3
 MAX_SIMILAR: Final = 30
 """Numbers of equal lines, and of lines with the same format string, that are written in `FOLD_SECONDS`."""
 
+MAX_WAITING_LINES: Final = 1000
+LINE_PATIENCE: Final = 0.02  # seconds that a caller waits until its line is written; less than a heartbeat
+FLUSH_PATIENCE: Final = 1.0  # seconds that an ending process waits for stderr
+
 
 def log_to_stderr(member: int | None, level: str, log_format: str) -> None:
     """Configure the logging of this process with the settings `id` (None if unknown), `log_level` and `log_format`."""
-    handler = logging.StreamHandler(sys.stderr)
+    handler = LineWriter(sys.__stderr__.fileno()) if sys.__stderr__ else logging.NullHandler()
     text = OneLine(f"%(asctime)s member {member} %(levelname)s %(name)s: %(message)s")
     handler.setFormatter(JsonLine(member) if log_format == "json" else text)
     logging.basicConfig(level=level.upper(), handlers=[Folding(handler)])
     logging.captureWarnings(True)
+
+
+class LineWriter(logging.Handler):
+    """Writes to a file descriptor in a thread, so a stalled log collector or disk does not stop the server.
+
+    The caller waits briefly, unless earlier lines still wait. So a crash normally loses no line.
+    """
+
+    def __init__(self, file: int) -> None:
+        super().__init__()
+        self._file = file
+        self._lines: deque[str] = deque()
+        self._changed = threading.Condition()
+        self._lost = 0
+        threading.Thread(target=self._run, name="log", daemon=True).start()
+
+    def emit(self, record: logging.LogRecord) -> None:
+        with self._changed:
+            waiting = len(self._lines)
+            if waiting >= MAX_WAITING_LINES:
+                self._lost += 1
+                return
+            if self._lost:
+                text = f"lost {self._lost} lines of the log: stderr was blocked; check its reader or its disk"
+                self._lines.append(self.format(logging.LogRecord("coord.server", logging.ERROR, "", 0, text, (), None)))
+                self._lost = 0
+            self._lines.append(self.format(record))
+            self._changed.notify_all()
+            if not waiting:
+                self._changed.wait_for(lambda: not self._lines, LINE_PATIENCE)
+
+    def flush(self) -> None:
+        with self._changed:
+            self._changed.wait_for(lambda: not self._lines, FLUSH_PATIENCE)
+
+    def _run(self) -> None:
+        while True:
+            with self._changed:
+                self._changed.wait_for(lambda: self._lines)
+            # Not `sys.stderr`: a blocked write would hold its lock when the process ends.
+            data = f"{self._lines[0]}\n".encode(errors="backslashreplace")
+            with suppress(OSError):  # there is no other place to report it
+                while data:
+                    data = data[os.write(self._file, data) :]
+            with self._changed:
+                self._lines.popleft()
+                self._changed.notify_all()
 
 
 class Folding(logging.Handler):

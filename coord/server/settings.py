@@ -19,6 +19,8 @@ from coord.tree.watches import MAX_WATCH_BYTES
 from coord_protocol.address import Address
 from coord_protocol.status import OperatorSocketAddress
 
+MAX_SECONDS = 2_147_483  # of a duration: session timeouts are milliseconds in 32 bits
+
 BACKLOG = 1024
 """Number of clients that may wait to be accepted."""
 
@@ -277,7 +279,10 @@ def check(settings: Settings) -> None:
         raise ConfigError(f"id = {settings.id}: not among the members listed ({listed}); give its number in [members]")
     if not 1 <= settings.id <= 0xFFFF_FFFF:
         raise ConfigError(f"id = {settings.id}: expected a number from 1 to 4294967295")
-    if not 0 < timing.heartbeat * 4 <= timing.election:
+    for name, seconds in asdict(timing).items():
+        if name not in ("lease_reads", "max_clock_drift") and not 0 < seconds <= MAX_SECONDS:
+            raise ConfigError(f"timing.{name} = {seconds}: expected seconds above 0, and at most {MAX_SECONDS}")
+    if timing.heartbeat * 4 > timing.election:
         raise ConfigError(
             f"timing.election = {timing.election}: expected at least four heartbeats ({timing.heartbeat} s each), "
             "or a healthy leader would be replaced over one late message"
@@ -292,10 +297,6 @@ def check(settings: Settings) -> None:
             f"timing.min_session = {timing.min_session}: expected more than 0 and at most max_session "
             f"({timing.max_session})"
         )
-    if timing.change_patience <= 0:
-        raise ConfigError(f"timing.change_patience = {timing.change_patience}: expected seconds above 0, like 60")
-    if timing.prune <= 0:
-        raise ConfigError(f"timing.prune = {timing.prune}: expected seconds above 0, like 10")
     if settings.snapshots.log_bytes <= 0:
         raise ConfigError(
             f"snapshots.log_bytes = {settings.snapshots.log_bytes}: expected a number of bytes above 0, like 67108864"

@@ -40,6 +40,8 @@ from coord_protocol.status import DurationStatistics, RequestCounts, Role, Serve
 MAX_SYNCED_LAG = 10_000
 """Committed entries that a synced member may lack. Under load, the slower follower always lacks the newest batch."""
 
+MAX_WRITE_WAIT = 10.0  # seconds after which a server with an unapplied command is not ready
+
 _NOT_READY = {
     Role.JOINING: "this server is not a member yet; add it with `coord member add`",
     Role.REMOVED: "this server was removed from the cluster; stop it",
@@ -154,6 +156,9 @@ def why_not_ready(replica: Replica) -> str:
     # A server announces itself through the log. When that command is applied, so is everything before its start.
     if not replica.command_queue.applied or replica.installation.is_under_way:
         return "this member catches up with the leader's log"
+    slots = replica.command_queue.slots
+    if slots and replica.now - slots[0].received_at > MAX_WRITE_WAIT:
+        return f"a write has waited for more than {MAX_WRITE_WAIT:g} s; check the disks and the link to the leader"
     return ""
 
 

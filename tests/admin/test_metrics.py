@@ -19,12 +19,13 @@ from coord.storage.memory import MemoryFiles
 from coord_client import connect
 from coord_protocol.address import Address
 from coord_protocol.extensions import ChangeMembersRequest, JoiningMember
-from coord_protocol.requests import OpCode
+from coord_protocol.requests import DeleteRequest, OpCode
 from tests.admin.test_http import get
 from tests.conftest import require
 from tests.docs.reader import ROOT, examples_in
 from tests.e2e.clusters import PATIENCE
 from tests.replica.test_members import operator
+from tests.replica.test_merged import joined
 from tests.replica.world import World
 
 ALERTS = ROOT / "coord/packaging/monitoring/alerts.yml"
@@ -136,6 +137,22 @@ def test_new_member_is_ready_only_while_it_follows_a_leader(is_learner: bool) ->
     world.cut_off.add(new.member)
     world.pass_time(2.0, step=0.05)
     assert "no leader" in why_not_ready(new)
+
+
+def test_server_whose_disk_hangs_is_not_ready() -> None:
+    world = World()
+    joined(world, 1).request(OpCode.DELETE, DeleteRequest("/a", -1))
+    replica = world.leader
+    world.turn(replica.member)  # the disk's answer stays in the inbox
+    assert why_not_ready(replica) == ""
+
+    world.now += 11
+    replica.advance_time(world.now, 0)
+    replica.apply(replica.take_ready())
+    assert "a write has waited" in why_not_ready(replica)
+
+    world.settle()
+    assert why_not_ready(replica) == ""
 
 
 def test_alerts_and_dashboard_use_only_metrics_that_exist(seen: Seen) -> None:

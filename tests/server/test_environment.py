@@ -50,3 +50,11 @@ async def test_local_cluster_ignores_variables_of_clients(tmp_path: Path, monkey
 
     async with running(tmp_path, 1) as cluster:
         cluster.check()
+
+
+@pytest.mark.parametrize("text", ["nan", "inf", "-1", "1e30"])
+def test_durations_are_finite_and_positive(text: str) -> None:
+    for name, key in VARIABLES.items():
+        if key.startswith("timing."):
+            with pytest.raises(ConfigError, match=key):
+                load_settings(None, settings_in({name: text}))

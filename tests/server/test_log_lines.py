@@ -2,6 +2,7 @@
 
 import json
 import logging
+import os
 import subprocess
 import sys
 from logging.handlers import QueueHandler
@@ -12,7 +13,16 @@ import pytest
 
 from coord.cli.serve import reporting_errors
 from coord.local.ports import free_ports
-from coord.server.log_lines import MAX_CHARACTERS, MAX_EQUAL, MAX_SIMILAR, Folding, JsonLine, OneLine
+from coord.server.log_lines import (
+    MAX_CHARACTERS,
+    MAX_EQUAL,
+    MAX_SIMILAR,
+    MAX_WAITING_LINES,
+    Folding,
+    JsonLine,
+    LineWriter,
+    OneLine,
+)
 from coord_client.four_letter_words import ask
 from tests.conftest import serving
 from tests.e2e.clusters import PATIENCE
@@ -121,3 +131,18 @@ def test_unexpected_error_is_logged_with_its_traceback(caplog: pytest.LogCapture
         raise ExceptionGroup("main loop", [KeyError("defect")])
 
     assert "KeyError: 'defect'" in caplog.text
+
+
+def test_pipe_without_a_reading_process_blocks_no_caller() -> None:
+    reading, writing = os.pipe()
+    log, writer = logging.Logger("test"), LineWriter(writing)
+    log.addHandler(writer)
+    with open(reading) as pipe, open(writing, "w"):
+        log.warning("x" * 2_000_000)
+        for number in range(1, MAX_WAITING_LINES + 7):
+            log.warning("%d", number)
+
+        assert [pipe.readline() for _ in range(MAX_WAITING_LINES)][-1] == f"{MAX_WAITING_LINES - 1}\n"
+        log.warning("later")
+        assert pipe.readline().startswith("lost 7 lines")
+        assert pipe.readline() == "later\n"
