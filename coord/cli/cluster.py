@@ -38,6 +38,7 @@ if TYPE_CHECKING:
     from anyio.from_thread import BlockingPortal
 
 DEFAULT_SERVERS: Final = "127.0.0.1:2181"
+LOCAL_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
 DEFAULT_TIMEOUT: Final = 5.0  # seconds; longer than an election takes, short enough for interactive use
 RUOK_PATIENCE: Final = 0.5  # seconds; a running server answers in a few milliseconds
 
@@ -193,8 +194,13 @@ def cluster_of(context: click.Context) -> ClusterOptions:
     used = typed if "profile" in typed else _NAMES
     given = {name: context.params[name] for name in used if context.params.get(name)}
     profile = read_profile(context, context.params.get("profile"))
-    if "profile" not in given and _has_other_servers(given, profile):
-        profile = {}  # its password is not meant for them
+    if _has_other_servers(given, profile):  # its password is not meant for them
+        if "profile" not in given:
+            _refuse_downgrade(given, profile)
+            profile = {}
+        elif "servers" in typed and "profile" not in typed:
+            profile.pop("auth", None)
+            given["profile"] = ""  # nor may a child process find it
     values: dict[str, Any] = {"servers": DEFAULT_SERVERS} | profile | given
     ignored = [variable for name in _NAMES if name not in used and (variable := _variable(name)) in os.environ]
     passed_on = {
@@ -218,6 +224,17 @@ def _has_other_servers(given: Mapping[str, Any], profile: Mapping[str, Any]) -> 
     if "servers" not in given or "servers" not in profile:
         return False
     return not set(parse_hosts(given["servers"])[0]) <= set(parse_hosts(profile["servers"])[0])
+
+
+def _refuse_downgrade(given: Mapping[str, Any], profile: Mapping[str, Any]) -> None:
+    """Raise `Failure` if credentials would leave this machine as plain text because the profile is not used."""
+    loses_tls = profile.keys() & FILE_KEYS and not given.keys() & FILE_KEYS
+    if loses_tls and "auth" in given and any(host not in LOCAL_HOSTS for host, _ in parse_hosts(given["servers"])[0]):
+        raise Failure(
+            f"{given['servers']} is not in the profile [default], and would get the credentials without TLS;"
+            " give --tls-ca, or --profile with the name of a profile for it",
+            ExitCode.USAGE,
+        )
 
 
 def connection_options(command: Callable[..., T]) -> Callable[..., T]:

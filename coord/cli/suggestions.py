@@ -12,6 +12,7 @@ from coord_protocol.paths import join, parent_of
 
 PATIENCE: Final = 2.0  # seconds by which a suggestion may delay the error
 MAX_CHILDREN: Final = 1000  # a typing error must not cost the server a long listing
+MAX_NAME_LENGTH: Final = 100  # a comparison takes at least quadratic time, and cannot be cancelled
 
 
 async def similar_path(client: Client, path: str) -> str | None:
@@ -23,6 +24,8 @@ async def similar_path(client: Client, path: str) -> str | None:
         if stat is None or parent == path or stat.num_children > MAX_CHILDREN:
             return None
         name, slash, rest = path.removeprefix(parent).lstrip("/").partition("/")
+        if len(name) > MAX_NAME_LENGTH:
+            return None
         if similar := get_close_matches(name, await client.get_children(parent), n=1):
             return join(parent, similar[0]) + slash + rest
     return None

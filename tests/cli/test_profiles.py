@@ -41,6 +41,8 @@ def run(directory: Path, profiles: bytes, line: str, mode: int = 0o600) -> Resul
         ("COORD_PROFILE=other COORD_AUTH=digest:third", "c third"),
         ("COORD_SERVERS=x COORD_AUTH=digest:third --profile other", "c second one"),
         ("--profile other --servers y", "y second one"),
+        ("COORD_PROFILE=other --servers y", "y"),
+        ("COORD_PROFILE=other --servers c", "c second one"),
     ],
 )
 def test_precedence(tmp_path: Path, line: str, expected: str) -> None:
@@ -69,3 +71,11 @@ def test_error_names_file_and_key(tmp_path: Path, profiles: bytes, message: str)
 
 def test_readable_credentials_cause_warning(tmp_path: Path) -> None:
     assert "chmod 600" in run(tmp_path, PROFILES, "", mode=0o644).stderr
+
+
+def test_another_address_does_not_turn_off_tls_for_a_password(tmp_path: Path) -> None:
+    profiles = b"default = {servers = 'a', tls_ca = 'ca.pem'}\nplain = {}"
+
+    assert "without TLS" in run(tmp_path, profiles, "COORD_AUTH=digest:secret --servers 10.0.0.1").stderr
+    for line in "--servers x", "--servers localhost --auth a:b", "--servers x --auth a:b --profile plain":
+        assert run(tmp_path, profiles, line).exit_code == 0

@@ -339,3 +339,11 @@ def test_digest_makes_super_user() -> None:
         assert shell.ask("get", "/closed", "--auth", "digest:super:pä:ss word").code == 0
         assert shell.ask("get", "/closed", "--auth", "digest:super:wrong").code == 4
     assert offline.ask("digest", "super").code == offline.ask("digest", "super:password", stdin=b"x").code == 2
+
+
+def test_long_name_gets_no_suggestion(coord_address: str) -> None:
+    """Other clients choose the names that a recursive command misses, and a comparison takes quadratic time."""
+    shell, path = Shell(coord_address), "/" + "x" * 1000
+    shell.ask("create", path)
+
+    assert shell.ask("get", f"{path}y").stderr.endswith("no such znode\n")
