@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 import yaml
 
+from coord.cli.client_tls import client_context
 from coord.version import __version__
 from coord_client.sync import connect
 from tests.certificates import Authority
@@ -51,6 +52,8 @@ def test_resources_are_valid_and_fit_together(values: str, kubernetes: str) -> N
     labels = spec["template"]["metadata"]["labels"]
     assert all(selector.get("matchLabels", selector).items() <= labels.items() for selector in selectors)
     assert (clients["metadata"]["name"], budget["spec"]["maxUnavailable"]) == ("zk-coord", 1)
+    arguments = spec["template"]["spec"]["containers"][0]["args"]
+    assert ("--tls-required" in arguments) == bool(values), "plain text would bypass tlsClientAuth"
     # Without one of these three, no pod would become ready.
     assert spec["serviceName"] == headless["metadata"]["name"]
     assert spec["podManagementPolicy"] == "Parallel"
@@ -155,6 +158,11 @@ def write_secrets(directory: Path) -> None:
 @pytest.mark.parametrize("values", ["", TLS], ids=["secret", "tls"])
 def test_pods_form_a_cluster_and_restart_one_by_one(tmp_path: Path, values: str) -> None:
     write_secrets(tmp_path)
+    tls = (
+        client_context(*(tmp_path / "clients" / name for name in ("ca.crt", "tls.crt", "tls.key"))) if values else None
+    )
+    if tls is not None:
+        tls.check_hostname = False
     with Pods(tmp_path, render(values)[-1]) as pods:
         pods.start(0)
         pods.until("startup", 0)
@@ -168,7 +176,7 @@ def test_pods_form_a_cluster_and_restart_one_by_one(tmp_path: Path, values: str)
 
         for ordinal in 2, 1, 0:
             pods.servers[ordinal].stop()
-            with connect(f"{pods.host((ordinal + 1) % 3)}:2181", connect_timeout=PATIENCE) as client:
+            with connect(f"{pods.host((ordinal + 1) % 3)}:2181", connect_timeout=PATIENCE, tls=tls) as client:
                 client.create(f"/without-{ordinal}")
             if ordinal == 1:
                 shutil.rmtree(tmp_path / "data-1")
@@ -176,7 +184,7 @@ def test_pods_form_a_cluster_and_restart_one_by_one(tmp_path: Path, values: str)
             pods.until("readiness", ordinal)
 
         for ordinal in range(3):
-            with connect(f"{pods.host(ordinal)}:2181", connect_timeout=PATIENCE) as client:
+            with connect(f"{pods.host(ordinal)}:2181", connect_timeout=PATIENCE, tls=tls) as client:
                 assert all(client.exists(f"/without-{other}") for other in range(3))
 
 

@@ -11,7 +11,7 @@ founders: 3
 peerSecret: ""      # key: peers
 peerTlsSecret: ""   # keys: tls.crt, tls.key, ca.crt
 tlsSecret: ""       # TLS for clients; keys: tls.crt, tls.key
-# Whether TLS clients need a certificate of the ca.crt in tlsSecret.
+# Whether all clients need TLS and a certificate of the ca.crt in tlsSecret. Otherwise plain text is also accepted.
 tlsClientAuth: false
 
 # More settings, as in a pod: [{name: COORD_TIMING_ELECTION, value: "1.0"}]

@@ -83,6 +83,7 @@ spec:
             {{- end }}
             {{- if .Values.tlsClientAuth }}
             - --tls-ca=/etc/coord/tls/ca.crt
+            - --tls-required
             {{- end }}
           env:
             - name: POD_NAME
