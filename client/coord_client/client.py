@@ -28,6 +28,7 @@ from coord_client.session import Session, SessionState
 from coord_client.signals import Mailbox
 from coord_client.transaction import Create, Op, OpResult, Transaction, creation, failure_of, result_of
 from coord_client.watches import DEFAULT_STREAM_SIZE, Change, WatchStream
+from coord_protocol.arguments import require_type
 from coord_protocol.errors import LocalProtocolError, NodeExists, NoNode
 from coord_protocol.extensions import (
     ChangeMembersRequest,
@@ -350,6 +351,7 @@ class Client:
 
         With `at_least`, the `token()` of another client, wait only if this one has not seen the same state yet.
         """
+        require_type("at_least", at_least, int, optional=True)
         if at_least is None or self.token() < at_least:
             full = self._full(path)
             await self.session.call(Request(OpCode.SYNC, SyncRequest(full).encode(), full, is_repeatable=True))
@@ -392,6 +394,7 @@ class Client:
         """
         full = self._full(path)
         mode = AddWatchMode.PERSISTENT_RECURSIVE if recursive else AddWatchMode.PERSISTENT
+        require_type("size", size, int)
         stream = WatchStream(path, mode, size)
         watches = self.session.watches
         watches.add_stream(full, stream)  # before the request, so that no event is missed; set again after reconnects

@@ -15,7 +15,7 @@ from coord_client.client_tasks import client_tasks
 from coord_client.dialing import Dial, dial_tcp
 from coord_client.host_provider import HostProvider, parse_hosts
 from coord_client.session import Session
-from coord_protocol.arguments import require_seconds, wrong_type
+from coord_protocol.arguments import require_optional_seconds, require_seconds, require_type, wrong_type
 from coord_protocol.errors import ConnectionLost, LocalProtocolError, NoAuth, OperationTimeout, SessionExpired
 from coord_protocol.frames import MAX_FRAME_BYTES
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE
@@ -63,6 +63,8 @@ async def connect(
     """
     addresses, chroot = parse_hosts(hosts)
     _check_times(session_timeout, drift, connect_timeout=connect_timeout, retry_timeout=retry_timeout)
+    require_type("name", name, str, optional=True)
+    require_type("max_request_bytes", max_request_bytes, int)
     acl = tuple(default_acl)
     if not acl or not all(isinstance(entry, ACL) for entry in acl):
         raise LocalProtocolError(
@@ -113,7 +115,9 @@ def _credentials_of(identity: object) -> tuple[str, bytes]:
 
 
 def _check_times(session_timeout: float, drift: float, **timeouts: float | None) -> None:
-    require_seconds(session_timeout=session_timeout, **timeouts)
+    require_seconds(session_timeout=session_timeout)
+    require_optional_seconds(**timeouts)
+    require_type("drift", drift, float, int)
     if not 0 < session_timeout <= MAX_SESSION_TIMEOUT:
         raise LocalProtocolError(f"session_timeout is above 0 and up to {MAX_SESSION_TIMEOUT} s, not {session_timeout}")
     if not 0 <= drift < 1:

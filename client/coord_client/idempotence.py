@@ -47,12 +47,17 @@ PROTECTED_RECEIPTS: Final = "/_protected_receipts"
 _ALL_MAY_CREATE: Final = ACL(Permission.CREATE, "world", "anyone")
 
 
+class _ReceiptDeleted(Exception):
+    """Another client has deleted the receipt, and the transaction was certainly not applied."""
+
+
 class _Receipt:
     """One of this client's receipts, an ephemeral znode."""
 
     def __init__(self, path: str, session_id: int) -> None:
         self.path = path
         self.session_id = session_id
+        self.is_deleted = False
         self.version: int | None = 0
         """Version of the znode; None if the outcome of its last write is unknown."""
 
@@ -77,11 +82,16 @@ class IdempotentCommits:
         """
         if not operations:
             return
-        receipt = self._take_idle() or await self._create(home or parent_of(operations[0].path))
-        try:
-            await self._commit(receipt, operations)
-        finally:
-            self._idle.append(receipt)
+        while True:
+            receipt = self._take_idle() or await self._create(home or parent_of(operations[0].path))
+            try:
+                await self._commit(receipt, operations)
+                return
+            except _ReceiptDeleted:
+                receipt.is_deleted = True
+            finally:
+                if not receipt.is_deleted:
+                    self._idle.append(receipt)
 
     async def _commit(self, receipt: _Receipt, operations: tuple[Op, ...]) -> None:
         version = await self._version_of(receipt)
@@ -100,6 +110,8 @@ class IdempotentCommits:
             except (SessionExpired, ClientClosed) as error:
                 raise type(error)(str(error), definite=is_definite and error.definite) from None
             except ApiError as error:
+                if error.op_index == 0 and is_definite and isinstance(error, NoNode):
+                    raise _ReceiptDeleted from None
                 if error.op_index == 0 and (is_definite or not isinstance(error, BadVersion)):
                     raise CoordError(f"{receipt.path}: another client wrote or deleted our receipt") from error
                 if error.op_index == 0:
@@ -155,5 +167,5 @@ class IdempotentCommits:
         await self._client.sync(receipt.path)
         stat = await self._client.exists(receipt.path)
         if stat is None:
-            raise SessionExpired(definite=True)
+            raise _ReceiptDeleted if self._client.session_id == receipt.session_id else SessionExpired(definite=True)
         return stat.version

@@ -22,6 +22,7 @@ import anyio
 
 from coord_client.connection import ANSWER_OFFSET, Request
 from coord_protocol.address import Address
+from coord_protocol.arguments import require_optional_seconds
 from coord_protocol.errors import LocalProtocolError, NoNode, NotLeader
 from coord_protocol.extensions import CheckLevel, Freshness, FreshnessRequest
 from coord_protocol.records import Stat
@@ -76,6 +77,7 @@ class Reads:
         """`full`: returns the path on the server. `max_age`: seconds, or None for any age."""
         if level not in get_args(Level):
             raise LocalProtocolError(f"{level!r} is not a read level: use one of {', '.join(get_args(Level))}")
+        require_optional_seconds(max_age=max_age)
         if max_age is not None and not max_age >= 0:
             raise LocalProtocolError(f"max_age is a number of seconds, not {max_age!r}")
         self._session = session

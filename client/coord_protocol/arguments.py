@@ -15,7 +15,18 @@ def wrong_type(name: str, value: object, expected: str) -> TypeError:
 
 
 def require_seconds(**durations: object) -> None:
-    """Raise `TypeError` unless each argument is a number or None."""
+    """Raise `TypeError` unless each argument is a number."""
     for name, value in durations.items():
-        if value is not None and not isinstance(value, int | float):
+        if not isinstance(value, int | float):
             raise wrong_type(name, value, "a number of seconds")
+
+
+def require_optional_seconds(**durations: object) -> None:
+    """Raise `TypeError` unless each argument is a number or None."""
+    require_seconds(**{name: value for name, value in durations.items() if value is not None})
+
+
+def require_type(name: str, value: object, *kinds: type, optional: bool = False) -> None:
+    """Raise `TypeError` unless the argument has one of these types, or is `optional` and None."""
+    if not isinstance(value, kinds) and not (optional and value is None):
+        raise wrong_type(name, value, " or ".join(kind.__name__ for kind in kinds))

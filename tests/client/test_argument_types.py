@@ -8,9 +8,12 @@ from typing import Any
 
 import pytest
 
+import coord_client.recipes
 from coord_client import connect
 from tests.client.keeper import Keeper
 from tests.client.opening import client_of
+
+recipes: Any = coord_client.recipes
 
 CALLS: dict[str, Callable[[Any], Awaitable[object]]] = {
     "data must be bytes, not str: use data.encode()": lambda client: client.put("/a", "text"),
@@ -24,6 +27,18 @@ CALLS: dict[str, Callable[[Any], Awaitable[object]]] = {
     "ttl must be a number of seconds, not timedelta": lambda client: client.lease(timedelta(1)).__aenter__(),
     "timeout must be a number of seconds, not str": lambda client: client.lock("/a", timeout="5").__aenter__(),
     "interval must be a number of seconds, not str": lambda client: client.once_per("/a", "5").__aenter__(),
+    "interval must be a number of seconds, not NoneType": lambda client: client.once_per("/a", None).__aenter__(),
+    "margin must be a number of seconds, not NoneType": lambda client: client.lock("/a", margin=None).__aenter__(),
+    "max_age must be a number of seconds, not str": lambda client: client.reads(max_age="5"),
+    "name must be str, not int": lambda client: client.lock("/a", name=7).__aenter__(),
+    "at_least must be int, not str": lambda client: client.sync(at_least="5"),
+    "size must be int, not str": lambda client: client.watch("/a", size="5").__aenter__(),
+    "permits must be int, not float": lambda client: recipes.Semaphore(client, "/a", 2.0),
+    "count must be int, not str": lambda client: recipes.DoubleBarrier(client, "/a", "2"),
+    "depth must be int, not str": lambda client: recipes.TreeCache(client, "/a", depth="2"),
+    "priority must be int, not str": lambda client: recipes.Queue(client, "/a").put(b"", "2"),
+    "default must be int or float, not str": lambda client: recipes.Counter(client, "/a", default="0"),
+    "ttl must be a number of seconds, not bytes": lambda client: recipes.Counter(client, "/a", ttl=b"5"),
 }
 
 
@@ -37,7 +52,17 @@ async def test_operation_names_the_wrong_argument(message: str) -> None:
         assert await client.exists("/a") is None
 
 
-@pytest.mark.parametrize(("name", "value"), [("hosts", ["a:1"]), ("auth", ("digest", "a:b")), ("session_timeout", "9")])
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("hosts", ["a:1"]),
+        ("auth", ("digest", "a:b")),
+        ("session_timeout", "9"),
+        ("drift", "0"),
+        ("name", 7),
+        ("max_request_bytes", "9"),
+    ],
+)
 async def test_connect_names_the_wrong_argument(name: str, value: object) -> None:
     options: dict[str, Any] = {"hosts": "a:1", name: value}
 
@@ -51,3 +76,17 @@ async def test_buffer_with_wide_items_is_sent_whole() -> None:
         await client.create("/a", data)
 
         assert (await client.get("/a")).data == bytes(data)
+
+
+async def test_recipes_name_a_wrong_timeout() -> None:
+    async with client_of(Keeper()) as client:
+        calls: list[Callable[[], Any]] = [
+            lambda: recipes.Barrier(client, "/a").wait("5"),
+            lambda: recipes.DoubleBarrier(client, "/a", 2, timeout="5"),
+            lambda: recipes.Semaphore(client, "/a", 2, timeout="5"),
+            lambda: recipes.Queue(client, "/a").get("5"),
+            lambda: recipes.LockingQueue(client, "/a").take(timeout="5").__aenter__(),
+        ]
+        for call in calls:
+            with pytest.raises(TypeError, match="timeout must be a number of seconds"):
+                await call()

@@ -159,3 +159,35 @@ async def test_recipes_need_no_permission_on_the_root(world: World) -> None:
     async with world.connect() as client:
         assert await client.get_children("/teams/ours") == ["new"]
         assert await world.recipes.Counter(client, "/visits").add(1) == (1, 0)
+
+
+async def test_deleted_receipt_is_replaced() -> None:
+    keeper = Keeper()
+    async with client_of(keeper) as client:
+        for _ in range(3):
+            await client.receipts.commit(ITEM)
+            (name,) = keeper.children(RECEIPTS)
+            await client.delete(f"{RECEIPTS}/{name}")
+
+    assert len(items(keeper)) == 3
+
+
+async def test_receipt_deleted_after_a_lost_reply_causes_one_error_and_no_repetition() -> None:
+    keeper = Keeper()
+
+    async def commit() -> None:
+        with pytest.raises(CoordError, match="deleted our receipt") as unknown:
+            await client.receipts.commit(ITEM)
+        assert not unknown.value.definite
+
+    async with client_of(keeper) as client, client_of(keeper) as other:
+        await client.receipts.commit(ITEM)
+        keeper.on_request, keeper.is_reachable = Once(Action.CUT_AFTER, OpCode.MULTI), False
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(commit)
+            await anyio.wait_all_tasks_blocked()
+            await other.delete(f"{RECEIPTS}/{keeper.children(RECEIPTS)[0]}")
+            keeper.is_reachable = True
+        await client.receipts.commit(ITEM)
+
+    assert len(items(keeper)) == 3

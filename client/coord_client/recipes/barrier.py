@@ -22,6 +22,7 @@ from coord_client.parents import create_in_containers
 from coord_client.recipes.recovery import persistently
 from coord_client.retry import until_answered
 from coord_client.transaction import Create
+from coord_protocol.arguments import require_optional_seconds
 from coord_protocol.errors import NoAuth, NodeExists, NoNode
 
 
@@ -63,6 +64,7 @@ class Barrier:
 
     async def wait(self, timeout: float | None = None) -> bool:
         """Wait until the barrier is removed. Return False after `timeout` seconds; 0: do not wait."""
+        require_optional_seconds(timeout=timeout)
         if timeout == 0:
             return await self._client.exists(self.path) is None
         with anyio.move_on_after(timeout):

@@ -18,6 +18,7 @@ from coord_client.parents import create_in_containers
 from coord_client.recipes.recovery import clean_up
 from coord_client.transaction import Check, Create
 from coord_client.watches import Change, WatchEvent
+from coord_protocol.arguments import require_type
 from coord_protocol.errors import ConnectionLost, NodeExists, NoNode, RequestTimeout
 from coord_protocol.paths import join
 
@@ -34,6 +35,7 @@ class ContenderNode:
         self, client: Client, parent: str, prefix: str, name: str, *, sequence: bool = True, needed: str | None = None
     ) -> None:
         self.path = join(parent, prefix)
+        require_type("name", name, str)
         self.name = name
         """Data of the znode: the name of this client, as other clients see it."""
         self.session_id = 0

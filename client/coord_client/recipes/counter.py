@@ -31,6 +31,7 @@ from coord_client.client import Client
 from coord_client.recipes.contenders import ContenderNode
 from coord_client.retry import until_answered
 from coord_client.transaction import Delete, Op, Set
+from coord_protocol.arguments import require_optional_seconds, require_type
 from coord_protocol.errors import BadVersion, LocalProtocolError, MarshallingError, NodeExists, NoNode
 
 Number = TypeVar("Number", int, float)
@@ -61,6 +62,8 @@ class Counter(Generic[Number]):
     ) -> None: ...
 
     def __init__(self, client: Client, path: str, *, default: int | float = 0, ttl: float | None = None) -> None:
+        require_type("default", default, int, float)
+        require_optional_seconds(ttl=ttl)
         self._kind: type[Number] = type(default)  # type: ignore[assignment]  # the overloads ensure it
         self.path = path
         self.default: Number = self._kind(default)

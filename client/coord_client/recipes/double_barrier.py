@@ -37,6 +37,7 @@ from coord_client.recipes.holding import SingleEntry
 from coord_client.recipes.recovery import clean_up, persistently
 from coord_client.transaction import Create, Delete, Op
 from coord_client.validity import ValidityScope
+from coord_protocol.arguments import require_optional_seconds, require_type
 from coord_protocol.errors import (
     ConnectionLost,
     LockLost,
@@ -58,6 +59,8 @@ class DoubleBarrier:
     def __init__(
         self, client: Client, path: str, count: int, *, name: str | None = None, timeout: float | None = None
     ) -> None:
+        require_type("count", count, int)
+        require_optional_seconds(timeout=timeout)
         self.path = path
         self.count = count
         self.name = name if name is not None else client.name or ""

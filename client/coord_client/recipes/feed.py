@@ -5,6 +5,7 @@ from contextlib import asynccontextmanager
 from typing import Generic, TypeVar
 
 from coord_client.signals import Mailbox
+from coord_protocol.arguments import require_type
 from coord_protocol.errors import WatchOverflow
 
 T = TypeVar("T")
@@ -34,6 +35,7 @@ class Feed(Generic[T]):
     async def open(self, first: Iterable[T], size: int = 1) -> AsyncIterator[Mailbox[T]]:
         """Open a reader. It receives `first`, then all new items; up to `size` of these may be queued."""
         beginning = list(first)
+        require_type("size", size, int)
         box: Mailbox[T] = Mailbox(size + len(beginning) if self._keeps_all else 1)
         for item in beginning:
             box.put_over_oldest(item)

@@ -22,6 +22,7 @@ from coord_client.client import Client
 from coord_client.recipes.contenders import ContenderNode
 from coord_client.transaction import Check
 from coord_client.validity import ValidityScope
+from coord_protocol.arguments import require_seconds
 from coord_protocol.errors import LocalProtocolError, LockLost
 
 # A ping is sent every third of the session timeout, so a healthy session is confirmed for more than 0.6 of the timeout.
@@ -105,6 +106,7 @@ async def holding(
 
     `margin`: seconds before the right ends at which the body is cancelled. Raises the errors of `win`, and `LockLost`.
     """
+    require_seconds(margin=margin)
     if not 0 <= margin <= LONGEST_MARGIN * client.session.timeout:
         longest = LONGEST_MARGIN * client.session.timeout
         raise LocalProtocolError(f"a margin of {margin:g} s: with this session it can be from 0 to {longest:g} s")

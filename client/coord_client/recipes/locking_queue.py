@@ -42,6 +42,7 @@ from coord_client.retry import until_answered
 from coord_client.transaction import Create, Delete, Op
 from coord_client.validity import ValidityScope
 from coord_client.watches import Change
+from coord_protocol.arguments import require_optional_seconds
 from coord_protocol.errors import (
     ApiError,
     ClientClosed,
@@ -193,6 +194,7 @@ class LockingQueue:
         hold nothing then. On exit, raises `LockLost` if we no longer hold the item.
         """
         body = TaskBody.of_right()
+        require_optional_seconds(timeout=timeout)
         search = _Search()
         lost = None
         try:

@@ -26,7 +26,8 @@ in the next period. The lock of a dead worker stays until its session expires. M
 Long jobs: calls during a run get None. With `wait`, the next run starts when the long one has ended.
 Lost replies: a worker recognizes its own claim by a random id.
 Clock of the leader: a step forward shortens one period. After a step back, the current period ends at most one
-interval after the next call. The election of a leader with a different clock is such a step.
+interval after the next call. The election of a leader with a different clock is such a step: if the servers'
+clocks differ by d seconds, two runs can be d seconds closer than stated above. They still do not overlap.
 
 Znodes: the data of `path` is the last claim, as JSON. Workers write `path/clock` to get the time, and lock `path/lock`.
 """

@@ -34,6 +34,7 @@ from coord_client.client import Client
 from coord_client.recipes.recovery import children_and_watch, persistently
 from coord_client.retry import until_answered
 from coord_client.transaction import Create, Delete
+from coord_protocol.arguments import require_optional_seconds, require_type
 from coord_protocol.errors import BadArguments, NoNode
 from coord_protocol.paths import join, parent_of, validate_path
 
@@ -48,6 +49,7 @@ def entry_prefix(priority: int) -> str:
     >>> entry_prefix(7)
     'entry-007-'
     """
+    require_type("priority", priority, int)
     if not 0 <= priority <= LAST_PRIORITY:
         raise BadArguments(detail=f"a priority is a number from 0 to {LAST_PRIORITY}, not {priority}")
     return f"entry-{priority:03d}-"
@@ -83,6 +85,7 @@ class Queue:
 
     async def get(self, timeout: float | None = None) -> bytes | None:
         """Take the first item; wait if the queue is empty. Return None after `timeout` seconds; 0: do not wait."""
+        require_optional_seconds(timeout=timeout)
         deadline = float("inf") if timeout is None else anyio.current_time() + timeout
         names = await self._entries() if timeout == 0 else []
         while True:

@@ -35,7 +35,7 @@ import anyio
 from coord_client.client import Client
 from coord_client.recipes.contenders import ContenderNode
 from coord_client.transaction import Delete
-from coord_protocol.arguments import require_seconds
+from coord_protocol.arguments import require_optional_seconds
 from coord_protocol.errors import ApiError, LockTimeout, NoNode
 from coord_protocol.paths import join, split
 
@@ -112,7 +112,7 @@ class ContenderQueue:
 
         `timeout`: seconds; 0: do not wait; None: no limit. Raises `LockTimeout`.
         """
-        require_seconds(timeout=timeout)
+        require_optional_seconds(timeout=timeout)
         is_won = False
         with anyio.move_on_after(timeout) if timeout else nullcontext():
             is_won = await self.wait_for_turn(claim, is_patient=timeout != 0)

@@ -30,6 +30,7 @@ from coord_client.recipes.contenders import ContenderNode
 from coord_client.recipes.holding import Held, SingleEntry, holding
 from coord_client.recipes.queueing import LOCK_RULES, Contender, ContenderQueue, look_at
 from coord_client.transaction import Create, Delete
+from coord_protocol.arguments import require_optional_seconds, require_type
 from coord_protocol.errors import (
     BadVersion,
     ConnectionLost,
@@ -58,6 +59,8 @@ class Semaphore:
         timeout: float | None = None,
         margin: float = 0.0,
     ) -> None:
+        require_type("permits", permits, int)
+        require_optional_seconds(timeout=timeout)
         if permits < 1:
             raise LocalProtocolError(f"{path}: a semaphore with {permits} permits; it needs at least 1")
         self.path = path

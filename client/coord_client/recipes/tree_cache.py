@@ -45,6 +45,7 @@ from coord_client.recipes.subtree import ChangeKind, Subtree, TreeChange
 from coord_client.session import SessionState
 from coord_client.signals import Event, Mailbox, new_event
 from coord_client.watches import DEFAULT_STREAM_SIZE
+from coord_protocol.arguments import require_type
 from coord_protocol.errors import (
     ClientClosed,
     CoordError,
@@ -76,6 +77,7 @@ class TreeCache:
         depth: int | None = None,
         on_change: Callable[[TreeChange], None] | None = None,
     ) -> None:
+        require_type("depth", depth, int, optional=True)
         self.path = path
         self.depth = depth
         self._client = client
