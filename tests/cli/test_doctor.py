@@ -1,5 +1,6 @@
 """`coord doctor`: its findings for healthy and unhealthy servers, configurations and machines."""
 
+import subprocess
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -106,6 +107,28 @@ def test_certificate_for_members_is_checked(tmp_path: Path) -> None:
 
     assert (found.check, found.verdict) == ("peer_tls", Verdict.BAD)
     assert "other members refuse it" in found.says
+
+
+@pytest.mark.parametrize(
+    ("usage", "is_trusted", "verdict", "words"),
+    [
+        ("serverAuth,clientAuth", True, Verdict.OK, "good for"),
+        ("serverAuth", True, Verdict.BAD, "certificate purpose"),
+        ("serverAuth,clientAuth", False, Verdict.BAD, "verify failed"),
+    ],
+)
+def test_certificate_for_members_must_work_in_both_directions(
+    tmp_path: Path, usage: str, is_trusted: bool, verdict: Verdict, words: str
+) -> None:
+    cert, key = tmp_path / "cert", tmp_path / "key"
+    request = f"openssl req -x509 -newkey ed25519 -nodes -subj /CN=member -addext extendedKeyUsage={usage}"
+    subprocess.run([*request.split(), "-out", cert, "-keyout", key], check=True)
+    ca = cert if is_trusted else Authority(tmp_path).pem
+
+    *_, found = configuration(tmp_path, f"[peer_tls]\nca = '{ca}'\ncert = '{cert}'\nkey = '{key}'")
+
+    assert (found.check, found.verdict) == ("peer_tls", verdict)
+    assert words in found.says
 
 
 def test_invalid_private_key_is_reported(tmp_path: Path) -> None:

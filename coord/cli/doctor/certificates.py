@@ -32,6 +32,14 @@ def check_certificates(settings: TlsSettings | PeerTls, table: str) -> Iterator[
     except ssl.SSLError as error:
         yield bad(table, f"{settings.cert}: {users} refuse it: {error}", "renew it; a server that runs takes it up")
         return
+    if isinstance(settings, PeerTls):
+        try:
+            _, accepted = _shake_hands(context_of(settings, table, ssl.PROTOCOL_TLS_CLIENT), server)
+            accepted.do_handshake()
+        except ssl.SSLError as error:
+            remedy = "use a certificate of that CA, with both serverAuth and clientAuth if it has an extendedKeyUsage"
+            yield bad(table, f"{settings.cert}: members that trust {settings.ca} refuse it: {error}", remedy)
+            return
     if days < DAYS_TO_RENEW:
         yield warn(table, f"{settings.cert} expires in {days:.0f} days", "renew it; a server that runs takes it up")
     else:
@@ -45,12 +53,19 @@ def _end_of(settings: TlsSettings | PeerTls, server: ssl.SSLContext) -> int:
     client.check_hostname = False  # only clients know under which name they reach the server
     client.load_verify_locations(settings.cert)
     client.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    dialled, _ = _shake_hands(client, server)
+    certificate = dialled.getpeercert()
+    assert certificate is not None, "a client's handshake is over when it has checked the server's certificate"
+    return ssl.cert_time_to_seconds(str(certificate["notAfter"]))
+
+
+def _shake_hands(client: ssl.SSLContext, server: ssl.SSLContext) -> tuple[ssl.SSLObject, ssl.SSLObject]:
+    """Return both ends of a connection in memory. The client has checked the server's certificate; the server checks
+    the client's in its next `do_handshake`."""
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     theirs = client.wrap_bio(to_client, to_server)
     ours = server.wrap_bio(to_server, to_client, server_side=True)
     for end in (theirs, ours, theirs):
         with suppress(ssl.SSLWantReadError):
             end.do_handshake()
-    certificate = theirs.getpeercert()
-    assert certificate is not None, "a client's handshake is over when it has checked the server's certificate"
-    return ssl.cert_time_to_seconds(str(certificate["notAfter"]))
+    return theirs, ours
