@@ -175,6 +175,9 @@ class MemberStatus:
     level: int | None = None
     """Highest feature level that the member supports; None if unknown."""
 
+    link_problem: str = ""
+    """Reason why the server has no link to the member; "" if it has one, or knows no reason."""
+
     match_index: int | None = None
     """Last index up to which the member's log is durable and equal to the leader's."""
 

@@ -44,7 +44,7 @@ T = TypeVar("T")
 class Why(Enum):
     """Why the whole state was saved."""
 
-    FIRST = "there was none"
+    FIRST = "the first backup"
     ASKED = "as asked"
     CUT = "the server's log does not reach back to the last one"
     OUTGROWN = "what was added since the last whole one had become larger than that"

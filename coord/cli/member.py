@@ -62,10 +62,20 @@ def list_members(cluster: ClusterOptions, *, as_json: bool) -> None:
         click.echo(encode_json({"leader": leader, "members": status.members, "change": status.change}))
         return
     print_table(_table(status, leader))
+    print_lines(_link_problems(status).values())
     if status.change.doing:
         print_lines([f"under way: {status.change.doing}"])
     elif status.change.failure:
         print_lines([f"the last change was given up: {status.change.failure}"])
+
+
+def _link_problems(status: ServerStatus) -> dict[int, str]:
+    """Return a line for each member that the server cannot reach."""
+    return {
+        number: f"member {status.member} has no link to member {number} at {known.peer}: {known.link_problem}"
+        for number, known in status.members.items()
+        if known.link_problem
+    }
 
 
 def _table(status: ServerStatus, leader: int | None) -> Table:
@@ -198,8 +208,13 @@ def _change(
 
 async def _wait(client: Client) -> None:
     """Show the progress of the change until it is done. Raises `Failure` if it is given up."""
+    reported: set[str] = set()
     with Console(stderr=True).status("") as shown:
         while (status := await client.status()).change.doing:
+            for number, line in _link_problems(status).items():
+                if status.members[number].part is Part.LEARNER and line not in reported:
+                    reported.add(line)
+                    shown.console.print(Text(printable(f"waiting: {line}")), soft_wrap=True)
             matches = [known.match_index or 0 for known in status.members.values() if known.part is Part.LEARNER]
             so_far = f", {min(matches):,} of {status.commit_index:,} entries" if matches and any(matches) else ""
             shown.update(Text(printable(f"{status.change.doing}{so_far} …")))

@@ -1,9 +1,10 @@
 """Configuration of a replica. All durations are in seconds."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 from coord.raft.config import Config as RaftConfig
+from coord.raft.types import MemberId
 from coord.replica.snapshots.disk_work import PIECE_BYTES
 from coord.tree.levels import LEVEL
 from coord.tree.watches import MAX_WATCH_BYTES
@@ -94,6 +95,9 @@ class ReplicaConfig:
 
     change_patience: float = 60.0
     """Seconds without progress after which a new member that is to become a voter is given up."""
+
+    link_problem: Callable[[MemberId], str] = lambda member: ""
+    """Function that returns why there is no link to a member, or "". Only for messages: no decision depends on it."""
 
     compare_interval: float = 300.0
     """Seconds between two comparisons of the members' states (`coord.replica.comparison`)."""

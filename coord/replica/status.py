@@ -130,6 +130,7 @@ def _member(replica: "Replica", member: MemberId) -> MemberStatus:
         peer=info.address or announced.peer,
         part=Part.VOTER if member in configuration.voters else part,
         level=replica.machine.levels.announced.get(member),
+        link_problem=replica.config.link_problem(member),
     )
     if not isinstance(raft.role, Leader):
         return status

@@ -156,8 +156,9 @@ class _Server:
         clock = MonotonicClock()
         operators = None if listeners.operators is None else listeners.operators.address
         self._stored_starts = StoredStarts(store.stored.batches)
+        config = settings.replica_config(store.incarnation, store.directory_id, users, operators)
         self._replica = Replica(
-            settings.replica_config(store.incarnation, store.directory_id, users, operators),
+            replace(config, link_problem=lambda member: self._links.problem_with(member)),  # noqa: PLW0108 - set below
             store.stored,
             store.incarnation,
             clock.now(),
@@ -172,7 +173,7 @@ class _Server:
         self._hub: SocketHub = SocketHub(settings.limits, Words(self._monitor, settings.answered_words), certificates)
         self._disk = Disk(store, self._hub.post, self._fail, self._replica.log_writes)
         join = "" if settings.join is None else str(settings.join)
-        self._links = Links(
+        self._links: Links = Links(
             self._handshake_state,
             self._hub,
             join,
@@ -230,7 +231,7 @@ class _Server:
             if listeners.http is not None:
                 from coord.admin.http import HttpServer  # noqa: PLC0415 - takes 0.3 MB
 
-                log.info("answers HTTP on http://%s/commands", address_of(listeners.http))
+                log.info("answers HTTP on http://%s: /metrics, /health/ready, /commands", address_of(listeners.http))
                 nursery.start_soon(HttpServer(self._monitor).run, SparingListener(listeners.http))
             await until(settings.client)
             self._hub.stop_listening(listeners.clients)

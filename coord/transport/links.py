@@ -45,6 +45,7 @@ from coord.transport.handshake import (
 from coord.transport.streams import causes, detach, follow, host_of, reason
 from coord_protocol.address import Address
 from coord_protocol.errors import LocalProtocolError
+from coord_protocol.printable import printable
 
 log = logging.getLogger("coord.transport")
 
@@ -71,6 +72,8 @@ TURN_SECONDS = 1.0
 FAREWELL_SECONDS = 1.0
 
 NO_DESCRIPTORS_PAUSE = 0.1
+
+MAX_PROBLEM_LENGTH = 400  # characters; the text may come from a server that is not authenticated
 
 
 class LinkHub(Protocol):
@@ -137,7 +140,7 @@ class Links:
         self._hub = hub
         self._join = join
         self._links: dict[MemberId, _Link] = {}
-        self._dialled: set[MemberId] = set()
+        self._dialled: dict[MemberId, _Attempts] = {}
         """Members that have a dialling task."""
         self._changed = trio.Event()
         self._pending: dict[trio.CancelScope, str] = {}
@@ -156,13 +159,20 @@ class Links:
         """Update the links after a change of the newest configuration in the log."""
         self._changed.set()
 
+    def problem_with(self, member: MemberId) -> str:
+        """Return why the last attempt to dial `member` failed; "" if there is a link, or no attempt has failed."""
+        if member in self._links or member not in self._dialled:
+            return ""
+        trouble = self._dialled[member].troubles.get(self._addresses().get(member, ""), "")
+        return printable(trouble)[:MAX_PROBLEM_LENGTH]
+
     # -- changes of members
 
     async def _keep_up(self, nursery: trio.Nursery) -> NoReturn:
         while True:
             self._changed = trio.Event()
-            for peer in sorted(self._addresses().keys() - self._dialled):
-                self._dialled.add(peer)
+            for peer in sorted(self._addresses().keys() - self._dialled.keys()):
+                self._dialled[peer] = _Attempts(f"member {peer}")
                 nursery.start_soon(self._keep_dialling, peer)
             if self._strangers():
                 nursery.start_soon(self._take_leave)
@@ -276,9 +286,10 @@ class Links:
 
     async def _keep_dialling(self, peer: MemberId) -> None:
         """Keep a link to `peer` for as long as it is a member."""
-        attempts = _Attempts(f"member {peer}")
+        attempts = self._dialled[peer]
         while (address := self._addresses().get(peer)) is not None:
             if peer in self._links:
+                attempts.troubles.clear()
                 await self._links[peer].gone.wait()
                 continue
             if peer < self._me:
@@ -286,7 +297,7 @@ class Links:
             if peer not in self._links:
                 choices = [address, self._given.get(peer, address)]
                 await self._attempt(peer, choices[attempts.failures % 2], attempts)
-        self._dialled.discard(peer)
+        del self._dialled[peer]
 
     async def _keep_joining(self) -> None:
         """Dial the `join` address until this member's own log contains it as a member."""
@@ -315,6 +326,7 @@ class Links:
             trouble = reason(error)
             if all(isinstance(cause, ConnectionRefusedError) for cause in causes(error)):
                 limit = MAX_PAUSE_REFUSED
+                trouble = "Connection refused; check that it runs and that this is its peer address"
         is_linked = bool(self._links) if peer == ANY_MEMBER else peer in self._links
         if trouble and trouble != attempts.troubles.get(address) and not is_linked:
             log.log(level, "no link to %s at %s: %s", attempts.target, address, trouble)

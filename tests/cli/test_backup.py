@@ -32,7 +32,7 @@ def test_backup_reports_what_it_saved_and_verifies_it(coord_address: str, tmp_pa
     sound = shell.ask("verify", directory).text
 
     assert first.text.startswith("saved all")
-    assert "(there was none)" in first.text
+    assert "(the first backup)" in first.text
     assert second["saved"] == "new"
     assert len(second["files"]) == 2
     assert "(as asked)" in full.text

@@ -1,5 +1,6 @@
 """`coord member`: changes of the members while the cluster serves."""
 
+import re
 from pathlib import Path
 
 import pytest
@@ -7,6 +8,7 @@ import trio
 
 from coord.local.cluster import LocalCluster, running
 from tests.cli.commands import Ended, Shell
+from tests.e2e.clusters import until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(180)]
 
@@ -87,6 +89,20 @@ async def test_change_with_wrong_address_is_given_up(tmp_path: Path) -> None:
         while "one change at a time" in given_up.stderr:
             given_up = await run(cluster, "add", "9", "127.0.0.1:1")
         assert given_up.code == 1
-        assert "given up: member 9 did not answer at 127.0.0.1:1 within 3 s" in given_up.stderr
-        assert "given up: member 9" in (await run(cluster, "list")).text
+        assert "given up: no link to member 9 at 127.0.0.1:1 within 3 s: Connection refused" in given_up.stderr
+        assert "given up: no link to member 9" in (await run(cluster, "list")).text
         assert await members(cluster) == dict.fromkeys("123", "voter")
+
+
+async def test_addition_names_the_reason_for_a_refused_link(tmp_path: Path) -> None:
+    async with running(tmp_path, options=("--change-patience", "3")) as cluster:
+        fourth = await cluster.add()
+        cluster.environments[fourth] = {"COORD_PEER_SECRET": "the secret of another cluster, by mistake"}
+        await cluster.start_soon(fourth)
+        await until(lambda: "serves clients" in cluster.log(fourth).read_text())
+
+        added = await run(cluster, "add", "4", cluster.peer_address(fourth))
+
+        assert added.code == 1
+        assert re.search("^waiting: .* no link to member 4 .* no secret in common", added.stderr, re.MULTILINE)
+        assert re.search("given up: no link to member 4 .* no secret in common", added.stderr)

@@ -200,9 +200,10 @@ def _check_members(statuses: Sequence[ServerStatus]) -> Iterator[Finding]:
     leader = next((status for status in statuses if status.role is Role.LEADER), None)
     for number, member in leader.members.items() if leader is not None else ():
         if member.silent_ms is not None and member.silent_ms > SILENT_MS:
+            reason = f": {member.link_problem}" if member.link_problem else ""
             yield bad(
                 f"member {number}",
-                f"the leader has not heard from it for {member.silent_ms / 1000:.1f} s",
+                f"the leader has not heard from it for {member.silent_ms / 1000:.1f} s{reason}",
                 "start it, or see whether its peer address can be reached from the leader",
             )
 

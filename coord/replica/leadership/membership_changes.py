@@ -66,6 +66,7 @@ class MembershipChanges:
 
     def __init__(self, config: ReplicaConfig, raft: Raft, machine: Machine, snapshots: SnapshotWriter) -> None:
         self._patience = config.change_patience
+        self._link_problem = config.link_problem
         self._pause = config.raft.heartbeat_interval
         self._raft = raft
         self._machine = machine
@@ -209,8 +210,10 @@ class MembershipChanges:
         peer = role.progress[member]
         info = self._raft.configuration.info_of(member)
         waited = f"within {now - newcomer.since:.0f} s"
+        address = info.address if info is not None and info.address else "an unknown address"
+        if problem := self._link_problem(member):
+            return f"no link to member {member} at {address} {waited}: {problem}"
         if not peer.acked_round:
-            address = info.address if info is not None and info.address else "an unknown address"
             return (
                 f"member {member} did not answer at {address} {waited}: check the address, and that it runs there as"
                 f" `coord serve --id {member} --join …` with an empty data directory"
