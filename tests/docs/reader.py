@@ -66,3 +66,17 @@ def run(command: Sequence[str], environment: Environment, directory: Path, patie
             code = process.wait()
         output.seek(0)
         return code, output.read()
+
+
+def blocks(page: str, section: str) -> list[tuple[str, str]]:
+    """The section's shell blocks, each with the bold title before it."""
+    found = re.search(rf"^## {section}\n(.*?)(?:^## |\Z)", (ROOT / page).read_text(), re.MULTILINE | re.DOTALL)
+    assert found is not None
+    return re.findall(r"(?:\*\*(\w[\w ]*)\.\*\*(?:(?!```).)*)?```sh\n(.*?)```", found[1], re.DOTALL)
+
+
+def run_script(script: str, environment: Environment, directory: Path, patience: int = 120) -> None:
+    """Run a script that ends at the first command that fails."""
+    stop = "set -eo pipefail; trap 'echo \"failed: $BASH_COMMAND\"' ERR\n"
+    code, output = run(["bash", "-c", stop + script], environment, directory, patience)
+    assert code == 0, output[-4000:]

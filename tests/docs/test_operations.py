@@ -3,19 +3,17 @@
 They run once, because the members would remember the changes of the first run in the second.
 """
 
-import re
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
-from tests.docs.reader import MARKDOWN, ROOT, Environment, examples_in, installations, run
+from tests.docs.reader import MARKDOWN, ROOT, Environment, blocks, examples_in, installations, run_script
 from tests.moving.writing import OPEN, SnapshotFile, log_file
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(240)]
 
 PAGE = "coord/README.md"
-PATIENCE = 120  # seconds for a whole script
 
 # Checks to run after each part. A failed command ends the script.
 CHECKS = {
@@ -30,7 +28,7 @@ coord get /kept --servers 127.0.0.1:6004 | grep -qx before
     "Replace": """
 coord member list --json > members
 grep -q '"5": {[^}]*"part": "voter"' members
-! grep -q '"[24]": {' members
+if grep -q '"[24]": {' members; then false; fi
 grep -q '"leader": 3' members
 """,
     "Back up": """
@@ -50,23 +48,9 @@ until [ "$(coord get /kept --servers 127.0.0.1:6021)" = before ]; do sleep 0.1; 
 BEFORE = {"Recover": "for server in $(jobs -p); do kill -9 $server; done; wait || true\n"}
 
 
-def blocks(section: str) -> list[tuple[str, str]]:
-    """The section's shell blocks, each with the bold title before it."""
-    found = re.search(rf"^## {section}\n(.*?)(?:^## |\Z)", (ROOT / PAGE).read_text(), re.MULTILINE | re.DOTALL)
-    assert found is not None
-    return re.findall(r"(?:\*\*(\w[\w ]*)\.\*\*(?:(?!```).)*)?```sh\n(.*?)```", found[1], re.DOTALL)
-
-
-def run_script(script: str, environment: Environment, directory: Path) -> None:
-    """Run a script that ends at the first command that fails."""
-    stop = "set -eo pipefail; trap 'echo \"failed: $BASH_COMMAND\"' ERR\n"
-    code, output = run(["bash", "-c", stop + script], environment, directory, PATIENCE)
-    assert code == 0, f"{PAGE}:\n{output[-4000:]}"
-
-
 def test_cluster_of_three_machines(install: Callable[[str], Environment], network: str, tmp_path: Path) -> None:
     """Each machine is a loopback address."""
-    (_, once), (_, each) = blocks("A cluster of three")
+    (_, once), (_, each) = blocks(PAGE, "A cluster of three")
     (command,) = installations(PAGE)
     starts = [
         each.replace("n=1", f"n={machine}").replace("/var/lib/coord", f"data{machine}").rstrip() + " &\n"
@@ -79,7 +63,7 @@ def test_cluster_of_three_machines(install: Callable[[str], Environment], networ
 
 
 def test_operations(install: Callable[[str], Environment], network: str, tmp_path: Path) -> None:
-    found = blocks("Operations")
+    found = blocks(PAGE, "Operations")
     assert [title for title, _ in found] == list(CHECKS)
     assert all(text.count("\n") <= 10 for _, text in found), "ten lines each"
     script = "".join(f"{BEFORE.get(title, '')}{text}{CHECKS[title]}" for title, text in found)
@@ -88,7 +72,7 @@ def test_operations(install: Callable[[str], Environment], network: str, tmp_pat
 
 
 def test_import_from_zookeeper(install: Callable[[str], Environment], network: str, tmp_path: Path) -> None:
-    ((_, command),) = blocks("Moving from ZooKeeper")
+    ((_, command),) = blocks(PAGE, "Moving from ZooKeeper")
     snapshot = SnapshotFile(acls={1: OPEN}).znode("/", acl=1).znode("/kept", b"before", acl=1)
     data = tmp_path / "zookeeper" / "version-2"
     data.mkdir(parents=True)
@@ -103,7 +87,8 @@ def test_import_from_zookeeper(install: Callable[[str], Environment], network: s
 def test_no_other_shell_block_is_left_out() -> None:
     """Commands with `uv run` are for developers: the gate, what the gate runs in parts, and what takes minutes."""
     sections = ("A cluster of three", "Operations", "Moving from ZooKeeper")
-    tested = {text for section in sections for _, text in blocks(section)}
+    tested = {text for section in sections for _, text in blocks(PAGE, section)}
+    tested |= {example.text for example in examples_in("coord/PRODUCTION.md")}  # see `test_production.py`
     left_out = [
         f"{page.relative_to(ROOT)}:{example.line}"
         for page in MARKDOWN
