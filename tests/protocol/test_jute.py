@@ -33,6 +33,13 @@ from coord_protocol.requests import (
 )
 from tests.protocol.strategies import ALL_RECORDS, records_of
 
+OPTIONAL_LAST = {
+    "ConnectRequest": "read_only",
+    "ConnectResponse": "read_only",
+    "ChangeMembersRequest": "needs_hand_over",
+}
+"""Records whose last field may be missing, with the name of that field."""
+
 
 @given(st.data(), st.sampled_from(ALL_RECORDS), st.binary(max_size=9))
 def test_records_decode_to_what_was_encoded(data: st.DataObject, record: type[Record], before: bytes) -> None:
@@ -51,7 +58,7 @@ def test_records_decode_to_what_was_encoded(data: st.DataObject, record: type[Re
 def test_bytes_after_a_record_are_ignored(data: st.DataObject, record: type[Record]) -> None:
     """ZooKeeper ignores them, too (measured). Records whose last byte is optional are an exception."""
     sent = data.draw(records_of(record))
-    if type(sent).__name__ in ("ConnectRequest", "ConnectResponse", "ChangeMembersRequest"):
+    if type(sent).__name__ in OPTIONAL_LAST:
         return
 
     assert record.decode(sent.encode() + b"more") == sent
@@ -66,10 +73,10 @@ def test_any_bytes_decode_or_raise_marshalling_error(record: type[Record], frame
 
 @given(st.data(), st.sampled_from(ALL_RECORDS))
 def test_truncated_record_is_refused(data: st.DataObject, record: type[Record]) -> None:
-    """A truncated record does not decode, except before the optional last byte of a handshake."""
+    """A truncated record does not decode, except before an optional last byte."""
     sent = data.draw(records_of(record))
     body = sent.encode()
-    if record.__name__ in {"ConnectRequest", "ConnectResponse"} and sent.read_only is not None:
+    if record.__name__ in OPTIONAL_LAST and getattr(sent, OPTIONAL_LAST[record.__name__]) is not None:
         body = body[:-1]
 
     for cut in range(len(body)):
