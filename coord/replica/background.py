@@ -98,7 +98,7 @@ class Background:
                 deadline = min(deadline, proposer.next_deadline(now))
         if is_chained:
             deadline = min(deadline, self.chained.next_deadline())
-        has_no_pause = comparison.is_freezing or is_chained
+        has_no_pause = comparison.is_freezing or self.chained.has_subtrees
         self._rests_until = now if has_no_pause else now + PAUSE
         self.next_deadline = max(deadline, self._rests_until)
         self.due_at = now if has_no_pause else min(self.next_deadline, now + LONG_PAUSE)
@@ -121,6 +121,8 @@ class Background:
                 log_comparison.on_hash(sender, message)
             case InChain(content):
                 self.chained.on_message(sender, content, now)
+                if self.chained.is_active and not self.chained.has_subtrees:
+                    self._wake()
             case Contributions():
                 self.exchange.on_message(sender, message)
                 self._wake()

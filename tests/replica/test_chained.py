@@ -244,3 +244,19 @@ def test_long_transactions_are_refused() -> None:
     one = (OpCode.SET_DATA, SetDataRequest("/c", b"", -1))
     assert client.ask(OpCode.MULTI, encode_multi_request([one] * 1000))[0] == Code.OK
     assert client.ask(OpCode.MULTI, encode_multi_request([one] * 1001))[0] == Code.BAD_ARGUMENTS
+
+
+def test_chain_without_subtrees_has_no_work_in_each_turn_and_can_be_used_again() -> None:
+    world = chained_world()
+    client = joined(world, 1)
+    assert client.ask(OpCode.DELETE, DeleteRequest(POLICY, -1))[0] == Code.OK
+    chain = world.leader.machine.chain
+    for _ in range(3000):  # not `pass_time`, which runs the background tasks without their pauses
+        world.now += 0.001
+        world.take_turns(1)
+        assert all(replica.background.due_at > world.now for replica in world.replicas.values())
+    assert world.leader.machine.chain == chain
+
+    assert client.ask(OpCode.CREATE, CreateRequest(POLICY, b"kind=chain", OPEN, 0))[0] == Code.OK
+    assert client.ask(OpCode.CREATE, CreateRequest("/c/a", b"a", OPEN, 0))[0] == Code.OK
+    assert read(joined(world, 2), "/c/a") == b"a"

@@ -91,8 +91,12 @@ class Chained:
     @property
     def is_active(self) -> bool:
         """Whether the cluster has chained subtrees, or a chain from before."""
+        return self._machine.chain.version > 0 or self.has_subtrees
+
+    @property
+    def has_subtrees(self) -> bool:
         policies = self._machine.tree.policies
-        return (policies is not None and bool(policies.chained)) or self._machine.chain.version > 0
+        return policies is not None and bool(policies.chained)
 
     def _is_chained(self, path: str) -> bool:
         policies = self._machine.tree.policies
