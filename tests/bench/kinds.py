@@ -58,8 +58,10 @@ class ZooKeeper:
     name = "ZooKeeper 3.8"
     speaks_zookeeper = True
 
-    def __init__(self, heap: str = "1g") -> None:
+    def __init__(self, heap: str = "1g", **settings: str) -> None:
+        """`settings`: more lines of `zoo.cfg`."""
         self._heap = heap
+        self._settings = settings
 
     def check_installed(self) -> None:
         require("java", "a Java runtime", "default-jre-headless")
@@ -77,6 +79,7 @@ class ZooKeeper:
             "maxClientCnxns": "0",
             "admin.enableServer": "false",
             "4lw.commands.whitelist": "srvr",
+            **self._settings,
         }
         for peer, ports in enumerate(zip(layout.peer_ports, layout.other_ports, strict=True), 1):
             settings[f"server.{peer}"] = f"{LOOPBACK}:{ports[0]}:{ports[1]}"
