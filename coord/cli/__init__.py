@@ -1,7 +1,5 @@
 """The command line. Each command is a module that is imported when it is called, which keeps `coord --help` fast."""
 
-import atexit
-import gc
 import os
 import sys
 from collections.abc import Sequence
@@ -80,8 +78,6 @@ class LazyGroup(click.Group):
 
     def main(self, args: Sequence[str] | None = None, *others: Any, **options: Any) -> Any:
         """Run a command, or answer a shell's completion request (click's own completion scripts do not quote names)."""
-        if args is None:  # the process ends with the command
-            atexit.register(gc.freeze)  # the last garbage collections take a sixth of the time of `coord get`
         shell = os.environ.get("_COORD_COMPLETE")
         if shell is None:
             return super().main(args, *others, **options)
@@ -95,12 +91,9 @@ class LazyGroup(click.Group):
         if cmd_name not in COMMANDS:
             return None
         module, name, _ = COMMANDS[cmd_name]
-        if cmd_name == "serve":  # memory matters more than time here: collection saves 0.3 MB
+        if cmd_name == "serve":
             _import_shutil_without_compression()
-        else:
-            gc.disable()  # collection takes a sixth of the import time
         command = getattr(import_module(module), name)
-        gc.enable()
         assert isinstance(command, click.Command)
         return command
 
