@@ -53,6 +53,9 @@ class Data(Protocol):
         ...
 
 
+_SERVING: Final = Phase.SERVING  # for each read: an attribute of an enum is slow
+
+
 class ChainMember:
     """The caller stores what `take_unsaved` returns and reports it with `saved`, then applies what `take_committed`
     returns, then calls the functions from `take_answered`, and sends the messages from `finish_turn`."""
@@ -118,7 +121,7 @@ class ChainMember:
 
     def may_serve(self, now: float) -> bool:
         """Return whether reads may be answered."""
-        return self.phase is Phase.SERVING and now < self.lease_until
+        return self.phase is _SERVING and now < self.lease_until
 
     def _neighbour(self, distance: int) -> int:
         """Return the member before (-1) or after (1) this one; 0 if there is none."""

@@ -43,7 +43,7 @@ async def follower_of(cluster: LocalCluster) -> int:
 async def compare_reads(directory: Path, rounds: int, seconds: float) -> None:
     rates: dict[str, list[float]] = {policy: [] for policy in ("", *TARGETS)}
     for number in range(rounds):
-        # Each round has a new cluster: a chain keeps running after its policy is cleared, and would slow plain reads.
+        # Each round has a new cluster: each start has its own speed.
         ports = free_ports(6)
         async with LocalCluster(directory / str(number), ports[:3], ports[3:]) as cluster:
             await cluster.start()
@@ -86,8 +86,8 @@ async def compare_writes(directory: Path) -> None:
 
 
 @click.command(help=__doc__)
-@click.option("--rounds", default=5, show_default=True, help="Measurements of reads for each policy.")
-@click.option("--seconds", default=2.0, show_default=True, help="Duration of each of them.")
+@click.option("--rounds", default=15, show_default=True, help="Measurements of reads for each policy.")
+@click.option("--seconds", default=0.7, show_default=True, help="Duration of each of them.")
 def main(rounds: int, seconds: float) -> None:
     with TemporaryDirectory() as directory:
         trio.run(compare_reads, Path(directory), rounds, seconds)

@@ -112,7 +112,7 @@ class Chained:
         return self.data.size + self._waiting_bytes < MAX_BYTES
 
     def next_deadline(self) -> float:
-        if any(write.zxid <= self._raft.commit_index for write in self._entering):
+        if self._entering and any(write.zxid <= self._raft.commit_index for write in self._entering):
             return -inf  # this turn applies what they wait for
         return self.member.next_deadline()
 
@@ -172,7 +172,8 @@ class Chained:
                 self._saving.clear()  # those writes are of an earlier version
             self._resend_at = now
         self._send_writes(now)
-        self._number()
+        if self._entering:
+            self._number()
         self._skip_applied()
         self._store()
         self._apply()
@@ -234,13 +235,14 @@ class Chained:
         """Store what was received in this turn."""
         data = self.data
         unsaved = self.member.take_unsaved()
-        data.add(unsaved)
+        if unsaved:
+            data.add(unsaved)
+            self.dirty.update(path for update in unsaved for path in update.write.paths)
         data.set_complete(self.member.complete_in)
         if data.changes:
             self._raft.log.keep(data.changes, is_urgent=True)
             data.changes = {}
             self._saving.append((self._raft.unsaved_token(), self.member.received))
-        self.dirty.update(path for update in unsaved for path in update.write.paths)
 
     def saved(self) -> None:
         """Take over what the disk has confirmed."""

@@ -7,11 +7,11 @@ from typing import Final
 from msgspec.structs import replace
 
 from coord.replica.chained.chained import Chained
-from coord.replica.frontend import reply_encoding
 from coord.replica.frontend.connection import BODY, Connection, Local, Slot
 from coord.replica.frontend.other_reads import OtherReads
 from coord.replica.frontend.reads import Reads
 from coord.replica.frontend.replies import ReplyQueue
+from coord.replica.frontend.reply_encoding import HEAD_BYTES, pack_head
 from coord.replica.frontend.writes import WRITES, paths_written
 from coord.tree.acl import CREATE, DELETE, OPEN, WRITE, permits
 from coord.tree.machine import Machine, Outcome
@@ -63,7 +63,7 @@ class ChainedReads(OtherReads):
             znode = chained.data.machine.znodes.get(path)
             if znode is None or znode.body is None or machine.znodes[root].acl is not OPEN:
                 return self._get_data(connection, xid, frame, self.find)
-            return reply_encoding.ok(xid, machine.applied_index, znode.body)
+            return pack_head(HEAD_BYTES + len(znode.body), xid, machine.applied_index, 0) + znode.body
 
         return answer
 

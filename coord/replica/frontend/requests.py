@@ -419,8 +419,10 @@ class Requests:
 
     def _sync(self, connection: Connection, xid: int, frame: bytes) -> None:
         _, end = SyncRequest.decode_from(frame, BODY)
-        slot, path = self.replies.expect(connection, xid), frame[BODY:end]
-        self._read_waiters.add(lambda index: self.replies.succeed(slot, path))
+        self._read_when_current(self.replies.expect(connection, xid, frame=frame[BODY:end], weight=end), self._synced)
+
+    def _synced(self, connection: Connection, xid: int, path: bytes) -> bytes:
+        return reply_encoding.ok(xid, self._machine.applied_index, path)
 
     def set_watches(self, connection: Connection, xid: int, frame: bytes) -> None:
         """Set the watches of a reconnected client in steps: it may have 100,000. Missed events are sent before the
