@@ -6,6 +6,7 @@ Run it with `python -m tests.bench.policies`. The measurements alternate, so tha
 import os
 import time
 from pathlib import Path
+from random import Random
 from statistics import median
 from tempfile import TemporaryDirectory
 
@@ -24,6 +25,7 @@ TARGETS = {"reads=any": 1.0, "reads=linearizable": 0.5, "kind=chain": 0.9}
 """Lowest rate of reads under each policy, as a share of the rate of plain reads."""
 
 WRITES = 500
+CHAIN_WARMUP = 1.5  # seconds in which all members join a new chain; until then reads wait
 SETTLE = 1.0  # seconds in which a new cluster activates its level
 
 
@@ -42,14 +44,15 @@ async def follower_of(cluster: LocalCluster) -> int:
 
 async def compare_reads(directory: Path, rounds: int, seconds: float) -> None:
     rates: dict[str, list[float]] = {policy: [] for policy in ("", *TARGETS)}
-    for number in range(rounds):
-        # Each round has a new cluster: each start has its own speed.
-        ports = free_ports(6)
-        async with LocalCluster(directory / str(number), ports[:3], ports[3:]) as cluster:
-            await cluster.start()
-            address = cluster.address(await follower_of(cluster))
-            for policy, measured in rates.items():
-                measured.append(await trio.to_thread.run_sync(read_rate, address, policy, seconds))
+    ports = free_ports(6)
+    async with LocalCluster(directory / "reads", ports[:3], ports[3:]) as cluster:
+        await cluster.start()
+        address = cluster.address(await follower_of(cluster))
+        await trio.to_thread.run_sync(read_rate, address, "kind=chain", CHAIN_WARMUP)
+        # Many short rounds in random order, because the speed of a shared machine changes within seconds.
+        for number in range(rounds):
+            for policy in Random(number).sample(list(rates), len(rates)):
+                rates[policy].append(await trio.to_thread.run_sync(read_rate, address, policy, seconds))
     click.echo(f"{'plain, on a follower':22}{median(rates['']):9,.0f} reads/s")
     for policy, target in TARGETS.items():
         share = median(rate / plain for rate, plain in zip(rates[policy], rates[""], strict=True))
@@ -86,8 +89,8 @@ async def compare_writes(directory: Path) -> None:
 
 
 @click.command(help=__doc__)
-@click.option("--rounds", default=15, show_default=True, help="Measurements of reads for each policy.")
-@click.option("--seconds", default=0.7, show_default=True, help="Duration of each of them.")
+@click.option("--rounds", default=40, show_default=True, help="Measurements of reads for each policy.")
+@click.option("--seconds", default=0.25, show_default=True, help="Duration of each of them.")
 def main(rounds: int, seconds: float) -> None:
     with TemporaryDirectory() as directory:
         trio.run(compare_reads, Path(directory), rounds, seconds)
