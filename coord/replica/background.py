@@ -61,6 +61,7 @@ class Background:
         pending.on_change = self._wake
         self.exchange = Exchange(raft, machine, pending)
         self.chained = chained
+        chained.on_request = self._wake
         self.due_at = now
         """Time from which a turn does the tasks."""
         self.next_deadline = now
@@ -101,7 +102,10 @@ class Background:
         has_no_pause = comparison.is_freezing or self.chained.has_subtrees
         self._rests_until = now if has_no_pause else now + PAUSE
         self.next_deadline = max(deadline, self._rests_until)
-        self.due_at = now if has_no_pause else min(self.next_deadline, now + LONG_PAUSE)
+        if comparison.is_freezing or (has_no_pause and not self.chained.is_idle):
+            self.due_at = now
+        else:
+            self.due_at = min(self.next_deadline, now + (PAUSE if has_no_pause else LONG_PAUSE))
         return commands, messages
 
     def on_message(self, sender: MemberId, message: ReplicaMessage, now: float) -> None:

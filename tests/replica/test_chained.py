@@ -260,3 +260,19 @@ def test_chain_without_subtrees_has_no_work_in_each_turn_and_can_be_used_again()
     assert client.ask(OpCode.CREATE, CreateRequest(POLICY, b"kind=chain", OPEN, 0))[0] == Code.OK
     assert client.ask(OpCode.CREATE, CreateRequest("/c/a", b"a", OPEN, 0))[0] == Code.OK
     assert read(joined(world, 2), "/c/a") == b"a"
+
+
+def test_only_requests_that_need_the_chain_make_its_tasks_due() -> None:
+    world = chained_world()
+    client = joined(world, 2)
+    assert client.ask(OpCode.CREATE, CreateRequest("/c/a", b"a", OPEN, 0))[0] == Code.OK
+    assert read(client, "/c/a") == b"a"
+    assert world.replicas[client.member].background.due_at > world.now
+
+    for request in (
+        (OpCode.SET_DATA, SetDataRequest("/c/a", b"b", -1)),
+        (OpCode.GET_ALL_CHILDREN_NUMBER, GetAllChildrenNumberRequest("/c")),  # asks the tail
+    ):
+        client.request(*request)
+        world.take_turns(20)  # no time passes
+        assert client.take()[2] == Code.OK

@@ -69,6 +69,8 @@ class Chained:
         self.queue = CommandQueue(MemberId(me.member), me.incarnation, MAX_BYTES)
         """Writes of our clients that are not applied yet."""
         self.on_outcome: OnOutcome = lambda slot, zxid, outcome: None
+        self.on_request: Callable[[], None] = lambda: None
+        """Called when a client's request needs a `turn`."""
         self.on_lost: Callable[[Slot], None] = lambda slot: None
         """Called if a client's write was applied by another member, and its outcome is unknown."""
         self._written: dict[int, Write] = {}
@@ -97,6 +99,11 @@ class Chained:
     def has_subtrees(self) -> bool:
         policies = self._machine.tree.policies
         return policies is not None and bool(policies.chained)
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether only a message, a deadline or `on_request` needs a `turn` at once. Clean reads need none."""
+        return not (self.member.updates or self.queue.slots or self._saving or self._entering)
 
     def _is_chained(self, path: str) -> bool:
         policies = self._machine.tree.policies
@@ -221,6 +228,7 @@ class Chained:
         self._written[self.queue.applied + len(self.queue.slots) + 1] = Write(b"", roots, paths, zxid)
         self.queue.add(command, slot)
         self._waiting_bytes += slot.weight
+        self.on_request()
 
     def _skip_applied(self) -> None:
         """Drop our clients' writes that a copy of another member's data contains."""

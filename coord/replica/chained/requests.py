@@ -97,6 +97,7 @@ class ChainedRequests:
         """Answer a read as soon as this server has everything that the tail has committed."""
         slot = self._replies.expect(connection, xid, frame=frame, weight=len(frame))
         member = self._chained.member
+        self._chained.on_request()
 
         def answer() -> None:
             if member.may_serve(self._replies.now):

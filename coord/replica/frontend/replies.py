@@ -183,6 +183,10 @@ class ReplyQueue:
         """Reply with success to a slot from `expect`."""
         self.settle(slot, lambda _, xid, __: reply_encoding.ok(xid, self._zxid, body))
 
+    def echo(self, connection: Connection, xid: int, body: bytes) -> bytes:
+        """Return a successful reply with the frame of its slot as the body; an answer for `settle`."""
+        return reply_encoding.ok(xid, self._zxid, body)
+
     def fail(self, slot: Slot, code: int, text: str = "") -> None:
         """Reply with an error to a slot from `expect`."""
         self.settle(slot, lambda _, xid, __: reply_encoding.error(xid, self._zxid, code, text))

@@ -249,7 +249,9 @@ class Requests:
         policies = self._machine.tree.policies
         if policies is not None:
             plan = policies.plans.get(frame[_OP:]) or self._plan(policies, op, frame)
-            if plan.kind is not _PLAIN:
+            if plan.answer and not connection.pending and self._chained.is_current(plan.paths, self._connections.now):
+                local = plan.answer  # a clean getData: as `_follow`, without its call
+            elif plan.kind is not _PLAIN:
                 follow = self._follow(plan, connection, op, local, xid, frame)
                 if isinstance(follow, bool):
                     return follow
@@ -419,10 +421,9 @@ class Requests:
 
     def _sync(self, connection: Connection, xid: int, frame: bytes) -> None:
         _, end = SyncRequest.decode_from(frame, BODY)
-        self._read_when_current(self.replies.expect(connection, xid, frame=frame[BODY:end], weight=end), self._synced)
-
-    def _synced(self, connection: Connection, xid: int, path: bytes) -> bytes:
-        return reply_encoding.ok(xid, self._machine.applied_index, path)
+        self._read_when_current(
+            self.replies.expect(connection, xid, frame=frame[BODY:end], weight=end), self.replies.echo
+        )
 
     def set_watches(self, connection: Connection, xid: int, frame: bytes) -> None:
         """Set the watches of a reconnected client in steps: it may have 100,000. Missed events are sent before the
