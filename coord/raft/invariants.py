@@ -59,6 +59,8 @@ class InvariantChecker:
         self._votes: dict[tuple[MemberId, Term], dict[MemberId, Integrity]] = {}
         """Candidates for which each member voted in each term, and the member's integrity at that time. More than one
         only if the member has lost data."""
+        self._voted_before: dict[MemberId, Term] = {}
+        """Last term in which an earlier process of each member has voted."""
         self._losses: dict[MemberId, Term] = {}
         """Highest term in which each member may have forgotten its vote."""
         self._made: dict[tuple[Index, Term], tuple[EntryBatch, EntryBatch | None]] = {}
@@ -79,10 +81,10 @@ class InvariantChecker:
         """Record that a member starts. Whether it has forgotten a promise is checked when it sends messages. It may
         have, if it knows that it has lost data."""
         self._check_log_id(raft.member, raft.snapshot)
+        terms = [term for member, term in self._votes if member == raft.member]
+        self._voted_before[raft.member] = max(terms, default=Term(0))
         if raft.integrity:
-            self._losses[raft.member] = max(
-                [term for member, term in self._votes if member == raft.member], default=Term(0)
-            )
+            self._losses[raft.member] = self._voted_before[raft.member]
         self._lives[raft.member] = _Seen(
             raft, raft.term, raft.snapshot.index, raft.snapshot.index, raft.log.memberships[-1].configuration
         )
@@ -173,6 +175,8 @@ class InvariantChecker:
             assert durable.voted_for == candidate, f"the vote of {voter} in term {term} is not durable"
         given = self._votes.setdefault((voter, term), {})
         given.setdefault(candidate, integrity)
+        if integrity:  # it may have learned of the loss only after its start
+            self._losses[voter] = self._voted_before[voter]
         if term > self._losses.get(voter, 0):
             assert len(given) == 1, f"member {voter} voted for {' and '.join(map(str, sorted(given)))} in term {term}"
 

@@ -82,3 +82,8 @@ def test_seeds_reach_all_rare_situations() -> None:
 def test_clients_get_time_to_clean_up_after_a_reconnect() -> None:
     """Seed 102614: the run switched off two clients that were about to delete the `ready` of a double barrier."""
     assert_all_well([run_seed(102614, recipes_only=True)])
+
+
+def test_member_that_learns_of_its_lost_data_may_vote_again_in_a_term() -> None:
+    """A wiped candidate later votes for another one. That vote is marked, and does not count for a majority."""
+    assert run_seed(1200846, 5.0).failure is None
