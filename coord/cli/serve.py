@@ -15,6 +15,7 @@ import trio
 from coord.admin.four_letter_words import DEFAULT_WORDS
 from coord.cli.exit_codes import ExitCode, errors_as_exit_codes
 from coord.server.config import load_settings
+from coord.server.cores import default_readers
 from coord.server.environment import parse_setting, settings_in, warn_of_misspelled
 from coord.server.listeners import CannotListen
 from coord.server.log_lines import log_to_stderr
@@ -55,6 +56,8 @@ FLAGS: Final = {
     "tls.ca FILE": "Accept TLS only from clients with a certificate of this CA.",
     "tls.required": "Refuse clients that use plain text.  [default: no]",
     "tls.client HOST:PORT": "Additional client address that accepts only TLS.",
+    "readers INTEGER": "Additional processes that serve clients, each with a copy of the tree.  [default: half of the "
+    "cores, at most 4; none on one or two cores]",
     "log_level TEXT": "Log level: debug, info, warning or error.  [default: info]",
     "log_format TEXT": "Format of the log on stderr: text or json.  [default: text]",
     "audit_log FILE": "File that records which client changed what, as lines of JSON.  [default: none]",
@@ -122,7 +125,7 @@ def settings_of(config: Path | None, flags: Mapping[str, Any], defaults: Mapping
     """Return the settings from the flags, the environment, the file and `defaults`, in this order of precedence."""
     given = {name.replace("__", "."): value for name, value in flags.items() if value is not None}
     parsed = {key: parse_setting(key, value) if isinstance(value, str) else value for key, value in given.items()}
-    return load_settings(config, settings_in(os.environ) | parsed, defaults)
+    return load_settings(config, settings_in(os.environ) | parsed, {"readers": default_readers(), **(defaults or {})})
 
 
 def run_server(settings: Settings, config: Path | None) -> None:

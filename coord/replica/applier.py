@@ -28,6 +28,8 @@ class Applier:
         self._on_outcome = on_outcome
         self._on_pause = on_pause
         self._on_applied = on_applied
+        self.on_begin: Callable[[EntryBatch], None] | None = None
+        """Called before the first step of each batch."""
         self._batches: deque[EntryBatch] = deque()
         """Batches that are not completely applied."""
         self._steps: Iterator[None] | None = None
@@ -62,6 +64,8 @@ class Applier:
         waiting += batches
         budget.begin()
         while waiting:
+            if self.on_begin is not None and self._steps is None:
+                self.on_begin(waiting[0])
             steps = self._steps or self._machine.steps(waiting[0], self._origin, self._on_outcome)
             for _ in steps:
                 self._on_pause()

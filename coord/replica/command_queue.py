@@ -13,6 +13,7 @@ once.
 """
 
 from collections import deque
+from collections.abc import Callable
 from typing import Final
 
 import msgspec
@@ -22,6 +23,9 @@ from coord.tree import commands
 
 MAX_SEALED_BYTES: Final = 512 * 1024
 """Bytes of commands after which no more are sealed in a turn. A megabyte takes 10 ms to encode, send and write."""
+
+EncodeBlock = Callable[[int, int, int, list[bytes]], bytes]
+"""Arguments: member, incarnation, number of the first command, commands."""
 
 
 class Sealed(msgspec.Struct, frozen=True, gc=False):
@@ -34,7 +38,8 @@ class Sealed(msgspec.Struct, frozen=True, gc=False):
 
 
 class CommandQueue:
-    def __init__(self, member: int, incarnation: int, max_bytes: int) -> None:
+    def __init__(self, member: int, incarnation: int, max_bytes: int, encode: EncodeBlock = commands.block) -> None:
+        self._encode = encode
         self.member = member
         self.incarnation = incarnation
         self.slots: deque[Slot] = deque()
@@ -56,6 +61,13 @@ class CommandQueue:
         self._fresh.append(command)
         self.slots.append(slot)
 
+    def add_all(self, added: list[bytes], slot: Slot) -> int:
+        """Add commands that share a slot. Return the number of the first one."""
+        first = self._next + len(self._fresh)
+        self._fresh += added
+        self.slots += [slot] * len(added)
+        return first
+
     @property
     def is_fresh(self) -> bool:
         """Whether `seal` has something to do."""
@@ -70,7 +82,7 @@ class CommandQueue:
         limit = self.outstanding_bytes + MAX_SEALED_BYTES
         while self._fresh and not self.is_full and self.outstanding_bytes < limit:
             fresh = self._take_fresh()
-            block = commands.block(self.member, self.incarnation, self._next, fresh)
+            block = self._encode(self.member, self.incarnation, self._next, fresh)
             count = len(fresh)
             self._next += count
             sealed = Sealed(block, self._next - 1, len(block) + SLOT_BYTES * count)

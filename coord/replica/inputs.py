@@ -186,7 +186,11 @@ class DiskRoom(msgspec.Struct, frozen=True, gc=False):
     has_room: bool
 
 
-RareInput = Opened | Closed | PeerUp | PeerLost | HandOver | DataLost | DiskRoom | SnapshotAnswer
+class Woken(msgspec.Struct, frozen=True, gc=False):
+    """A turn is due, because the link between a member and its reader has received messages."""
+
+
+RareInput = Woken | Opened | Closed | PeerUp | PeerLost | HandOver | DataLost | DiskRoom | SnapshotAnswer
 Input = Received | FromPeer | Persisted | RareInput
 
 

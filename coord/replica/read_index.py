@@ -9,8 +9,8 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from math import inf
+from typing import Protocol
 
-from coord.raft import Raft
 from coord.raft.types import Index
 from coord.replica.budget import Budget
 
@@ -27,6 +27,12 @@ _STEP = 8
 waiting."""
 
 
+class IndexSource(Protocol):
+    """Raft, or a reader's link to its member."""
+
+    def read_index(self, request: int, now: float, /) -> None: ...
+
+
 @dataclass(slots=True)
 class _Round:
     asked_at: float
@@ -34,7 +40,8 @@ class _Round:
 
 
 class ReadIndexWaiters:
-    def __init__(self) -> None:
+    def __init__(self, retry_after: float = RETRY_AFTER) -> None:
+        self._retry_after = retry_after
         self._fresh: list[Waiter] = []
         self._asked: dict[int, _Round] = {}
         self._confirmed: list[tuple[Index, list[Waiter]]] = []
@@ -44,15 +51,15 @@ class ReadIndexWaiters:
     def add(self, waiter: Waiter) -> None:
         self._fresh.append(waiter)
 
-    def ask(self, raft: Raft, now: float) -> None:
+    def ask(self, source: IndexSource, now: float) -> None:
         """Send one ReadIndex request for all new waiters and for those whose request was not answered within
-        `RETRY_AFTER`."""
-        if self._asked and self._oldest() + RETRY_AFTER <= now:
-            for request in [number for number, one in self._asked.items() if one.asked_at + RETRY_AFTER <= now]:
+        `retry_after`."""
+        if self._asked and self._oldest() + self._retry_after <= now:
+            for request in [number for number, one in self._asked.items() if one.asked_at + self._retry_after <= now]:
                 self._fresh += self._asked.pop(request).waiters
         if self._fresh:
             assert self._next_request not in self._asked, "each round has a number of its own"
-            raft.read_index(self._next_request, now)
+            source.read_index(self._next_request, now)
             self._asked[self._next_request] = _Round(now, self._fresh)
             self._next_request += 1
             self._fresh = []
@@ -86,7 +93,7 @@ class ReadIndexWaiters:
                 break
 
     def next_deadline(self) -> float:
-        return self._oldest() + RETRY_AFTER if self._asked else inf
+        return self._oldest() + self._retry_after if self._asked else inf
 
     def _oldest(self) -> float:
         return next(iter(self._asked.values())).asked_at

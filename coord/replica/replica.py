@@ -33,12 +33,12 @@ from coord.replica.command_queue import CommandQueue
 from coord.replica.config import ReplicaConfig
 from coord.replica.durations import Durations
 from coord.replica.event_log import EventLog
-from coord.replica.frontend import reply_encoding
-from coord.replica.frontend.connection import Phase, Slot
+from coord.replica.frontend.connection import Phase, Slot, ignore_outcome
 from coord.replica.frontend.connections import Connections
 from coord.replica.frontend.passwords import SECRET_BYTES
 from coord.replica.frontend.reads import Reads
-from coord.replica.frontend.requests import Requests
+from coord.replica.frontend.replica_requests import ReplicaRequests
+from coord.replica.frontend.requests import Frontend
 from coord.replica.inputs import (
     Closed,
     ClusterKnown,
@@ -67,6 +67,7 @@ from coord.replica.inputs import (
     Replies,
     SnapshotChunk,
     SnapshotInstalled,
+    Woken,
 )
 from coord.replica.leadership.proposer import Proposer
 from coord.replica.merged.pending import Pending
@@ -87,10 +88,8 @@ from coord.replica.snapshots.installer import SnapshotInstaller
 from coord.replica.snapshots.writer import SnapshotWriter
 from coord.replica.status import status_of
 from coord.tree import commands
-from coord.tree.acl import READ, Acl, permits
 from coord.tree.admission import Inadmissible, admit
 from coord.tree.machine import Machine, Origin
-from coord.tree.outcomes import Outcome
 from coord.tree.snapshots import Loader, ReplicatedState
 from coord.tree.watches import Watches
 
@@ -133,7 +132,7 @@ class Replica:
         self.member = config.raft.member
         self.config = config
         self.started_at = self.now = now
-        self.watches = Watches(self._deliver, config.max_watch_bytes)
+        self.watches, apart = self._new_watches()
         self.machine = Machine(self.watches, config.level)
         if stored.snapshot != BEGINNING:
             self._load(state)
@@ -149,27 +148,16 @@ class Replica:
         self.reads = Reads(self.machine, self.watches, lambda: status_of(self), config.max_frame_bytes, on_event)
         self.snapshots = SnapshotWriter(config, self.raft, self.machine, stored.snapshot, on_event)
         self.installation = SnapshotInstaller(config, self.raft, on_event)
-        pending = Pending(self.machine, self.watches, self.raft.log, ContributionId(self.member, incarnation, 1))
+        pending = Pending(self.machine, apart, self.raft.log, ContributionId(self.member, incarnation, 1))
         pending.restore(stored.values)
-        chained = Chained(self.raft, self.machine, self.watches, Process(self.member, incarnation), stored.values, now)
+        chained = Chained(self.raft, self.machine, apart, Process(self.member, incarnation), stored.values, now)
         self.background = Background(
             config, self.raft, self.machine, self.installation, now, on_event, pending, chained
         )
         self.budget = Budget(stopwatch, config.turn_budget)
-        self.requests = Requests(
-            config,
-            self.raft,
-            self.machine,
-            self.command_queue,
-            self.read_waiters,
-            self.connections,
-            self.snapshots,
-            self.reads,
-            self.background,
-            self.budget,
-            on_event,
-            entropy,
-        )
+        parts = self.machine, self.command_queue, self.read_waiters, self.connections, self.reads, self.budget
+        frontend = Frontend(config, *parts, on_event, entropy)
+        self.requests = ReplicaRequests(frontend, self.raft, self.snapshots, self.background)
         origin = Origin(self.member, incarnation)
         self._applier = Applier(
             self.machine, self.budget, origin, self.requests.replies.on_outcome, self._on_pause, self._on_applied
@@ -191,6 +179,11 @@ class Replica:
         self._moved_at = now
         """Time of the latest progress of the command queue: a command was applied, or all were resent."""
         self._reported = _Reported(self.machine.levels.in_force)
+
+    def _new_watches(self) -> tuple[Watches, Watches]:
+        """Return the watches that the log fires, and those that merged and chained subtrees fire."""
+        watches = Watches(max_bytes=self.config.max_watch_bytes)
+        return watches, watches
 
     # -- inputs
 
@@ -245,6 +238,8 @@ class Replica:
             case DiskRoom(has_room):
                 self.background.disk_space.changed(self.now, has_room=has_room)
                 self._on_event(item)
+            case Woken():
+                pass
             case _ if self._applier.is_interrupted:
                 self._applier.postponed.append(item)
             case SnapshotWritten():
@@ -580,20 +575,10 @@ class Replica:
 
     def _propose_own(self, command: bytes) -> None:
         """Propose a command of this server itself."""
-        self.command_queue.add(command, Slot(None, 0, self.now, finish=_nothing))
+        self.command_queue.add(command, Slot(None, 0, self.now, finish=ignore_outcome))
 
     def _report_cluster(self) -> None:
         cluster = self.machine.cluster
         if cluster is not None and not self._reported.is_cluster_known:
             self._reported.is_cluster_known = True
             self._on_event(ClusterKnown(cluster.id))
-
-    def _deliver(self, connection_id: int, event_type: int, path: str, zxid: int, acl: Acl) -> None:
-        """Send a watch event to a client, unless it may not read the znode (CVE-2024-23944)."""
-        connection = self.connections.table.get(connection_id)  # type: ignore[call-overload]
-        if connection is not None and permits(self.machine.tree.acl_of(path, acl), READ, connection.identities):
-            self.connections.say(connection, reply_encoding.notification(zxid, event_type, path))
-
-
-def _nothing(slot: Slot, zxid: int, outcome: Outcome) -> None:
-    """Ignore the outcome."""

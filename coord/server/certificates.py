@@ -40,6 +40,7 @@ class Renewed(Generic[T]):
 
     async def keep_up(self) -> NoReturn:
         """Check the files periodically and read them again when they change. Runs until cancelled."""
+        self._requested = trio.Event()  # in a forked reader, a task of the member waits for the old one
         while True:
             with trio.move_on_after(LOOK_AGAIN):
                 await self._requested.wait()

@@ -1,6 +1,7 @@
 """Lines in the server's log about events of consensus and of the replica."""
 
 import logging
+import traceback
 
 from coord.raft.ready import (
     DiskStalled,
@@ -13,7 +14,19 @@ from coord.raft.ready import (
     Voted,
 )
 from coord.raft.types import Integrity
-from coord.replica.inputs import ContentRefused, DiskFull, Event, LevelRaised, SnapshotInstalled, SnapshotTaken
+from coord.replica.inputs import (
+    ContentRefused,
+    DiskFull,
+    Event,
+    FrameTooLong,
+    LevelRaised,
+    LimitReached,
+    ReplyTooLong,
+    RequestFailed,
+    SnapshotInstalled,
+    SnapshotTaken,
+)
+from coord.tree.alerts import RunningOut, SoftQuotaPassed
 from coord.tree.levels import LEVELS
 
 log = logging.getLogger("coord.server")
@@ -27,6 +40,36 @@ LOSS = (
 def tell(event: Event) -> None:
     """Log an event that needs nothing but a line."""
     match event:
+        case FrameTooLong(address, length, limit):
+            log.warning(
+                "disconnected the client at %s: a request of %d bytes, and limits.max_frame_bytes is %d",
+                address,
+                length,
+                limit,
+            )
+        case LimitReached(address, what, limit):
+            log.warning("the client at %s reached the limit %s: %s", address, limit, what)
+        case RequestFailed(address, error):
+            text = "disconnected the client at %s, whose request failed; please report this: %s"
+            log.warning(text, address, "".join(traceback.format_exception(error)[-4:]))
+        case ReplyTooLong(address, path, length, limit):
+            log.warning(
+                "sent the client at %s %d bytes for %s: ZooKeeper's clients read %d at most unless jute.maxbuffer"
+                " is larger there, and disconnect",
+                address,
+                length,
+                path,
+                limit,
+            )
+        case SoftQuotaPassed(path, what, used, limit):
+            log.warning("%s holds %d %s, and the soft limit of its quota is %d", path, used, what, limit)
+        case RunningOut(path, what):
+            log.warning(
+                "%s has used up half of its %s: after 2147483647 they are negative, as in ZooKeeper; have the"
+                " clients go on below another znode in time",
+                path,
+                what,
+            )
         case LevelRaised(level):
             log.info("all members know level %d, which is in force now: %s", level, LEVELS[level].text)
         case SnapshotTaken(index, size):

@@ -23,7 +23,7 @@ from functools import partial
 import trio
 
 from coord.admin.descriptors import is_among_last, max_file_descriptors
-from coord.admin.four_letter_words import Words
+from coord.admin.four_letter_words import WORDS, Words
 from coord.raft.types import MemberId
 from coord.replica.inputs import (
     Closed,
@@ -88,8 +88,8 @@ class SocketHub:
     def __init__(self, limits: Limits, words: Words, certificates: Certificates | None = None) -> None:
         """With `certificates`, clients may use TLS."""
         self._limits = limits
-        self._words = words
-        self._certificates = certificates
+        self.words = words
+        self.certificates = certificates
         self._links: Poll[list[Input]] = Poll()
         self._gate = _Gate()
         self._links.add(self._gate, self._gate)
@@ -206,12 +206,19 @@ class SocketHub:
             log.warning(text, address, reason, self.refused_connections)
             return
         self._next_id += 1
-        limit = self._limits.max_output_bytes
-        client = ClientSocket(sock, ConnectionId(self._next_id), address, self, limit, tls_setting)
+        self._add_client(sock, ConnectionId(self._next_id), address, tls_setting)
+
+    def _add_client(self, sock: socket.socket, id_: ConnectionId, address: str, tls_setting: str) -> ClientSocket:
+        client = ClientSocket(sock, id_, address, self, self._limits.max_output_bytes, tls_setting)
         self._admission.entered(client)
         self._clients[client.id] = client
         self._expiring[client.id] = monotonic() + PATIENCE, client
         self._gate.clients.add(sock, client)
+        return client
+
+    def reload_certificates(self) -> None:
+        if self.certificates is not None:
+            self.certificates.reload()
 
     def adopt_peer(self, member: MemberId, sock: socket.socket, guard: LinkGuard | None = None) -> trio.Event:
         """Add an established link to `member`, which replaces an older one. The returned event is set when the link is
@@ -302,25 +309,15 @@ class SocketHub:
         length = int.from_bytes(data[:4], "big")  # length of the first request, unless it is a four-letter word
         if len(data) < 4:
             client.first_bytes = data
-        elif (answer := self._words.answer(data)) is not None:
-            if client.send(answer):
-                self._close_when_sent(client)
-            else:
-                self.drop(client)
+        elif data[:4].decode("latin-1") in WORDS:
+            self._answer_word(client, data[:4])
         elif length > MAX_FIRST_BYTES:
             log.warning("disconnected the client at %s: its first bytes are not a ZooKeeper request", client.address)
             self.drop(client)
         elif len(data) < 4 + length:
             client.first_bytes = data
         else:
-            client.first_bytes = b""
-            client.is_known = True
-            if client.tls is not None:
-                client.send = client.tls.send_frames
-            del self._expiring[client.id]
-            self._admission.spoke(client)
-            batch.append(Opened(client.id, client.address, client.subject, client.is_operator))
-            batch.append(Received(client.id, data))
+            self._open(client, data, batch)
             return CONNECTION_BYTES + work_since(begin)
         return len(data) + work_since(begin)
 
@@ -358,6 +355,26 @@ class SocketHub:
 
     # -- internal
 
+    def _open(self, client: ClientSocket, data: bytes, batch: list[Input]) -> None:
+        """Pass a client to the replica. `data` begins with its complete first request."""
+        client.first_bytes = b""
+        client.is_known = True
+        if client.tls is not None:
+            client.send = client.tls.send_frames
+        del self._expiring[client.id]
+        self._admission.spoke(client)
+        batch.append(Opened(client.id, client.address, client.subject, client.is_operator))
+        batch.append(Received(client.id, data))
+
+    def _answer_word(self, client: ClientSocket, word: bytes) -> None:
+        self._send_last(client, self.words.answer(word) or b"")
+
+    def _send_last(self, client: ClientSocket, data: bytes) -> None:
+        if client.send(data):
+            self._close_when_sent(client)
+        else:
+            self.drop(client)
+
     def _tell_when_sent(self, client: ClientSocket, is_paused: bool) -> None:
         """Notify the replica when the client has read everything that it was sent, which may already be the case. See
         `ClientSocket`."""
@@ -375,12 +392,12 @@ class SocketHub:
         if not data.startswith(FIRST_BYTE):
             text = "disconnected the client at %s: it speaks plain text, and %s allows only TLS"
             log.warning(text, client.address, client.tls_setting)
-        elif self._certificates is None:
+        elif self.certificates is None:
             log.warning("disconnected the client at %s: it wants TLS, but there is no tls.cert", client.address)
         else:
             self._admission.starts_tls(client)
             complain = partial(log.warning, "TLS with the client at %s failed: %s", client.address)
-            tls = TlsConnection(self._certificates.context, client.socket.recv, client.output.send, complain)
+            tls = TlsConnection(self.certificates.context, client.socket.recv, client.output.send, complain)
             client.start_tls(tls)
             if tls.take(data) != b"":
                 return

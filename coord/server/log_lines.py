@@ -29,11 +29,15 @@ LINE_PATIENCE: Final = 0.02  # seconds that a caller waits until its line is wri
 FLUSH_PATIENCE: Final = 1.0  # seconds that an ending process waits for stderr
 
 
-def log_to_stderr(member: int | None, level: str, log_format: str) -> None:
-    """Configure the logging of this process with the settings `id` (None if unknown), `log_level` and `log_format`."""
+def log_to_stderr(member: int | None, level: str, log_format: str, reader: int = 0) -> None:
+    """Configure the logging of this process with the settings `id` (None if unknown), `log_level` and `log_format`.
+
+    `reader`: number of this reader process; 0 in the member's own process.
+    """
     handler = LineWriter(sys.__stderr__.fileno()) if sys.__stderr__ else logging.NullHandler()
-    text = OneLine(f"%(asctime)s member {member} %(levelname)s %(name)s: %(message)s")
-    handler.setFormatter(JsonLine(member) if log_format == "json" else text)
+    process = f"member {member} reader {reader}" if reader else f"member {member}"
+    text = OneLine(f"%(asctime)s {process} %(levelname)s %(name)s: %(message)s")
+    handler.setFormatter(JsonLine(member, reader) if log_format == "json" else text)
     logging.basicConfig(level=level.upper(), handlers=[Folding(handler)])
     logging.captureWarnings(True)
 
@@ -143,9 +147,10 @@ class OneLine(logging.Formatter):
 class JsonLine(logging.Formatter):
     """A formatter for log collectors: one JSON object in ASCII, which includes the traceback."""
 
-    def __init__(self, member: int | None) -> None:
+    def __init__(self, member: int | None, reader: int = 0) -> None:
         super().__init__()
         self._member = member
+        self._reader = reader
 
     def format(self, record: logging.LogRecord) -> str:
         fields = {
@@ -155,6 +160,8 @@ class JsonLine(logging.Formatter):
             "logger": record.name,
             "message": bounded(record.getMessage()),
         }
+        if self._reader:
+            fields["reader"] = self._reader
         if hasattr(record, "folded"):
             fields["folded"] = record.folded
         if record.exc_info:

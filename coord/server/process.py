@@ -36,8 +36,7 @@ async def serve_until_signal(settings: Settings) -> None:
 
 
 async def _until_signal(_: Address) -> None:
-    _tune_collector()
-    _return_large_memory()
+    tune_process()
     with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as received:
         # Not after the election: the start of the first member would wait for the others, and time out.
         _notify(b"READY=1")
@@ -67,6 +66,12 @@ def _raise_limit_of_files() -> None:
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     with contextlib.suppress(ValueError, OSError):  # some systems do not allow their own hard limit
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+
+
+def tune_process() -> None:
+    """Set up the garbage collector and the allocator, after the state is loaded."""
+    _tune_collector()
+    _return_large_memory()
 
 
 def _return_large_memory() -> None:

@@ -1,8 +1,8 @@
 """A server: its data directory, its sockets and its main loop.
 
 Besides the main loop (`coord.server.driver`), a few tasks run in the same nursery: links to other members are
-established (`coord.transport.links`), and the end is awaited. An error in any of them stops the server; nothing is
-restarted internally.
+established (`coord.transport.links`), and the end is awaited. An error in any of them stops the server; only reader
+processes are restarted internally (`coord.server.readers`).
 
 This module does not change the process: `process.py` does so for a server with its own process, and
 `coord.local.embedded` runs a server in another program's process.
@@ -14,7 +14,6 @@ import math
 import random
 import secrets
 import time
-import traceback
 from collections.abc import AsyncIterable, Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 
@@ -35,13 +34,9 @@ from coord.replica.inputs import (
     DataLost,
     DiskRoom,
     Event,
-    FrameTooLong,
     HandOver,
-    LimitReached,
     MembersKnown,
     PeerRefused,
-    ReplyTooLong,
-    RequestFailed,
 )
 from coord.replica.replica import Replica
 from coord.replica.restart import RestartNeeded, StateDiverged
@@ -65,7 +60,6 @@ from coord.storage.store import Store
 from coord.transport.credentials import Credentials
 from coord.transport.handshake import HandshakeState
 from coord.transport.links import Links
-from coord.tree.alerts import RunningOut, SoftQuotaPassed
 from coord.tree.leases import EndedLease
 from coord.version import __version__
 from coord_protocol.address import Address
@@ -157,7 +151,8 @@ class _Server:
         operators = None if listeners.operators is None else listeners.operators.address
         self._stored_starts = StoredStarts(store.stored.batches)
         config = settings.replica_config(store.incarnation, store.directory_id, users, operators)
-        self._replica = Replica(
+        replica_type, hub_type = _types(settings)
+        self._replica = replica_type(
             replace(config, link_problem=lambda member: self._links.problem_with(member)),  # noqa: PLW0108 - set below
             store.stored,
             store.incarnation,
@@ -170,7 +165,7 @@ class _Server:
         )
         self._monitor = Monitor(settings, directory, self._replica, lambda: self._hub, audit)
         self._replica.event_log.on_ended = self._on_ended
-        self._hub: SocketHub = SocketHub(settings.limits, Words(self._monitor, settings.answered_words), certificates)
+        self._hub: SocketHub = hub_type(settings.limits, Words(self._monitor, settings.answered_words), certificates)
         self._disk = Disk(store, self._hub.post, self._fail, self._replica.log_writes)
         join = "" if settings.join is None else str(settings.join)
         self._links: Links = Links(
@@ -216,6 +211,10 @@ class _Server:
         if listeners.operators is not None:
             self._hub.listen(listeners.operators.listener)
         async with trio.open_nursery() as nursery:
+            if settings.readers:
+                from coord.server.readers.supervisor import supervise  # noqa: PLC0415 - see `_types`
+
+                await nursery.start(supervise, settings, self._replica, self._hub)
             nursery.start_soon(drive, self._replica, self._hub, self._disk, self._clock)
             nursery.start_soon(self._watch_disk)
             if hangups is not None:
@@ -265,8 +264,7 @@ class _Server:
         async for _ in hangups:
             log.info("SIGHUP: reloading certificates and peer secrets; other settings need a restart")
             self._credentials.reload()
-            if self._certificates is not None:
-                self._certificates.reload()
+            self._hub.reload_certificates()
 
     async def _audit_undecided(self, replies: AuditedReplies) -> None:
         try:
@@ -309,36 +307,6 @@ class _Server:
             case MembersKnown(membership):
                 self._links.members_changed()
                 self._membership_log.tell(membership)
-            case FrameTooLong(address, length, limit):
-                log.warning(
-                    "disconnected the client at %s: a request of %d bytes, and limits.max_frame_bytes is %d",
-                    address,
-                    length,
-                    limit,
-                )
-            case LimitReached(address, what, limit):
-                log.warning("the client at %s reached the limit %s: %s", address, limit, what)
-            case RequestFailed(address, error):
-                text = "disconnected the client at %s, whose request failed; please report this: %s"
-                log.warning(text, address, "".join(traceback.format_exception(error)[-4:]))
-            case ReplyTooLong(address, path, length, limit):
-                log.warning(
-                    "sent the client at %s %d bytes for %s: ZooKeeper's clients read %d at most unless jute.maxbuffer"
-                    " is larger there, and disconnect",
-                    address,
-                    length,
-                    path,
-                    limit,
-                )
-            case SoftQuotaPassed(path, what, used, limit):
-                log.warning("%s holds %d %s, and the soft limit of its quota is %d", path, used, what, limit)
-            case RunningOut(path, what):
-                log.warning(
-                    "%s has used up half of its %s: after 2147483647 they are negative, as in ZooKeeper; have the"
-                    " clients go on below another znode in time",
-                    path,
-                    what,
-                )
             case DiskRoom(has_room=True):
                 log.info("the disk of %s has room again", self._store.directory)
             case DiskRoom():
@@ -361,6 +329,16 @@ class _Server:
                 log.warning("quorum lost at term %d: stopped leading, no majority answered in time", term)
             case _:
                 tell(event)
+
+
+def _types(settings: Settings) -> tuple[type[Replica], type[SocketHub]]:
+    """Return the classes of the replica and the hub. A server without readers neither loads nor runs their code."""
+    if not settings.readers:
+        return Replica, SocketHub
+    from coord.replica.readers.member import ReplicaWithReaders  # noqa: PLC0415
+    from coord.server.readers.hubs import MemberHub  # noqa: PLC0415
+
+    return ReplicaWithReaders, MemberHub
 
 
 def _within_descriptors(limits: Limits) -> Limits:

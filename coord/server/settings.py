@@ -19,6 +19,8 @@ from coord.tree.watches import MAX_WATCH_BYTES
 from coord_protocol.address import Address
 from coord_protocol.status import OperatorSocketAddress
 
+MAX_READERS = 32  # the member sends each entry batch to each of them
+
 MAX_SECONDS = 2_147_483  # of a duration: session timeouts are milliseconds in 32 bits
 
 BACKLOG = 1024
@@ -171,6 +173,8 @@ class Settings:
     """Four-letter words that are answered (`coord.admin.four_letter_words`); `*` means all."""
     admin: Address | None = None
     """Address for metrics, health probes and the commands of ZooKeeper's AdminServer (`coord.admin.http`), or None."""
+    readers: int = 0
+    """Number of reader processes (`coord.replica.readers`). `coord serve` has its own default: `coord.server.cores`."""
     log_level: str = "info"
     log_format: str = "text"
     audit_log: Path | None = None
@@ -297,6 +301,8 @@ def check(settings: Settings) -> None:
             f"timing.min_session = {timing.min_session}: expected more than 0 and at most max_session "
             f"({timing.max_session})"
         )
+    if not 0 <= settings.readers <= MAX_READERS:
+        raise ConfigError(f"readers = {settings.readers}: expected 0 to {MAX_READERS} processes, fewer than the cores")
     if settings.snapshots.log_bytes <= 0:
         raise ConfigError(
             f"snapshots.log_bytes = {settings.snapshots.log_bytes}: expected a number of bytes above 0, like 67108864"

@@ -129,10 +129,7 @@ class Machine:
 
     def __init__(self, watches: Watches, level: int = LEVEL) -> None:
         """`level` is the highest level that this release knows."""
-        self.watches = watches
-        self._watching = watches.connections
-        """Empty if there are no watches. Most writes check only this."""
-
+        self.use_watches(watches)
         self.tree = Tree()
         self.znodes = self.tree.znodes
         self.leases = Leases()
@@ -200,6 +197,11 @@ class Machine:
         """Handlers by kind, as the active level defines them."""
 
         self._see_to_level()
+
+    def use_watches(self, watches: Watches) -> None:
+        """Fire these watches from now on."""
+        self.watches = watches
+        self._watching = watches.connections  # empty if there are no watches; most writes check only this
 
     def apply(self, batch: EntryBatch, origin: Origin, on_outcome: OnOutcome) -> None:
         """Apply an entry batch without pauses; see `steps`."""

@@ -100,11 +100,11 @@ class WatchCount(NamedTuple):
 class Watches:
     """The watch tables, and the events that each change causes."""
 
-    def __init__(self, deliver: Deliver, max_bytes: int = MAX_WATCH_BYTES) -> None:
+    def __init__(self, deliver: Deliver = lambda *_: None, max_bytes: int = MAX_WATCH_BYTES) -> None:
         """`max_bytes` is the memory limit for all watches. Above it, the methods that add watches raise
         `TooManyWatches` for connections that use more than an equal share, so that one client cannot block the others.
         """
-        self._deliver = deliver
+        self.deliver = deliver
         self._max_bytes = max_bytes
         self._size = 0
         self._tables: tuple[dict[str, dict[int, None]], ...] = ({}, {}, {}, {})
@@ -114,7 +114,7 @@ class Watches:
         """Number of events fired since the last pause, when the machine resets it to 0."""
 
         self._waiting: deque[tuple[Iterator[int], int, str, int, Acl]] = deque()
-        """Events for more than `MAX_TOLD` connections, and those after them: the arguments of `_deliver`. Not empty
+        """Events for more than `MAX_TOLD` connections, and those after them: the arguments of `deliver`. Not empty
         only while `told` exceeds `MAX_TOLD`."""
 
         self.connections: dict[int, _Own] = {}
@@ -125,17 +125,17 @@ class Watches:
 
     def add_data(self, connection: int, path: str) -> None:
         """Add a watch for getData or exists."""
-        self._add(_DATA, connection, path)
+        self.add(_DATA, connection, path)
 
     def add_child(self, connection: int, path: str) -> None:
         """Add a watch for getChildren."""
-        self._add(_CHILD, connection, path)
+        self.add(_CHILD, connection, path)
 
     def add_persistent(self, connection: int, path: str) -> None:
-        self._add(_PERSISTENT, connection, path)
+        self.add(_PERSISTENT, connection, path)
 
     def add_recursive(self, connection: int, path: str) -> None:
-        self._add(_RECURSIVE, connection, path)
+        self.add(_RECURSIVE, connection, path)
 
     def contains(self, connection: int, path: str, watcher_type: WatcherType) -> bool:
         """Return whether the connection has such a watch (checkWatches)."""
@@ -193,7 +193,7 @@ class Watches:
             connections, event_type, path, zxid, acl = self._waiting[0]
             some = list(islice(connections, MAX_TOLD))
             for connection in some:
-                self._deliver(connection, event_type, path, zxid, acl)
+                self.deliver(connection, event_type, path, zxid, acl)
             if len(some) < MAX_TOLD:
                 self._waiting.popleft()
             yield
@@ -256,7 +256,8 @@ class Watches:
                 told.add(path)
                 yield path
 
-    def _add(self, table: int, connection: int, path: str) -> None:
+    def add(self, table: int, connection: int, path: str) -> None:
+        """Add a watch to the table with this number. All other methods that add watches call this one."""
         own = self.connections.get(connection)
         if own is None:
             own = _Own()
@@ -312,9 +313,9 @@ class Watches:
             self._waiting.append((iter(connections), event_type, path, zxid, acl))
             return
         for connection in connections:
-            self._deliver(connection, event_type, path, zxid, acl)
+            self.deliver(connection, event_type, path, zxid, acl)
 
-    # The next two methods never return a dict of a table: `_deliver` may close a connection, which drops its watches.
+    # The next two methods never return a dict of a table: `deliver` may close a connection, which drops its watches.
 
     def _take_watchers(self, path: str) -> dict[int, None]:
         """Return the connections to notify of a change of the znode itself, each once. Their one-shot watches are

@@ -4,6 +4,7 @@ connections          all connections: handshakes, sessions, heartbeats, replies 
 connection           the state of one connection, and of each request that has no reply yet
 intake               splits bytes from clients into frames and serves them within the time budget of a turn
 requests             dispatches each request
+replica_requests     requests that need Raft, the disk, or merged and chained subtrees
 replies              keeps the replies in request order
 audit                pairs each change with its reply, for the audit log
 writes               requests that become a command of the log

@@ -145,7 +145,7 @@ class Connection:
     their commands), in order. The first one is always such a request."""
 
     last_apart: tuple[object, "Slot"] | None = None
-    """Handler and slot of its newest write to a merged or chained subtree."""
+    """Handler and slot of its newest request outside of the command queue, such as a write to a merged subtree."""
 
     out: list[bytes] = field(default_factory=list)
     is_speaking: bool = False
@@ -213,3 +213,7 @@ class Slot(msgspec.Struct, eq=False):
     weight: int = 0
     """Bytes of the request and its expected answer. 0 for a write that was sent to the log, which
     `ReplicaConfig.max_outstanding_bytes` limits."""
+
+
+def ignore_outcome(slot: Slot, zxid: int, outcome: Outcome) -> None:
+    """A `Slot.finish` that does nothing."""

@@ -16,7 +16,7 @@ from coord.replica.frontend.passwords import PASSWORD_BYTES, is_password_of, pas
 from coord.replica.inputs import ConnectionId, Event, LimitReached, Opened, Replies, RequestFailed
 from coord.replica.read_index import ReadIndexWaiters
 from coord.tree import commands
-from coord.tree.acl import MAX_ID_LENGTH
+from coord.tree.acl import MAX_ID_LENGTH, READ, Acl, permits
 from coord.tree.leases import MAX_SESSIONS_BYTES, Lease, grace_ms
 from coord.tree.machine import Machine, Outcome
 from coord.tree.outcomes import QUOTA_EXCEEDED
@@ -54,6 +54,7 @@ class Connections:
         self._config = config
         self._machine = machine
         self._watches = watches
+        watches.deliver = self._notify
         self._command_queue = command_queue
         self._read_waiters = read_waiters
         self._on_event = on_event
@@ -396,6 +397,12 @@ class Connections:
         if not connection.is_speaking:
             connection.is_speaking = True
             self._speaking.append(connection)
+
+    def _notify(self, connection_id: int, event_type: int, path: str, zxid: int, acl: Acl) -> None:
+        """Send a watch event to a client, unless it may not read the znode (CVE-2024-23944)."""
+        connection = self.table.get(connection_id)  # type: ignore[call-overload]
+        if connection is not None and permits(self._machine.tree.acl_of(path, acl), READ, connection.identities):
+            self.say(connection, reply_encoding.notification(zxid, event_type, path))
 
     @property
     def has_more(self) -> bool:

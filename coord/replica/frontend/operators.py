@@ -21,6 +21,9 @@ Handler = Callable[[Connection, int, bytes], None]
 """Function that serves a request: (connection, xid, frame). It may raise `MarshallingError` or `RequestRefused` before
 it has changed anything."""
 
+Serve = Callable[[int, Connection, int, bytes], None]
+"""A `Handler` for several opcodes: (opcode, connection, xid, frame)."""
+
 
 def for_operators(handler: Handler) -> Handler:
     """Return a handler that calls `handler` for operators, and refuses others."""

@@ -17,16 +17,15 @@ full service. Without this, kazoo might never reconnect: it looks for a better s
 one in its list.
 """
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from functools import partial
 from math import inf
 
 from coord.raft import MemberId
 from coord.replica.config import ReplicaConfig
-from coord.replica.frontend.authentication import Authentication
 from coord.replica.frontend.connection import Connection, Local, Phase
 from coord.replica.frontend.connections import Connections
-from coord.replica.frontend.operators import Handler
+from coord.replica.frontend.operators import Handler, Serve
 from coord.replica.frontend.reads import paths_read
 from coord.replica.frontend.replies import ReplyQueue
 from coord.replica.frontend.writes import paths_written
@@ -42,6 +41,8 @@ PATIENCE = 4
 # Remaining times of leases depend on the lease clock, which does not advance without a leader, so they would be wrong.
 _NOT_TOLD = OpCode.LEASE_INFO, OpCode.LEASE_LIST
 
+_AS_WITH_LEADER = OpCode.AUTH, OpCode.SASL, OpCode.SET_WATCHES, OpCode.SET_WATCHES2, OpCode.FRESHNESS, OpCode.STATUS
+
 
 class ReadOnly:
     def __init__(
@@ -50,19 +51,16 @@ class ReadOnly:
         machine: Machine,
         connections: Connections,
         replies: ReplyQueue,
-        set_watches: Handler,
-        authentication: Authentication,
         local: Mapping[int, Local],
-        others: Iterable[int],
-        merged_reads: Mapping[int, Local],
-        write_merged: Callable[[int, Connection, int, bytes], None],
-        check_freshness: Handler,
+        writes: Iterable[int],
+        special: Mapping[int, Handler],
+        read_merged: Serve,
+        write_merged: Serve,
     ) -> None:
-        """`local`: requests that are answered from this server's state. `others`: all other requests that are served
-        with a leader. `merged_reads`: instead of `local`, for merged znodes."""
+        """`local`, `writes`, `special`: the three kinds of requests, as they are served with a leader."""
         self._is_configured = config.read_only_mode
         self._timeout = PATIENCE * config.raft.election_timeout
-        self._merged_reads = merged_reads
+        self._read_merged = read_merged
         self._write_merged = write_merged
         self._machine = machine
         self._connections = connections
@@ -76,14 +74,10 @@ class ReadOnly:
         """Earliest time at which one of `_served` may have been silent for its session timeout."""
         self.handlers: Mapping[int, Handler] = {
             **{op: partial(self._read, answer, op) for op, answer in local.items()},
-            **{op: partial(self._write, op) for op in (*others, *_NOT_TOLD)},
+            **{op: partial(self._write, op) for op in (*writes, *special, *_NOT_TOLD)},
+            **{op: handler for op, handler in special.items() if op in _AS_WITH_LEADER},
             OpCode.PING: self._ping,
-            OpCode.AUTH: authentication.auth,
-            OpCode.SASL: authentication.sasl,
             OpCode.CLOSE_SESSION: self._close_session,
-            OpCode.SET_WATCHES: set_watches,
-            OpCode.SET_WATCHES2: set_watches,
-            OpCode.FRESHNESS: check_freshness,
         }
 
     # -- begin and end of the mode
@@ -165,7 +159,8 @@ class ReadOnly:
                 self._replies.refuse(connection, xid, int(Code.NOT_READ_ONLY))
                 return
             if policies.are_merged(paths):
-                answer = self._merged_reads[op]
+                self._read_merged(op, connection, xid, frame)
+                return
         self._replies.answer_in_turn(connection, xid, answer, frame)
 
     def _write(self, op: int, connection: Connection, xid: int, frame: bytes) -> None:

@@ -16,25 +16,19 @@ A read behind a write is answered in the middle of a turn, before the next write
 reads wait there (`MAX_QUEUED_BYTES`). Any other read blocks its connection until no request is pending.
 """
 
-from collections.abc import Callable, Iterator, Mapping
-from functools import partial
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
 from struct import Struct
 from struct import error as struct_error
 from typing import Final
 
-from msgspec.structs import replace
-
-from coord.raft import Raft
-from coord.raft.types import LogId
-from coord.replica.background import Background
 from coord.replica.budget import Budget
-from coord.replica.chained.requests import ChainedRequests
 from coord.replica.command_queue import CommandQueue
 from coord.replica.config import ReplicaConfig
 from coord.replica.frontend import reply_encoding
 from coord.replica.frontend.audit import AuditedReplies
 from coord.replica.frontend.authentication import Authentication
-from coord.replica.frontend.backup_requests import BackupRequests
 from coord.replica.frontend.connection import (
     BODY,
     LONG_WRITE_BYTES,
@@ -47,12 +41,9 @@ from coord.replica.frontend.connection import (
     Slot,
 )
 from coord.replica.frontend.connections import Connections
-from coord.replica.frontend.freshness import FreshnessRequests
 from coord.replica.frontend.intake import Intake
 from coord.replica.frontend.lease_requests import LeaseWrites
-from coord.replica.frontend.member_requests import MemberRequests
-from coord.replica.frontend.operators import Handler, for_operators
-from coord.replica.frontend.proof_requests import ProofRequests
+from coord.replica.frontend.operators import Handler, Serve
 from coord.replica.frontend.read_only import ReadOnly
 from coord.replica.frontend.reads import Reads, paths_read
 from coord.replica.frontend.replies import ReplyQueue
@@ -62,20 +53,15 @@ from coord.replica.frontend.writes import (
     Write,
     multi,
     multi_in_steps,
-    paths_written,
 )
 from coord.replica.inputs import Event
-from coord.replica.merged.reads import MergedReads
-from coord.replica.merged.writes import MergedWrites
 from coord.replica.read_index import ReadIndexWaiters
-from coord.replica.snapshots.writer import SnapshotWriter
 from coord.tree import commands
 from coord.tree.machine import Machine, Outcome
 from coord.tree.policies import Plan, PlanKind, Policies
 from coord.tree.watches import TooManyWatches
 from coord.tree.znode import Znode
 from coord_protocol.errors import Code, MarshallingError
-from coord_protocol.extensions import SnapshotResponse
 from coord_protocol.frames import PING_XID
 from coord_protocol.requests import OpCode, SyncRequest
 
@@ -84,9 +70,8 @@ _unpack_header: Final = Struct(">ii").unpack_from
 # Constants for the hot path: access to a member of an Enum takes 0.1 µs.
 _OPEN: Final = Phase.OPEN
 _PLAIN: Final = PlanKind.PLAIN
-_CHAINED: Final = PlanKind.CHAINED
 _MIXED: Final = PlanKind.MIXED
-_MERGED: Final = PlanKind.MERGED
+_APART: Final = PlanKind.MERGED, PlanKind.CHAINED
 
 LONG_MULTI_BYTES: Final = 32 * 1024
 """Length from which on a multi is decoded in steps. A shorter one takes up to 5 ms."""
@@ -94,7 +79,6 @@ LONG_MULTI_BYTES: Final = 32 * 1024
 _LAST_CHEAP: Final = 4
 """Highest opcode of reads that take only microseconds: getData. They are not measured by the time budget."""
 
-_COUNT: Final = int(OpCode.GET_ALL_CHILDREN_NUMBER)
 _PING: Final = int(OpCode.PING)
 _LAST_CHEAP_SPECIAL: Final = _PING
 """The same for requests that are neither writes nor reads: sync and ping."""
@@ -106,52 +90,51 @@ MAX_PLANS: Final = 4096
 MAX_PLANNED_BYTES: Final = 256
 """Limits for the number of cached plans, and for the length of their requests."""
 
-_AFTER_ALL: Final = 1 << 62
-"""A zxid that no client has seen."""
-
 _ALONE: Final = frozenset(map(int, (OpCode.SET_WATCHES, OpCode.SET_WATCHES2)))
 """Requests that wait until the connection has no pending request."""
 
 
-class Requests:
-    def __init__(
-        self,
-        config: ReplicaConfig,
-        raft: Raft,
-        machine: Machine,
-        command_queue: CommandQueue,
-        read_waiters: ReadIndexWaiters,
-        connections: Connections,
-        snapshots: SnapshotWriter,
-        reads: Reads,
-        background: Background,
-        budget: Budget,
-        on_event: Callable[[Event], None],
-        entropy: Callable[[int], bytes],
-    ) -> None:
+@dataclass(frozen=True, slots=True)
+class Frontend:
+    """The parts that each process with clients has."""
+
+    config: ReplicaConfig
+    machine: Machine
+    command_queue: CommandQueue
+    read_waiters: ReadIndexWaiters
+    connections: Connections
+    reads: Reads
+    budget: Budget
+    on_event: Callable[[Event], None]
+    entropy: Callable[[int], bytes]
+
+
+class Requests(ABC):
+    """Requests that need only the tree and the log. A subclass serves the others (`ReplicaRequests`), or delegates them
+    (`ReaderRequests`). It completes the tables of handlers, and sets the two attributes below."""
+
+    read_only: ReadOnly
+    _is_clean: Callable[[Iterable[str], float], bool]
+    """Tells whether these chained znodes may be read at this time. Called only for a plan with an `answer`."""
+
+    def __init__(self, frontend: Frontend) -> None:
+        config, machine, connections = frontend.config, frontend.machine, frontend.connections
         self._machine = machine
-        self._command_queue = command_queue
-        self._read_waiters = read_waiters
+        self._command_queue = frontend.command_queue
+        self._read_waiters = frontend.read_waiters
         self._connections = connections
-        self._snapshots = snapshots
-        self._weigh = reads.weigh
-        self._local = reads.handlers
-        self._merged_reads = MergedReads(reads, background.pending)
-        self._watch_again = reads.watch_again
+        self._weigh = frontend.reads.weigh
+        self._local = frontend.reads.handlers
+        self._watch_again = frontend.reads.watch_again
         serve, queue = (self._serve_audited, AuditedReplies) if config.audit else (self._serve, ReplyQueue)
-        self.intake = Intake(connections, budget, serve, config.max_frame_bytes, config.max_waiting_bytes, on_event)
-        replies: ReplyQueue = queue(machine, command_queue, connections, self.intake, on_event)
-        self.replies = replies
-        self._count_queued = replies.count_queued  # saves an attribute access for each request
-        self._writes: Mapping[int, Write] = {**WRITES, **LeaseWrites(machine).table}
-        self.merged = MergedWrites(raft, machine, background.pending, replies, background.disk_space)
-        self._chained = ChainedRequests(machine, background.chained, replies, reads)
-        self.members = MemberRequests(config, raft, machine, command_queue, replies)
-        self.freshness = FreshnessRequests(raft, machine, connections, replies, read_waiters)
-        backups = BackupRequests(raft, machine, snapshots, replies)
-        self.proofs = ProofRequests(machine, replies)
-        authentication = Authentication(config, machine, connections, replies, entropy)
-        self._special: Mapping[int, Handler] = {
+        self.intake = Intake(
+            connections, frontend.budget, serve, config.max_frame_bytes, config.max_waiting_bytes, frontend.on_event
+        )
+        self.replies: ReplyQueue = queue(machine, frontend.command_queue, connections, self.intake, frontend.on_event)
+        self._count_queued = self.replies.count_queued  # saves an attribute access for each request
+        self._writes: dict[int, Write] = {**WRITES, **LeaseWrites(machine).table}
+        authentication = Authentication(config, machine, connections, self.replies, frontend.entropy)
+        self._special: dict[int, Handler] = {
             OpCode.PING: self._ping,
             OpCode.SYNC: self._sync,
             OpCode.AUTH: authentication.auth,
@@ -159,30 +142,12 @@ class Requests:
             OpCode.CLOSE_SESSION: self._close_session,
             OpCode.SET_WATCHES: self.set_watches,
             OpCode.SET_WATCHES2: self.set_watches,
-            OpCode.SNAPSHOT: for_operators(self._snapshot),
-            OpCode.RECONFIG: self.members.reconfig,
-            OpCode.CHANGE_MEMBERS: for_operators(self.members.change),
-            OpCode.TRANSFER_LEADERSHIP: for_operators(self.members.transfer),
-            OpCode.READ_SNAPSHOT: for_operators(backups.read_snapshot),
-            OpCode.READ_LOG: for_operators(backups.read_log),
-            OpCode.HISTORY: self.proofs.prove,
-            OpCode.MERGED: partial(self._write_apart, self.merged, OpCode.MERGED),
-            OpCode.FRESHNESS: self.freshness.check,
         }
-        others = (*self._writes, *self._special)
-        self.read_only = ReadOnly(
-            config,
-            machine,
-            connections,
-            replies,
-            self.set_watches,
-            authentication,
-            reads.handlers,
-            others,
-            self._merged_reads.handlers,
-            partial(self._write_apart, self.merged),
-            self.freshness.check,
-        )
+
+    def _new_read_only(self, config: ReplicaConfig, read_merged: Serve, write_merged: Serve) -> ReadOnly:
+        """Return the read-only mode for the complete tables of handlers."""
+        tables = self._local, self._writes, self._special
+        return ReadOnly(config, self._machine, self._connections, self.replies, *tables, read_merged, write_merged)
 
     def _serve_audited(self, connection: Connection, frame: bytes) -> bool:
         assert isinstance(self.replies, AuditedReplies)
@@ -249,7 +214,7 @@ class Requests:
         policies = self._machine.tree.policies
         if policies is not None:
             plan = policies.plans.get(frame[_OP:]) or self._plan(policies, op, frame)
-            if plan.answer and not connection.pending and self._chained.is_current(plan.paths, self._connections.now):
+            if plan.answer and not connection.pending and self._is_clean(plan.paths, self._connections.now):
                 local = plan.answer  # a clean getData: as `_follow`, without its call
             elif plan.kind is not _PLAIN:
                 follow = self._follow(plan, connection, op, local, xid, frame)
@@ -274,61 +239,42 @@ class Requests:
             self.replies.answer_failed(connection, xid, error)
         return connection.large_bytes > 0
 
-    def saved(self) -> None:
-        """Go on with what waits for this server's disk."""
-        self.merged.release()
-        self._chained.saved()
-
+    @abstractmethod
     def _serve_apart(self, policies: Policies, connection: Connection, op: int, xid: int, frame: bytes) -> bool:
         """Serve a write while there are subtrees that are not written by majority."""
-        paths = paths_written(op, frame)
-        is_merged = policies.are_merged(paths)
-        if not is_merged and not policies.are_chained(paths):
-            if policies.chained and self._chained.refuses_policy(op, connection, xid, frame, paths):
-                return False
-            return self._serve_write(connection, self._writes[op], xid, frame)
-        self._connections.touch(connection)
-        self._write_apart(self.merged if is_merged else self._chained, op, connection, xid, frame)
-        return True
 
-    def _write_apart(
-        self, writes: MergedWrites | ChainedRequests, op: int, connection: Connection, xid: int, frame: bytes
-    ) -> None:
-        """Serve a write that does not pass the log. It could overtake earlier requests, so it waits for all but writes
-        of its own kind."""
+    def _serve_outside_log(self, serve: Serve, op: int, connection: Connection, xid: int, frame: bytes) -> None:
+        """Serve a request that does not pass our command queue. It could overtake earlier requests, so it waits for all
+        but those with the same `serve`."""
         pending = connection.pending
-        if pending and (connection.last_apart != (writes, pending[-1]) or connection.queued_bytes > MAX_QUEUED_BYTES):
+        if pending and (connection.last_apart != (serve, pending[-1]) or connection.queued_bytes > MAX_QUEUED_BYTES):
             self._block(connection)
             return
-        writes.serve(op, connection, xid, frame)
-        connection.last_apart = (writes, pending[-1]) if pending else None
+        serve(op, connection, xid, frame)
+        connection.last_apart = (serve, pending[-1]) if pending else None
 
     def _plan(self, policies: Policies, op: int, frame: bytes) -> Plan:
-        plan = policies.plan(paths_read(op, frame))
-        if plan.kind is PlanKind.CHAINED and op == OpCode.GET_DATA and not frame[-1]:
-            plan = plan._replace(answer=self._chained.reads.answer_to(plan.paths[0]))
+        plan = self._new_plan(policies, op, frame)
         if len(frame) <= MAX_PLANNED_BYTES:
             if len(policies.plans) >= MAX_PLANS:
                 policies.plans.clear()
             policies.plans[frame[_OP:]] = plan
         return plan
 
+    def _new_plan(self, policies: Policies, op: int, frame: bytes) -> Plan:
+        return policies.plan(paths_read(op, frame))
+
+    @abstractmethod
+    def _read_apart(self, plan: Plan, connection: Connection, op: int, xid: int, frame: bytes) -> Local | bool:
+        """Serve a read of a merged or chained subtree. Return the same as `_follow`."""
+
     def _follow(
         self, plan: Plan, connection: Connection, op: int, local: Local, xid: int, frame: bytes
     ) -> Local | bool:
         """Serve a read of a subtree with a policy. Return what answers it now; or, if it has to wait, the result of
         `_serve`."""
-        if plan.kind is _CHAINED:
-            local = plan.answer or self._chained.reads.handlers[op]
-            may_be_clean = not connection.pending and op != _COUNT  # a count depends on the whole subtree
-            if may_be_clean and self._chained.is_current(plan.paths, self._connections.now):
-                return local
-            if connection.queued_bytes > MAX_QUEUED_BYTES:
-                return self._block(connection)
-            self._chained.read_later(connection, xid, local, frame)
-            return False
-        if plan.kind is _MERGED:
-            return self._merged_reads.handlers[op]
+        if plan.kind in _APART:
+            return self._read_apart(plan, connection, op, xid, frame)
         if plan.kind is _MIXED:
             return self._refuse_mixed
         if connection.is_current:
@@ -447,24 +393,8 @@ class Requests:
         self.intake.serve_in_steps(connection, steps(), len(frame))
 
     def _find(self, path: str) -> Znode | None:
-        """Return the znode that a client's watch was set on.
-
-        The zxids of merged and chained znodes do not tell whether the client has seen their last change. So it gets an
-        event, and reads them again.
-        """
-        policies = self._machine.tree.policies
-        if policies is None or not policies.is_apart(path):
-            return self._machine.znodes.get(path)
-        znode = (self._merged_reads if policies.are_merged([path]) else self._chained.reads).find(path)
-        return znode and replace(znode, mzxid=_AFTER_ALL, pzxid=_AFTER_ALL)
-
-    def _snapshot(self, connection: Connection, xid: int, frame: bytes) -> None:
-        slot = self.replies.expect(connection, xid)
-
-        def taken(log_id: LogId) -> None:
-            self.replies.succeed(slot, SnapshotResponse(log_id.index, self._snapshots.size).encode())
-
-        self._snapshots.request(taken)
+        """Return the znode that a client's watch was set on."""
+        return self._machine.znodes.get(path)
 
     def _close_session(self, connection: Connection, xid: int, frame: bytes) -> None:
         assert not connection.is_ending, "nothing is served after the last request"

@@ -1,0 +1,22 @@
+"""Reader processes, without I/O: a server's additional processes for clients. `coord.server.readers` runs them.
+
+A reader has a copy of its member's state, no vote and no disk. It runs the same frontend as the member. Its link to the
+member is an ordered stream that loses nothing; after any failure, the reader is replaced by a new copy.
+
+  log         The member sends each entry batch when it begins to apply it. The reader applies it too, fires the watches
+              of its clients, and answers their reads.
+  commands    Writes, sessions, leases and keep-alives become commands in the reader. The member adds them to its own
+              command queue, and returns their numbers. The reader replies when it applies the commands with these
+              numbers. So other members do not know that there are readers.
+  sync        The member obtains the read index, and returns it after the entries up to there.
+  delegation  The member serves requests that need more than tree and log, on a *proxy* of the client's connection.
+              Their replies and watches, and the events of merged and chained subtrees, are part of the stream. So they
+              have the same order in the reader as in the member. All watches of a connection are in its reader.
+  barrier     Before the member sends batches or replies, it publishes the last index in shared memory. A reader that
+              has received requests applies up to that index first. So a client sees all that another client of the same
+              server has seen, as with one process.
+  probes      The reader answers a probe when it has handled the stream up to there. A reader that hangs or lags gets
+              no new clients, and is then replaced.
+
+Modules: `messages`; `member` and `link` run in the member's process, `reader` and `requests` in the reader's.
+"""

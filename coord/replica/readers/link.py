@@ -1,0 +1,113 @@
+"""The member's end of the link to one reader: what it sends, and how far the reader lags."""
+
+from collections import deque
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+from coord.replica.readers.messages import Probe, Report, ToMember
+
+PROBE_INTERVAL: Final = 0.25  # seconds
+PROBE_BYTES: Final = 1024 * 1024
+"""Bytes of the stream after which there is an additional probe."""
+
+# Lag is counted in probe intervals in which the member ran, so a pause of the whole machine replaces no reader.
+SLOW_TICKS: Final = 2
+"""Lag from which a reader gets no new clients."""
+MAX_LAG_TICKS: Final = 20
+"""Lag at which a reader is replaced: 5 s."""
+
+MAX_LAG_BYTES: Final = 128 * 1024 * 1024
+"""Unhandled bytes of the stream at which a reader is replaced. The longest entry batch has half as many."""
+
+_PROBE: Final = Probe().encode()
+
+
+class _Unanswered(NamedTuple):
+    tick: int
+    position: int
+    """Bytes of the stream before the probe."""
+
+
+class ReaderLink:
+    def __init__(self, send: Callable[[bytes], None], stop: Callable[[str], None]) -> None:
+        """`send` sends whole frames. `stop` ends the reader; it is called at most once, with the reason."""
+        self._send = send
+        self._stop = stop
+        self.is_closed = False
+        self.has_clients = False
+        """Whether the stream is sent after each turn. Otherwise it is sent with the probes, so that an unused reader
+        delays no write. The owner of the sockets sets it, and then calls `flush`."""
+        self.inbox: deque[ToMember] = deque()
+        """Messages of the reader's clients. They wait here while the member is congested."""
+        self.report: Report | None = None
+        """Newest report; None before the first one."""
+        self._unsent: list[bytes] = []
+        self._probes: deque[_Unanswered] = deque()
+        self._tick = 0
+        # Positions in the stream, in bytes:
+        self._added = self._probed = self._handled = 0
+
+    @property
+    def lag_bytes(self) -> int:
+        """Bytes of the stream that the reader has not confirmed."""
+        return self._added - self._handled
+
+    @property
+    def lag_ticks(self) -> int:
+        """Age of the oldest unanswered probe, in probe intervals."""
+        return self._tick - self._probes[0].tick if self._probes else 0
+
+    @property
+    def takes_clients(self) -> bool:
+        return not self.is_closed and self.lag_ticks < SLOW_TICKS
+
+    def receive(self, message: ToMember) -> None:
+        """Take a message of the reader. A turn of the replica must follow."""
+        if type(message) is Report:
+            self._handled = self._probes.popleft().position
+            self.report = message
+        else:
+            self.inbox.append(message)
+
+    def add(self, frame: bytes) -> None:
+        """Add an encoded message to the stream."""
+        if self.is_closed:
+            return
+        self._unsent.append(frame)
+        self._added += len(frame)
+        if self.lag_bytes > MAX_LAG_BYTES:
+            self.close(f"it lagged by more than MAX_LAG_BYTES = {MAX_LAG_BYTES}")
+
+    def end_turn(self) -> None:
+        if self._added - self._probed >= PROBE_BYTES:
+            self._probe()
+        elif self.has_clients:
+            self.flush()
+
+    def tick(self) -> None:
+        """Send a probe, or close the link of a reader that has not answered for too long."""
+        self._tick += 1
+        if self.lag_ticks < MAX_LAG_TICKS:
+            self._probe()
+        else:
+            self.close(f"it hung or lagged for {MAX_LAG_TICKS * PROBE_INTERVAL:g} s")
+
+    def flush(self) -> None:
+        """Send the stream. Not allowed within a turn of the replica: the index of the batches is not published yet."""
+        if self._unsent:
+            unsent, self._unsent = self._unsent, []
+            self._send(b"".join(unsent))
+
+    def close(self, reason: str) -> None:
+        """End the reader. Its commands in the member's command queue are still applied."""
+        if not self.is_closed:
+            self.is_closed = True
+            self._unsent.clear()
+            self.inbox.clear()
+            self._stop(reason)
+
+    def _probe(self) -> None:
+        self._probes.append(_Unanswered(self._tick, self._added))
+        self._probed = self._added
+        self.add(_PROBE)
+        self.flush()

@@ -1,0 +1,244 @@
+"""A replica that also supplies readers."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from math import inf
+from typing import Any, Final
+
+from coord.raft.types import EntryBatch, LogId
+from coord.replica.command_queue import MAX_SEALED_BYTES
+from coord.replica.frontend.connection import SMALL_BYTES, Connection, Phase, Slot, ignore_outcome
+from coord.replica.inputs import ConnectionId, LimitReached, ReplicaReady, Replies
+from coord.replica.readers.link import MAX_LAG_BYTES, PROBE_INTERVAL, ReaderLink
+from coord.replica.readers.messages import (
+    AddWatch,
+    Answer,
+    Apply,
+    AskIndex,
+    CloseProxy,
+    Commands,
+    Delegate,
+    Describe,
+    Disconnect,
+    Fire,
+    IndexKnown,
+    LeaderIs,
+    Numbered,
+    ToMember,
+    ToReader,
+)
+from coord.replica.readers.reader import Start
+from coord.replica.replica import Replica
+from coord.tree.acl import Acl
+from coord.tree.machine import Origin
+from coord.tree.snapshots import ReplicatedState
+from coord.tree.watches import Watches
+
+MAX_ANSWERS_BYTES: Final = MAX_LAG_BYTES // 2
+"""Lag of a reader from which a client with a large delegated answer is disconnected. Otherwise a few clients could ask
+for so much that the reader is replaced."""
+
+MESSAGE_BYTES: Final = 256
+"""Bytes that a message of a reader counts as in a turn, in addition to its commands."""
+
+
+class ReplicaWithReaders(Replica):
+    __slots__ = (
+        "_begun",
+        "_is_taking",
+        "_probe_at",
+        "_proxies",
+        "links",
+        "publish",
+    )  # Python is slower with over 30 others
+
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        self.links: list[ReaderLink] = []
+        self.publish: Callable[[int], None] = lambda index: None
+        """Writes an index to the memory that the readers share (`Reader.published`)."""
+        self._proxies: dict[int, _Proxy] = {}
+        super().__init__(*arguments, **options)
+        self._applier.on_begin = self._on_begin
+        self._begun = self.machine.applied_index
+        """Last index of the newest batch in the streams."""
+        self._probe_at = self.now
+        self._is_taking = True
+        """Whether this turn takes requests."""
+
+    def _new_watches(self) -> tuple[Watches, Watches]:
+        watches = _MemberWatches(self._proxies, self.config.max_watch_bytes)
+        return watches, _ApartWatches(watches, self._broadcast)
+
+    @property
+    def can_attach(self) -> bool:
+        """Whether the state is that of one index, so that it can be copied."""
+        return not self._applier.is_interrupted
+
+    def attach(self, link: ReaderLink) -> Start:
+        """Add a reader between two turns. It must get a copy of `machine` as it is now."""
+        assert self.can_attach, "a reader begins between two entry batches"
+        self.links.append(link)
+        link.add(LeaderIs(self._led_by[1]).encode())
+        queue = self.command_queue
+        return Start(self.config, Origin(self.member, queue.incarnation), queue.applied)
+
+    # -- the turn
+
+    def next_deadline(self) -> float:
+        if not self.is_congested:
+            for link in self.links:
+                if link.inbox:
+                    return self.now
+        return min(super().next_deadline(), self._probe_at)
+
+    def advance_time(self, now: float, wall_ms: int) -> None:
+        self._is_taking = not self.is_congested  # as for our own clients, so that neither kind starves the other
+        super().advance_time(now, wall_ms)
+
+    def take_ready(self) -> ReplicaReady:
+        if self._is_taking:
+            for link in self.links:
+                taken = 0
+                while link.inbox and taken * len(self.links) < MAX_SEALED_BYTES:
+                    taken += MESSAGE_BYTES + self._handle_message(link, link.inbox.popleft())
+        return super().take_ready()
+
+    def apply(self, turn: ReplicaReady) -> Replies:
+        replies = super().apply(turn)
+        for closed in replies.closing:
+            if closed in self._proxies:  # it stays there until the reader closes it, so that it is not created again
+                self._proxies[closed].link.add(Disconnect(closed).encode())
+        self.publish(self._begun)
+        if self.now >= self._probe_at:
+            self._tick()
+        for link in self.links:
+            link.end_turn()
+        return replies
+
+    def _tick(self) -> None:
+        self._probe_at = self.now + PROBE_INTERVAL
+        if not self._applier.is_interrupted:  # a long batch takes the readers as long as us
+            for link in self.links:
+                link.tick()
+        if any(link.is_closed for link in self.links):
+            self.links = [link for link in self.links if not link.is_closed]
+            for proxy in [proxy for proxy in self._proxies.values() if proxy.link.is_closed]:
+                self._close_proxy(proxy.connection.id)
+
+    # -- to the readers
+
+    def _broadcast(self, message: ToReader) -> None:
+        frame = message.encode()
+        for link in self.links:
+            link.add(frame)
+
+    def _on_begin(self, batch: EntryBatch) -> None:
+        self._begun = batch.last
+        self._broadcast(Apply(batch))
+
+    def _follow_leader(self) -> None:
+        super()._follow_leader()
+        self._broadcast(LeaderIs(self.raft.leader))
+
+    def _adopt(self, state: ReplicatedState, log_id: LogId) -> None:
+        for link in self.links:
+            link.close("its member installed a snapshot")
+        super()._adopt(state, log_id)
+        self._begun = log_id.index
+
+    # -- from the readers
+
+    def _handle_message(self, link: ReaderLink, message: ToMember) -> int:
+        """Return the number of bytes of the message's commands or request."""
+        match message:
+            case Commands(commands):
+                first = self.command_queue.add_all(commands, Slot(None, 0, self.now, finish=ignore_outcome))
+                link.add(Numbered(first, first + len(commands) - 1).encode())
+                return sum(map(len, commands))
+            case Delegate(connection, data) if connection in self.connections.table:
+                proxy = self.connections.table[connection]
+                proxy.received -= bool(data)  # the reader has counted it
+                self.requests.intake.receive(proxy, data)
+                return len(data)
+            case AskIndex(request):
+                self.read_waiters.add(lambda index: link.add(IndexKnown(request, index).encode()))
+            case Describe():
+                self._describe(link, message)
+            case CloseProxy(connection):
+                self._close_proxy(connection)
+        return 0
+
+    def _describe(self, link: ReaderLink, client: Describe) -> None:
+        if client.connection not in self._proxies:
+            # The reader decides whether a reply may be sent (`Connection.is_covered`).
+            new = Connection(client.connection, client.address, self.now, patience=inf)
+            new.phase = Phase.OPEN if client.is_open else Phase.READ_ONLY
+            new.session, new.epoch, new.has_extensions = client.session, client.epoch, client.has_extensions
+            new.out = self._proxies[new.id] = _Proxy(new, link, self._on_event)
+            self.connections.table[new.id] = new
+        connection = self._proxies[client.connection].connection
+        connection.identities, connection.is_operator = client.identities, client.is_operator
+
+    def _close_proxy(self, connection: ConnectionId) -> None:
+        self._proxies.pop(connection, None)
+        self.connections.forget(connection)
+
+
+@dataclass(slots=True, eq=False)
+class _Proxy(list[bytes]):
+    """The `out` of a proxy connection. It stays empty: each reply enters the stream at once, in order with the batches
+    and events."""
+
+    connection: Connection
+    link: ReaderLink
+    on_event: Callable[[LimitReached], None]
+    is_cut_off: bool = False
+
+    def append(self, data: bytes) -> None:
+        connection, link = self.connection, self.link
+        connection.sent -= 1  # the reader counts it
+        if self.is_cut_off:
+            return
+        if len(data) > SMALL_BYTES and link.lag_bytes + len(data) > MAX_ANSWERS_BYTES:
+            self.is_cut_off = True
+            self.on_event(LimitReached(connection.address, "disconnected", f"MAX_ANSWERS_BYTES = {MAX_ANSWERS_BYTES}"))
+            link.add(Disconnect(connection.id).encode())
+        else:
+            link.add(Answer(connection.id, data, connection.is_full).encode())
+
+
+class _MemberWatches(Watches):
+    """Watches of the member's own clients. Those of a proxy go to its reader."""
+
+    def __init__(self, proxies: dict[int, _Proxy], max_bytes: int) -> None:
+        super().__init__(max_bytes=max_bytes)
+        self._proxies = proxies
+
+    def add(self, table: int, connection: int, path: str) -> None:
+        if connection in self._proxies:
+            self._proxies[connection].link.add(AddWatch(table, connection, path).encode())
+        else:
+            super().add(table, connection, path)
+
+
+class _ApartWatches(Watches):
+    """Fires the changes of merged and chained subtrees, in the member and in all readers."""
+
+    def __init__(self, own: Watches, broadcast: Callable[[Fire], None]) -> None:
+        super().__init__()
+        self._own = own
+        self._broadcast = broadcast
+        self.add_recursive(0, "/")  # stands for the readers' watches: callers fire nothing if there is no watch
+
+    def fire_created(self, path: str, parent_path: str, zxid: int, acl: Acl, parent_acl: Acl) -> None:
+        self._fire(Fire("created", path, zxid, acl, parent_acl))
+
+    def fire_deleted(self, path: str, parent_path: str, zxid: int, acl: Acl, parent_acl: Acl) -> None:
+        self._fire(Fire("deleted", path, zxid, acl, parent_acl))
+
+    def fire_data_changed(self, path: str, zxid: int, acl: Acl) -> None:
+        self._fire(Fire("data", path, zxid, acl))
+
+    def _fire(self, message: Fire) -> None:
+        self._broadcast(message)
+        message.fire(self._own)

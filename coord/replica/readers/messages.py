@@ -1,0 +1,151 @@
+"""Messages between a member and its reader, each a frame of msgpack. Both processes run the same code, so the format
+has no version."""
+
+from typing import Final, Literal
+
+import msgspec
+
+from coord.raft.types import EntryBatch, Index, MemberId
+from coord.replica.inputs import ConnectionId
+from coord.tree.acl import Acl, Identity
+from coord.tree.outcomes import MAX_TOLD
+from coord.tree.watches import Watches
+from coord_protocol.frames import frame
+from coord_protocol.paths import parent_of
+
+
+class Message(msgspec.Struct, frozen=True, gc=False, array_like=True, tag=True):
+    def encode(self) -> bytes:
+        """Return the message's frame, with its length."""
+        return frame(_encode(self))
+
+
+_encode: Final = msgspec.msgpack.Encoder().encode
+
+
+# -- from the reader
+
+
+class Commands(Message, frozen=True):
+    """Commands for the member's command queue."""
+
+    commands: list[bytes]
+
+
+class AskIndex(Message, frozen=True):
+    """A round of ReadIndex (`coord.replica.read_index`)."""
+
+    request: int
+
+
+class Describe(Message, frozen=True):
+    """Creates or updates the proxy of a connection. The fields are those of `Connection`."""
+
+    connection: ConnectionId
+    address: str
+    session: int
+    epoch: int
+    identities: tuple[Identity, ...]
+    is_operator: bool
+    has_extensions: bool
+    is_open: bool
+    """False in read-only mode."""
+
+
+class Delegate(Message, frozen=True):
+    """Input for a proxy: one request with its length, or nothing if the client has read all replies (see
+    `Received`)."""
+
+    connection: ConnectionId
+    data: bytes
+
+
+class CloseProxy(Message, frozen=True):
+    """The connection of a proxy is closed."""
+
+    connection: ConnectionId
+
+
+class Report(Message, frozen=True):
+    """Answer to the oldest unanswered `Probe`."""
+
+    applied_index: int
+
+
+ToMember = Commands | AskIndex | Describe | Delegate | CloseProxy | Report
+
+
+# -- from the member
+
+
+class Apply(Message, frozen=True):
+    batch: EntryBatch
+
+
+class Numbered(Message, frozen=True):
+    """Answer to `Commands`: their numbers in the member's command queue. It precedes the batches with them."""
+
+    first: int
+    last: int
+
+
+class IndexKnown(Message, frozen=True):
+    """Answer to `AskIndex`."""
+
+    request: int
+    index: Index
+
+
+class LeaderIs(Message, frozen=True):
+    leader: MemberId | None
+
+
+class Answer(Message, frozen=True):
+    """Output of a proxy: the reply to its oldest request, or the missed events of a setWatches."""
+
+    connection: ConnectionId
+    data: bytes
+    is_full: bool
+    """Whether the proxy serves nothing more until the client has read its replies."""
+
+
+class AddWatch(Message, frozen=True):
+    """A delegated request has set a watch. The fields are the arguments of `Watches.add`."""
+
+    table: int
+    connection: int
+    path: str
+
+
+class Fire(Message, frozen=True):
+    """A merged or chained znode has changed outside of the log."""
+
+    change: Literal["created", "deleted", "data"]
+    path: str
+    zxid: int
+    acl: Acl
+    parent_acl: Acl = ()
+
+    def fire(self, watches: Watches) -> None:
+        """Deliver all events of this change."""
+        if self.change == "data":
+            watches.fire_data_changed(self.path, self.zxid, self.acl)
+        else:
+            fire = watches.fire_created if self.change == "created" else watches.fire_deleted
+            fire(self.path, parent_of(self.path), self.zxid, self.acl, self.parent_acl)
+        if watches.told > MAX_TOLD:
+            for _ in watches.tell_rest():
+                pass
+
+
+class Disconnect(Message, frozen=True):
+    """The member has closed the proxy of this connection."""
+
+    connection: ConnectionId
+
+
+class Probe(Message, frozen=True):
+    """Asks for a `Report`."""
+
+
+ToReader = Apply | Numbered | IndexKnown | LeaderIs | Answer | AddWatch | Fire | Disconnect | Probe

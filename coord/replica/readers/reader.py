@@ -1,0 +1,250 @@
+"""One reader without I/O: a copy of the state, and the connections of its clients."""
+
+from collections import deque
+from collections.abc import Callable, Sequence
+from math import inf
+from typing import NamedTuple, NoReturn, assert_never
+
+from coord.crdt.contribution import ContributionId
+from coord.raft.types import EntryBatch
+from coord.replica.applier import Applier
+from coord.replica.budget import Budget
+from coord.replica.command_queue import CommandQueue
+from coord.replica.config import ReplicaConfig
+from coord.replica.frontend.connections import Connections
+from coord.replica.frontend.reads import Reads
+from coord.replica.frontend.requests import Frontend
+from coord.replica.inputs import Closed, ConnectionId, Event, Input, Opened, Received, Replies
+from coord.replica.read_index import ReadIndexWaiters
+from coord.replica.readers.messages import (
+    AddWatch,
+    Answer,
+    Apply,
+    AskIndex,
+    Commands,
+    Disconnect,
+    Fire,
+    IndexKnown,
+    LeaderIs,
+    Numbered,
+    Probe,
+    Report,
+    ToMember,
+    ToReader,
+)
+from coord.replica.readers.requests import ReaderRequests
+from coord.tree.machine import Machine, Origin, Outcome
+from coord.tree.watches import TooManyWatches, Watches
+
+
+class Start(NamedTuple):
+    """What a new reader knows about its member, besides the state."""
+
+    config: ReplicaConfig
+    origin: Origin
+    applied_commands: int
+    """Number of the member's last applied command."""
+
+
+class Reader:
+    def __init__(
+        self,
+        start: Start,
+        machine: Machine,
+        now: float,
+        published: Callable[[], int],
+        entropy: Callable[[int], bytes],
+        on_event: Callable[[Event], None],
+        stopwatch: Callable[[], float],
+    ) -> None:
+        """`machine`: a copy of the member's. `published`: returns the index from `ReplicaWithReaders.publish`. For the
+        other functions, see `Replica`."""
+        config = start.config
+        self.machine = machine
+        self.watches = Watches(max_bytes=config.max_watch_bytes)
+        _detach(machine, self.watches, start.origin)
+        self.command_queue = CommandQueue(*start.origin, config.max_outstanding_bytes, _encode_block)
+        self._read_waiters = ReadIndexWaiters(retry_after=inf)  # the member repeats its own rounds
+        self.connections = Connections(config, machine, self.watches, self.command_queue, self._read_waiters, on_event)
+        self.connections.now = now
+        self.reads = Reads(machine, self.watches, _no_status, config.max_frame_bytes, on_event)
+        self._budget = Budget(stopwatch, config.turn_budget)
+        parts = machine, self.command_queue, self._read_waiters, self.connections, self.reads, self._budget
+        self.requests = ReaderRequests(Frontend(config, *parts, on_event, entropy), self._send)
+        for_batch = Budget(stopwatch, config.turn_budget)
+        self._applier = Applier(machine, for_batch, start.origin, self._on_outcome, self._on_pause, self._on_applied)
+        self._published = published
+        self.inbox: deque[ToReader] = deque()
+        """The member's stream. A turn must follow each addition."""
+        self.outbox: list[bytes] = []
+        """Frames for the member. The driver sends and removes them after each turn."""
+        self._has_leader = False
+        self._applied_commands = start.applied_commands
+        self._numbered: deque[Numbered] = deque()
+        """Which of the member's unapplied commands are ours."""
+        self._begun = machine.applied_index
+        """Last index of the newest batch that is applied, at least in part."""
+        self._barrier = 0
+        self._behind_barrier: list[Input] = []
+        """Inputs that wait until `_begun` has reached `_barrier`."""
+
+    @property
+    def is_congested(self) -> bool:
+        """Whether no more requests may be read from clients."""
+        return bool(self._behind_barrier) or self.command_queue.is_full or self.command_queue.has_rest
+
+    def next_deadline(self) -> float:
+        """Return the time of the next turn without any input. It may be in the past."""
+        connections = self.connections
+        if (
+            self.inbox
+            or self._applier.has_more
+            or self.command_queue.is_fresh
+            or connections.has_more
+            or self._read_waiters.is_due
+            or (connections.waiting and not self.is_congested)
+        ):
+            return connections.now
+        if self._has_leader:
+            return connections.next_deadline()
+        return min(connections.next_deadline(), self.requests.read_only.next_deadline())
+
+    def turn(self, inputs: Sequence[Input], now: float) -> Replies:
+        """Handle the member's stream, then the inputs from clients. Return the replies."""
+        connections, intake, applier = self.connections, self.requests.intake, self._applier
+        connections.now = now
+        if not self._behind_barrier:  # otherwise no request was read, and a moving barrier might never be reached
+            self._barrier = self._published()
+        self._behind_barrier += inputs
+        if self.inbox or applier.has_more:
+            self._follow_stream()
+        if not applier.is_interrupted:
+            self._read_waiters.release(self.machine.applied_index, self._budget)
+        self._budget.begin()
+        intake.begin(applier.is_interrupted)
+        if self._begun >= self._barrier:
+            self._handle_inputs()
+        if not self._has_leader:
+            self.requests.read_only.tick()
+        if connections.waiting and not applier.is_interrupted and not self.is_congested:
+            intake.go_on()
+        connections.close_strangers()
+        connections.flush_touches()
+        self._read_waiters.ask(self, now)
+        self.outbox += self.command_queue.seal()
+        replies = connections.take_replies()
+        for closed in replies.closing:
+            self.requests.on_closed(closed)
+        return replies
+
+    def read_index(self, request: int, now: float) -> None:
+        self._send(AskIndex(request))
+
+    def _send(self, message: ToMember) -> None:
+        self.outbox.append(message.encode())
+
+    def _handle_inputs(self) -> None:
+        inputs, self._behind_barrier = self._behind_barrier, []
+        table, receive = self.connections.table, self.requests.intake.receive
+        for item in inputs:
+            if type(item) is Received:
+                connection = table.get(item.connection)
+                if connection is not None:
+                    if not item.data:
+                        self.requests.on_drained(connection.id)
+                    receive(connection, item.data)
+            elif type(item) is Opened:
+                self.connections.open(item)
+            elif type(item) is Closed:
+                self.connections.forget(item.connection)
+                self.requests.on_closed(item.connection)
+
+    # -- the member's stream
+
+    def _follow_stream(self) -> None:
+        """Handle messages in order, until the budget is spent. Each waits until the batch before it is applied."""
+        applier, budget = self._applier, self._budget
+        budget.begin()
+        if applier.has_more:
+            applier.apply(())
+            if budget.is_spent:
+                return
+        while self.inbox and not applier.has_more:
+            self._handle_message(self.inbox.popleft())
+            if budget.is_spent:
+                break
+
+    def _handle_message(self, message: ToReader) -> None:
+        match message:
+            case Apply(batch):
+                self._begun = batch.last
+                self._applier.apply([batch])
+            case Numbered():
+                self._numbered.append(message)
+            case Answer():
+                self.requests.on_answer(message)
+            case IndexKnown(request, index):
+                self._read_waiters.confirm(request, index)
+            case AddWatch():
+                self._add_watch(message)
+            case Fire():
+                message.fire(self.watches)
+            case Disconnect(connection):
+                if connection in self.connections.table:
+                    self.connections.close(self.connections.table[connection])
+            case LeaderIs(leader):
+                self._has_leader = leader is not None
+                self.requests.read_only.leader_is(leader)
+                self.connections.leader_is(self._has_leader)
+            case Probe():
+                self._send(Report(self.machine.applied_index))
+            case _:
+                assert_never(message)
+
+    def _add_watch(self, watch: AddWatch) -> None:
+        connection = self.connections.table.get(ConnectionId(watch.connection))
+        if connection is not None:
+            try:
+                self.watches.add(watch.table, connection.id, watch.path)
+            except TooManyWatches as refused:  # the member has already answered with success
+                self.connections.close_at_limit(connection, f"limits.max_watch_bytes = {refused.limit}")
+
+    def _on_outcome(self, zxid: int, outcome: Outcome) -> None:
+        """Count a command of the member, and reply if it is ours."""
+        self._applied_commands = number = self._applied_commands + 1
+        numbered = self._numbered
+        if numbered and number >= numbered[0].first:
+            if number == numbered[0].last:
+                numbered.popleft()
+            self.requests.replies.on_outcome(zxid, outcome)
+
+    def _on_pause(self) -> None:
+        machine = self.machine
+        for session, _ in machine.departed:
+            self.connections.session_changed(session)
+        machine.departed.clear()
+        machine.ended.clear()
+
+    def _on_applied(self, batch: EntryBatch) -> bool:
+        self._on_pause()
+        self.machine.tree.alerts.clear()  # the member logs them
+        self.command_queue.trim()
+        self.requests.replies.sample_latency()
+        return False
+
+
+def _detach(machine: Machine, watches: Watches, origin: Origin) -> None:
+    """Replace all references from a copied machine to the member's other parts."""
+    machine.use_watches(watches)
+    writer = ContributionId(*origin, 1).writer
+    machine.merging.on_merge = lambda id_: id_.writer == writer  # the member has sent `Fire` for its own writes
+    if machine.tree.policies is not None:
+        machine.tree.policies.plans.clear()
+
+
+def _encode_block(member: int, incarnation: int, first: int, commands: list[bytes]) -> bytes:
+    return Commands(commands).encode()
+
+
+def _no_status() -> NoReturn:
+    raise AssertionError("the status request is delegated")

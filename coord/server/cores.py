@@ -1,0 +1,41 @@
+"""The cores that a server may use, and the number of reader processes that follows from them."""
+
+import os
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+MAX_DEFAULT_READERS: Final = 4
+"""Each reader may need as much memory as the tree, so more than these are the operator's decision."""
+
+
+def default_readers(cores: int | None = None) -> int:
+    """Return the number of readers for these cores, by default `usable_cores`. The other half is for the member, its
+    disk and the kernel's network work.
+
+    >>> [default_readers(cores) for cores in (1, 2, 3, 4, 8, 64)]
+    [0, 0, 1, 2, 4, 4]
+    """
+    cores = cores or usable_cores()
+    return 0 if cores <= 2 else min(cores // 2, MAX_DEFAULT_READERS)
+
+
+def usable_cores(root: Path = Path("/")) -> int:
+    """Return the number of cores within this process's affinity and CPU quotas. A container sees all cores of its host,
+    also if it may use only one. `root`: directory with proc and sys."""
+    return max(1, min([len(os.sched_getaffinity(0)), *_quotas(root)]))
+
+
+def _quotas(root: Path) -> Iterator[int]:
+    """Yield the quotas of this process's control group and its parents, in cores (cgroups(7), versions 2 and 1)."""
+    groups = root / "sys/fs/cgroup"
+    own = Path()
+    with suppress(OSError):
+        own = Path((root / "proc/self/cgroup").read_text().partition("0::/")[2].strip())
+    files = [[groups / group / "cpu.max"] for group in (own, *own.parents)]
+    for names in (*files, [groups / "cpu/cpu.cfs_quota_us", groups / "cpu/cpu.cfs_period_us"]):
+        with suppress(OSError, ValueError):  # the group has no such file, or its quota is "max"
+            quota, period = (int(word) for name in names for word in name.read_text().split())
+            if quota > 0:
+                yield quota // period

@@ -1,0 +1,7 @@
+"""Processes and sockets of readers. `coord.replica.readers` explains what a reader does.
+
+supervisor   forks the readers, and replaces those that end
+process      the forked process
+hubs         passes the clients' sockets from the member to the readers
+channel      the sockets between the member and one reader
+"""
