@@ -125,7 +125,8 @@ class Ensemble:
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
-                env=environment_with_bytecode() | {"PYTHONUNBUFFERED": "1"},
+                # The servers share the cores, and `pids` must have all processes. A flag overrides this.
+                env=environment_with_bytecode() | {"PYTHONUNBUFFERED": "1", "COORD_READERS": "0"},
             )
 
     def leader(self) -> int:

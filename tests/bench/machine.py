@@ -53,3 +53,13 @@ def resident_of(pid: int) -> float:
         if line.startswith("VmRSS:"):
             return int(line.split()[1]) / 1024
     return 0.0
+
+
+def children_of(pid: int) -> list[int]:
+    """Return the ids of the processes that the main thread of a process has started, oldest first."""
+    return list(map(int, Path(f"/proc/{pid}/task/{pid}/children").read_text().split()))
+
+
+def proportional_of(pid: int) -> float:
+    """Return the memory of a process in megabytes. A page that n processes share counts 1/n."""
+    return int(Path(f"/proc/{pid}/smaps_rollup").read_text().partition("Pss:")[2].split()[0]) / 1024

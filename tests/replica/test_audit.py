@@ -29,6 +29,8 @@ from tests.replica.test_members import operator
 from tests.replica.test_merged import joined
 from tests.replica.world import World
 
+pytestmark = pytest.mark.also_at_readers
+
 
 def take_records(world: World) -> list[Fields]:
     events, world.events = world.events, []
@@ -66,6 +68,7 @@ def test_request_with_any_body_has_one_record(body: bytes) -> None:
             assert len(take_records(world)) == 1, op
 
 
+@pytest.mark.only_at_members  # at a reader, the create waits for the auth, and ends with the connection
 def test_client_that_disconnects_at_once_is_recorded_without_its_secrets() -> None:
     world = World(3, audit=True)
     client = joined(world, 2)

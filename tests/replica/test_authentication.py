@@ -20,6 +20,8 @@ from coord_protocol.requests import (
 )
 from tests.replica.world import Client, World
 
+pytestmark = pytest.mark.also_at_readers
+
 USERS = {"bob": "secret", "björn": "pässwörd", "日本": "東京"}
 URI = f"zookeeper/{REALM}"
 

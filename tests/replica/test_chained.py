@@ -31,6 +31,8 @@ from coord_protocol.requests import (
 )
 from tests.replica.world import Client, World
 
+pytestmark = pytest.mark.also_at_readers
+
 
 def chained_world(size: int = 3) -> World:
     """Return a cluster with a chained subtree /c, and a complete chain."""

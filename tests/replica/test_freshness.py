@@ -22,6 +22,8 @@ from coord_protocol.requests import (
 )
 from tests.replica.world import Client, World
 
+pytestmark = pytest.mark.also_at_readers
+
 
 @pytest.fixture
 def world() -> World:

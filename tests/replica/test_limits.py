@@ -48,6 +48,8 @@ from coord_protocol.requests import (
 )
 from tests.replica.world import Client, World
 
+pytestmark = pytest.mark.also_at_readers
+
 ACL_OF_256 = tuple(ACL(31, "ip", f"10.0.0.{number}") for number in range(256))
 
 
@@ -62,6 +64,7 @@ def limits_reached(world: World) -> list[str]:
 
 
 @pytest.mark.parametrize("is_returning", [False, True])
+@pytest.mark.only_at_members
 def test_clients_that_disconnect_without_a_leader_leave_no_state(is_returning: bool) -> None:
     world = World(3)
     known = world.client(3).connect() if is_returning else None
@@ -113,7 +116,7 @@ def test_requests_after_a_sync_are_limited() -> None:
         client.request(OpCode.EXISTS, ExistsRequest("/" + "a" * 100_000, False), sent)
         world.settle()
         assert sent < 100
-    connection = world.replicas[client.member].connections.table[client.id]
+    connection = client.connection
     assert connection.queued_bytes <= MAX_QUEUED_BYTES
     assert len(connection.unread) <= MAX_UNREAD_BYTES + 100_100
 
@@ -155,7 +158,7 @@ def alone(world: World, count: int = 1) -> tuple[Replica, list[Client]]:
 
 def test_refused_requests_after_a_write_are_limited() -> None:
     world = World(3)
-    follower, (client,) = alone(world)
+    _, (client,) = alone(world)
     client.request(OpCode.SET_DATA, SetDataRequest("/", b"", -1), 0)
     sent = 0
     while not client.is_stopped:
@@ -163,7 +166,7 @@ def test_refused_requests_after_a_write_are_limited() -> None:
         if not sent % 100:
             world.settle()
         assert sent < 100_000
-    assert len(follower.connections.table[client.id].pending) <= MAX_QUEUED_BYTES // SLOT_BYTES + 2
+    assert len(client.connection.pending) <= MAX_QUEUED_BYTES // SLOT_BYTES + 2
 
     world.cut_off.clear()
     world.pass_time(2.0, step=0.1)

@@ -20,6 +20,8 @@ from coord_protocol.requests import (
 )
 from tests.replica.world import Client, World
 
+pytestmark = pytest.mark.also_at_readers
+
 LEASES = pytest.mark.parametrize("lease_reads", [False, True], ids=["rounds", "lease"])
 
 
@@ -125,7 +127,7 @@ def test_long_read_waits_only_once_for_its_policy() -> None:
         request = CreateRequest(f"/a/{number}", b"", OPEN_ACL_UNSAFE, CreateMode.PERSISTENT)
         writer.request(OpCode.CREATE, request, number)
     world.settle()
-    (connection,) = world.replicas[follower].connections.table.values()
+    connection = reader.connection
     before = connection.sent
     for _ in range(2):
         code, body = reader.ask(OpCode.GET_CHILDREN2, GetChildrenRequest("/a", False))

@@ -38,6 +38,8 @@ from coord_protocol.requests import (
 from tests.replica.test_members import operator
 from tests.replica.world import Client, World
 
+pytestmark = pytest.mark.also_at_readers
+
 ADD_ONE = SetDataRequest("/m", b"+1", -1)
 
 

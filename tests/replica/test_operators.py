@@ -9,6 +9,8 @@ from coord_protocol.extensions import ExtensionFailure
 from coord_protocol.requests import AuthPacket, OpCode
 from tests.replica.world import World
 
+pytestmark = pytest.mark.also_at_readers
+
 FOR_ALL: Final = {
     OpCode.STATUS,
     OpCode.LEASE_GRANT,

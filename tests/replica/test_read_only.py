@@ -33,6 +33,8 @@ from coord_protocol.requests import (
 )
 from tests.replica.world import TIMEOUT_MS, Client, World
 
+pytestmark = pytest.mark.also_at_readers
+
 EPHEMERAL = 1
 ELECTION = 0.5  # seconds, as in `World`
 SILENCE = 2 * ELECTION  # seconds after which followers elect another leader, at the latest

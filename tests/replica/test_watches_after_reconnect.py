@@ -11,6 +11,8 @@ from tests.replica.test_chained import chained_world
 from tests.replica.test_merged import merged_world
 from tests.replica.world import World
 
+pytestmark = pytest.mark.also_at_readers
+
 
 @pytest.mark.parametrize(("make", "path"), [(chained_world, "/c/a"), (lambda: merged_world("register"), "/m/a")])
 def test_client_reads_again_what_may_have_changed(make: Callable[[], World], path: str) -> None:

@@ -13,6 +13,7 @@ from coord.raft.config import Config
 from coord.raft.stored import Stored
 from coord.raft.types import MemberId
 from coord.replica.config import MAX_WAITING_BYTES, ReplicaConfig
+from coord.replica.frontend.connection import Connection
 from coord.replica.inputs import (
     Closed,
     ConnectionId,
@@ -23,14 +24,17 @@ from coord.replica.inputs import (
     PeerMessage,
     Persisted,
     Received,
+    Replies,
     RequestFailed,
 )
+from coord.replica.readers.member import ReplicaWithReaders
 from coord.replica.replica import Replica
 from coord.tree.levels import LEVEL
 from coord.tree.watches import MAX_WATCH_BYTES
 from coord_protocol.frames import REPLY_HEADER, REQUEST_HEADER, FrameSplitter, frame
 from coord_protocol.jute import Record
 from coord_protocol.requests import ConnectRequest, ConnectResponse, OpCode
+from tests.replica.inline_reader import InlineReader
 from tests.replica.snapshot_disk import SnapshotDisk
 
 R = TypeVar("R", bound=Record)
@@ -56,17 +60,30 @@ class Client:
         """Maximum number of bytes received in one turn."""
         self._splitter = FrameSplitter()
         world.clients[member, self.id] = self
-        world.give(member, Opened(self.id, address, subject, is_operator))
+        self.reader = None if is_operator else world.readers.get(member)
+        self.give(Opened(self.id, address, subject, is_operator))
+
+    @property
+    def connection(self) -> Connection:
+        """Its state in the process that serves it."""
+        process = self.world.replicas[self.member] if self.reader is None else self.reader.core
+        return process.connections.table[self.id]
+
+    def give(self, item: Input) -> None:
+        if self.reader is None:
+            self.world.give(self.member, item)
+        else:
+            self.reader.inputs.append(item)
 
     def send(self, data: bytes) -> None:
-        self.world.give(self.member, Received(self.id, data))
+        self.give(Received(self.id, data))
 
     def hear(self, data: bytes) -> None:
         self.most = max(self.most, len(data))
         self.frames += self._splitter.feed(data)
 
     def leave(self) -> None:
-        self.world.give(self.member, Closed(self.id))
+        self.give(Closed(self.id))
 
     def connect(
         self,
@@ -122,6 +139,9 @@ class Client:
 class World:
     """`size` replicas with an instant network and instant disks."""
 
+    has_readers = False
+    """Whether each member has a reader, which serves all clients but those of the operator socket."""
+
     def __init__(
         self,
         size: int = 1,
@@ -155,6 +175,7 @@ class World:
         self.separated: set[MemberId] = set()
         """Members that reach only each other."""
         self.replicas: dict[MemberId, Replica] = {}
+        self.readers: dict[MemberId, InlineReader] = {}
         self.disks: dict[MemberId, SnapshotDisk] = {}
         self._inbox: dict[MemberId, list[Input]] = defaultdict(list)
         voters = tuple(MemberId(member) for member in range(1, size + 1))
@@ -202,7 +223,7 @@ class World:
         )
         jitter = partial(float, member / 10)
         self.disks[member] = SnapshotDisk(member)
-        self.replicas[member] = Replica(
+        self.replicas[member] = (ReplicaWithReaders if self.has_readers else Replica)(
             config,
             Stored.nothing(),
             self.directories,
@@ -212,6 +233,12 @@ class World:
             on_event=self._on_event,
             stopwatch=self._stopwatch,
         )
+        self._start_reader(member)
+
+    def _start_reader(self, member: MemberId) -> None:
+        replica = self.replicas[member]
+        if isinstance(replica, ReplicaWithReaders):
+            self.readers[member] = InlineReader(replica, self._on_event, self._stopwatch)
 
     def client(
         self, member: int = 1, address: str = "10.1.2.3", subject: str = "", *, is_operator: bool = False
@@ -230,7 +257,11 @@ class World:
 
     def take_inbox(self, member: MemberId) -> bytes:
         """Remove and return the bytes that wait for this replica."""
-        return b"".join(item.data for item in self._inbox.pop(member) if isinstance(item, Received))
+        inputs = self._inbox.pop(member, [])
+        if member in self.readers:
+            inputs += self.readers[member].inputs
+            self.readers[member].inputs = []
+        return b"".join(item.data for item in inputs if isinstance(item, Received))
 
     @property
     def leader(self) -> Replica:
@@ -265,6 +296,8 @@ class World:
         for _ in range(10_000):
             busy = [member for member in self.replicas if self._inbox[member]]
             if not busy:
+                busy = [member for member, one in self.readers.items() if one.is_due(self.now)]
+            if not busy:
                 busy = [member for member, one in self.replicas.items() if one.next_deadline() <= self.now]
             if busy:
                 is_resting = False
@@ -280,6 +313,7 @@ class World:
         raise AssertionError("the replicas do not come to rest")
 
     def turn(self, member: MemberId) -> None:
+        self._turn_reader(member)
         replica = self.replicas[member]
         replica.advance_time(self.now, int(self.now * 1000))
         batch = self._inbox.pop(member, [])
@@ -290,23 +324,36 @@ class World:
             self._deliver(member, to, list(messages))
         if turn.persist is not None:
             self.give(member, Persisted(turn.persist.token))
-        replies = replica.apply(turn)
-        for connection, data in replies.chunks:
-            client = self.clients.get((member, connection))
-            if client is not None:
-                client.hear(data)
-        for connection in replies.full:
-            self.give(member, Received(connection, b""))
-        for connection, may_read in replies.reading.items():
-            client = self.clients.get((member, connection))
-            if client is not None:
-                client.is_stopped = not may_read
-        for connection in replies.closing:
-            client = self.clients.pop((member, connection), None)
-            if client is not None:
-                client.is_closed = True
+        self._reply(member, None, replica.apply(turn))
         for work in replica.take_snapshot_work():
             self._inbox[member] += self.disks[member].work(work)
+
+    def _turn_reader(self, member: MemberId) -> None:
+        reader = self.readers.get(member)
+        if reader is None:
+            return
+        if reader.link.is_closed:
+            self._reply(member, reader, Replies([], closing=[connection for _, connection in self.clients]))
+            self._start_reader(member)
+        else:
+            self._reply(member, reader, reader.turn(self.now))
+
+    def _reply(self, member: MemberId, reader: InlineReader | None, replies: Replies) -> None:
+        def find(connection: ConnectionId) -> Client | None:
+            client = self.clients.get((member, connection))
+            return client if client is not None and client.reader is reader else None
+
+        for connection, data in replies.chunks:
+            if client := find(connection):
+                client.hear(data)
+        for client in filter(None, map(find, replies.full)):
+            client.send(b"")
+        for connection, may_read in replies.reading.items():
+            if client := find(connection):
+                client.is_stopped = not may_read
+        for client in filter(None, map(find, replies.closing)):
+            del self.clients[member, client.id]
+            client.is_closed = True
 
     def _deliver(self, sender: MemberId, to: MemberId, messages: list[PeerMessage]) -> None:
         is_cut = sender in self.cut_off or to in self.cut_off or (sender in self.separated) != (to in self.separated)

@@ -67,8 +67,7 @@ def _run_child(settings: Settings, number: int, member: int, end: End, main: Cal
             signal.signal(which, handler)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, _SIGNALS)
         _prctl(PR_SET_NAME, f"coord-reader-{number}".encode())
-        with suppress(OSError):  # without memory, the kernel shall kill a reader rather than the member
-            Path("/proc/self/oom_score_adj").write_text("1000")
+        _yield_to_member()
         logging.root.handlers.clear()
         log_to_stderr(settings.id, settings.log_level, settings.log_format, number)
         if os.getppid() == member:
@@ -77,6 +76,15 @@ def _run_child(settings: Settings, number: int, member: int, end: End, main: Cal
             thread.join()
     finally:
         os._exit(1)
+
+
+def _yield_to_member() -> None:
+    """Tell the kernel that the member matters more, when memory or cores are scarce."""
+    with suppress(OSError):
+        Path("/proc/self/oom_score_adj").write_text("1000")
+    # A reader that wakes up then does not interrupt a running process, and finds more requests when its time comes.
+    with suppress(OSError):
+        os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
 
 
 def _close_all_but(kept: list[int]) -> None:

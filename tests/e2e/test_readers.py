@@ -1,0 +1,128 @@
+"""Real reader processes: passed sockets, signals, limits and TLS."""
+
+import os
+import signal
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+
+from coord.local.cluster import LocalCluster, running
+from coord.local.ports import LOOPBACK
+from coord_client import Client, connect
+from coord_client.four_letter_words import ask
+from coord_protocol.errors import OperationTimeout
+from tests.bench.machine import children_of
+from tests.certificates import Authority
+from tests.e2e.clusters import until
+from tests.e2e.test_tls import options
+
+pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120)]
+
+READERS = "--readers", "2"
+
+
+def readers_of(cluster: LocalCluster, member: int = 1) -> list[int]:
+    return children_of(cluster.processes[member].pid)
+
+
+def files_of(pid: int) -> list[str]:
+    files = []
+    for file in Path(f"/proc/{pid}/fd").iterdir():
+        with suppress(OSError):  # it was closed meanwhile
+            files.append(str(file.readlink()))
+    return files
+
+
+def clients_of(pid: int) -> int:
+    tcp = {f"socket:[{line.split()[9]}]" for line in Path("/proc/net/tcp").read_text().splitlines()}
+    return len(tcp.intersection(files_of(pid)))
+
+
+@asynccontextmanager
+async def one_at_each(cluster: LocalCluster, member: int = 1, **options: Any) -> AsyncIterator[list[Client]]:
+    """Connect three clients: to the member and to each of its two readers."""
+    async with AsyncExitStack() as stack:
+        clients = [await stack.enter_async_context(connect(cluster.address(member), **options)) for _ in range(3)]
+        await until(lambda: list(map(clients_of, readers_of(cluster, member))) == [1, 1])
+        yield clients
+
+
+async def test_clients_of_one_server_see_each_others_writes_without_sync(tmp_path: Path) -> None:
+    async with running(tmp_path, 1, READERS) as cluster, one_at_each(cluster) as clients:
+        await clients[0].create("/a")
+        for number in range(300):
+            await clients[number % 3].set("/a", b"%d" % number)
+            assert (await clients[(number + 1) % 3].get("/a"))[0] == b"%d" % number
+
+
+@pytest.mark.parametrize("fault", [signal.SIGKILL, signal.SIGSTOP], ids=["killed", "stopped"])
+async def test_sessions_survive_their_readers(fault: signal.Signals, tmp_path: Path) -> None:
+    async with running(tmp_path, 1, READERS) as cluster, one_at_each(cluster, session_timeout=30) as clients:
+        for number, client in enumerate(clients):
+            await client.create(f"/{number}", ephemeral=True)
+        old = readers_of(cluster)
+        for pid in old:
+            os.kill(pid, fault)
+        await until(lambda: len(set(readers_of(cluster)) - set(old)) == 2)
+
+        for number, client in enumerate(clients):
+            assert (await client.get(f"/{number}"))[1].ephemeral_owner == client.session_id
+        assert ("signal 9" if fault is signal.SIGKILL else "hung or lagged") in cluster.log_tail(1)
+        for pid in readers_of(cluster):  # an inherited file would keep the directory locked
+            await until(lambda pid=pid: not any("member-1/" in file for file in files_of(pid)))  # type: ignore[misc]
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+async def test_readers_end_with_their_member(is_killed: bool, tmp_path: Path) -> None:
+    def has_ended(pid: int) -> bool:
+        with suppress(OSError):
+            return not files_of(pid)
+        return True
+
+    async with running(tmp_path, 1, READERS) as cluster:
+        readers = readers_of(cluster)
+        await until(lambda: clients_of(readers[0]) == 0)
+        os.kill(readers[0], signal.SIGSTOP)
+        await (cluster.kill if is_killed else cluster.stop)(1)
+
+        await until(lambda: all(map(has_ended, readers)))
+        assert "WARNING coord.server: reader" not in cluster.log_tail(1)
+
+
+async def test_limit_of_connections_holds_for_all_processes_together(tmp_path: Path) -> None:
+    async with running(tmp_path, 1, (*READERS, "--max-connections", "3")) as cluster:
+        for _ in range(2):  # the connections of the first round do not count in the second
+            async with one_at_each(cluster):
+                with pytest.raises(OperationTimeout):
+                    async with connect(cluster.servers, connect_timeout=0.3):
+                        pass
+
+
+async def test_readers_serve_tls(tmp_path: Path) -> None:
+    authority = Authority(tmp_path)
+    tls = authority.client_context(authority.issue("alice@example.org", "alice"))
+    async with running(tmp_path, 1, (*READERS, *options(authority, authority.issue(LOOPBACK)))) as cluster:
+        async with one_at_each(cluster, tls=tls) as clients:
+            for client in clients:
+                assert "CN=alice" in str(await client.who_am_i())
+        async with connect(cluster.servers):  # the next connection goes to a reader
+            assert "Mode: standalone" in await trio.to_thread.run_sync(ask, cluster.servers, "srvr", 10.0, tls)
+        cluster.processes[1].send_signal(signal.SIGHUP)
+        await until(lambda: "reader 2 INFO coord.server: the certificates" in cluster.log_tail(1))
+
+
+async def test_readers_keep_their_clients_through_an_election(tmp_path: Path) -> None:
+    async with running(tmp_path, 3, READERS) as cluster:
+        leader = await cluster.leader()
+        follower = leader % 3 + 1
+        async with one_at_each(cluster, follower) as clients:
+            readers = readers_of(cluster, follower)
+            await cluster.kill(leader)
+            names = [await client.create("/n", sequence=True) for client in clients]
+
+            assert names == sorted(set(names))
+            assert readers_of(cluster, follower) == readers

@@ -1,0 +1,67 @@
+"""A reader of a `World`'s member, with an instant link."""
+
+from collections.abc import Callable
+
+import msgspec
+
+from coord.replica.inputs import Event, Input, Replies
+from coord.replica.readers.link import MAX_LAG_BYTES, ReaderLink
+from coord.replica.readers.member import ReplicaWithReaders
+from coord.replica.readers.messages import ToMember, ToReader
+from coord.replica.readers.reader import Reader
+from coord.tree.machine import Machine
+from coord.tree.snapshots import Loader, freeze
+from coord.tree.watches import Watches
+from coord_protocol.frames import FrameSplitter
+
+_decode_to_reader = msgspec.msgpack.Decoder(ToReader).decode
+_decode_to_member = msgspec.msgpack.Decoder(ToMember).decode
+
+
+class InlineReader:
+    def __init__(
+        self, replica: ReplicaWithReaders, on_event: Callable[[Event], None], stopwatch: Callable[[], float]
+    ) -> None:
+        self.inputs: list[Input] = []
+        self.stream: list[bytes] = []
+        self.is_delayed = False
+        """Whether the member's stream does not arrive."""
+        self.reasons: list[str] = []
+        """Why the member has stopped it."""
+        self.link = ReaderLink(self.stream.append, self.reasons.append)
+        self.link.has_clients = True
+        published = [0]
+        replica.publish = published.append
+        start = replica.attach(self.link)
+        machine = _copy(replica.machine)
+        self.core = Reader(start, machine, replica.now, lambda: published[-1], bytes, on_event, stopwatch)
+
+    def is_due(self, now: float) -> bool:
+        has_input = (self.inputs and not self.core.is_congested) or (self.stream and not self.is_delayed)
+        return bool(has_input) or self.core.next_deadline() <= now
+
+    def turn(self, now: float) -> Replies:
+        if not self.is_delayed:
+            self.core.inbox += map(_decode_to_reader, _take_frames(self.stream))
+        inputs: list[Input] = []
+        if not self.core.is_congested:
+            inputs, self.inputs = self.inputs, []
+        replies = self.core.turn(inputs, now)
+        for frame in _take_frames(self.core.outbox):
+            self.link.receive(_decode_to_member(frame))
+        return replies
+
+
+def _take_frames(chunks: list[bytes]) -> list[bytes]:
+    frames = FrameSplitter(MAX_LAG_BYTES).feed(b"".join(chunks))
+    chunks.clear()
+    return frames
+
+
+def _copy(machine: Machine) -> Machine:
+    frozen, loader = freeze(machine), Loader(machine.levels.known)
+    while piece := frozen.next_piece(1000, 1 << 20):
+        loader.add(piece)
+    copy = Machine(Watches(), machine.levels.known)
+    copy.adopt(loader.finish())
+    return copy

@@ -1,0 +1,222 @@
+"""What only readers have: the barrier, lag, shared command numbers and proxies. For the guarantees that they share with
+members, see the mark `also_at_readers`."""
+
+import pytest
+
+from coord.raft.types import MemberId
+from coord.replica.frontend.connection import MAX_LARGE_BYTES
+from coord.replica.inputs import LimitReached
+from coord.replica.readers import link, member
+from coord.tree.acl import OPEN
+from coord_protocol.errors import Code
+from coord_protocol.records import EventType, WatcherEvent
+from coord_protocol.requests import (
+    AddWatchMode,
+    AddWatchRequest,
+    CreateRequest,
+    CreateResponse,
+    GetDataRequest,
+    GetDataResponse,
+    OpCode,
+    SetDataRequest,
+)
+from tests.replica.inline_reader import InlineReader
+from tests.replica.test_chained import chained_world, joined
+from tests.replica.world import Client, World
+
+LARGE = bytes(300_000)
+
+
+@pytest.fixture(autouse=True)
+def with_readers(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(World, "has_readers", True)
+
+
+def parts(world: World) -> tuple[InlineReader, Client, Client]:
+    """Return the reader of member 1, a client of it, and a client of the member itself."""
+    direct = world.client(is_operator=True)
+    direct.connect()
+    return world.readers[MemberId(1)], joined(world, 1), direct
+
+
+def create(path: str, data: bytes = b"") -> tuple[OpCode, CreateRequest]:
+    return OpCode.CREATE, CreateRequest(path, data, OPEN, 0)
+
+
+def test_reader_serves_every_request_that_a_member_serves() -> None:
+    world = World()
+    ours, theirs = world.readers[MemberId(1)].core.requests, world.leader.requests
+
+    assert {*ours._local, *ours._writes, *ours._special} == {*theirs._local, *theirs._writes, *theirs._special}
+    assert ours.read_only.handlers.keys() == theirs.read_only.handlers.keys()
+
+
+def test_reads_and_watches_do_not_reach_the_member() -> None:
+    world = World()
+    reader, client, _ = parts(world)
+
+    client.request(OpCode.GET_DATA, GetDataRequest("/", True))
+
+    assert reader.turn(world.now).chunks
+    assert (len(reader.core.watches.connections), len(world.leader.watches.connections)) == (1, 0)
+
+
+def test_read_waits_for_what_another_client_of_the_server_has_seen() -> None:
+    world = World()
+    reader, client, direct = parts(world)
+    reader.is_delayed = True
+    direct.request(*create("/a", b"new"))
+    world.settle()
+    assert direct.frames
+
+    client.request(OpCode.GET_DATA, GetDataRequest("/a", False))
+    world.settle()
+    assert not client.frames
+    reader.is_delayed = False
+    world.settle()
+
+    assert GetDataResponse.decode(client.take()[3]).data == b"new"
+
+
+def test_new_reader_ignores_the_commands_of_its_predecessor() -> None:
+    world = World(3)
+    reader, client, direct = parts(world)
+    world.cut_off = {MemberId(1)}
+    client.request(*create("/old"))
+    world.settle()
+    reader.link.close("killed")
+    world.take_turns(1)
+    successor = world.client()
+    successor.greet()
+    successor.request(*create("/new"))
+    direct.request(*create("/direct"))
+    world.settle()
+    world.cut_off = set()
+    world.pass_time(1.5)
+
+    assert successor.welcome().session_id
+    assert [CreateResponse.decode(one.take()[3]).path for one in (successor, direct)] == ["/new", "/direct"]
+    assert "/old" in world.leader.machine.znodes
+
+
+def test_lagging_reader_gets_no_clients_and_is_replaced() -> None:
+    world = World()
+    reader, _, _ = parts(world)
+    reader.is_delayed = True
+
+    world.pass_time(1.0)
+    assert (reader.link.takes_clients, reader.reasons) == (False, [])
+    world.pass_time(5.0)
+
+    assert reader.reasons == ["it hung or lagged for 5 s"]
+
+
+def test_pause_of_the_whole_machine_replaces_no_reader() -> None:
+    world = World()
+    reader, _, _ = parts(world)
+    reader.is_delayed = True
+    world.pass_time(0.3)
+
+    world.pass_time(60.0, step=60.0)
+
+    assert not reader.reasons
+
+
+@pytest.mark.parametrize("is_delayed", [False, True])
+def test_member_keeps_a_limited_stream(is_delayed: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(link, "MAX_LAG_BYTES", 2 * link.PROBE_BYTES)
+    reader, _, direct = parts(World())
+    reader.is_delayed = is_delayed
+
+    for number in range(10):
+        assert direct.ask(*create(f"/{number}", LARGE))[0] == Code.OK
+
+    assert ["MAX_LAG_BYTES" in reason for reason in reader.reasons] == [True] * is_delayed
+
+
+def test_unused_reader_is_not_woken_for_a_write() -> None:
+    reader, _, direct = parts(World())
+    reader.is_delayed, reader.link.has_clients = True, False
+
+    direct.ask(*create("/a"))
+
+    assert not reader.stream
+
+
+def test_writes_without_a_leader_congest_the_reader() -> None:
+    world = World(3, max_outstanding_bytes=len(LARGE))
+    reader, client, _ = parts(world)
+    world.cut_off = {MemberId(1)}
+
+    for number in range(5):
+        client.request(*create(f"/{number}", LARGE))
+        world.settle()
+    assert len(reader.inputs) == 4
+    world.cut_off = set()
+    world.pass_time(1.5)
+
+    assert [client.take()[2] for _ in range(5)] == [Code.OK] * 5
+
+
+def test_chained_change_has_one_event_before_the_reply_that_shows_it() -> None:
+    world = chained_world(1)
+    _, client, direct = parts(world)
+    client.ask(*create("/c/a"))
+    client.ask(OpCode.ADD_WATCH, AddWatchRequest("/", AddWatchMode.PERSISTENT_RECURSIVE))
+    client.ask(OpCode.GET_DATA, GetDataRequest("/c/a", True))
+
+    direct.ask(OpCode.SET_DATA, SetDataRequest("/c/a", b"new", -1))
+    client.request(OpCode.GET_DATA, GetDataRequest("/c/a", False))
+    world.settle()
+
+    assert WatcherEvent.decode(client.take()[3]).type == EventType.DATA_CHANGED
+    assert GetDataResponse.decode(client.take()[3]).data == b"new"
+
+
+def ask_for_much(world: World) -> tuple[InlineReader, Client]:
+    """Send 20 delegated reads with large answers, while the reader receives nothing."""
+    reader, client, _ = parts(world)
+    client.ask(*create("/c/a", LARGE))
+    reader.is_delayed = True
+    for _ in range(20):
+        client.request(OpCode.GET_DATA, GetDataRequest("/c/a", False))
+    world.settle()
+    reader.is_delayed = False
+    return reader, client
+
+
+def test_proxy_waits_until_its_client_has_read() -> None:
+    world = chained_world(1)
+    reader, client = ask_for_much(world)
+
+    assert MAX_LARGE_BYTES < sum(map(len, reader.stream)) < 2 * MAX_LARGE_BYTES
+    world.settle()
+    assert len(client.frames) == 20
+
+
+def test_large_answers_end_the_connection_and_not_the_reader(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(member, "MAX_ANSWERS_BYTES", 2 * len(LARGE))
+    world = chained_world(1)
+    reader, client = ask_for_much(world)
+    world.settle()
+
+    assert (client.is_closed, reader.reasons) == (True, [])
+    assert any(isinstance(event, LimitReached) and "MAX_ANSWERS_BYTES" in event.limit for event in world.events)
+
+
+@pytest.mark.parametrize("end", ["disconnect", "close", "crash"])
+def test_proxy_ends_with_its_connection(end: str) -> None:
+    world = World()
+    reader, client, _ = parts(world)
+    client.ask(OpCode.STATUS)
+    assert client.id in world.leader.connections.table
+
+    if end == "disconnect":
+        client.leave()
+    elif end == "close":
+        client.request(OpCode.CLOSE_SESSION)
+    else:
+        reader.link.close("killed")
+    world.pass_time(0.5)
+
+    assert client.id not in world.leader.connections.table
