@@ -47,6 +47,15 @@ def test_operation_of_two_requests_counts_once(server: TinyServer) -> None:
     assert 0 < measured.latencies.count <= server.requests / 2
 
 
+def test_single_requests_survive_partial_reads_and_writes(server: TinyServer) -> None:
+    scenario = Scenario("50/50", sessions=2, outstanding=1, size=1_000_000, keys=2)
+
+    measured = run_scenario([server.address], scenario, warmup=0.0, duration=SECONDS)
+
+    assert measured.out_of_order == measured.unanswered == 0
+    assert not measured.errors
+
+
 def test_large_window_survives_partial_reads_and_writes(server: TinyServer) -> None:
     """With values of 200 KB neither a window of requests nor its replies fit into a socket's buffer."""
     scenario = Scenario("50/50", sessions=2, outstanding=16, size=200_000, keys=5)
@@ -58,13 +67,14 @@ def test_large_window_survives_partial_reads_and_writes(server: TinyServer) -> N
     assert not measured.errors
 
 
-def test_error_replies_are_counted_by_code_only(server: TinyServer) -> None:
+@pytest.mark.parametrize("outstanding", [1, 4])
+def test_error_replies_are_counted_by_code_only(server: TinyServer, outstanding: int) -> None:
     def spoil(opcode: OpCode, reply: Reply) -> Reply:
         xid, zxid, _ = reply
         return (xid, zxid, Code.NO_AUTH) if xid % 2 else reply
 
     server.spoil = spoil
-    measured = load(server, "set", outstanding=4)
+    measured = load(server, "set", outstanding=outstanding)
 
     assert set(measured.errors) == {Code.NO_AUTH}
     assert abs(measured.errors[Code.NO_AUTH] - measured.latencies.count) < 100

@@ -17,7 +17,7 @@ KEYS = 50
 
 def decoded(template: Template, xid: int) -> tuple[OpCode, bytes]:
     """Decode a request as a server does: check length and xid, and return the opcode and the record's bytes."""
-    frames = FrameSplitter().feed(template.before + LENGTH.pack(xid) + template.after)
+    frames = FrameSplitter().feed(LENGTH.pack(xid).join(template))
     assert len(frames) == 1
     found, opcode = REQUEST_HEADER.unpack_from(frames[0])
     assert found == xid

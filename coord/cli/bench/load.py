@@ -136,7 +136,7 @@ class Measured:
     gap_started: float = 0.0
     """Start of the longest gap, in seconds after the end of the warm-up."""
     generator_cpu: float = 0.0
-    """Processor time of this process, in seconds."""
+    """Processor time of the generator's thread, in seconds."""
     metered: float = 0.0
     """Increase of the caller's meter."""
 
@@ -210,13 +210,13 @@ class Load:
 
         measured = self._measured = Measured()
         start = self._last_success = time.perf_counter_ns()
-        cpu, metered = time.process_time(), meter()
+        cpu, metered = time.thread_time(), meter()
         for after, action in sorted(actions, key=lambda each: each[0]):
             self._turn_until(start + int(after * SECOND_NS))
             action()
         self._turn_until(start + int(duration * SECOND_NS))
         end = time.perf_counter_ns()
-        measured.generator_cpu, measured.metered = time.process_time() - cpu, meter() - metered
+        measured.generator_cpu, measured.metered = time.thread_time() - cpu, meter() - metered
         measured.seconds = (end - start) / SECOND_NS
         self._note_gap(end)
         measured.gap_started = (measured.gap_started - start) / SECOND_NS
@@ -237,45 +237,79 @@ class Load:
             now = time.perf_counter_ns()
 
     def _turn(self, deadline: int) -> None:
-        """Handle all sockets that are ready. Waits for one until `deadline` at the latest."""
-        seconds = max(0.0, (deadline - time.perf_counter_ns()) / SECOND_NS)
-        for file, event in self._epoll.poll(seconds):
-            session = self._by_file.get(file)
-            if session is None:
+        """Handle all sockets that are ready. Waits for one until `deadline` at the latest.
+
+        The generator has its highest cost per operation with one outstanding request. So one whole, successful reply to
+        such a request is handled here, with the checks of `_on_replies` but without calls of other methods.
+        """
+        clock, by_file, buffer, measured = time.perf_counter_ns, self._by_file, self._buffer, self._measured
+        fine, ready = measured.latencies.fine, SessionState.READY
+        usual_event = select.EPOLLIN if self._is_single and self._is_issuing else 0
+        for file, event in self._epoll.poll(max(0.0, (deadline - clock()) / SECOND_NS)):
+            session = by_file.get(file)
+            if session is None or (connection := session.connection) is None:
                 continue
             try:
-                if session.state is SessionState.READY:
-                    if event != select.EPOLLIN and event & select.EPOLLOUT:
-                        self._send_rest(session)
-                    if event != select.EPOLLOUT:
-                        self._receive(session)
-                elif session.state is SessionState.CONNECTING:
-                    self._on_connected(session)
-                elif session.state is SessionState.SECURING:
-                    self._greet(session)
-                else:
-                    self._on_greeting(session)
+                if event != usual_event or session.state is not ready or session.rest or session.unsent:
+                    self._on_event(session, event)
+                    continue
+                size = connection.recv_into(buffer)
+                now = clock()
+                length, xid, seen, code = unpack_reply(buffer)
+                batch = session.batches[0]
+                latency = now - batch[1]
+                if (
+                    length + 4 != size
+                    or size < REPLY_BYTES
+                    or xid != session.awaited_xid
+                    or code
+                    or seen < session.zxid
+                    or latency >= FINE_BELOW
+                ):
+                    self._on_replies(session, size, now)
+                    continue
+                fine[latency >> FINE_SHIFT] += 1
+                if now - self._last_success > measured.longest_gap_ns:
+                    self._note_gap(now)
+                self._last_success = batch[1] = now
+                session.zxid = seen
+                session.awaited_xid = xid = session.next_xid
+                session.next_xid = xid + 1
+                request = pack_xid(xid).join(next(session.requests))
+                try:
+                    sent = connection.send(request)
+                except (BlockingIOError, ssl.SSLWantWriteError):
+                    sent = 0
+                if sent < len(request):
+                    self._send(session, request[sent:])
             except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
                 continue  # a TLS record is not complete; epoll reports the socket again
             except (OSError, EOFError) as error:
                 self._on_loss(session, error)
 
-    # The hot path
-
-    def _receive(self, session: LoadSession) -> None:
-        """Check and count the received replies, and send as many new requests."""
-        assert session.connection is not None
-        data, offset, size = self._buffer, 0, len(session.rest)
-        if size:
-            data[:size] = session.rest
-            size += session.connection.recv_into(data[size:])
+    def _on_event(self, session: LoadSession, event: int) -> None:
+        if session.state is SessionState.READY:
+            if event & select.EPOLLOUT:
+                self._send_rest(session)
+            if event != select.EPOLLOUT:
+                assert session.connection is not None
+                space, size = self._buffer, len(session.rest)
+                if size:
+                    space[:size] = session.rest
+                    space = space[size:]
+                self._on_replies(session, size + session.connection.recv_into(space), time.perf_counter_ns())
+        elif session.state is SessionState.CONNECTING:
+            self._on_connected(session)
+        elif session.state is SessionState.SECURING:
+            self._greet(session)
         else:
-            size = session.connection.recv_into(data)
-        now = time.perf_counter_ns()
+            self._on_greeting(session)
+
+    def _on_replies(self, session: LoadSession, size: int, now: int) -> None:
+        """Check and count the replies in the first `size` bytes of the buffer, and send as many new requests."""
         if size == len(session.rest):
             raise EOFError
-        if self._is_single and not session.rest and self._answer_single(session, size, now):
-            return
+        data, offset = self._buffer, 0
         zxid, awaited, failed = session.zxid, session.awaited_xid, 0
         while size - offset >= REPLY_BYTES:
             length, xid, seen, code = unpack_reply(data, offset)
@@ -302,34 +336,6 @@ class Load:
             self._count(session, done, failed, now)
             if self._is_issuing:
                 self._issue(session, done)
-
-    def _answer_single(self, session: LoadSession, size: int, now: int) -> bool:
-        """Fast path of `_receive` for one whole, successful reply to the only outstanding request.
-
-        With one outstanding request the generator has the highest cost per operation; this path halves it.
-        """
-        length, xid, seen, code = unpack_reply(self._buffer)
-        if length + 4 != size or size < REPLY_BYTES or xid != session.awaited_xid or code or seen < session.zxid:
-            return False
-        batch = session.batches[0]
-        latency = now - batch[1]
-        if latency < FINE_BELOW:
-            self._measured.latencies.fine[latency >> FINE_SHIFT] += 1
-        else:
-            self._measured.latencies.add(latency, 1)
-        if now - self._last_success > self._measured.longest_gap_ns:
-            self._note_gap(now)
-        self._last_success = now
-        session.zxid = seen
-        session.awaited_xid = xid = xid + 1
-        if self._is_issuing:
-            before, after = next(session.requests)
-            session.next_xid = xid + 1
-            batch[1] = now
-            self._send(session, before + pack_xid(xid) + after)
-        else:
-            session.batches.clear()
-        return True
 
     def _count(self, session: LoadSession, done: int, failed: int, now: int) -> None:
         failed = min(failed, done)  # several requests of one operation may have failed

@@ -5,9 +5,10 @@ A workload lives below its own znode, `/coord-bench-â€¦`: `k00000`, `k00001`, â€
 """
 
 import random
+import time
 from collections.abc import Iterator, Sequence
 from itertools import chain, count, islice, repeat
-from typing import NamedTuple, Protocol
+from typing import Protocol
 
 from coord_protocol.frames import LENGTH
 from coord_protocol.records import OPEN_ACL_UNSAFE
@@ -24,12 +25,8 @@ XID_BYTES = 4
 ROTATION = 8192  # number of prepared operations, in random order
 SPACING = 509  # distance between the sessions' starting points; a prime, so that they are spread evenly
 
-
-class Template(NamedTuple):
-    """An encoded frame, split where its xid belongs."""
-
-    before: bytes
-    after: bytes
+Template = tuple[bytes, bytes]
+"""An encoded frame, split where its xid belongs. Not a named tuple, which `bytes.join` would copy first."""
 
 
 class Workload(Protocol):
@@ -49,7 +46,7 @@ class Workload(Protocol):
 
 def template(opcode: OpCode, body: bytes) -> Template:
     after = LENGTH.pack(opcode) + body
-    return Template(LENGTH.pack(XID_BYTES + len(after)), after)
+    return LENGTH.pack(XID_BYTES + len(after)), after
 
 
 def key_path(root: str, key: int) -> str:
@@ -99,14 +96,29 @@ class Creates:
     def __init__(self, root: str, data: bytes) -> None:
         self._root = root
         path = child_path(root, 0, 0)
-        whole = template(OpCode.CREATE, create_request(path, data))
-        self._before = whole.before
-        self._opcode, self._after = whole.after.split(path.encode())
+        self._before, after = template(OpCode.CREATE, create_request(path, data))
+        self._opcode, self._after = after.split(path.encode())
 
     def requests(self, session: int) -> Iterator[Template]:
         stem = self._opcode + f"{parent_path(self._root, session)}/n".encode()
         for number in count():
-            yield Template(self._before, b"%b%010d%b" % (stem, number, self._after))
+            yield self._before, b"%b%010d%b" % (stem, number, self._after)
+
+
+class Timed:
+    """A workload that appends the time at which each request starts to a list, in nanoseconds."""
+
+    def __init__(self, workload: Workload, starts: list[int]) -> None:
+        self.name = workload.name
+        self.requests_per_operation = workload.requests_per_operation
+        self.is_writing = workload.is_writing
+        self._workload = workload
+        self._starts = starts
+
+    def requests(self, session: int) -> Iterator[Template]:
+        for request in self._workload.requests(session):
+            self._starts.append(time.perf_counter_ns())
+            yield request
 
 
 def is_mix(text: str) -> bool:
