@@ -1,6 +1,6 @@
 """`python -m tests.bench.compare`: compare coord's servers with ZooKeeper's and etcd's on this machine.
 
-All ensembles run all the time, and one is loaded at a time: A B A B …. So other activity on the machine affects all of
+All ensembles run all the time, and one is loaded at a time: A B B A …. So other activity on the machine affects all of
 them. A ratio compares two neighbouring measurements; the median of the ratios is reported.
 """
 
@@ -20,7 +20,7 @@ from coord.cli.bench.scenario import Scenario
 from coord.local.ports import NoFreePorts
 from tests.bench.ensembles import Ensemble, Kind
 from tests.bench.kinds import Coord, Etcd, ZooKeeper
-from tests.bench.measures import Speed, cold_start, gap, speed, warm_up
+from tests.bench.measures import cold_start, gap, speed, warm_up
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,16 +56,16 @@ ROWS = [
     Row(
         "writes/s, 64 sessions × 1 outstanding · 1000 × 1 · 16 × 64",
         [
-            Figure("set 64×1", 1.3, True, plain),
-            Figure("set 1000×1", 2.0, True, plain),
-            Figure("set 16×64", 3.0, True, plain),
+            Figure("set-64x1", 1.3, True, plain),
+            Figure("set-1000x1", 2.0, True, plain),
+            Figure("set-16x64", 3.0, True, plain),
         ],
     ),
     Row(
         "reads/s, 64 × 1 · 16 × 64",
-        [Figure("get 64×1", 2.0, True, plain), Figure("get 16×64", 5.0, True, plain)],
+        [Figure("get-64x1", 2.0, True, plain), Figure("get-16x64", 5.0, True, plain)],
     ),
-    Row("sync + read/s, 64 × 1", [Figure("sync+get 64×1", 1.5, True, plain)]),
+    Row("sync + read/s, 64 × 1", [Figure("sync+get-64x1", 1.5, True, plain)]),
     Row("CPU of all servers per 1000 writes, 64 × 1", [Figure("cpu", 0.6, False, with_unit("ms"))]),
     Row(
         "write latency, one session on the leader, one outstanding, p50",
@@ -82,16 +82,17 @@ ROWS = [
     Row("memory of an idle server", [Figure("memory", 0.7, False, with_unit("MB"))]),
 ]
 
-LOADS = [
-    Scenario("set", 64, 1),
-    Scenario("set", 1000, 1),
-    Scenario("set", 16, 64),
-    Scenario("get", 64, 1),
-    Scenario("get", 16, 64),
-    Scenario("sync+get", 64, 1),
-]
-ONE_AT_A_TIME = Scenario("set", 1, 1)
-PARTS = ("load", "failover", "start")
+LOADS = {
+    "set-64x1": Scenario("set", 64, 1),
+    "set-1000x1": Scenario("set", 1000, 1),
+    "set-16x64": Scenario("set", 16, 64),
+    "get-64x1": Scenario("get", 64, 1),
+    "get-16x64": Scenario("get", 16, 64),
+    "sync+get-64x1": Scenario("sync+get", 64, 1),
+    "latency": Scenario("set", 1, 1),
+}
+JVM_WARMUP = 60.0  # seconds; measured: a write takes 280 µs of CPU time after 4 s, and 180 µs after 60 s
+PARTS = (*LOADS, "failover", "start")
 
 
 @dataclass(slots=True)
@@ -123,12 +124,12 @@ class Results:
 )
 @click.option("--duration", type=click.FloatRange(1, 60), default=5.0, show_default=True, help="Seconds per load.")
 @click.option(
-    "--warmup", type=click.FloatRange(4, 600), default=60.0, show_default=True,
+    "--warmup", type=click.FloatRange(4, 600), default=JVM_WARMUP, show_default=True,
     help="Seconds of load on each ensemble before the measurement; a JVM needs a minute.",
 )  # fmt: skip
 @click.option(
-    "--part", "parts", type=click.Choice(PARTS), multiple=True, default=PARTS, show_default=True,
-    help="What to measure; can be repeated.",
+    "--part", "parts", type=click.Choice(["load", *PARTS]), multiple=True, default=PARTS,
+    help="What to measure; can be repeated. load: all but failover and start.  [default: all]",
 )  # fmt: skip
 @click.option("--heap", default="1g", show_default=True, help="ZooKeeper's -Xmx.")
 def main(*, with_etcd: bool, rounds: int, duration: float, warmup: float, parts: Sequence[str], heap: str) -> None:
@@ -157,7 +158,8 @@ def compare(
     results = Results()
     for kind in kinds:
         kind.check_installed()
-    if "load" in parts or "failover" in parts:
+    loads = [key for key in LOADS if key in parts or "load" in parts]
+    if loads or "failover" in parts:
         with ExitStack() as stack:
             ensembles = [stack.enter_context(Ensemble(kind)) for kind in kinds]
             for ensemble in ensembles:
@@ -165,8 +167,8 @@ def compare(
                 ensemble.start()
                 tell(f"{ensemble.kind.name}: {warmup:.0f} s of warm-up")
                 warm_up(ensemble, warmup)
-            if "load" in parts:
-                measure_loads(ensembles, rounds, duration, results)
+            for key in loads:
+                measure_load(ensembles, key, rounds, duration, results)
             if "failover" in parts:
                 measure_failover(ensembles, rounds, results)
     if "start" in parts:
@@ -179,32 +181,20 @@ def compare(
     return results
 
 
-def measure_loads(ensembles: Sequence[Ensemble], rounds: int, duration: float, results: Results) -> None:
-    for scenario in LOADS:
-        key = f"{scenario.mix} {scenario.sessions}×{scenario.outstanding}"
-        for _ in range(rounds):
-            for ensemble in ensembles:
-                made = measure_speed(ensemble, scenario, duration, results)
-                results.add(key, ensemble.kind.name, made.per_second)
-                if scenario == LOADS[0]:
-                    results.add("cpu", ensemble.kind.name, made.cpu_ms)
-    for _ in range(rounds):
-        for ensemble in ensembles:
-            made = measure_speed(ensemble, ONE_AT_A_TIME, duration, results, on_leader=True)
-            results.add("latency", ensemble.kind.name, made.p50_ms)
-
-
-def measure_speed(
-    ensemble: Ensemble, scenario: Scenario, duration: float, results: Results, *, on_leader: bool = False
-) -> Speed:
-    made = speed(ensemble, scenario, duration, on_leader=on_leader)
-    results.foreign = max(results.foreign, made.foreign)
-    load = f"{scenario.mix} {scenario.sessions}×{scenario.outstanding}"
-    tell(
-        f"{ensemble.kind.name}: {load}: {made.per_second:,.0f}/s, p50 {made.p50_ms:.2f} ms,"
-        f" CPU {made.cpu_ms:.0f} ms per 1000, others {made.foreign:.0%}"
-    )
-    return made
+def measure_load(ensembles: Sequence[Ensemble], key: str, rounds: int, duration: float, results: Results) -> None:
+    """Measure one of LOADS. The order alternates, so that a drift of the machine's speed favours no ensemble."""
+    for number in range(rounds):
+        for ensemble in reversed(ensembles) if number % 2 else ensembles:
+            name = ensemble.kind.name
+            made = speed(ensemble, LOADS[key], duration, on_leader=key == "latency")
+            results.foreign = max(results.foreign, made.foreign)
+            results.add(key, name, made.p50_ms if key == "latency" else made.per_second)
+            if key == "set-64x1":
+                results.add("cpu", name, made.cpu_ms)
+            tell(
+                f"{name}: {key}: {made.per_second:,.0f}/s, p50 {made.p50_ms:.2f} ms,"
+                f" CPU {made.cpu_ms:.0f} ms per 1000, others {made.foreign:.0%}"
+            )
 
 
 def measure_failover(ensembles: Sequence[Ensemble], rounds: int, results: Results) -> None:
@@ -242,6 +232,8 @@ def _value(value: float | None, figure: Figure) -> str:
 def conditions(results: Results, rounds: int, warmup: float) -> Iterator[str]:
     """Conditions of the measurement, to print below the table."""
     yield f"Medians of {rounds} rounds, ensembles interleaved, fsync on, {warmup:.0f} s of warm-up."
+    if warmup < JVM_WARMUP:
+        yield f"The ratios favour coord: ZooKeeper's JVM needs --warmup {JVM_WARMUP:.0f}."
     yield f"{machine()}; others used up to {results.foreign:.0%} of the machine."
 
 

@@ -13,6 +13,7 @@ from tests.bench.machine import busy_seconds
 
 FOREIGN_SHARE = 0.15  # share of the machine used by other processes above which a measurement is repeated
 ATTEMPTS = 3
+WARMUP_SHARE = 0.25  # unmeasured start of a load, relative to its duration; at most a second
 FAILOVER_SECONDS = 8.0
 FAILOVER_AT = 2.0
 FAILOVER_LOAD = Scenario("set", sessions=32, outstanding=1)
@@ -54,7 +55,9 @@ def _speed(ensemble: Ensemble, scenario: Scenario, duration: float, *, on_leader
         return ensemble.cpu_seconds()
 
     if ensemble.kind.speaks_zookeeper:
-        measured = run_scenario(addresses, scenario, warmup=1.0, duration=duration, meter=meter)
+        measured = run_scenario(
+            addresses, scenario, warmup=min(1.0, duration * WARMUP_SHARE), duration=duration, meter=meter
+        )
         if measured.errors or measured.out_of_order or measured.went_back:
             raise LoadError(f"{ensemble.kind.name} answered wrongly: {measured}")
         rate = measured.latencies.count / measured.seconds

@@ -8,7 +8,7 @@ from click.testing import CliRunner
 
 from coord.cli.bench.load import LoadError
 from coord.local.ports import free_ports
-from tests.bench.compare import ROWS, Results, main, markdown
+from tests.bench.compare import LOADS, ROWS, Results, compare, main, markdown
 from tests.bench.ensembles import Ensemble, Layout
 from tests.bench.etcd import _rate, body
 from tests.bench.kinds import Coord, Etcd, ZooKeeper
@@ -55,6 +55,18 @@ def test_table_shows_missing_figures_as_dashes() -> None:
     lines = list(markdown(Results(), NAMES[:2]))
 
     assert lines[3] == "| reads/s, 64 × 1 · 16 × 64 | ≥ 2 · ≥ 5 | – · – | – · – | – · – |"
+
+
+def test_every_load_is_in_the_table() -> None:
+    assert LOADS.keys() <= {figure.key for row in ROWS for figure in row.figures}
+
+
+@pytest.mark.slow
+@pytest.mark.e2e
+def test_only_selected_loads_are_measured() -> None:
+    results = compare([Coord()], rounds=2, duration=0.3, warmup=0, parts=["get-64x1", "latency"])
+
+    assert {key: len(values["coord"]) for key, values in results.values.items()} == {"get-64x1": 2, "latency": 2}
 
 
 def test_missing_program_is_reported_with_install_command() -> None:
