@@ -245,6 +245,10 @@ class LocalCluster:
         end = f"does not serve after {START_PATIENCE:g} s" if code is None else f"ended with exit code {code}"
         return f"member {member} {end}\n{self.log_tail(member)}".rstrip()
 
+    def program(self, member: int) -> list[str]:
+        """Return the command that runs the member, without its flags."""
+        return [sys.executable, "-m", "coord", "serve"]
+
     def _command(self, member: int) -> list[str]:
         founders = [other for other in self.members if other not in self._joined]
         if member in founders:
@@ -252,7 +256,7 @@ class LocalCluster:
         else:
             way_in = ("--join", self.peer_address(next(iter(self.processes), founders[0])))
         return [
-            *(sys.executable, "-m", "coord", "serve", "--id", str(member), *way_in),
+            *(*self.program(member), "--id", str(member), *way_in),
             *("--data", str(self.directory / f"member-{member}")),
             *("--client", self.address(member), "--peer", f"{LOOPBACK}:{self._peer_ports[member]}"),
             *("--readers", "0"),  # the members share the cores of this machine; `options` may override it

@@ -18,6 +18,7 @@ from typing import Final
 
 import click
 
+from coord.cli.bench.trace.marks import Span
 from coord_client.four_letter_words import ask, monitor
 from coord_protocol.address import Address
 from coord_protocol.extensions import EXTENSIONS_VERSION, LeaseListRequest
@@ -41,7 +42,7 @@ from coord_protocol.requests import (
 )
 from tests.bench.ensembles import Ensemble
 from tests.bench.snapshot_servers import TurnCoord, turns_file
-from tests.bench.turns import Span, Turns, quantile
+from tests.bench.turns import Turns, quantile
 from tests.differential.wire import Wire
 
 SESSION_MS: Final = 60_000  # attackers do not ping, and some read for half a minute

@@ -9,6 +9,7 @@ from typing import Final
 
 from coord.cli.bench.load import LoadError
 from coord.cli.bench.scenario import znode_fixture
+from coord.cli.bench.trace.cluster import PROGRAM
 from coord_client.sync import connect
 from coord_protocol.address import Address
 from coord_protocol.errors import Code, CoordError
@@ -30,8 +31,8 @@ class TurnCoord(Coord):
         self._log_bytes = log_bytes
 
     def command(self, layout: Layout, number: int) -> list[str]:
-        python, _, _, _, *flags = super().command(layout, number)
-        command = [python, "-m", "tests.bench.turn_server", str(turns_file(layout, number)), *flags]
+        flags = super().command(layout, number)[len(self.program) :]
+        command = [*PROGRAM, "turns", str(turns_file(layout, number)), *flags]
         if self._log_bytes is not None:
             configuration = layout.of(number) / "coord.toml"
             configuration.write_text(f"[snapshots]\nlog_bytes = {self._log_bytes}\n")

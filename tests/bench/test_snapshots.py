@@ -1,12 +1,13 @@
 """The snapshot benchmarks on small trees: they measure correctly, and the table marks missed targets."""
 
 import signal
-from array import array
+from itertools import cycle
 from pathlib import Path
 
 import pytest
 
 from coord.cli.bench.scenario import Scenario, run_scenario
+from coord.cli.bench.trace.marks import MARK, Phase, Span
 from tests.bench.ensembles import Ensemble
 from tests.bench.snapshot_joins import measure_join
 from tests.bench.snapshot_logs import bound, files_of, measure_log
@@ -14,17 +15,19 @@ from tests.bench.snapshot_phases import LOADS, NORMAL, SNAPSHOTS, measure_phases
 from tests.bench.snapshot_restarts import restart
 from tests.bench.snapshot_servers import NEVER, TurnCoord, data_of, path_of, plant, take_snapshot, turns_file
 from tests.bench.snapshots import Line, table
-from tests.bench.turns import Span, Turns
+from tests.bench.turns import Turns
 
 ZNODES = 1500  # spread over two parents
 
 
 def test_turns_include_all_servers_and_only_given_spans(tmp_path: Path) -> None:
     files = [tmp_path / "a", tmp_path / "b"]
-    files[0].write_bytes(array("q", [10, 5_000_000, 1_000_000, 20, 3_000_000, 2_000_000]).tobytes())
-    files[1].write_bytes(array("q", [11, 4_000_000, 3_000_000]).tobytes())
+    ms = 1_000_000
+    for file, times in zip(files, ([(10, 0), (15, 1), (20, 2), (23, 4)], [(11, 0), (15, 3)]), strict=True):
+        marks = zip(cycle([Phase.HANDLE, Phase.RECEIVE]), times)
+        file.write_bytes(b"".join(MARK.pack(phase, wall * ms, cpu * ms) for phase, (wall, cpu) in marks))
 
-    turns = Turns.read(files, [Span(0, 11), Span(11, 20)])
+    turns = Turns.read(files, [Span(0, 11 * ms), Span(11 * ms, 20 * ms)])
 
     assert turns == Turns([4.0, 5.0], [1.0, 3.0])
 

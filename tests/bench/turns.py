@@ -1,20 +1,13 @@
-"""Read the durations of a server's turns from the files of `turn_server`."""
+"""Read the durations of a server's turns from the files of `coord.cli.bench.trace.server turns`."""
 
-from array import array
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from itertools import pairwise
 from math import ceil
 from pathlib import Path
-from typing import NamedTuple, Self
+from typing import Self
 
-FIELDS = 3  # numbers per turn in a file
-
-
-class Span(NamedTuple):
-    """A period in nanoseconds of `time.perf_counter_ns`, which all processes of a machine share."""
-
-    begin: int
-    end: int
+from coord.cli.bench.trace.marks import Count, Phase, Span, read_marks
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,12 +24,11 @@ class Turns:
         """Read the turns of all servers that began within one of `spans`."""
         wall, cpu = [], []
         for file in files:
-            noted = array("q", file.read_bytes())
-            turns = zip(noted[::FIELDS], noted[1::FIELDS], noted[2::FIELDS], strict=True)
-            for began, took, worked in turns:
-                if any(span.begin <= began < span.end for span in spans):
-                    wall.append(took / 1e6)
-                    cpu.append(worked / 1e6)
+            marks = (mark for mark in read_marks(file) if mark[0] != Count.TURN)
+            for (phase, began, cpu_before), (_, ended, cpu_after) in pairwise(marks):
+                if phase == Phase.HANDLE and any(span.begin <= began < span.end for span in spans):
+                    wall.append((ended - began) / 1e6)
+                    cpu.append((cpu_after - cpu_before) / 1e6)
         return cls(sorted(wall), sorted(cpu))
 
 

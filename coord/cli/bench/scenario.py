@@ -20,7 +20,7 @@ from coord.cli.bench.load import (
     Meter,
     nothing,
 )
-from coord.cli.bench.workloads import build, child_path, create_request, key_path, parent_path
+from coord.cli.bench.workloads import Timed, build, child_path, create_request, key_path, parent_path
 from coord_client.connection import Connection, Fate, Hello, Phase, Request
 from coord_client.four_letter_words import open_socket
 from coord_protocol.address import Address
@@ -57,15 +57,19 @@ def run_scenario(
     meter: Meter = nothing,
     actions: Sequence[Action] = (),
     access: Access = ANONYMOUS,
+    starts: list[int] | None = None,
 ) -> Measured:
-    """Run a scenario. `warmup`, `meter` and `actions` are those of `Load.run`. Raises `LoadError`."""
+    """Run a scenario. `warmup`, `meter` and `actions` are those of `Load.run`; `starts` is that of `Timed`.
+
+    Raises `LoadError`.
+    """
     _allow_files(scenario.sessions + SPARE_FILES)
     root = f"{access.chroot}/coord-bench-{secrets.token_hex(4)}"
     value = bytes(97 + number * 7 % 26 for number in range(scenario.size))  # letters, not all the same
     workload = build(scenario.mix, root, scenario.keys, value)
     load = Load(
         addresses,
-        workload,
+        workload if starts is None else Timed(workload, starts),
         sessions=scenario.sessions,
         outstanding=scenario.outstanding,
         survives_loss=survives_loss,

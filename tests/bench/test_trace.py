@@ -1,0 +1,159 @@
+"""`coord bench --trace` sees every step and phase of real servers, and attributes time to the right one."""
+
+import json
+import os
+import signal
+import subprocess
+import sys
+import time
+from collections import Counter
+from pathlib import Path
+from shutil import which
+
+import pytest
+from click.testing import CliRunner
+from msgspec import convert
+from rich.console import Console
+
+from coord.cli.bench.command import bench
+from coord.cli.bench.load import LoadError
+from coord.cli.bench.scenario import Scenario, run_scenario
+from coord.cli.bench.trace.cluster import PROGRAM, TurnTrace
+from coord.cli.bench.trace.marks import Count, Event, Phase, Span, read_marks
+from coord.cli.bench.trace.phases import SYSTEM_CALLS, marked_totals, profile_of
+from coord.cli.bench.trace.steps import Timeline, WriteTrace, trace_of
+from coord.cli.bench.trace.tables import turn_tables, write_table
+from tests.bench import generator
+from tests.bench.ensembles import Ensemble
+from tests.bench.kinds import Coord
+
+LEADER = (
+    "IDLE 1, WOKEN 3, REQUEST_RECEIVED 6, APPEND_SENT 10, FSYNC_BEGUN 11, FSYNC_ENDED 66, IDLE 78, WOKEN 91,"
+    " ACK_RECEIVED 105, APPLY_BEGUN 120, REPLY_SENT 136"
+)
+FAST = "IDLE 15, WOKEN 21, APPEND_RECEIVED 28, FSYNC_BEGUN 36, FSYNC_ENDED 45, ACK_SENT 55"
+SLOW = "IDLE 0, WOKEN 11, APPEND_RECEIVED 12, FSYNC_BEGUN 13, FSYNC_ENDED 80, ACK_SENT 81"
+
+
+def timeline(text: str, index: int = 7) -> Timeline:
+    """Return the timeline of events with times in µs."""
+    return Timeline((Event[name], int(us) * 1000, index) for name, us in map(str.split, text.split(",")))
+
+
+def traced(what: str) -> str:
+    result = CliRunner().invoke(bench, f"--trace {what} --keys 10 --warmup 0 --duration 0.5 --json")
+    assert result.exit_code == 0, result.output
+    return result.stdout
+
+
+def test_write_is_followed_through_first_follower_that_acknowledges_it() -> None:
+    leader = timeline(LEADER)
+    lagging = timeline("ACK_SENT 12", index=6)
+
+    trace = trace_of([0, 153_000], leader, leader, [timeline(SLOW), lagging, timeline(FAST)])
+
+    assert [step.median_us for step in trace.steps] == list(range(1, 18))
+    assert [step.median_us for step in trace.steps if step.kind == "fsync"] == [9, 11]
+    assert trace.p50_us == 153
+
+
+def test_missing_step_is_reported() -> None:
+    leader = timeline(LEADER)
+
+    with pytest.raises(LoadError, match="0 of 1 writes: the event FSYNC_ENDED is missing"):
+        trace_of([0, 153_000], leader, leader, [timeline(FAST.replace("FSYNC_ENDED 45,", ""))])
+
+
+def test_profile_is_mean_of_servers_within_span() -> None:
+    turn, read = (Count.TURN, 0, 0), (Count.READ, 0, 0)
+    early = [(Phase.HANDLE, 1, 0), turn]
+    within = [(Phase.HANDLE, 10, 1000), turn, (Phase.RECEIVE, 12, 9000), read, read]
+    totals = marked_totals([*early, *within, (Phase.HANDLE, 20, 13_000), turn], Span(10, 20))
+
+    profile = profile_of([totals, totals], operations=4, commits=2)
+
+    assert {name: us for name, us in profile.cpu_us_per_turn.items() if us} == {"handle": 8, "receive": 4, "total": 12}
+    assert profile.cpu_us_per_operation["total"] == 3
+    assert (profile.per_commit["turns"], profile.per_commit["system_calls"]) == (0.5, 1)
+
+
+@pytest.mark.e2e
+def test_every_step_of_a_write_is_seen(capsys: pytest.CaptureFixture[str]) -> None:
+    traces = convert(json.loads(traced("write")), dict[str, WriteTrace])
+
+    assert {role: len(trace.steps) for role, trace in traces.items()} == {"leader": 17, "follower": 26}
+    for role, trace in traces.items():
+        # Waits for a busy server may be 0, and an ack or a commit may arrive during the receiver's own fsync.
+        for step in trace.steps:
+            assert step.median_us > 0 or any(word in step.name for word in ("busy", "own fsync", "ack", "commit"))
+        Console(width=80).print(write_table(role, trace))
+        assert "follower: fsync" in capsys.readouterr().out
+
+
+@pytest.mark.e2e
+def test_every_phase_and_system_call_is_seen(capsys: pytest.CaptureFixture[str]) -> None:
+    trace = convert(json.loads(traced("turns")), TurnTrace)
+
+    for profile in (trace.leader, trace.follower):
+        unseen = {name for name, value in (profile.cpu_us_per_turn | profile.per_commit).items() if not value}
+        assert unseen <= {"other_threads", "preemptions", "fsync", "thread_hand_overs"}
+        assert not {"fsync", "thread_hand_overs"} <= unseen, "the loop or the disk's thread writes the log"
+    Console(width=80).print(*turn_tables(trace, 2 * trace.commits))
+    assert "2.0 operations per commit" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(
+    ("arguments", "remedy"),
+    [
+        ("write --servers zk1:2181", "omit --servers"),
+        ("turns --survive-loss", "omit --survive-loss"),
+        ("write --mix set --sessions 2", "omit --sessions"),
+        ("turns --duration 60", "reduce --duration"),
+    ],
+)
+def test_impossible_trace_is_refused(arguments: str, remedy: str) -> None:
+    result = CliRunner().invoke(bench, f"--trace {arguments}")
+
+    assert result.exit_code == 2
+    assert remedy in result.output
+
+
+@pytest.mark.slow
+@pytest.mark.e2e
+def test_terminated_trace_leaves_no_server_and_no_file(tmp_path: Path) -> None:
+    command = [sys.executable, "-m", "coord", "bench", "--trace", "turns", "--duration", "30"]
+    with subprocess.Popen(command, env=os.environ | {"TMPDIR": str(tmp_path)}) as process:
+        while process.poll() is None and not any(file.stat().st_size for file in tmp_path.glob("*/*.marks")):
+            time.sleep(0.05)
+        process.terminate()
+
+    assert process.returncode == 1
+    assert not list(tmp_path.iterdir())
+    assert str(tmp_path) not in subprocess.check_output(["ps", "axww"], text=True)
+
+
+@pytest.mark.slow
+@pytest.mark.e2e
+@pytest.mark.skipif(which("strace") is None, reason="needs strace")
+def test_counted_system_calls_agree_with_strace(tmp_path: Path) -> None:
+    """The two differ by the calls of the tracing, of the memory allocator, and of the server's stop."""
+    kind, marks, log = Coord(), tmp_path / "marks", tmp_path / "strace"
+    kind.program = ("strace", "-Df", "-e", "trace=!clock_gettime,futex", "-o", str(log), *PROGRAM, "phases", str(marks))
+    with Ensemble(kind, 1) as ensemble:
+        ensemble.start()
+        start = log.stat().st_size
+        run_scenario(ensemble.addresses, Scenario("set", 4, 1, keys=10), warmup=0, duration=2)
+        ensemble.signal(0, signal.SIGTERM)
+        ensemble.wait(0)
+
+    counts = Counter(mark[0] for mark in read_marks(marks))
+    calls = [line for line in log.read_text()[start:].splitlines() if "resumed>" not in line]
+    assert sum(counts[count] for count in SYSTEM_CALLS) == pytest.approx(len(calls), rel=0.05)
+
+
+@pytest.mark.slow
+@pytest.mark.e2e
+def test_generator_is_compared_with_bare_loop() -> None:
+    result = CliRunner().invoke(generator.main, "--rounds 1")
+
+    assert result.output.count("µs of CPU per operation") == 4
