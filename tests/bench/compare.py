@@ -56,20 +56,20 @@ ROWS = [
     Row(
         "writes/s, 64 sessions × 1 outstanding · 1000 × 1 · 16 × 64",
         [
-            Figure("set-64x1", 1.3, True, plain),
+            Figure("set-64x1", 3.0, True, plain),
             Figure("set-1000x1", 2.0, True, plain),
             Figure("set-16x64", 3.0, True, plain),
         ],
     ),
     Row(
         "reads/s, 64 × 1 · 16 × 64",
-        [Figure("get-64x1", 2.0, True, plain), Figure("get-16x64", 5.0, True, plain)],
+        [Figure("get-64x1", 4.0, True, plain), Figure("get-16x64", 5.0, True, plain)],
     ),
     Row("sync + read/s, 64 × 1", [Figure("sync+get-64x1", 1.5, True, plain)]),
     Row("CPU of all servers per 1000 writes, 64 × 1", [Figure("cpu", 0.6, False, with_unit("ms"))]),
     Row(
         "write latency, one session on the leader, one outstanding, p50",
-        [Figure("latency", 1.3, False, with_unit("ms"))],
+        [Figure("latency", 1.0, False, with_unit("ms"))],
     ),
     Row(
         "longest gap in writes after kill -9 of the leader · after SIGTERM",

@@ -29,7 +29,7 @@ def test_table_of_keys_matches_the_settings() -> None:
     text = (ROOT / PAGE).read_text()
     table = re.findall(r"^\| `([a-z_.]+)` \| ([^|]+) \|", text, re.MULTILINE)
 
-    assert dict(table) == dict(defaults(Settings()))
+    assert dict(table) == dict(defaults(Settings()), readers="by the cores")
 
 
 def test_example_file_is_valid(tmp_path: Path) -> None:

@@ -21,6 +21,9 @@ storage:
   size: 8Gi
   className: ""
 
+# Additional processes for clients in each pod. Request a core, and memory for a copy of the tree, for each.
+readers: 0
+
 resources:
   requests:
     cpu: 250m
