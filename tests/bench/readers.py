@@ -11,18 +11,23 @@ from typing import NamedTuple
 
 import click
 
-from coord.cli.bench.load import LoadError
-from coord.cli.bench.scenario import Scenario, run_scenario, znode_fixture
+from coord.cli.bench.load import ANONYMOUS, LoadError
+from coord.cli.bench.scenario import Scenario, run_scenario, temporary_znodes, znode_fixture
+from coord.cli.bench.workloads import build, key_path
 from coord_protocol.errors import Code
 from coord_protocol.requests import OpCode, SetDataRequest
 from tests.bench.compare import machine
 from tests.bench.ensembles import Ensemble
+from tests.bench.generator import ROOT, VALUE, BareLoad
 from tests.bench.machine import children_of, proportional_of
 from tests.bench.production import Monitored
 
 READERS = 0, 1, 2, 4
+BARE = Scenario("get", 64, 1, keys=1)
+"""Runs with the cheapest possible generator, which checks nothing."""
 LOADS = {
     "get 64 × 1": Scenario("get", 64, 1),
+    "get 64 × 1, bare loop": BARE,
     "get 16 × 64": Scenario("get", 16, 64),
     "set 64 × 1": Scenario("set", 64, 1),
     "set 1 × 1": Scenario("set", 1, 1),
@@ -96,9 +101,14 @@ def measure(server: Ensemble, scenario: Scenario, duration: float) -> Figures:
         readings.append(for_processes(server, exact_cpu_of))
         return sum(readings[-1])
 
-    measured = run_scenario(server.addresses, scenario, warmup=WARMUP, duration=duration, meter=meter)
-    if measured.errors or measured.out_of_order or measured.went_back:
-        raise LoadError(f"the server answered wrongly: {measured}")
+    if scenario is BARE:
+        with temporary_znodes(server.addresses, ANONYMOUS, [ROOT, key_path(ROOT, 0)], VALUE):
+            load = BareLoad(server.addresses, build("get", ROOT, 1, VALUE), sessions=BARE.sessions, outstanding=1)
+            measured = load.run(WARMUP, duration, meter)
+    else:
+        measured = run_scenario(server.addresses, scenario, warmup=WARMUP, duration=duration, meter=meter)
+        if measured.errors or measured.out_of_order or measured.went_back:
+            raise LoadError(f"the server answered wrongly: {measured}")
     count = measured.latencies.count
     busiest = max(after - before for before, after in zip(readings[0], readings[-1], strict=True))
     times = (1e6 * seconds / count for seconds in (busiest, measured.metered, measured.generator_cpu))
