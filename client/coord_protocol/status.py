@@ -76,6 +76,18 @@ class ChainPhase(StrEnum):
     UNKNOWN = "unknown"
 
 
+class ReaderState(StrEnum):
+    """State of a reader process."""
+
+    SERVING = "serving"
+
+    LAGGING = "lagging"
+    """It gets no new clients, and is replaced unless it catches up."""
+
+    RESTARTING = "restarting"
+    UNKNOWN = "unknown"
+
+
 class EventKind(StrEnum):
     """Kind of an event that a server reports."""
 
@@ -235,6 +247,43 @@ class ChainStatus:
 
 
 @dataclass(frozen=True, kw_only=True)
+class ReaderStatus:
+    """An additional process of the server for clients. The server's numbers include those of its readers. Counters
+    continue over the restarts of a reader."""
+
+    number: int
+    """1, 2, …; a new process keeps the number."""
+
+    pid: int | None
+    """None while it restarts."""
+
+    state: ReaderState
+
+    lag_ms: int
+    """Time by which it is behind its member, in steps of 250 ms."""
+
+    connections: int
+
+    restarts: int
+    """Number of its processes that have ended, or could not be started."""
+
+    reported_s: float
+    """The server's `uptime_s` at which the reader measured the following fields; use it for exact rates. A serving
+    reader reports every 250 ms."""
+
+    applied_index: int
+    """0 before the first report of a process."""
+
+    watches: int
+
+    requests: int
+    """Number of received requests."""
+
+    cpu_s: float
+    """Processor time."""
+
+
+@dataclass(frozen=True, kw_only=True)
 class ServerEvent:
     """An event that the server observed."""
 
@@ -344,6 +393,9 @@ class ServerStatus:
 
     chain: ChainStatus | None = None
     """None if the cluster never had chained subtrees."""
+
+    readers: tuple[ReaderStatus, ...] = ()
+    """All configured readers, by number."""
 
 
 def encode_json(value: object) -> str:

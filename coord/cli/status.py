@@ -15,11 +15,12 @@ from rich.text import Text
 from coord.cli.cluster import ClusterOptions, connection_options
 from coord.cli.lines import print_lines
 from coord.cli.tables import plain_table, print_table
+from coord.tui.readers import state_of
 from coord.tui.subtrees import subtree_rows
 from coord_client.members import member_addresses, members_to_ask
 from coord_protocol.address import Address
 from coord_protocol.errors import CoordError, OperationTimeout
-from coord_protocol.status import Role, ServerStatus, encode_json
+from coord_protocol.status import ReaderState, Role, ServerStatus, encode_json
 
 PATIENCE: Final = 2.0  # seconds for one server
 OTHER_CLUSTER: Final = "other cluster"
@@ -52,6 +53,7 @@ def status(cluster: ClusterOptions, *, as_json: bool) -> None:
         click.echo(encode_json({"leader": leader, "servers": [_document(answer) for answer in answers]}))
     else:
         print_table(table(answers))
+        print_readers(statuses_of(answers))
         print_subtrees(statuses_of(answers))
         print_lines(answer.problem for answer in answers if answer.problem)
         if unfinished := unfinished_upgrade(answers):
@@ -131,6 +133,20 @@ def leader_of(answers: Iterable[StatusAnswer]) -> int | None:
 
 def statuses_of(answers: Iterable[StatusAnswer]) -> list[ServerStatus]:
     return [answer.status for answer in answers if answer.status is not None]
+
+
+def print_readers(statuses: Sequence[ServerStatus]) -> None:
+    """Print the reader processes, if there are any."""
+    shown = plain_table("member", "reader", "state")
+    for heading in ("pid", "applied", "connections", "watches", "requests", "restarts"):
+        shown.add_column(heading, justify="right")
+    for member, readers in sorted({status.member: status.readers for status in statuses}.items()):
+        for each in readers:
+            state = Text(state_of(each), style="" if each.state is ReaderState.SERVING else "bold red")
+            numbers = each.pid or "", each.applied_index, each.connections, each.watches, each.requests, each.restarts
+            shown.add_row(str(member), str(each.number), state, *map(str, numbers))
+    if shown.row_count:
+        print_table(shown)
 
 
 def print_subtrees(statuses: Sequence[ServerStatus]) -> None:

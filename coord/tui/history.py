@@ -12,7 +12,7 @@ from typing import Final
 from coord.tui.claims import Holding, claims_of
 from coord.tui.events import Events, hand_overs
 from coord.tui.model import ClusterView, MemberView, Sample, ServerAnswer
-from coord_protocol.status import Role, ServerStatus
+from coord_protocol.status import ReaderState, Role, ServerStatus
 
 KEPT: Final = 240  # samples; more than the width of any terminal
 
@@ -26,6 +26,8 @@ class Rates:
 
     last: ServerStatus | None = None
     requests: deque[float | None] = field(default_factory=lambda: deque(maxlen=KEPT))
+    readers: dict[int, float] = field(default_factory=dict)
+    """Newest rate of each reader, by its number."""
 
     def add(self, status: ServerStatus | None) -> tuple[float | None, int, float]:
         """Return the requests per second (None if unknown), the writes, and their total milliseconds since the last
@@ -33,11 +35,28 @@ class Rates:
         last, self.last = self.last, status
         rate, writes, write_ms = None, 0, 0.0
         if last is not None and status is not None and status.uptime_s > last.uptime_s:
-            rate = (status.requests.received - last.requests.received) / (status.uptime_s - last.uptime_s)
+            self._add_readers(last, status)
+            rate = (_own_requests(status) - _own_requests(last)) / (status.uptime_s - last.uptime_s)
+            rate += sum(self.readers.values())
             writes = status.latency.samples - last.latency.samples
             write_ms = status.latency.total_ms - last.latency.total_ms
+        else:
+            self.readers.clear()
         self.requests.append(rate)
         return rate, writes, write_ms
+
+    def _add_readers(self, last: ServerStatus, status: ServerStatus) -> None:
+        """Use the times of the readers' reports: their varying age would make a constant rate jump."""
+        for before, reader in zip(last.readers, status.readers, strict=False):
+            seconds = reader.reported_s - before.reported_s
+            if seconds > 0:
+                self.readers[reader.number] = (reader.requests - before.requests) / seconds
+            elif reader.state is not ReaderState.SERVING:
+                self.readers[reader.number] = 0.0
+
+
+def _own_requests(status: ServerStatus) -> int:
+    return status.requests.received - sum(reader.requests for reader in status.readers)
 
 
 class SampleHistory:
@@ -137,6 +156,7 @@ class SampleHistory:
             lag=committed - status.applied_index,
             round_trip_ms=round_trips.get(status.member),
             requests=tuple(self._rates[answer.address].requests),
+            reader_requests=dict(self._rates[answer.address].readers),
         )
 
 

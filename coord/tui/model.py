@@ -99,6 +99,9 @@ class MemberView:
     requests: Series = ()
     """Requests per second."""
 
+    reader_requests: Mapping[int, float] = field(default_factory=dict)
+    """Newest requests per second of each reader, by its number."""
+
 
 @dataclass(frozen=True, slots=True)
 class ClusterView:

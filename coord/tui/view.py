@@ -1,7 +1,7 @@
 """The whole screen, as a pure function of the model, the user's choices and the size.
 
-From top to bottom: cluster, members, subtrees with a policy, list of claims (or the details of one claim), events,
-keys. No information is shown by colour alone, and no styles differ only in red and green.
+From top to bottom: cluster, members, readers, subtrees with a policy, list of claims (or the details of one claim),
+events, keys. No information is shown by colour alone, and no styles differ only in red and green.
 """
 
 import textwrap
@@ -19,6 +19,7 @@ from coord.tui.listing import listing
 from coord.tui.members import members
 from coord.tui.model import ClusterEvent, ClusterView, Series
 from coord.tui.question import question
+from coord.tui.readers import readers
 from coord.tui.screen import CONFIRMATION, Screen, rows_of
 from coord.tui.subtrees import subtrees
 from coord.tui.words import LABEL, LEADS, TITLE, TROUBLE, count, duration, milliseconds, rate
@@ -50,7 +51,8 @@ def view(model: ClusterView, screen: Screen, size: ScreenSize) -> Frame:
     top = [title]
     if height is None or height >= MIN_FULL_HEIGHT:
         statuses = [member.status for member in model.members if member.status is not None]
-        top += [*_totals(model, width), *members(model, width, height), *subtrees(statuses, width, height)]
+        top += [*_totals(model, width), *members(model, width, height), *readers(model, width, height)]
+        top += subtrees(statuses, width, height)
     if height is not None:
         del top[max(height - len(footer) - HEADINGS - FEWEST_ROWS, 1) :]
     rows = rows_of(model.claims, screen)
