@@ -273,6 +273,10 @@ class FactsSource(Protocol):
         """Cache of answers. It is cleared by `restart_statistics` and `restart_connections`."""
         ...
 
+    async def refresh(self, word: str) -> None:
+        """Wait until `look` has the readers' current data for this four-letter word, if it needs any."""
+        ...
+
     def look(self) -> Statistics: ...
 
     def restart_statistics(self) -> None:

@@ -47,7 +47,7 @@ from coord.admin.facts import (
     group,
 )
 from coord.version import __version__
-from coord_protocol.status import DurationStatistics
+from coord_protocol.status import DurationStatistics, ReaderState
 
 _AND_MORE = f"... and more; only the first {MAX_LISTED} are listed\n"
 
@@ -69,7 +69,7 @@ class Words:
     def __init__(self, source: FactsSource, allowed: Collection[str] = WORDS) -> None:
         """`allowed`: the words that are answered."""
         self._source = source
-        self._forbidden = {word.encode() for word in WORDS if word not in allowed}
+        self.forbidden = {word.encode() for word in WORDS if word not in allowed}
         text = "".join(f"{key}={value}\n" for key, value in environment().items())
         self._always: Mapping[bytes, Callable[[], str]] = {
             b"ruok": lambda: "imok",
@@ -101,7 +101,7 @@ class Words:
         length of a frame, which is never large enough to look like letters.
         """
         word = first_bytes[:4]
-        if word in self._forbidden:
+        if word in self.forbidden:
             return b"%s is not executed because it is not in the whitelist.\n" % word
         if word not in self._always and word not in self._serving:
             return None
@@ -242,6 +242,12 @@ def monitored(now: Statistics) -> dict[str, object]:
         values |= {
             "coord_chain_serving": int(status.chain.is_serving),
             "coord_chain_dirty_updates": status.chain.dirty,
+        }
+    if status.readers:
+        values |= {
+            "coord_readers": len(status.readers),
+            "coord_readers_serving": sum(reader.state is ReaderState.SERVING for reader in status.readers),
+            "coord_reader_restarts": sum(reader.restarts for reader in status.readers),
         }
     return values | {
         "coord_term": status.term,

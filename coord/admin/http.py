@@ -20,7 +20,7 @@ from typing import NoReturn
 import h11
 import trio
 
-from coord.admin.commands import Commands
+from coord.admin.commands import Commands, word_of
 from coord.admin.facts import FactsSource
 from coord.admin.metrics import CONTENT_TYPE, exposition
 
@@ -96,8 +96,10 @@ class HttpServer:
         else:
             if not isinstance(request, h11.Request):
                 return  # the client closed the connection or sent no complete request in time
+            path = request.target.partition(b"?")[0].decode("ascii").rstrip("/")
+            await self._source.refresh("mntr" if path == "/metrics" else word_of(path.removeprefix(f"{_ROOT}/")))
             async with self._answering:  # at most one per turn of the server's main loop, which it blocks
-                answer = self._answer(request)
+                answer = self._answer(request.method, path)
             has_body = request.method != b"HEAD"
         status, headers, body = answer
         head = h11.Response(
@@ -111,11 +113,10 @@ class HttpServer:
             if not await stream.receive_some(READ_BYTES):
                 break
 
-    def _answer(self, request: h11.Request) -> "Answer":
-        if request.method not in {b"GET", b"HEAD"}:
+    def _answer(self, method: bytes, path: str) -> "Answer":
+        if method not in {b"GET", b"HEAD"}:
             status, headers, body = _text(405, "only GET\n")
             return status, [*headers, ("Allow", "GET, HEAD")], body
-        path = request.target.partition(b"?")[0].decode("ascii").rstrip("/")
         if path == "/metrics":
             metrics = self._source.recent.get(path, lambda: exposition(self._source.look()))
             return 200, [("Content-Type", CONTENT_TYPE)], metrics

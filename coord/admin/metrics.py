@@ -10,13 +10,13 @@ does not fit: it appends `_total` to ZooKeeper's counters.
 
 import resource
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
 from coord.admin.facts import Statistics
 from coord.admin.four_letter_words import monitored
-from coord_protocol.status import Role
+from coord_protocol.status import ReaderState, ReaderStatus, Role
 
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
@@ -67,7 +67,7 @@ _SUMMARIES: Final = {
 
 def exposition(now: Statistics) -> bytes:
     """Return all metrics. Unlike `mntr`, they are also available without a leader."""
-    return "".join([*_zookeeper(now), *_own(now), *_peers(now), *_process(now)]).encode()
+    return "".join([*_zookeeper(now), *_own(now), *_peers(now), *_readers(now), *_process(now)]).encode()
 
 
 def _zookeeper(now: Statistics) -> Iterator[str]:
@@ -121,16 +121,35 @@ def _peers(now: Statistics) -> Iterator[str]:
     yield _family("coord_peer_round_trip_seconds", "gauge", "Round trip from the leader to a member.", round_trip)
 
 
+def _readers(now: Statistics) -> Iterator[str]:
+    def family(name: str, text: str, value: Callable[[ReaderStatus], float | None]) -> str:
+        samples = {f'{{reader="{reader.number}"}}': value(reader) for reader in now.status.readers}
+        return _family(f"coord_reader_{name}", "counter" if name.endswith("_total") else "gauge", text, samples)
+
+    yield family("serving", "0 if a reader lags or restarts.", lambda each: int(each.state is ReaderState.SERVING))
+    yield family("lag_seconds", "Time by which a reader is behind its member.", lambda each: each.lag_ms / 1000)
+    yield family("connections", "Connections of a reader's clients.", lambda each: each.connections)
+    yield family("watches", "Watches of a reader's clients.", lambda each: each.watches)
+    yield family("requests_total", "Requests of a reader's clients.", lambda each: each.requests)
+    yield family("restarts_total", "Processes of a reader that ended or did not start.", lambda each: each.restarts)
+    yield family("cpu_seconds_total", "Processor time of a reader.", lambda each: each.cpu_s)
+    text = "Resident memory of a reader, including the pages that it shares with its member."
+    yield family("resident_memory_bytes", text, lambda each: each.pid and _resident_bytes(each.pid))
+
+
 def _process(now: Statistics) -> Iterator[str]:
     yield _counter("process_cpu_seconds_total", "Processor time.", round(time.process_time(), 3))
     yield _gauge("process_open_fds", "Open files.", now.open_file_descriptors())
     yield _gauge("process_max_fds", "Limit of open files.", now.max_file_descriptors)
     yield _gauge("process_start_time_seconds", "Start of the server in seconds since 1970.", now.started_ms / 1000)
+    yield _family("process_resident_memory_bytes", "gauge", "Resident memory.", {"": _resident_bytes("self")})
+
+
+def _resident_bytes(process: int | str) -> int | None:
     try:
-        pages = int(Path("/proc/self/statm").read_bytes().split()[1])
-    except OSError:  # no file descriptor is left
-        return
-    yield _gauge("process_resident_memory_bytes", "Resident memory.", pages * resource.getpagesize())
+        return int(Path(f"/proc/{process}/statm").read_bytes().split()[1]) * resource.getpagesize()
+    except OSError:  # no file descriptor is left, or the process has ended
+        return None
 
 
 def _gauge(name: str, text: str, value: float) -> str:
@@ -142,6 +161,7 @@ def _counter(name: str, text: str, value: float) -> str:
 
 
 def _family(name: str, kind: str, text: str, samples: Mapping[str, object]) -> str:
-    """Return the lines of one metric. `samples`: values by what follows the name, which is a suffix or labels."""
-    lines = "".join(f"{name}{rest} {value}\n" for rest, value in samples.items())
+    """Return the lines of one metric. `samples`: values by what follows the name, which is a suffix or labels.
+    A value of None is left out."""
+    lines = "".join(f"{name}{rest} {value}\n" for rest, value in samples.items() if value is not None)
     return lines and f"# HELP {name} {text}\n# TYPE {name} {kind}\n{lines}"

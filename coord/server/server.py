@@ -151,7 +151,7 @@ class _Server:
         operators = None if listeners.operators is None else listeners.operators.address
         self._stored_starts = StoredStarts(store.stored.batches)
         config = settings.replica_config(store.incarnation, store.directory_id, users, operators)
-        replica_type, hub_type = _types(settings)
+        replica_type, hub_type, monitor_type = _types(settings)
         self._replica = replica_type(
             replace(config, link_problem=lambda member: self._links.problem_with(member)),  # noqa: PLW0108 - set below
             store.stored,
@@ -163,7 +163,7 @@ class _Server:
             store.read_state(),
             time.perf_counter,
         )
-        self._monitor = Monitor(settings, directory, self._replica, lambda: self._hub, audit)
+        self._monitor = monitor_type(settings, directory, self._replica, lambda: self._hub, audit)
         self._replica.event_log.on_ended = self._on_ended
         self._hub: SocketHub = hub_type(settings.limits, Words(self._monitor, settings.answered_words), certificates)
         self._disk = Disk(store, self._hub.post, self._fail, self._replica.log_writes)
@@ -331,14 +331,15 @@ class _Server:
                 tell(event)
 
 
-def _types(settings: Settings) -> tuple[type[Replica], type[SocketHub]]:
-    """Return the classes of the replica and the hub. A server without readers neither loads nor runs their code."""
+def _types(settings: Settings) -> tuple[type[Replica], type[SocketHub], type[Monitor]]:
+    """Return the classes of replica, hub and monitor. A server without readers does not load their code."""
     if not settings.readers:
-        return Replica, SocketHub
+        return Replica, SocketHub, Monitor
     from coord.replica.readers.member import ReplicaWithReaders  # noqa: PLC0415
     from coord.server.readers.hubs import MemberHub  # noqa: PLC0415
+    from coord.server.readers.monitor import MemberMonitor  # noqa: PLC0415
 
-    return ReplicaWithReaders, MemberHub
+    return ReplicaWithReaders, MemberHub, MemberMonitor
 
 
 def _within_descriptors(limits: Limits) -> Limits:

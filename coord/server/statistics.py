@@ -25,6 +25,7 @@ from coord.raft.leader import Leader
 from coord.raft.ready import BecameFollower, BecameLeader, ElectionStarted, QuorumLost
 from coord.replica.durations import Durations
 from coord.replica.frontend.connection import Connection
+from coord.replica.frontend.connections import Connections
 from coord.replica.inputs import Event
 from coord.replica.replica import Replica
 from coord.replica.status import role_of, status_of
@@ -35,6 +36,7 @@ from coord.storage.snapshot_files import SNAPSHOTS_NAME
 from coord.storage.snapshot_format import name_of
 from coord.tree.leases import End, EndedLease
 from coord.tree.tree import CONFIG_PATH
+from coord.tree.watches import Watches
 from coord_protocol.status import DurationStatistics, RequestCounts, Role, ServerStatus
 
 MAX_SYNCED_LAG = 10_000
@@ -85,10 +87,13 @@ class Monitor:
         """Count a session or lease if it has expired."""
         self._expired[ended.lease.kind] += ended.how is End.EXPIRED
 
+    async def refresh(self, word: str) -> None:
+        """Return at once: a server without readers has all data in this process."""
+
     def look(self) -> Statistics:
         replica, hub = self._replica, self._hub()
         machine = replica.machine
-        status = self.recent.get("status", lambda: status_of(replica))
+        status = self.recent.get("status", self._status)
         return Statistics(
             status=status,
             configuration=self._configuration,
@@ -99,12 +104,12 @@ class Monitor:
             approximate_data_size=machine.tree.data_bytes,
             ephemeral_paths=((lease.id, path) for lease in machine.leases.table.values() for path in lease.znodes),
             count_watches=replica.watches.count,
-            watched_paths=_watched_paths(replica),
+            watched_paths=watched_paths_of(replica.connections, replica.watches),
             sessions=_sessions(replica),
             running_out=len(machine.tree.near_overflow),
             long_replies=replica.reads.long_replies,
             connection_count=hub.connections,
-            connections=_connections(replica, hub),
+            connections=connections_of(replica.connections, hub, replica.wall_ms),
             rejected_connections=hub.refused_connections,
             dropped_connections=hub.dropped_connections,
             received=status.requests.received - self._requests_before.received,
@@ -130,7 +135,7 @@ class Monitor:
 
     def restart_statistics(self) -> None:
         """Reset the statistics. Counters from which `coord status` and `coord top` compute rates are not reset."""
-        status = status_of(self._replica)
+        status = self._status()
         self._requests_before, self._writes_before = status.requests, status.latency
         self._replica.requests.replies.latency.forget_extremes()
         self.recent.clear()
@@ -138,6 +143,9 @@ class Monitor:
     def restart_connections(self) -> None:
         self._replica.connections.restart_counts()
         self.recent.clear()
+
+    def _status(self) -> ServerStatus:
+        return status_of(self._replica)
 
     def _directories(self) -> Directories:
         told = self._configuration
@@ -214,23 +222,22 @@ def _sessions(replica: Replica) -> Iterator[SessionStatistics]:
             yield SessionStatistics(id=lease.id, timeout_ms=lease.ttl_ms, expires_ms=expires_ms)
 
 
-def _watched_paths(replica: Replica) -> Iterator[tuple[int, str]]:
-    watches = replica.watches
+def watched_paths_of(connections: Connections, watches: Watches) -> Iterator[tuple[int, str]]:
     for watcher in watches.connections:
-        connection = replica.connections.table.get(watcher)  # type: ignore[call-overload]
+        connection = connections.table.get(watcher)  # type: ignore[call-overload]
         if connection is not None:
             for path in watches.paths_of(watcher):
                 yield connection.session, path
 
 
-def _connections(replica: Replica, hub: SocketHub) -> Iterator[ConnectionStatistics]:
-    started_ms = replica.wall_ms - _ms(replica.now)  # wall-clock time at which the connections' monotonic clock read 0
+def connections_of(connections: Connections, hub: SocketHub, wall_ms: int) -> Iterator[ConnectionStatistics]:
+    started_ms = wall_ms - _ms(connections.now)  # wall-clock time at which the connections' monotonic clock read 0
     for id_ in hub.connection_ids:
-        connection = replica.connections.table.get(id_)
+        connection = connections.table.get(id_)
         address = hub.endpoint(id_)
         if connection is None:  # no complete request yet, or a four-letter word: most likely this one
             yield ConnectionStatistics(
-                address=address, is_secure=hub.is_secure(id_), received=1, expires_ms=replica.wall_ms + _ms(PATIENCE)
+                address=address, is_secure=hub.is_secure(id_), received=1, expires_ms=wall_ms + _ms(PATIENCE)
             )
         else:
             yield _connection(connection, address, hub.is_secure(id_), started_ms)

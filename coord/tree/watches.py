@@ -248,6 +248,10 @@ class Watches:
         """Return the current counts. Takes time in proportion to the number of connections with watches."""
         return WatchCount(len(self.connections), sum(map(len, self._tables)), sum(map(len, self.connections.values())))
 
+    def paths(self) -> Iterator[tuple[int, str]]:
+        """Yield the paths that `count` counts, each after the number of its table."""
+        return ((number, path) for number, table in enumerate(self._tables) for path in table)
+
     def paths_of(self, connection: int) -> Iterator[str]:
         """Yield the paths that the connection watches, each once. Scans lazily."""
         told = set[str]()

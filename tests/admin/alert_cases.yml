@@ -157,3 +157,12 @@ tests:
       - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
         eval_time: 15m
         exp_samples: [{labels: '{alertname="CoordAuditRecordsLost", instance="bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'coord_reader_restarts_total{instance="bad", reader="1"}', values: 0+1x20}
+      - {series: 'coord_reader_restarts_total{instance="good", reader="1"}', values: 7x9 8x10}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: [{labels: '{alertname="CoordReaderRestarts", instance="bad"}', value: 1}]

@@ -106,6 +106,9 @@ class Told:
     restarted: list[str] = field(default_factory=list)
     recent: Recent = field(default_factory=Recent)
 
+    async def refresh(self, word: str) -> None:
+        pass
+
     def look(self) -> Statistics:
         return self.statistics
 

@@ -4,12 +4,13 @@ import json
 import re
 import shutil
 import subprocess
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import pytest
 import trio
 
+from coord.admin.metrics import exposition
 from coord.local.ports import LOOPBACK, free_ports
 from coord.raft.types import MemberId
 from coord.server.server import serve
@@ -20,6 +21,8 @@ from coord_client import connect
 from coord_protocol.address import Address
 from coord_protocol.extensions import ChangeMembersRequest, JoiningMember
 from coord_protocol.requests import DeleteRequest, OpCode
+from tests import statuses
+from tests.admin.example import LEADER
 from tests.admin.test_http import get
 from tests.conftest import require
 from tests.docs.reader import ROOT, examples_in
@@ -103,6 +106,10 @@ def promtool(*arguments: str | Path, text: str = "") -> tuple[int, str]:
     return made.returncode, made.stdout + made.stderr
 
 
+def with_reader() -> str:
+    return exposition(replace(LEADER, status=replace(LEADER.status, readers=(statuses.READER,)))).decode()
+
+
 def queries_of_dashboard() -> list[str]:
     panels = json.loads(DASHBOARD.read_text())["panels"]
     return [target["expr"].replace("$__rate_interval", "1m") for panel in panels for target in panel["targets"]]
@@ -159,12 +166,13 @@ def test_alerts_and_dashboard_use_only_metrics_that_exist(seen: Seen) -> None:
     queries = " ".join([*re.findall(r"expr: (.*)", ALERTS.read_text()), *queries_of_dashboard()])
     without_syntax = re.sub(r"\{.*?\}|\[.*?\]|\bon \(.*?\)|\band\b|\w+\(", " ", queries)
     used = set(re.findall(r"[a-z]\w+", without_syntax)) | OF_ZOOKEEPERS_ALERTS
+    exported = {name.partition("{")[0] for name in samples(seen.healthy + with_reader())}
 
-    assert used - {name.partition("{")[0] for name in samples(seen.healthy)} == {"up"}  # from Prometheus itself
+    assert used - exported == {"up"}  # from Prometheus itself
 
 
 def test_promtool_objects_only_to_the_names_of_zookeeper(seen: Seen) -> None:
-    for text in seen.healthy, seen.alone:
+    for text in seen.healthy, seen.alone, with_reader():
         _, output = promtool("check", "metrics", text=text)
 
         assert output

@@ -109,3 +109,10 @@ groups:
         annotations:
           summary: "The audit log of {{ $labels.instance }} has a gap"
           description: Its disk was full or too slow.
+
+      - alert: CoordReaderRestarts
+        expr: increase(coord_reader_restarts_total[15m]) > 3
+        labels: {severity: warning}
+        annotations:
+          summary: "Reader {{ $labels.reader }} of {{ $labels.instance }} keeps restarting"
+          description: The log names the reason. Check memory and processor time, or set fewer readers.

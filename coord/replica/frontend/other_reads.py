@@ -9,7 +9,7 @@ class OtherReads(Reads):
 
     def __init__(self, reads: Reads) -> None:
         """`reads`: answers requests that read only the main tree."""
-        super().__init__(reads._machine, reads._watches, reads._status, reads._max_reply, reads._on_event)
+        super().__init__(reads._machine, reads._watches, reads.status, reads._max_reply, reads._on_event)
 
     def _get_data(self, connection: Connection, xid: int, frame: bytes, find: Find | None = None) -> bytes:
         return super()._get_data(connection, xid, frame, find or self.find)

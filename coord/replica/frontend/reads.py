@@ -136,7 +136,7 @@ class Reads:
         accept by default; longer replies are sent, but also reported to `on_event`."""
         self._machine = machine
         self._watches = watches
-        self._status = status
+        self.status = status
         self._max_reply = max_reply_bytes
         self._on_event = on_event
         self._listings = Listings()
@@ -390,7 +390,7 @@ class Reads:
         )
 
     def _tell_status(self, connection: Connection, xid: int, frame: bytes) -> bytes:
-        return self._ok(xid, StatusResponse(encode_json(self._status())))
+        return self._ok(xid, StatusResponse(encode_json(self.status())))
 
     # Leases
 

@@ -82,6 +82,10 @@ class ReplicaWithReaders(Replica):
         queue = self.command_queue
         return Start(self.config, Origin(self.member, queue.incarnation), queue.applied)
 
+    def count_proxies(self) -> int:
+        """Return the number of proxies in `connections.table`."""
+        return len(self._proxies.keys() & self.connections.table.keys())
+
     # -- the turn
 
     def next_deadline(self) -> float:
@@ -157,7 +161,6 @@ class ReplicaWithReaders(Replica):
                 return sum(map(len, commands))
             case Delegate(connection, data) if connection in self.connections.table:
                 proxy = self.connections.table[connection]
-                proxy.received -= bool(data)  # the reader has counted it
                 self.requests.intake.receive(proxy, data)
                 return len(data)
             case AskIndex(request):
@@ -171,7 +174,7 @@ class ReplicaWithReaders(Replica):
     def _describe(self, link: ReaderLink, client: Describe) -> None:
         if client.connection not in self._proxies:
             # The reader decides whether a reply may be sent (`Connection.is_covered`).
-            new = Connection(client.connection, client.address, self.now, patience=inf)
+            new = _Uncounted(client.connection, client.address, self.now, patience=inf)
             new.phase = Phase.OPEN if client.is_open else Phase.READ_ONLY
             new.session, new.epoch, new.has_extensions = client.session, client.epoch, client.has_extensions
             new.out = self._proxies[new.id] = _Proxy(new, link, self._on_event)
@@ -182,6 +185,13 @@ class ReplicaWithReaders(Replica):
     def _close_proxy(self, connection: ConnectionId) -> None:
         self._proxies.pop(connection, None)
         self.connections.forget(connection)
+
+
+class _Uncounted(Connection):
+    """The connection of a proxy. Its counters stay 0, because the reader counts its requests and replies."""
+
+    __slots__ = ()
+    received = sent = property(lambda _: 0, lambda *_: None)
 
 
 @dataclass(slots=True, eq=False)
@@ -196,7 +206,6 @@ class _Proxy(list[bytes]):
 
     def append(self, data: bytes) -> None:
         connection, link = self.connection, self.link
-        connection.sent -= 1  # the reader counts it
         if self.is_cut_off:
             return
         if len(data) > SMALL_BYTES and link.lag_bytes + len(data) > MAX_ANSWERS_BYTES:

@@ -21,6 +21,8 @@ DELEGATED: Final = (
     *(OpCode.READ_SNAPSHOT, OpCode.READ_LOG, OpCode.HISTORY, OpCode.MERGED),
 )
 
+_STATUS: Final = int(OpCode.STATUS)  # access to a member of an Enum takes 0.1 µs
+
 _ZXID: Final = slice(8, 16)
 """Position of the zxid in the frame of a reply or event."""
 
@@ -42,6 +44,8 @@ class ReaderRequests(Requests):
         config = frontend.config
         super().__init__(replace(frontend, config=replace(config, audit=False)))
         self._send = send
+        self.on_status: Callable[[], None] = lambda: None
+        """Called for each status request, so that the driver can send new statistics to the member before it."""
         self._delegations: dict[ConnectionId, _Delegations] = {}
         # Two distinct functions, so that a read is not delegated behind a write. The member would answer it in the
         # middle of an entry batch, and its watch would miss the rest of that batch.
@@ -112,6 +116,8 @@ class ReaderRequests(Requests):
         if described != delegations.described:
             delegations.described = described
             self._send(described)
+        if op == _STATUS:
+            self.on_status()
         self._send(Delegate(connection.id, LENGTH.pack(len(frame)) + frame))
         delegations.unanswered.append((op, self.replies.expect(connection, xid, weight=len(frame))))
 

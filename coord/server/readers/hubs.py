@@ -9,21 +9,26 @@ processes that cannot answer them.
 import socket
 from collections.abc import Callable
 from functools import partial
-from typing import Any, NoReturn
+from typing import Any, Final, NoReturn
 
 import msgspec
 
 from coord.replica.inputs import ConnectionId, Input
-from coord.replica.readers.link import ReaderLink
-from coord.replica.readers.messages import ToMember, ToReader
+from coord.replica.readers.link import MAX_LAG_BYTES, ReaderLink
+from coord.replica.readers.messages import ToMember
 from coord.server.hub import MAX_ACCEPTED, SocketHub
 from coord.server.readers.channel import MAX_PACKET_BYTES, Drop, End, MessageSocket, Passed, Reload, Spoke, Word
+from coord.server.readers.reporter import Figures, ToReporter
+from coord.server.readers.survey import SURVEYED, ReaderRecord, Running, Survey
 from coord.server.settings import Limits
 from coord.server.sockets import ClientSocket
 from coord.server.tls import FIRST_BYTE
 
-_FromReader = ToMember | Spoke | Drop | Word
-_FromMember = ToReader | Drop | Word | Reload
+MAX_WORDS_BYTES: Final = MAX_LAG_BYTES // 8
+"""Unsent bytes for a reader from which its four-letter words get no answer, so that long lists cannot end its link."""
+
+_FromReader = ToMember | Spoke | Drop | Word | Figures
+_FromMember = ToReporter | Drop | Word | Reload
 
 
 class MemberLost(Exception):
@@ -36,34 +41,43 @@ class _Reader:
     link: ReaderLink
     messages: MessageSocket
 
-    def __init__(self, packets: socket.socket) -> None:
+    def __init__(self, packets: socket.socket, record: ReaderRecord) -> None:
+        self.record = record
         self.packets = packets
         self.clients: dict[ConnectionId, ClientSocket] = {}
         """Its connections. Their sockets are closed in the member, but `Admission` counts them."""
+
+    def send_word(self, connection: ConnectionId, answer: bytes) -> None:
+        has_room = self.messages.output.size < MAX_WORDS_BYTES
+        self.messages.send(Word(connection, answer if has_room else b"").encode())
 
 
 class MemberHub(SocketHub):
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
         self._readers: list[_Reader] = []
+        self.survey = Survey()
 
-    def add_reader(self, end: End, on_closed: Callable[[str], None]) -> ReaderLink:
+    def add_reader(self, end: End, record: ReaderRecord, on_closed: Callable[[str], None]) -> ReaderLink:
         """Serve the member's end of a channel. `on_closed` is called once, with the reason, which is "" if the reader
         has closed its end."""
-        reader = _Reader(end.packets)
+        reader = _Reader(end.packets, record)
 
         def stop(reason: str) -> None:
             self._readers.remove(reader)
             reader.messages.close()
             reader.packets.close()
-            while reader.clients:
-                self._admission.left(reader.clients.popitem()[1])
+            record.on_ended()
+            self.dropped_connections += len(reader.clients)
+            for connection in list(reader.clients):
+                self._forget(reader, connection)
             on_closed(reason)
 
         on_message = partial(self._on_message, reader)
         reader.messages = MessageSocket(end.stream, self._links, _FromReader, on_message, lambda: reader.link.close(""))
         reader.link = ReaderLink(reader.messages.send, stop)
         self._readers.append(reader)
+        record.running = Running(reader.link, reader.messages.send, reader.clients)
         return reader.link
 
     @property
@@ -77,6 +91,7 @@ class MemberHub(SocketHub):
 
     def drop(self, client: ClientSocket) -> None:
         super().drop(client)
+        self.survey.discard(client.id)
         for reader in self._readers:
             if client.id in reader.clients:
                 self._forget(reader, client.id)
@@ -91,6 +106,21 @@ class MemberHub(SocketHub):
         is_valid = self.certificates is not None and data.startswith(FIRST_BYTE)
         if not is_valid or not self._pass_on(client, data, self._admission.starts_tls):
             super()._start_tls(client, data)
+
+    def _answer_word(self, client: ClientSocket, word: bytes) -> None:
+        _await_answer(self, client, word)
+        self._answer_soon(client.id, word, partial(self._send_last, client))
+
+    def _answer_soon(self, connection: ConnectionId, word: bytes, send: Callable[[bytes], None]) -> None:
+        """Answer a word at once, or after a round of the survey if the connection is still open then."""
+
+        def answer() -> None:
+            send(self.words.answer(word) or b"")
+
+        if word.decode() in SURVEYED and word not in self.words.forbidden:
+            self.survey.add(connection, word.decode(), answer)
+        else:
+            answer()
 
     def _choose(self) -> _Reader | None:
         """Return the reader for a new client, or None if the member serves it."""
@@ -125,6 +155,7 @@ class MemberHub(SocketHub):
         if connection in reader.clients:
             self._admission.left(reader.clients.pop(connection))
             reader.link.has_clients = bool(reader.clients)
+            self.survey.discard(connection)
 
     def _on_message(self, reader: _Reader, message: _FromReader) -> None:
         match message:
@@ -135,7 +166,9 @@ class MemberHub(SocketHub):
             case Spoke(connection):  # our `Drop` has overtaken the socket
                 reader.messages.send(Drop(connection).encode())
             case Word(connection, word):
-                reader.messages.send(Word(connection, self.words.answer(word) or b"").encode())
+                self._answer_soon(connection, word, partial(reader.send_word, connection))
+            case Figures():
+                reader.record.on_figures(message)
             case _:
                 reader.link.receive(message)
 
@@ -143,7 +176,7 @@ class MemberHub(SocketHub):
 class ReaderHub(SocketHub):
     """Its methods raise `MemberLost`."""
 
-    def __init__(self, limits: Limits, member: MemberHub, end: End, on_message: Callable[[ToReader], None]) -> None:
+    def __init__(self, limits: Limits, member: MemberHub, end: End, on_message: Callable[[ToReporter], None]) -> None:
         """`member`: the forked copy of the member's hub, whose sockets are closed."""
         super().__init__(limits, member.words, member.certificates)
         self._packets = end.packets
@@ -185,15 +218,15 @@ class ReaderHub(SocketHub):
             self.messages.send(Spoke(client.id).encode())
 
     def _answer_word(self, client: ClientSocket, word: bytes) -> None:
-        client.is_paused = True
-        self.want_write(client, bool(client.output.size))
+        _await_answer(self, client, word)
         self.messages.send(Word(client.id, word).encode())
 
     def _on_message(self, message: _FromMember) -> None:
         match message:
             case Drop(connection):
                 if connection in self._clients:
-                    self.lose(self._clients[connection])
+                    client = self._clients[connection]
+                    (self.lose if client.is_known else self.drop)(client)  # only `lose` counts a dropped connection
             case Word(connection, answer):
                 if connection in self._clients:
                     self._send_last(self._clients[connection], answer)
@@ -201,6 +234,13 @@ class ReaderHub(SocketHub):
                 self.reload_certificates()
             case _:
                 self._to_reader(message)
+
+
+def _await_answer(hub: SocketHub, client: ClientSocket, word: bytes) -> None:
+    """Stop reading from a client whose word is answered later."""
+    client.first_bytes = word  # a socket with an error is still read, and its further bytes must not begin a session
+    client.is_paused = True
+    hub.want_write(client, bool(client.output.size))
 
 
 def _raise_lost() -> NoReturn:

@@ -27,6 +27,7 @@ from coord.server.event_lines import tell
 from coord.server.log_lines import log_to_stderr
 from coord.server.readers.channel import End
 from coord.server.readers.hubs import MemberHub, MemberLost, ReaderHub
+from coord.server.readers.reporter import Reporter
 from coord.server.settings import Settings
 from coord.tree.machine import Machine
 
@@ -108,7 +109,8 @@ async def serve_clients(
 ) -> None:
     """Run the turns of a reader until `MemberLost` is raised."""
     reader = Reader(start, machine, monotonic(), published, secrets.token_bytes, tell, time.perf_counter)
-    hub = ReaderHub(settings.limits, member, end, reader.inbox.append)
+    reporter = Reporter(reader)
+    hub = ReaderHub(settings.limits, member, end, reporter.receive)
     output = hub.messages.output
     async with trio.open_nursery() as nursery:
         if hub.certificates is not None:
@@ -117,6 +119,8 @@ async def serve_clients(
             take_clients = not reader.is_congested and output.size <= MAX_UNSENT_BYTES
             inputs = await hub.gather(reader.next_deadline(), take_clients)
             replies = reader.turn(inputs, monotonic())
+            if reporter.is_due:
+                reader.outbox.insert(0, reporter.take_figures(hub).encode())
             if reader.outbox:
                 hub.messages.send(b"".join(reader.outbox))
                 reader.outbox.clear()

@@ -18,6 +18,7 @@ from coord.server.process import tune_process
 from coord.server.readers.channel import open_channel
 from coord.server.readers.hubs import MemberHub
 from coord.server.readers.process import fork, serve_clients
+from coord.server.readers.survey import ReaderRecord
 from coord.server.settings import Settings
 
 log = logging.getLogger("coord.server")
@@ -39,6 +40,7 @@ async def supervise(settings: Settings, replica: Replica, hub: SocketHub, task_s
     warnings.filterwarnings("ignore", ".*multi-threaded, use of fork", DeprecationWarning)  # see `process`
     supervisor = _Supervisor(settings, replica, hub)
     async with trio.open_nursery() as nursery:
+        nursery.start_soon(hub.survey.run)
         for number in range(1, settings.readers + 1):
             await nursery.start(supervisor.keep_running, number)
         task_status.started()
@@ -56,13 +58,16 @@ class _Supervisor:
 
     async def keep_running(self, number: int, task_status: trio.TaskStatus[None]) -> None:
         task_status.started()  # the first fork follows without a checkpoint, so it precedes the first client
+        record = ReaderRecord(number, self._replica)
+        self._hub.survey.records.append(record)
         pause = FIRST_PAUSE
         while True:
             begin = trio.current_time()
             try:
-                reason = await self._run(number)
+                reason = await self._run(number, record)
             except OSError as error:
                 reason = f"{error}; check the limits for memory, processes and open files, or set fewer readers"
+            record.restarts += 1
             if trio.current_time() - begin >= MAX_PAUSE:
                 pause = FIRST_PAUSE
             text = "reader %d ended: %s; its clients reconnect with their sessions, and a new one starts in %g s"
@@ -72,20 +77,20 @@ class _Supervisor:
                 await trio.sleep(FIRST_PAUSE)
             pause = min(2 * pause, MAX_PAUSE)
 
-    async def _run(self, number: int) -> str:
+    async def _run(self, number: int, record: ReaderRecord) -> str:
         """Run one reader until it ends, and return the reason. Raises `OSError` if it cannot be started."""
         settings, replica, hub = self._settings, self._replica, self._hub
         while not replica.can_attach:
             await trio.sleep(POLL)
         ours, theirs = open_channel()
         on_closed, reasons = trio.open_memory_channel[str](1)
-        link = hub.add_reader(ours, on_closed.send_nowait)
+        link = hub.add_reader(ours, record, on_closed.send_nowait)
         pid = 0
         try:
             with closing(theirs):
                 start = replica.attach(link)
                 main = partial(serve_clients, settings, start, replica.machine, hub, theirs, self._published)
-                pid = fork(settings, number, theirs, main)
+                pid = record.pid = fork(settings, number, theirs, main)
             log.info("reader %d runs as process %d, from index %d", number, pid, replica.machine.applied_index)
             reason = await reasons.receive()
             ending, pid = await _kill(pid), 0

@@ -1,0 +1,138 @@
+"""Statistics of a reader, which it sends to its member (`survey`)."""
+
+import time
+from collections.abc import Callable, Iterable
+from itertools import islice
+from typing import Final, NamedTuple
+
+from coord.admin.facts import MAX_LISTED, MAX_LISTED_CHARACTERS, ConnectionStatistics
+from coord.replica.durations import Durations
+from coord.replica.readers.messages import Message, Probe, ToReader
+from coord.replica.readers.reader import Reader
+from coord.server.hub import SocketHub
+from coord.server.statistics import connections_of, watched_paths_of
+from coord.tree.watches import WatchCount, Watches
+
+MAX_COMPARED_PATHS: Final = 2000
+"""Watched paths of a process that `wchs` compares with those of the others. Further ones may count repeatedly."""
+
+
+class AskFigures(Message, frozen=True):
+    """To the reader: send `Figures` after this turn."""
+
+    with_lists: bool
+
+
+class ResetConnections(Message, frozen=True):
+    """To the reader: reset the counters of all connections (`crst`)."""
+
+
+class Counters(NamedTuple):
+    """Numbers that never decrease. See `coord.admin.facts.Statistics`."""
+
+    received: int = 0
+    sent: int = 0
+    long_replies: int = 0
+    dropped_connections: int = 0
+    cpu_ms: int = 0
+
+    @staticmethod
+    def total(parts: Iterable["Counters"]) -> "Counters":
+        return Counters(*map(sum, zip(*parts, strict=True)))
+
+
+class Lists(NamedTuple):
+    """The beginning of a reader's lists. A truncated list has one item too many, so that the member marks it."""
+
+    connections: tuple[ConnectionStatistics, ...] = ()
+    watched_paths: tuple[tuple[int, str], ...] = ()
+    path_hashes: tuple[int, ...] = ()
+
+
+class Figures(Message, frozen=True):
+    """To the member: sent for each probe, for `AskFigures`, and before a client's status request."""
+
+    at: float
+    """Time on the monotonic clock, which all processes share."""
+    applied_index: int = 0
+    counters: Counters = Counters()
+    watches: WatchCount = WatchCount(0, 0, 0)
+    latencies: tuple[float, ...] = ()
+    """Samples of the write latency since the previous message, in seconds."""
+    is_answer: bool = False
+    """Whether it answers `AskFigures`."""
+    lists: Lists | None = None
+    cost: float = 0.0
+    """Processor seconds that it took to collect all this."""
+
+
+ToReporter = ToReader | AskFigures | ResetConnections
+
+
+class Reporter:
+    def __init__(self, reader: Reader) -> None:
+        self._reader = reader
+        self._latencies: list[float] = []
+        self._asked: AskFigures | None = None
+        self.is_due = False
+        """Whether the result of `take_figures` must be sent after this turn, before its other messages."""
+        reader.requests.replies.latency = _Forwarded(self._latencies.append)
+        reader.requests.on_status = self._make_due
+
+    def receive(self, message: ToReporter) -> None:
+        """Handle a message of the member, or pass it to the reader."""
+        match message:
+            case AskFigures():
+                self._asked, self.is_due = message, True
+            case ResetConnections():
+                self._reader.connections.restart_counts()
+            case _:
+                self.is_due |= type(message) is Probe
+                self._reader.inbox.append(message)
+
+    def take_figures(self, hub: SocketHub) -> Figures:
+        reader, asked, begin = self._reader, self._asked, time.process_time()
+        traffic = reader.connections.count_traffic()
+        figures = Figures(
+            at=reader.connections.now,
+            applied_index=reader.machine.applied_index,
+            counters=Counters(*traffic, reader.reads.long_replies, hub.dropped_connections, round(begin * 1000)),
+            watches=reader.watches.count(),
+            latencies=tuple(self._latencies),
+            is_answer=asked is not None,
+            lists=self._lists(hub) if asked is not None and asked.with_lists else None,
+            cost=time.process_time() - begin,
+        )
+        self._asked, self.is_due = None, False
+        self._latencies.clear()
+        return figures
+
+    def _make_due(self) -> None:
+        self.is_due = True
+
+    def _lists(self, hub: SocketHub) -> Lists:
+        connections, watches = self._reader.connections, self._reader.watches
+        paths, characters = [], 0
+        for session, path in islice(watched_paths_of(connections, watches), MAX_LISTED + 1):
+            paths.append((session, path[: MAX_LISTED_CHARACTERS + 1 - characters]))  # a cut path is never listed
+            characters += len(path)
+            if characters > MAX_LISTED_CHARACTERS:
+                break
+        clients = islice(connections_of(connections, hub, round(time.time() * 1000)), MAX_LISTED + 1)
+        return Lists(tuple(clients), tuple(paths), path_hashes(watches))
+
+
+def path_hashes(watches: Watches) -> tuple[int, ...]:
+    """Return hashes of the first watched paths. A fork computes the same hashes as its parent."""
+    return tuple(map(hash, islice(watches.paths(), MAX_COMPARED_PATHS)))
+
+
+class _Forwarded(Durations):
+    """Passes each value on, because the member keeps the statistics of all processes."""
+
+    def __init__(self, forward: Callable[[float], None]) -> None:
+        super().__init__()
+        self._forward = forward
+
+    def add(self, seconds: float) -> None:
+        self._forward(seconds)
