@@ -9,12 +9,12 @@ The order of the steps at the end of `drive` matters (see `coord.raft`):
   send     before the disk write, so that the leader's entries are replicated while it writes them itself (Ongaro's
            thesis, section 10.2.1). Votes and acknowledgements, which must be durable first, are in `messages` only
            after the disk has answered with `Persisted`.
-  submit   in order. A slow disk starts at once, and works in parallel.
+  submit   in order. The disk starts at once, and works in parallel.
   apply    committed entries. This is the long part of a busy turn, and peers already work in parallel.
   reply    watch events before the replies that reveal the same change; replies in the order of the requests.
   send     notices of the new commit index, for which nothing on this server waits.
-  flush    a fast disk is written to synchronously here, after the replies, so that clients work in parallel (measured:
-           9 % more writes than with the disk first, with 64 clients and one outstanding request each).
+  flush    the loop waits for a fast disk here, after the replies, so that clients work in parallel (measured:
+           9 % more writes than with this wait first, with 64 clients and one outstanding request each).
   work     a piece of a snapshot, if one is being written. It takes a millisecond and delays only the next turn.
 
 `coord.sim` runs this coroutine with a virtual hub, disk and clock. It awaits only `hub.gather`.

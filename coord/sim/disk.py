@@ -285,6 +285,9 @@ class VirtualFiles:
         self._do(self._image.write, name, offset, bytes(data))
         file[offset : offset + len(data)] = data
 
+    def start_sync(self, name: str) -> None:
+        self._file(name)
+
     def sync(self, name: str) -> None:
         self._file(name)
         if self.trouble.fails_next_sync:

@@ -4,7 +4,7 @@ A sync of a fast disk takes about as long as a hand-over to a thread and back (1
 send one request at a time: 13–20 k writes/s inline, 7–10 k through a thread. But a sync of a slow disk would delay
 heartbeats and reads. So the disk's latency is measured, and each write is done in one of two ways:
 
-    fast    `flush`, at the end of the turn, writes what `submit` received, and posts the answer before it returns
+    fast    `submit` starts the write; `flush`, at the end of the turn, waits for the sync and posts the answer
     slow    `submit` queues the write; a worker thread writes everything in the queue at once (group commit), and posts
 
 The order is kept, because inline writes are done only when the worker has finished all its work. Writes that need new
@@ -96,14 +96,16 @@ class Disk:
         pace: Pace | None = None,
     ) -> None:
         """`post` and `fail` are called from the loop's thread and from the workers, and must not block. `durations`:
-        receives the durations of the writes, including the sync, which takes most of the time."""
+        receives the time for which each write has blocked its thread, mostly in the sync."""
         self._store = store
         self._post = post
         self._fail = fail
         self._pace = pace or Pace()
         self.durations = durations
         self._due: Persist | None = None
-        """Write to do inline at the end of this turn."""
+        """Inline write that is started, and is finished at the end of this turn."""
+        self._start_seconds = 0.0
+        """Time that its start took."""
         self._queue: SimpleQueue[_LogWork] = SimpleQueue()
         self._snapshot_queue: SimpleQueue[tuple[SnapshotWork, _Summary | None] | None] = SimpleQueue()
         self._given = 0
@@ -127,23 +129,26 @@ class Disk:
             return
         if self._failure is not None:
             raise self._failure
-        if self._answered == self._given and self._pace.is_fast(time.perf_counter()) and self._had_room:
+        start = time.perf_counter()
+        is_fast = self._answered == self._given and self._pace.is_fast(start)
+        if is_fast and self._had_room and self._store.is_quick(persist):
+            self._attempt(self._store.start_write, persist)
             self._due = persist
+            self._start_seconds = time.perf_counter() - start
         else:
             self._give(persist)
 
     def flush(self) -> bool:
-        """Do the inline write, and return whether there was one. Call this at the end of a turn; it blocks for as long
-        as the disk takes."""
+        """Finish the inline write, and return whether there was one. Call this at the end of a turn; it blocks for as
+        long as the disk takes."""
         due = self._due
         if due is None:
             return False
         self._due = None
-        if self._answered == self._given and self._store.is_quick(due):
-            self._write([due])
-            return True
-        self._give(due)  # the worker got new work in this turn, or the write may have to wait for space
-        return False
+        start = time.perf_counter() - self._start_seconds
+        self._attempt(Store.finish_write, self._store)
+        self._confirm(due, start)
+        return True
 
     def work(self, items: Sequence[SnapshotWork]) -> None:
         """Start snapshot work (`coord.replica.snapshots.disk_work`). Raises an earlier disk error, like `submit`."""
@@ -161,6 +166,7 @@ class Disk:
                     self._snapshot_queue.put((item, None))
 
     def _give(self, item: _LogWork) -> None:
+        self.flush()  # two threads must not use the store at the same time
         self._given += 1
         self._queue.put(item)
 
@@ -184,10 +190,14 @@ class Disk:
     def _write(self, writes: list[Persist]) -> None:
         start = time.perf_counter()
         self._attempt(self._store.write, writes)
+        self._confirm(writes[-1], start)
+
+    def _confirm(self, last: Persist, start: float) -> None:
+        """Record the duration of a write that has just ended, and post the answer."""
         end = time.perf_counter()
         self._pace.add(end - start, end)
         self.durations.add(end - start)
-        self._post(Persisted(writes[-1].token))
+        self._post(Persisted(last.token))
         if self._store.has_room is not self._had_room:
             self._had_room = self._store.has_room
             self._post(DiskRoom(self._had_room))

@@ -19,6 +19,7 @@ not be changed. The interface defines what a crash (of the machine, not only of 
 All methods block. Two threads must not call them at the same time, but a subdirectory may have its own thread.
 """
 
+import ctypes
 import errno
 import fcntl
 import os
@@ -31,6 +32,12 @@ from coord.storage.errors import DirectoryInUse
 LOCK_NAME = "lock"
 
 FULL_PAUSE = 0.5  # seconds between attempts to write to a full disk
+
+# Linux's sync_file_range(2), which `os` lacks. Its offset and length are 0 for the whole file.
+_sync_file_range = getattr(ctypes.CDLL(None, use_errno=True), "sync_file_range", None)
+_WHOLE_FILE = ctypes.c_int64(0)
+_SYNC_FILE_RANGE_WRITE = 2
+_UNSUPPORTED = (errno.ENOSYS, errno.EPERM, errno.EINVAL, errno.EOPNOTSUPP)  # by a sandbox, or by the file system
 
 T = TypeVar("T")
 
@@ -85,6 +92,10 @@ class Files(ReadableFiles, Protocol):
 
     def write(self, name: str, offset: int, data: bytes) -> None:
         """Write all of `data`, or raise an OSError. `offset + len(data)` must be within the file's size."""
+        ...
+
+    def start_sync(self, name: str) -> None:
+        """Let the disk start on the written bytes, so that `sync` waits less. Guarantees no durability."""
         ...
 
     def sync(self, name: str) -> None: ...
@@ -162,6 +173,13 @@ class RealFiles:
                 written += os.pwrite(file, memoryview(data)[written:] if written else data, offset + written)
             except OSError as error:
                 self._wait_for_room(error)
+
+    def start_sync(self, name: str) -> None:
+        file = self._descriptor(name)
+        if _sync_file_range is not None and _sync_file_range(file, _WHOLE_FILE, _WHOLE_FILE, _SYNC_FILE_RANGE_WRITE):
+            code = ctypes.get_errno()
+            if code not in _UNSUPPORTED:
+                raise OSError(code, os.strerror(code))
 
     def sync(self, name: str) -> None:
         os.fdatasync(self._descriptor(name))

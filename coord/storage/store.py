@@ -193,6 +193,24 @@ class Store:
         self._is_marked = False
         self._is_sound = True
 
+    def start_write(self, persist: Persist) -> None:
+        """Start a write that `is_quick`. The disk works until `finish_write`, which must be the next change of the
+        store. Raises `DiskFailed`."""
+        self._enter()
+        try:
+            self._wal.start_write(persist)
+        except OSError as error:
+            raise self._fail("writing the log", error) from error
+
+    def finish_write(self) -> None:
+        """Wait until the started write is durable. Raises `DiskFailed`."""
+        try:
+            self._wal.sync()
+        except OSError as error:
+            raise self._fail("writing the log", error) from error
+        self._is_marked = False
+        self._is_sound = True
+
     def _set_integrity(self, integrity: Integrity) -> None:
         self._identity = replace(self._identity, integrity=integrity)
         write_identity(self._files, self._identity)

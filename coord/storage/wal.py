@@ -44,7 +44,7 @@ reported with its index.
 
 *One batch at a time.* A batch is written only after the previous one is durable. So a crash can damage only one batch
 (any part of it may be missing, see `files.py`), and this is always the last one. This allows recovery to distinguish a
-torn batch from damage. Two rules ensure it: `write` syncs before it returns; and recovery makes durable what it has
+torn batch from damage. Two rules ensure it: a sync follows each write; and recovery makes durable what it has
 found and cut off, before anything else is written. The latter is needed because a process that was killed may have left
 a complete batch in the page cache that is not on disk yet.
 
@@ -145,6 +145,8 @@ class Wal:
         self._torn = found.torn
         self._zeroed = found.offset
         """The segment's space was written at least once up to this offset, possibly with zeros."""
+        self._is_segment_new = False
+        """Whether the name of the segment is not durable yet."""
         self.has_room = True
         """Whether the disk has space for more than the commands of an idle cluster."""
         self._unchecked_bytes = ROOM_CHECK_BYTES
@@ -166,6 +168,25 @@ class Wal:
 
     def write(self, persists: list[Persist]) -> None:
         """Write everything as one batch. It is durable on return."""
+        self._append(persists)
+        self.sync()
+
+    def start_write(self, persist: Persist) -> None:
+        """Write one batch, and let the disk start on it. The next call must be `sync`."""
+        self._append([persist])
+        self._files.start_sync(self._name)
+
+    def sync(self) -> None:
+        """Wait until the last batch is durable."""
+        self._files.sync(self._name)
+        if self._is_segment_new:
+            self._files.sync_directory()
+            self._is_segment_new = False
+        if self._unchecked_bytes >= ROOM_CHECK_BYTES or not self.has_room:
+            self._unchecked_bytes = 0
+            self.has_room = self._files.free_bytes() + self._size - self._offset >= self._segment_bytes
+
+    def _append(self, persists: list[Persist]) -> None:
         history = self.history
         position = self._here()
         parts = [b"", b""]  # placeholders for the batch's head and a SEGMENT record
@@ -193,7 +214,7 @@ class Wal:
                 for key, value in persist.values.items():
                     parts.append(encode_value(key, value, history.chain))
                     set_value(self._values, key, value)
-        self._commit(parts, position)
+        self._put(parts, position)
         history.hash_batches()
 
     def fits(self, persist: Persist) -> bool:
@@ -210,7 +231,8 @@ class Wal:
         """Write an empty batch, which proves that everything before it was acknowledged."""
         history = self.history
         mark = encode_record(RecordKind.MARK, b"", history.chain)[0]
-        self._commit([b"", b"", mark], self._here())
+        self._put([b"", b"", mark], self._here())
+        self.sync()
 
     def cut(self, before: Index) -> None:
         """Delete the segments that contain only entries up to `before`. These entries must be committed."""
@@ -228,12 +250,11 @@ class Wal:
         history = self.history
         return Position(history.next_index, history.chain, self._hard_state, history.term)
 
-    def _commit(self, parts: list[bytes], position: Position) -> None:
-        """Write a batch that starts at `position`."""
+    def _put(self, parts: list[bytes], position: Position) -> None:
+        """Write a batch that starts at `position`, without a sync."""
         length = sum(map(len, parts))
         extent = padded(BATCH_HEAD.size + length)
-        is_roll = self._offset + extent > self._size
-        if is_roll:
+        if self._offset + extent > self._size:
             parts[1] = self._segment_record(position)
             length += len(parts[1])
             extent = padded(BATCH_HEAD.size + length)
@@ -245,15 +266,9 @@ class Wal:
         if end > self._zeroed:
             self._zeroed = min(end + ZERO_AHEAD_BYTES, self._size)
             self._files.write(self._name, end, _ZEROS[: self._zeroed - end])
-        self._files.sync(self._name)
-        if is_roll:
-            self._files.sync_directory()
         self._offset = end
         self._number += 1
         self._unchecked_bytes += extent
-        if self._unchecked_bytes >= ROOM_CHECK_BYTES or not self.has_room:
-            self._unchecked_bytes = 0
-            self.has_room = self._files.free_bytes() + self._size - end >= self._segment_bytes
 
     def _segment_record(self, position: Position) -> bytes:
         """Return the first records of the next segment."""
@@ -275,3 +290,4 @@ class Wal:
         self._size = max(size, needed)
         self._files.create(self._name, self._size)
         self._offset = self._zeroed = 0
+        self._is_segment_new = True

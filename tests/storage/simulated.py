@@ -85,6 +85,9 @@ class SimulatedFiles:
         content.now[offset : offset + len(data)] = data
         content.pending.append((offset, data))
 
+    def start_sync(self, name: str) -> None:
+        self._step("start_sync")
+
     def sync(self, name: str) -> None:
         content = self._names[name]
         try:
@@ -213,6 +216,9 @@ class SimulatedSubdirectory:
 
     def write(self, name: str, offset: int, data: bytes) -> None:
         self._above.write(self._prefix + name, offset, data)
+
+    def start_sync(self, name: str) -> None:
+        self._above.start_sync(self._prefix + name)
 
     def sync(self, name: str) -> None:
         self._above.sync(self._prefix + name)

@@ -1,9 +1,11 @@
 """Disk: answers come in order and only for durable data, and errors reach the main loop, for fast and slow disks."""
 
 import errno
+import os
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from pathlib import Path
 
 import msgspec
 import pytest
@@ -184,20 +186,42 @@ def test_slow_disk_starts_at_once() -> None:
     disk.close()
 
 
-def test_worker_does_all_writes_if_it_is_busy() -> None:
-    """A server may learn its cluster id in the same turn, which gives work to the worker."""
+def test_fast_disk_starts_before_the_turn_ends() -> None:
     files = SlowFiles()
     disk, loop, _ = make(files, fast())
-    disk.submit(entry(1))
-    with files.stuck():
-        disk.adopt_cluster(77)
-        assert files.is_reached.wait(WAIT)
-        disk.flush()
-        assert loop.tokens == []
+    operations, syncs = files.operations, files.syncs
 
-    loop.wait_for(1)
-    assert loop.threads == ["disk"]
+    disk.submit(entry(1))
+    assert (files.operations, files.syncs, loop.tokens) == (operations + 2, syncs, []), "write and start_sync"
+    disk.flush()
+    assert (files.operations, files.syncs, loop.tokens) == (operations + 3, syncs + 1, [1])
     disk.close()
+
+
+@pytest.mark.parametrize("call", ["write", "start_sync"])
+def test_write_that_fails_to_start_is_never_confirmed(call: str) -> None:
+    files = SimulatedFiles()
+    disk, loop, _ = make(files, fast())
+    files.errors[call] = OSError(errno.EIO, "Input/output error")
+
+    with pytest.raises(DiskFailed):
+        disk.submit(entry(1))
+    disk.close()
+
+    assert loop.tokens == []
+    assert len(loop.failures) == 1
+
+
+def test_started_write_ends_before_the_worker_uses_the_store() -> None:
+    """A server may learn its cluster id in the same turn, which gives work to the worker."""
+    disk, loop, store = make(SimulatedFiles(), fast())
+    disk.submit(entry(1))
+
+    disk.adopt_cluster(77)
+
+    assert loop.tokens == [1]
+    disk.close()
+    assert store.cluster_id == 77
 
 
 def test_slow_disk_does_not_block_loop() -> None:
@@ -537,3 +561,14 @@ def test_snapshot_is_abandoned_if_disk_is_full() -> None:
     disk.close()
     assert loop.failures == []
     assert not files.subdirectory("snapshots").names()
+
+
+def test_real_files_report_an_error_at_the_start_of_a_sync(tmp_path: Path) -> None:
+    files = RealFiles(str(tmp_path))
+    files.create("file", 512)
+    os.mkfifo(tmp_path / "pipe")
+
+    files.start_sync("file")
+    with pytest.raises(OSError, match="Illegal seek"):
+        files.start_sync("pipe")
+    files.close()

@@ -23,6 +23,7 @@ from coord.replica.inputs import Forward, FromPeer, Input, PeerMessage, Received
 from coord.replica.replica import Replica
 from coord.server.hub import SocketHub
 from coord.storage.disk import Disk
+from coord.storage.files import RealFiles
 
 BUFFER_BYTES: Final = 256 * 1024  # one write to the file in about a thousand turns
 ZXID: Final = slice(8, 16)  # position in a reply, after length and xid
@@ -66,6 +67,7 @@ SYSTEM_CALLS: Final[Sequence[tuple[Count, object, str]]] = (
     (Count.WRITE, socket.socket, "send"),
     (Count.WRITE, os, "eventfd_write"),
     (Count.DISK, os, "pwrite"),
+    (Count.DISK, RealFiles, "start_sync"),
     (Count.DISK, os, "fdatasync"),
 )
 """System calls of a busy server. The kernel counts them only for privileged users."""
