@@ -8,6 +8,9 @@ if they exceed max_append_bytes and the window allows it; the rest follows when 
 that lacks nothing gets an empty Append if a round has started (heartbeat, reads) or the commit index has moved since
 the last Append. So a peer usually gets one message per turn, and often the same object as the other peers.
 
+An Append that only brings the commit index is a *notice*. The driver may expect more entries so soon that their Append
+can bring it (`notices_at`). Then only peers with active clients get a notice at once.
+
 A peer that needs entries that our log no longer contains gets a snapshot offer in place of the empty Append that starts
 a round. Such a peer follows us, counts for the quorum and confirms rounds like the others.
 """
@@ -45,6 +48,9 @@ if TYPE_CHECKING:
 
 DISK_PATIENCE: Final = 2
 """Election timeouts without an answer of the leader's disk until it transfers the leadership."""
+
+ACTIVE_SECONDS: Final = 0.5
+"""Time after a read or a command from a peer for which its clients count as active."""
 
 
 class Majority:
@@ -99,6 +105,7 @@ class Leader:
         "_may_be_replaced",
         "_peers",
         "deadline",
+        "notices_at",
         "progress",
         "reads",
         "round",
@@ -122,6 +129,8 @@ class Leader:
         self.transfer: Transfer | None = None
         self.deadline = now + raft.config.heartbeat_interval
         """Time of the next heartbeat."""
+        self.notices_at = -inf
+        """Time before which peers without active clients get no notice. The driver sets it, and runs a turn then."""
         self._heartbeats = Heartbeats(raft.config)
         self._heartbeats.begin(self.round, now)
         self._may_be_replaced = False
@@ -324,9 +333,15 @@ class Leader:
                 recovery.is_over = True
                 raft.send(peer.member, SetIntegrity(raft.term, Integrity.INTACT, peer.incarnation))
 
-    def on_read_index(self, sender: MemberId, message: ReadIndex) -> None:
+    def on_read_index(self, sender: MemberId, message: ReadIndex, now: float) -> None:
         """Queue a follower's reads for the next round."""
+        self.on_activity(sender, now)
         self.reads.waiting.append(ReadRequest(sender, message.read_batch))
+
+    def on_activity(self, member: MemberId, now: float) -> None:
+        """Record that a member has clients that may wait for commits."""
+        if member in self.progress:
+            self.progress[member].asked_at = now
 
     def on_persisted(self, raft: "Raft", now: float) -> None:
         """Count our own disk like a peer's at the end of the turn."""
@@ -472,7 +487,7 @@ class Leader:
                 peer.sent_batches(append.batches[-1].last, size)
                 peer.sent_round, peer.sent_commit = round_, commit_index
                 outbox.append((peer.member, append))
-            if peer.sent_round < round_ or (peer.sent_commit < commit_index and not peer.is_probing):
+            if peer.sent_round < round_ or (peer.sent_commit < commit_index and self._is_notice_due(peer, raft.now)):
                 if peer.is_behind:
                     outbox.append((peer.member, self._offer(raft)))
                 else:
@@ -482,6 +497,11 @@ class Leader:
                         append = self._append(raft, peer.sent_index, ())
                     (outbox if peer.sent_round < round_ else notices).append((peer.member, append))
                 peer.sent_round, peer.sent_commit = round_, commit_index
+
+    def _is_notice_due(self, peer: Progress, now: float) -> bool:
+        if peer.is_probing:
+            return False
+        return now >= self.notices_at or now < peer.asked_at + ACTIVE_SECONDS or self.transfer is not None
 
     def _append(self, raft: "Raft", prev_index: Index, batches: tuple[EntryBatch, ...]) -> Append:
         prev_term = raft.log.term_at(prev_index)

@@ -69,6 +69,9 @@ class Progress:
     sent_round: Round = NO_ROUND
     sent_commit: Index = BEFORE_FIRST
 
+    asked_at: float = NEVER
+    """Time at which the peer last sent a read or a command of its clients."""
+
     fed_since: Round = NO_ROUND
     """Round of the last step back. Answers to older rounds belong to earlier Appends and are ignored: after one lost
     Append the peer rejects all that follow, and only the first rejection may count."""

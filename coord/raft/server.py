@@ -211,7 +211,7 @@ class Raft:
                     role.on_append_rejected(self, sender, message, now)
             case ReadIndex():
                 if isinstance(role, Leader):
-                    role.on_read_index(sender, message)
+                    role.on_read_index(sender, message, now)
             case ReadIndexReply():
                 if isinstance(role, Follower):
                     role.on_read_index_reply(self, message)

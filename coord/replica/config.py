@@ -65,6 +65,10 @@ class ReplicaConfig:
     """Maximum seconds for which a proposal delays the next one while it is uncommitted (`leadership.proposer`). So
     slow links still have several entry batches in flight."""
 
+    burst_gap: float = 0.002
+    """Maximum seconds between two proposals of a burst. Followers without active clients then
+    learn of a commit with the next Append, or this long after the proposal (`leadership.proposer`)."""
+
     min_session_timeout: float = 2.0
     max_session_timeout: float = 60.0
     """Range of the session timeout that clients may negotiate. ZooKeeper's default is 4 to 40 s (2 to 20 of its

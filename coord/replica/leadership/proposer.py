@@ -10,11 +10,16 @@ that: leases do not expire because of time in which clients could not renew them
 
 Group commit: blocks are held while the previous entry batch waits for its majority, because the disks are busy anyway.
 The next batch is then fuller, and its Append carries the commit index, which saves each follower a turn.
+
+Bursts: if many proposals follow each other within `burst_gap`, the next Append will probably follow as soon, and can
+carry the commit index as well. Followers with active clients do not wait for it. The leader knows them by their blocks:
+a member whose clients only read sends a keep-alive command in each tick.
 """
 
 from collections.abc import Collection
 
 from coord.raft import Raft
+from coord.raft.leader import Leader
 from coord.replica.config import MAX_BATCH_BYTES, ReplicaConfig
 from coord.replica.leadership.expiry import Expiry
 from coord.replica.leadership.membership_changes import MembershipChanges
@@ -28,6 +33,9 @@ _NEVER = float("inf")
 MAX_HELD_BYTES = 128 * 1024
 """Bytes of held blocks at which they are proposed at once: a larger batch saves nothing."""
 
+MIN_BURST = 16
+"""Number of proposals from which on they are a burst. A recipe, such as a lock, makes fewer in a row."""
+
 
 class Proposer:
     def __init__(
@@ -35,7 +43,10 @@ class Proposer:
     ) -> None:
         self._max_step = config.max_clock_step
         self._max_hold = config.max_hold
+        self._burst_gap = config.burst_gap
         self._raft = raft
+        assert isinstance(raft.role, Leader), "only a leader proposes"
+        self._leader = raft.role
         self._machine = machine
         self._changes = MembershipChanges(config, raft, machine, snapshots)
         self._upgrades = Upgrades(raft, machine)
@@ -45,8 +56,10 @@ class Proposer:
         self._blocks: list[tuple[bytes, int]] = []
         self._bytes = 0
         self._proposed_at = -_NEVER
+        self._streak = 0
+        """Number of the latest proposals that followed each other within `burst_gap`."""
         self.held_until = _NEVER
-        """Latest time at which the held blocks are proposed; infinity if none are held."""
+        """Latest time at which held blocks are proposed, or held notices are sent; infinity if none are held."""
         self.is_disk_full = False
         """Whether to refuse commands that need space (`coord.replica.disk_space`)."""
         self._last_taken = {member: (origin.incarnation, origin.last_seq) for member, origin in machine.origins.items()}
@@ -89,6 +102,7 @@ class Proposer:
         if incarnation < known_incarnation or first != last + 1:
             return
         self._last_taken[member] = (incarnation, first + count - 1)
+        self._leader.on_activity(member, self._looked_at)  # type: ignore[arg-type]  # saves the call of the NewType
         if self.is_disk_full:
             block = commands.without_growth(block)
         self._blocks.append((block, count))
@@ -97,13 +111,19 @@ class Proposer:
     def propose(self, now: float, wall_ms: int) -> None:
         """Propose all accepted blocks, in entry batches of bounded size, or an empty batch if a lease is due. They wait
         while this is not possible."""
-        self.held_until = _NEVER
+        leader = self._leader
+        self.held_until = leader.notices_at if now < leader.notices_at else _NEVER
         if not (self._blocks or self._is_lease_due) or not self._raft.can_propose:
             return
         until = self._proposed_at + self._max_hold
         if now < until and self._bytes < MAX_HELD_BYTES and not self._is_lease_due and self._raft.awaits_majority():
-            self.held_until = until
+            self.held_until = min(self.held_until, until)
             return
+        policies = self._machine.tree.policies
+        has_chain = policies is not None and policies.chained  # its writes wait for the commit index on each member
+        self._streak = self._streak + 1 if now < self._proposed_at + self._burst_gap and not has_chain else 1
+        if self._streak >= MIN_BURST:
+            self.held_until = leader.notices_at = now + self._burst_gap
         self._proposed_at = now
         self._is_lease_due = False
         self._clock_in_flight = clock_ms = int(self._clock * 1000)
