@@ -440,6 +440,21 @@ class Leader:
             self._commit(raft)
         return raft.commit_index < raft.log.last_index
 
+    def is_waiting(self, raft: "Raft") -> bool:
+        """Return whether the acknowledgements of this turn leave nothing to write, apply, answer or send."""
+        before = raft.commit_index
+        if self._disk_moved:
+            self._commit(raft)
+        if raft.commit_index > before or raft.log.unsaved or self.reads.under_way or self.transfer is not None:
+            return False
+        last_index = raft.log.last_index
+        for peer in self._peers:
+            if peer.is_probing:
+                continue
+            if peer.sent_index < last_index or (peer.sent_commit < before and self._is_notice_due(peer, raft.now)):
+                return False
+        return True
+
     def _commit(self, raft: "Raft") -> None:
         self._disk_moved = False
         self._advance_commit(raft)

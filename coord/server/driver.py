@@ -17,6 +17,8 @@ The order of the steps at the end of `drive` matters (see `coord.raft`):
            9 % more writes than with this wait first, with 64 clients and one outstanding request each).
   work     a piece of a snapshot, if one is being written. It takes a millisecond and delays only the next turn.
 
+A turn with only acknowledgements that commit nothing ends after the first step (`coord.replica.short_turn`).
+
 `coord.sim` runs this coroutine with a virtual hub, disk and clock. It awaits only `hub.gather`.
 """
 
@@ -28,6 +30,7 @@ from coord.raft import Persist
 from coord.raft.types import MemberId
 from coord.replica.inputs import Input, PeerMessage, Replies
 from coord.replica.replica import Replica
+from coord.replica.short_turn import end_short_turn
 from coord.replica.snapshots.disk_work import SnapshotWork
 
 
@@ -79,10 +82,16 @@ async def drive(replica: Replica, hub: Hub, disk: DiskQueue, clock: Clock) -> No
     """Run the replica's turns. All changes of its state happen here, in order."""
     has_input = False
     while True:
-        batch = await hub.gather(-inf if has_input else replica.next_deadline(), not replica.is_congested)
-        replica.advance_time(clock.now(), clock.wall_ms())
+        until = inf if has_input else replica.next_deadline()
+        batch = await hub.gather(until, not replica.is_congested)
+        now = clock.now()
+        replica.advance_time(now, clock.wall_ms())
         for item in batch:
             replica.handle(item)
+        if batch and now < until and (frames := end_short_turn(replica, batch)) is not None:
+            hub.send(frames)
+            has_input = False
+            continue
         ready = replica.take_ready()
         hub.send(ready.messages)
         disk.submit(ready.persist)

@@ -29,6 +29,7 @@ from coord.replica.inputs import (
 )
 from coord.replica.readers.member import ReplicaWithReaders
 from coord.replica.replica import Replica
+from coord.replica.short_turn import end_short_turn
 from coord.tree.levels import LEVEL
 from coord.tree.watches import MAX_WATCH_BYTES
 from coord_protocol.frames import REPLY_HEADER, REQUEST_HEADER, FrameSplitter, frame
@@ -315,10 +316,15 @@ class World:
     def turn(self, member: MemberId) -> None:
         self._turn_reader(member)
         replica = self.replicas[member]
+        until = replica.next_deadline()
         replica.advance_time(self.now, int(self.now * 1000))
         batch = self._inbox.pop(member, [])
         for item in batch:
             replica.handle(item)
+        if batch and self.now < until and (frames := end_short_turn(replica, batch)) is not None:
+            for to, messages in frames:
+                self._deliver(member, to, list(messages))
+            return
         turn = replica.take_ready()
         for to, messages in (*turn.messages, *turn.notices):
             self._deliver(member, to, list(messages))

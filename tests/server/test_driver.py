@@ -1,15 +1,19 @@
-"""Order of the steps in a turn, on which peers, disk and clients depend."""
+"""Order of the steps in a turn, on which peers, disk and clients depend, and the number of turns of a write."""
 
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Generator, Sequence
+from types import coroutine
 
 import pytest
 
 from coord.raft import Config, MemberId, Persist, Stored
 from coord.replica.config import ReplicaConfig
-from coord.replica.inputs import Input, PeerMessage, Replies
+from coord.replica.inputs import FromPeer, Input, PeerMessage, Persisted, Received, Replies
+from coord.replica.leadership.proposer import MIN_BURST
 from coord.replica.replica import Replica
 from coord.replica.snapshots.disk_work import SnapshotWork
 from coord.server.driver import drive
+from tests.replica.test_notices import WRITE, quiet_world, write
 
 ME = MemberId(1)
 
@@ -64,3 +68,72 @@ async def test_replies_are_sent_before_the_disk_is_flushed() -> None:
         await drive(replica, around, around, around)
 
     assert around.asked == ["send", "submit", "reply", "send", "flush", "work"]
+
+
+@coroutine
+def suspend() -> Generator[None, None, None]:
+    yield
+
+
+class Member(Surroundings):
+    """A replica with its driver, an instant network and an instant disk. Each turn takes one input; no time passes."""
+
+    def __init__(self, replica: Replica, members: dict[MemberId, "Member"]) -> None:
+        super().__init__()
+        self.inbox: list[Input] = []
+        self._replica = replica
+        self._members = members
+        members[replica.member] = self
+        self.driver = drive(replica, self, self, self)
+        self.driver.send(None)
+
+    async def gather(self, until: float, take_clients: bool) -> Sequence[Input]:
+        await suspend()
+        self.asked.append("turn")
+        return [self.inbox.pop(0)] if self.inbox else []
+
+    def send(self, messages: Sequence[tuple[MemberId, Sequence[PeerMessage]]]) -> None:
+        for to, parts in messages:
+            self.asked.append("frame")
+            self._members[to].inbox.append(FromPeer(self._replica.member, list(parts)))
+
+    def reply(self, replies: Replies) -> None:
+        self.asked += ["full turn", *["answer"] * len(replies.chunks)]
+
+    def submit(self, persist: Persist | None) -> None:
+        if persist is not None:
+            self.asked.append("sync")
+            self.inbox.append(Persisted(persist.token))
+
+    def now(self) -> float:
+        return self._replica.now
+
+
+def test_write_of_a_burst_takes_four_full_turns_and_four_frames() -> None:
+    world, writer, _ = quiet_world()
+    write(writer, MIN_BURST)
+    writer.request(*WRITE)
+    members: dict[MemberId, Member] = {}
+    for replica in world.replicas.values():
+        Member(replica, members)
+    members[writer.member].inbox.append(Received(writer.id, world.take_inbox(writer.member)))
+
+    for member in [*members.values()] * 10:
+        if member.inbox:
+            member.driver.send(None)
+
+    counts = Counter(call for member in members.values() for call in member.asked if call not in ("flush", "work"))
+    assert counts == {"turn": 8, "full turn": 4, "frame": 4, "sync": 3, "answer": 1}
+
+
+def test_single_member_starts_without_waiting_for_a_timer() -> None:
+    """The disk's answer makes it the leader, so that turn must not be a short one."""
+    config = ReplicaConfig(Config(member=ME, voters=(ME,), incarnation=1))
+    replica = Replica(config, Stored.nothing(), 1, 0.0, lambda: 0.5, bytes)
+    member = Member(replica, {})
+
+    for _ in range(20):
+        if member.inbox or replica.next_deadline() <= 0.0:
+            member.driver.send(None)
+
+    assert replica.machine.cluster is not None
