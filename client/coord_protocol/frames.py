@@ -53,6 +53,8 @@ class FrameSplitter:
                 return []
             data = bytes(self._rest)
             self._rest.clear()
+        elif 0 <= len(data) - 4 == LENGTH.unpack_from(data)[0] <= self.max_bytes:
+            return [data[4:]]  # exactly one frame, as nearly always
         frames: list[bytes] = []
         size = len(data)
         offset = 0

@@ -139,7 +139,8 @@ def decode_message(body: bytes) -> Message:
             return _decode_append(body)
         if kind == 1:
             _, term, round_, match_index = _APPEND_REPLY.unpack(body)
-            _check_numbers(term, round_, match_index)
+            if not term or term | round_ | match_index > MAX_NUMBER:  # saves the call
+                _check_numbers(term, round_, match_index)
             return AppendReply(term, round_, match_index)
         return _decode_rare(kind, body)
     except struct.error:
@@ -148,8 +149,10 @@ def decode_message(body: bytes) -> Message:
 
 def _decode_append(body: bytes) -> Append:
     _, term, prev_index, prev_term, commit_index, round_, count = _APPEND.unpack_from(body)
-    _check_numbers(term, commit_index, round_)
-    _check_log_id(prev_index, prev_term, term)
+    # This condition only saves the calls. MAX_NUMBER consists of ones, so `|` compares all numbers at once.
+    if not (prev_index and 0 < prev_term <= term) or term | prev_index | commit_index | round_ > MAX_NUMBER:
+        _check_numbers(term, commit_index, round_)
+        _check_log_id(prev_index, prev_term, term)
     if count > MAX_BATCHES:
         raise MalformedMessage(f"{count} entry batches in one Append; at most {MAX_BATCHES} are sent")
     batches: list[EntryBatch] = []

@@ -107,7 +107,7 @@ class Follower:
             self.round = message.round
         # After match_index our log may still differ from the leader's, so that the leader's commit index says nothing
         # about it.
-        raft.commit(min(message.commit_index, self.match_index))
+        raft.commit(message.commit_index if message.commit_index < self.match_index else self.match_index)
 
     def _reject(self, raft: "Raft", message: Append) -> None:
         hint = raft.log.find_conflict_by_term(message.prev_index, message.prev_term)
@@ -207,7 +207,7 @@ class Follower:
         leader = raft.leader
         if leader is None:
             return
-        match_index = min(self.match_index, raft.log.durable_index)
+        match_index = self.match_index if self.match_index < raft.log.durable_index else raft.log.durable_index
         if match_index > self.replied_match or self.round > self.replied_round:
             self.replied_match = match_index
             self.replied_round = self.round

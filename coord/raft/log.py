@@ -178,6 +178,9 @@ class Log:
     def following(self, index: Index, max_bytes: int) -> tuple[EntryBatch, ...]:
         """Return the entry batches after `index`, which must be a boundary at or after the start: at least one, then as
         many as fit in `max_bytes`, and at most `MAX_BATCHES`."""
+        newest = self.batches[-1]
+        if newest.first == index + 1:  # nearly always; a search in a long log has many cache misses
+            return (newest,)
         start = bisect_right(self._lasts, index)
         assert self.batches[start].first == index + 1, f"{index} is inside an entry batch"
         following = self.batches[start : start + MAX_BATCHES]
@@ -192,6 +195,9 @@ class Log:
     def between(self, after: Index, until: Index, max_entries: int) -> list[EntryBatch]:
         """Return the entry batches in (after, until], which must be boundaries at or after the start: at least one,
         then as many as fit in `max_entries`."""
+        for batch in self.batches[-2:]:  # nearly always one of these; see `following`
+            if batch.first == after + 1 and batch.count == until - after:
+                return [batch]
         start = bisect_right(self._lasts, after)
         stop = bisect_right(self._lasts, min(until, after + max_entries))
         return self.batches[start : max(stop, start + 1)]
@@ -307,7 +313,7 @@ class Log:
 
     def has_unsaved(self) -> bool:
         """Return whether the next Persist has to change the log."""
-        return bool(self.unsaved) or self._cut is not None or self._restart is not None or self._are_values_due
+        return len(self.unsaved) > 0 or self._cut is not None or self._restart is not None or self._are_values_due
 
     def keep(self, values: dict[bytes, bytes], *, is_urgent: bool) -> None:
         """Store values of this member alone with the next Persist (`Persist.values`). An empty value deletes all keys

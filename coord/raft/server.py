@@ -379,7 +379,7 @@ class Raft:
             self.outbox,
             self.notices,
             self._take_persist(),
-            self._take_committed(),
+            self._take_committed() if self._commit_taken < self.commit_index else [],
             self._reads,
             self._happened,
         )
@@ -494,8 +494,6 @@ class Raft:
         return Persist(self._token, hard_state, truncate_from, batches, restart_at, integrity, values)
 
     def _take_committed(self) -> list[EntryBatch]:
-        if self._commit_taken == self.commit_index:
-            return []
         batches = self.log.between(self._commit_taken, self.commit_index, self.config.max_committed_entries)
         self._commit_taken = batches[-1].last
         return batches

@@ -46,6 +46,8 @@ class ReadIndexWaiters:
         self._asked: dict[int, _Round] = {}
         self._confirmed: list[tuple[Index, list[Waiter]]] = []
         self._due: deque[tuple[Index, Waiter]] = deque()
+        self.is_due = False
+        """Whether `release` has left waiters for the next turn."""
         self._next_request = 1
 
     def add(self, waiter: Waiter) -> None:
@@ -70,11 +72,6 @@ class ReadIndexWaiters:
         if asked is not None:
             self._confirmed.append((index, asked.waiters))
 
-    @property
-    def is_due(self) -> bool:
-        """Whether `release` has left waiters for the next turn."""
-        return bool(self._due)
-
     def release(self, applied: int, budget: Budget) -> None:
         """Call the waiters whose index is applied, until the budget is spent."""
         if self._confirmed:
@@ -83,14 +80,16 @@ class ReadIndexWaiters:
                     self._due += [(index, waiter) for waiter in waiters]
             self._confirmed = [entry for entry in self._confirmed if entry[0] > applied]
         due = self._due
-        if due:
-            budget.begin()
+        if not due:
+            return
+        budget.begin()
         while due:
             index, waiter = due.popleft()
             assert index <= applied, "a read sees everything that was committed before it"
             waiter(index)
             if not len(due) % _STEP and budget.is_spent:
                 break
+        self.is_due = bool(due)
 
     def next_deadline(self) -> float:
         return self._oldest() + self._retry_after if self._asked else inf

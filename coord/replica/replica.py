@@ -286,7 +286,8 @@ class Replica:
             self.background.next_deadline,
         )
         if self._proposer is not None:
-            deadline = min(deadline, self._proposer.held_until)
+            if self._proposer.held_until < deadline:
+                deadline = self._proposer.held_until
         elif self.raft.leader is None:
             deadline = min(deadline, self.requests.read_only.next_deadline())
         if self.installation.is_under_way:
@@ -312,7 +313,7 @@ class Replica:
         self.raft.advance_time(self.now)
         if self.installation.is_read:
             self._install_snapshot()
-        if (self.raft.term, self.raft.leader) != self._led_by:
+        if self.raft.term != self._led_by[0] or self.raft.leader != self._led_by[1]:
             self._follow_leader()
         if self.raft.leader is None:
             self.requests.read_only.tick()
@@ -356,7 +357,8 @@ class Replica:
             for to, chunk in self.snapshots.take_chunks():
                 messages.setdefault(to, []).append(chunk)
         notices = [(to, [notice]) for to, notice in ready.notices] if ready.notices else ()
-        return ReplicaReady(list(messages.items()), notices, ready.persist, ready.committed, ready.reads)
+        frames: list[tuple[MemberId, Sequence[PeerMessage]]] = [*messages.items()] if messages else []
+        return ReplicaReady(frames, notices, ready.persist, ready.committed, ready.reads)
 
     def apply(self, turn: ReplicaReady) -> Replies:
         """Apply committed entries, as far as the time budget allows, and return the replies to clients."""

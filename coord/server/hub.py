@@ -127,7 +127,7 @@ class SocketHub:
             until = min(until, self._tidy_up(now))
         self._gate.is_open = take_clients
         if now < self._busy_until and now < until:
-            self._linger(batch, until - now if until - now < LINGER else LINGER)
+            self._collect(batch, until - now if until - now < LINGER else LINGER)
         else:
             self._collect(batch, 0.0)
         if not batch and until > monotonic():
@@ -153,6 +153,8 @@ class SocketHub:
                 self.lose(client)
             elif client.output.size > MAX_AHEAD_BYTES:
                 self._tell_when_sent(client, is_paused=True)
+        if not (replies.full or replies.reading or replies.closing):
+            return
         for connection in replies.full:
             client = clients.get(connection)
             if client is not None:
@@ -445,19 +447,16 @@ class SocketHub:
         return deadline
 
     def _collect(self, batch: list[Input], wait: float) -> None:
-        self._links.dispatch(batch, wait, math.inf)
+        """Take the inputs that are ready within `wait` seconds, without trio. As in `_sleep`, `_is_waiting` is set
+        before `_posted` is checked, so no posted input is missed."""
         posted = self._posted
-        while posted:
-            batch.append(posted.popleft())
-
-    def _linger(self, batch: list[Input], wait: float) -> None:
-        """Wait in the hub's own selector, without trio. As in `_sleep`, `_is_waiting` is set before `_posted` is
-        checked, so no posted input is missed."""
-        self._is_waiting = True
+        self._is_waiting = wait > 0.0
         try:
-            self._collect(batch, 0.0 if self._posted else wait)
+            self._links.dispatch(batch, 0.0 if posted else wait, math.inf)
         finally:
             self._is_waiting = False
+        while posted:
+            batch.append(posted.popleft())
 
     async def _sleep(self, until: float) -> None:
         """Wait in trio until a socket is ready, an input is posted, or the clock reads `until`."""

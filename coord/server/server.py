@@ -78,7 +78,7 @@ class MonotonicClock:
     now = staticmethod(monotonic)
 
     def wall_ms(self) -> int:
-        return time.time_ns() // 1_000_000
+        return int(time.time() * 1000)
 
 
 Until = Callable[[Address], Awaitable[object]]

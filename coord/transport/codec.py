@@ -72,6 +72,7 @@ MAX_CHUNK_BYTES = 1 << 20  # four times the requested length; limits the memory 
 
 _LENGTH = Struct(">I")
 _CHECK = Struct("<I")
+_LENGTH_BYTES, _CHECK_BYTES = _LENGTH.size, _CHECK.size
 _VALID = 0x2144DF1C  # CRC-32 of any data that is followed by its own CRC-32, little-endian
 _FORWARD_BYTE = bytes([FORWARD])
 _FETCH_SNAPSHOT = Struct(">BQQQQQ")
@@ -95,21 +96,17 @@ def encode_frame(messages: Sequence[PeerMessage]) -> bytes:
     global _last  # noqa: PLW0603  (see there)
     assert messages, "a frame has at least one message"
     if len(messages) > 1:
-        return _join(messages)
+        return _frame(b"".join([piece for body in map(_encode, messages) for piece in (_LENGTH.pack(len(body)), body)]))
     message, frame = _last
     if message is not messages[0]:
-        frame = _join(messages)
+        body = _encode(messages[0])
+        frame = _frame(_LENGTH.pack(len(body)) + body)
         _last = (messages[0], frame)
     return frame
 
 
-def _join(messages: Sequence[PeerMessage]) -> bytes:
-    pieces: list[bytes] = []
-    for message in messages:
-        body = _encode(message)
-        pieces += (_LENGTH.pack(len(body)), body)
-    content = b"".join(pieces)
-    return b"".join((_LENGTH.pack(len(content) + _CHECK.size), content, _CHECK.pack(crc32(content))))
+def _frame(content: bytes) -> bytes:
+    return b"".join((_LENGTH.pack(len(content) + _CHECK_BYTES), content, _CHECK.pack(crc32(content))))
 
 
 def _encode(message: PeerMessage) -> bytes:
@@ -151,11 +148,11 @@ def decode_frame(frame: bytes) -> list[PeerMessage]:
             f"the checksum of {len(frame)} bytes is wrong: the memory of a network device, or of one of the machines,"
             " may be faulty"
         )
-    size = len(frame) - _CHECK.size
+    size = len(frame) - _CHECK_BYTES
     messages: list[PeerMessage] = []
-    start = _LENGTH.size
+    start = _LENGTH_BYTES
     while start <= size:
-        (length,) = _LENGTH.unpack_from(frame, start - _LENGTH.size)
+        (length,) = _LENGTH.unpack_from(frame, start - _LENGTH_BYTES)
         end = start + length
         if end > size:
             raise MalformedMessage(f"a message of {length} bytes where the frame has {size - start} left")
@@ -163,8 +160,8 @@ def decode_frame(frame: bytes) -> list[PeerMessage]:
             messages.append(_decode(frame[start:end]))
         else:
             messages.append(decode_message(frame[start:end]))
-        start = end + _LENGTH.size
-    rest = size - (start - _LENGTH.size)
+        start = end + _LENGTH_BYTES
+    rest = size - (start - _LENGTH_BYTES)
     if rest or not messages:
         raise MalformedMessage(f"{rest} bytes after the last message" if messages else "a frame without messages")
     return messages

@@ -68,7 +68,9 @@ class Proposer:
         """The newest proposed clock value. An expiry before it needs no entry of its own."""
 
     def advance_time(self, now: float) -> None:
-        self._clock += min(max(now - self._looked_at, 0.0), self._max_step)
+        step = now - self._looked_at
+        if step > 0.0:
+            self._clock += step if step < self._max_step else self._max_step
         self._looked_at = now
 
     def commands_due(self, now: float) -> list[bytes]:

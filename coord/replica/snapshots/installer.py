@@ -41,6 +41,8 @@ class SnapshotInstaller:
         self._chunk_bytes = config.snapshot_piece_bytes
         self._patience = config.resend_after
         self._raft = raft
+        self.is_under_way = False
+        """Whether a snapshot is being received. Not a property: each turn asks twice."""
         self.log_id = BEGINNING
         """Place of the snapshot that is being received; BEGINNING if there is none."""
         self.source = MemberId(0)
@@ -65,10 +67,6 @@ class SnapshotInstaller:
         """Whether the loader has all pieces."""
         self._work: list[SnapshotWork] = []
 
-    @property
-    def is_under_way(self) -> bool:
-        return self.log_id is not BEGINNING
-
     # -- called in each turn
 
     def tick(self, now: float) -> None:
@@ -84,6 +82,7 @@ class SnapshotInstaller:
             return
         self._forget()
         self.source, self.log_id = offer
+        self.is_under_way = True
         self._moved_at = now
         self._work.append(BeginReceive(self.log_id))
 
@@ -182,7 +181,7 @@ class SnapshotInstaller:
             self.is_read = True
 
     def _forget(self) -> None:
-        self.log_id = BEGINNING
+        self.log_id, self.is_under_way = BEGINNING, False
         self._is_fetching = self.is_read = False
         self._loader = None
         self._id = self.size = self.written = self._arrived = self._asked = 0
