@@ -1,0 +1,144 @@
+"""A server that makes only the system calls of a replicated service, to measure the limits of the machine.
+
+    python -m tests.bench.bare_server FILE CLIENT_PORT LEADER_PORT leader|follower
+
+It has no tree, sessions, checksums, elections or timers. A setData is answered when the leader and one follower have
+synced its bytes, with one batch in flight. All other requests get a constant reply at once.
+"""
+
+import os
+import select
+import socket
+import sys
+import time
+from collections import Counter, deque
+from contextlib import suppress
+from struct import Struct
+
+from coord.local.ports import LOOPBACK
+from coord_protocol.frames import LENGTH, FrameSplitter, frame
+from coord_protocol.requests import ConnectResponse, OpCode
+
+HEAD = Struct(">II")
+"""Start of a frame between servers: number of the newest batch, and of the writes that are forwarded or committed."""
+
+FOLLOWERS = 2
+FILE_BYTES = 4 << 20  # overwritten in a circle
+READ_BYTES = 64 * 1024
+CONNECT_ATTEMPTS, CONNECT_PAUSE = 1000, 0.01
+WELCOME = frame(ConnectResponse(0, 30_000, 1, bytes(16), False).encode())
+REPLY_END = bytes(184)  # zxid, error code, 100 bytes of data, Stat
+REPLY_START = LENGTH.pack(4 + len(REPLY_END))
+SET_DATA, CLOSE_SESSION = LENGTH.pack(OpCode.SET_DATA), LENGTH.pack(OpCode.CLOSE_SESSION)
+
+
+class BareServer:
+    def __init__(self, path: str, port: int, peers: list[socket.socket]) -> None:
+        self._file = os.open(path, os.O_RDWR | os.O_CREAT)
+        for _ in range(FILE_BYTES // READ_BYTES):
+            os.write(self._file, bytes(READ_BYTES))
+        os.fsync(self._file)
+        self._offset = 0
+        self._peers = peers
+        self._listener = socket.create_server((LOOPBACK, port))
+        self._epoll = select.epoll()
+        self._sockets: dict[int, tuple[socket.socket, FrameSplitter]] = {}
+        self._waiting: deque[tuple[socket.socket, bytes]] = deque()
+        """Client and xid of each write without a reply."""
+        self._data: list[bytes] = []
+        """Writes that are not forwarded or proposed yet."""
+        self._fresh: Counter[socket.socket | None] = Counter()
+        """Their number by follower; None stands for this server."""
+        self._proposed = self._fresh.copy()
+        self._written = self._acknowledged = 0
+        for sock in (self._listener, *peers):
+            self._add(sock)
+
+    def _add(self, sock: socket.socket) -> None:
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self._sockets[sock.fileno()] = sock, FrameSplitter()
+        self._epoll.register(sock, select.EPOLLIN)
+
+    def _gather(self, wait: float) -> list[tuple[socket.socket, bytes]]:
+        """Serve the clients that are ready, and return the frames of peers."""
+        messages = []
+        for file, _ in self._epoll.poll(wait):
+            sock, splitter = self._sockets[file]
+            if sock is self._listener:
+                client = sock.accept()[0]
+                client.recv(READ_BYTES)
+                client.send(WELCOME)
+                self._add(client)
+            elif not (data := sock.recv(READ_BYTES)):
+                sock.close()
+            elif sock in self._peers:
+                messages += [(sock, message) for message in splitter.feed(data)]
+            else:
+                for request in splitter.feed(data):
+                    opcode = request[4:8]
+                    if opcode == SET_DATA:
+                        self._waiting.append((sock, request[:4]))
+                        self._data.append(request)
+                        self._fresh[None] += 1
+                    else:
+                        sock.send(REPLY_START + request[:4] + REPLY_END)
+                        if opcode == CLOSE_SESSION:
+                            sock.close()
+        return messages
+
+    def _answer_and_sync(self, count: int, data: bytes) -> None:
+        for _ in range(count):
+            client, xid = self._waiting.popleft()
+            client.send(REPLY_START + xid + REPLY_END)
+        if data:
+            self._offset += os.pwrite(self._file, data, self._offset % FILE_BYTES)
+            os.fdatasync(self._file)
+
+    def lead(self) -> None:
+        while True:
+            for peer, message in self._gather(-1):
+                number, count = HEAD.unpack_from(message)
+                self._acknowledged = max(self._acknowledged, number)
+                if count:
+                    self._fresh[peer] += count
+                    self._data.append(message[HEAD.size :])
+            if self._acknowledged == self._written and (self._proposed or self._fresh):
+                committed, data = self._proposed, b"".join(self._data)
+                self._proposed, self._fresh, self._data = self._fresh, Counter(), []
+                self._written += bool(data)
+                for peer in self._peers:
+                    if data or committed[peer]:
+                        peer.sendall(frame(HEAD.pack(self._written, committed[peer]) + data))
+                self._answer_and_sync(committed[None], data)
+
+    def follow(self) -> None:
+        while True:
+            messages = self._gather(0 if self._acknowledged < self._written else -1)
+            if self._data or self._acknowledged < self._written:
+                self._peers[0].sendall(frame(HEAD.pack(self._written, len(self._data)) + b"".join(self._data)))
+                self._acknowledged, self._data = self._written, []
+            committed, data = 0, b""
+            for _, message in messages:
+                self._written, count = HEAD.unpack_from(message)
+                committed, data = committed + count, data + message[HEAD.size :]
+            self._answer_and_sync(committed, data)
+
+
+def connect(port: int) -> socket.socket:
+    for _ in range(CONNECT_ATTEMPTS):
+        with suppress(ConnectionRefusedError):
+            return socket.create_connection((LOOPBACK, port))
+        time.sleep(CONNECT_PAUSE)
+    sys.exit(f"no leader listens on port {port}: see its log")
+
+
+def main(path: str, port: str, leader_port: str, role: str) -> None:
+    if role == "leader":
+        listener = socket.create_server((LOOPBACK, int(leader_port)))
+        BareServer(path, int(port), [listener.accept()[0] for _ in range(FOLLOWERS)]).lead()
+    else:
+        BareServer(path, int(port), [connect(int(leader_port))]).follow()
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
