@@ -8,17 +8,16 @@ The lease clock counts milliseconds; leaders write it into entry batches, and th
 is alive while deadline_ms ≥ clock. It ends when the first entry batch with a later clock is applied, on every member
 alike.
 
-This module does not use `heapq`: every command of a session moves its deadline, hundreds of times for each session that
-ever expires, and each move would leave a stale entry behind. Here, renewing a lease stores one number. `bound_ms` is a
-lower bound of all deadlines, which stays valid when deadlines move later. Only when the clock passes the bound, all
-leases are scanned; this finds the ended ones and the next bound. While clients keep their leases alive, a scan takes
-place about every half TTL.
+Every command of a session moves its deadline, hundreds of times for each session that ever expires. So renewing a lease
+stores one number, and does not update the heap of deadlines. An entry of the heap is a lower bound, and is corrected
+when it reaches the top: about once per TTL. A scan of all leases instead would take quadratic time when they expire
+one after another.
 """
 
 from collections.abc import Generator, Iterable, Iterator
 from dataclasses import dataclass, field
 from enum import StrEnum
-from heapq import merge
+from heapq import heappop, heappush, heapreplace, merge
 from itertools import islice
 from operator import lt
 from typing import Final, NamedTuple, TypeVar
@@ -62,8 +61,14 @@ clients cannot prevent all others from having sessions and leases."""
 MAX_IDENTITIES: Final = 16
 """Maximum number of identities of a session. Each is compared with each entry of an ACL."""
 
-MAX_LOOKED_AT: Final = 5000
-"""Number of deadlines that are compared with the clock between two pauses: less than a millisecond of work."""
+MAX_LOOKED_AT: Final = 500
+"""Number of entries of the heap that are handled between two pauses: a millisecond of work."""
+
+MAX_SORTED: Final = 5000
+"""Number of paths that are sorted between two pauses: a millisecond of work."""
+
+SPARE_DEADLINES: Final = 1000
+"""Number of entries that the heap may have beyond two for each lease, before it is rebuilt."""
 
 LEASE_BYTES: Final = 600
 """Memory of a session or lease without its texts (measured)."""
@@ -127,8 +132,8 @@ class Lease:
             return self._removed(_taken(paths))
         order = self.znodes.__getitem__
         chunks = []
-        for start in range(0, len(paths), MAX_LOOKED_AT):
-            chunks.append(sorted(paths[start : start + MAX_LOOKED_AT], key=order, reverse=True))
+        for start in range(0, len(paths), MAX_SORTED):
+            chunks.append(sorted(paths[start : start + MAX_SORTED], key=order, reverse=True))
             yield
         return self._removed(merge(*map(_taken, chunks), key=order))
 
@@ -203,6 +208,9 @@ class Leases:
 
         self.bound_ms = NEVER_MS
         """Lower bound of all deadlines. Not replicated: members may have different bounds."""
+
+        self._deadlines: list[tuple[int, int]] = []
+        """Heap of (deadline, id). Each lease has an entry that is not later than its deadline. Not replicated."""
 
         self.held = {True: 0, False: 0}
         """Memory of all sessions (True), and of all plain leases (False)."""
@@ -299,6 +307,7 @@ class Leases:
         self.held[lease.is_session] += lease.size
         self._sessions += lease.is_session
         self._znodes += len(lease.znodes)
+        heappush(self._deadlines, (deadline_ms, lease.id))
         self.bound_ms = min(self.bound_ms, deadline_ms)
 
     def remove(self, lease: Lease) -> None:
@@ -312,34 +321,60 @@ class Leases:
 
     def renew(self, lease: Lease, ttl_ms: int, clock_ms: int) -> None:
         """Renew a lease, possibly with another TTL. If the TTL is the same, callers may just set deadline_ms."""
+        needs_entry = not lease.span_ms or ttl_ms < lease.ttl_ms  # it is new, or may end earlier than before
         lease.ttl_ms = ttl_ms
         lease.span_ms = ttl_ms + grace_ms(ttl_ms)
         lease.deadline_ms = clock_ms + lease.span_ms
+        if needs_entry:
+            heappush(self._deadlines, (lease.deadline_ms, lease.id))
         self.bound_ms = min(self.bound_ms, lease.deadline_ms)
+        if self._needs_rebuild():
+            self.bound_ms = min(self.bound_ms, clock_ms)  # the next entry batch calls `overdue`, which can pause
 
     def overdue(self, clock_ms: int) -> Generator[None, None, Iterator[Lease]]:
-        """Compare all deadlines with the clock, with pauses, and update `bound_ms`.
+        """Find the leases whose deadline has passed, with pauses, and update `bound_ms`.
 
-        Return the leases whose deadline has passed, in the order of (deadline, id).
+        Return them in the order of (deadline, id). The caller must remove them.
         """
-        self.bound_ms = NEVER_MS
-        leases = iter(self.table.values())
-        ended: list[list[Lease]] = []
-        while some := list(islice(leases, MAX_LOOKED_AT)):
-            found = []
-            for lease in some:
-                deadline = lease.deadline_ms
-                if deadline < clock_ms:
-                    found.append(lease)
-                elif deadline < self.bound_ms:
-                    self.bound_ms = deadline
-            if found:
-                found.sort(key=_order_of_end, reverse=True)
-                ended.append(found)
-            if len(some) == MAX_LOOKED_AT:
+        if self._needs_rebuild():
+            yield from self._rebuild()
+        heap = self._deadlines
+        ended: dict[int, Lease] = {}
+        looked_at = 0
+        while heap:
+            noted_ms, id_ = heap[0]
+            looked_at += 1
+            if looked_at % MAX_LOOKED_AT == 0:
+                if noted_ms >= clock_ms:
+                    break  # the rest would only improve the bound
                 yield
+            lease = self.table.get(id_)
+            if lease is None:
+                heappop(heap)
+            elif lease.deadline_ms != noted_ms:
+                heapreplace(heap, (lease.deadline_ms, id_))
+            elif noted_ms < clock_ms:
+                heappop(heap)
+                ended[id_] = lease
+            else:
+                break
+        self.bound_ms = heap[0][0] if heap else NEVER_MS
         assert self.bound_ms >= clock_ms, "a lease that is alive ends later"
-        return merge(*map(_taken, ended), key=_order_of_end)
+        return _taken(list(reversed(ended.values())))
+
+    def _needs_rebuild(self) -> bool:
+        """Return whether most entries of the heap are left from ended leases and shortened TTLs."""
+        return len(self._deadlines) > 2 * len(self.table) + SPARE_DEADLINES
+
+    def _rebuild(self) -> Iterator[None]:
+        heap = self._deadlines
+        while heap:
+            del heap[-MAX_LOOKED_AT:]
+            yield
+        for lease in self.table.values():
+            heappush(heap, (lease.deadline_ms, lease.id))
+            if len(heap) % MAX_LOOKED_AT == 0:
+                yield
 
     def _takes(self, lease: Lease, more: int) -> bool:
         """Reserve `more` bytes for a lease. Return False if its kind would exceed the memory limit. A negative `more`
@@ -351,10 +386,6 @@ class Leases:
         assert size >= 0, "memory is released once"
         self.held[lease.is_session] = size
         return True
-
-
-def _order_of_end(lease: Lease) -> tuple[int, int]:
-    return lease.deadline_ms, lease.id
 
 
 def _taken(items: list[_Item]) -> Iterator[_Item]:

@@ -484,7 +484,7 @@ def test_deadlines_are_compared_in_steps(world: World, monkeypatch: pytest.Monke
     granted = world.apply(*(commands.lease_grant(*connection, ttl, "", b"") for ttl in ttls))
     world.clock_ms += 3_000
 
-    assert sum(1 for _ in world.steps()) >= 9
+    assert sum(1 for _ in world.steps()) >= 5
 
     check_invariants(world.machine)
     ended = [one.lease for one in world.machine.ended]
