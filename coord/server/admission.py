@@ -7,6 +7,7 @@ others. At the total limit, the address with the most such connections loses one
 out others.
 """
 
+from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final
 
@@ -27,10 +28,13 @@ class Admission:
         self._drop = drop
         self._count = 0
         self._per_address: dict[str, int] = {}
-        self._silent: dict[str, dict[ClientSocket, None]] = {}
+        self._silent: dict[str, OrderedDict[ClientSocket, None]] = {}
         """Connections without a first request by address, oldest first."""
 
-        self._handshakes: dict[ClientSocket, None] = {}
+        self._ranks: list[OrderedDict[str, None]] = []
+        """At index n, the addresses with more than n such connections. The last item has those with the most."""
+
+        self._handshakes: OrderedDict[ClientSocket, None] = OrderedDict()
         """TLS connections without a first request, oldest first."""
 
     def make_room(self, address: str) -> str:
@@ -43,17 +47,21 @@ class Admission:
                 return f"limits.max_connections_per_address = {limits.max_connections_per_address}"
             self._drop(next(iter(silent)))
         if self._count >= limits.max_connections:
-            silent = max(self._silent.values(), key=len, default=None)
-            if not silent:
+            if not self._ranks:
                 return f"limits.max_connections = {limits.max_connections}"
-            self._drop(next(iter(silent)))
+            busiest = next(iter(self._ranks[-1]))
+            self._drop(next(iter(self._silent[busiest])))
         return ""
 
     def entered(self, client: ClientSocket) -> None:
         """Count an accepted connection that has sent nothing yet."""
         self._count += 1
         self._per_address[client.address] = self._per_address.get(client.address, 0) + 1
-        self._silent.setdefault(client.address, {})[client] = None
+        silent = self._silent.setdefault(client.address, OrderedDict())
+        if len(silent) == len(self._ranks):
+            self._ranks.append(OrderedDict())
+        self._ranks[len(silent)][client.address] = None
+        silent[client] = None
 
     def starts_tls(self, client: ClientSocket) -> None:
         """Count a TLS handshake, for which OpenSSL allocates memory."""
@@ -64,10 +72,15 @@ class Admission:
     def spoke(self, client: ClientSocket) -> None:
         """Record that a connection's first request is complete. Repeated calls have no effect."""
         self._handshakes.pop(client, None)
-        silent = self._silent.get(client.address, {})
-        silent.pop(client, None)
+        silent = self._silent.get(client.address)
+        if silent is None or client not in silent:
+            return
+        del silent[client]
+        del self._ranks[len(silent)][client.address]
+        if not self._ranks[-1]:
+            self._ranks.pop()
         if not silent:
-            self._silent.pop(client.address, None)
+            del self._silent[client.address]
 
     def left(self, client: ClientSocket) -> None:
         """Remove a closed connection from the counts."""

@@ -16,7 +16,7 @@ import logging
 import math
 import os
 import socket
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Iterable, Sequence
 from functools import partial
 
@@ -102,7 +102,7 @@ class SocketHub:
         self._wake = _Wake()
         self._links.add(self._wake, self._wake)
         self._is_waiting = False
-        self._expiring: dict[ConnectionId, tuple[float, ClientSocket]] = {}
+        self._expiring: OrderedDict[ConnectionId, tuple[float, ClientSocket]] = OrderedDict()
         """Clients that must send their first request, or read their last replies, with their deadlines; earliest
         first."""
         self._resting: dict[socket.socket, _Listener] = {}

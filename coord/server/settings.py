@@ -23,8 +23,9 @@ MAX_READERS = 32  # the member sends each entry batch to each of them
 
 MAX_SECONDS = 2_147_483  # of a duration: session timeouts are milliseconds in 32 bits
 
-BACKLOG = 1024
-"""Number of clients that may wait to be accepted."""
+BACKLOG = 65_535
+"""Number of clients that may wait to be accepted; Linux lowers it to `net.core.somaxconn`. All clients of a failed
+member arrive at once, and those without room repeat their attempt only after a second or more."""
 
 DEFAULT_CLIENT_ADDRESS = Address("127.0.0.1", 2181)
 

@@ -118,8 +118,9 @@ class Output:
         return True
 
     def clear(self) -> None:
-        """Drop waiting data when the connection is closed. The socket and its output refer to each other, so the
-        garbage collector would free the data only much later."""
+        """Drop waiting data when the connection is closed, and the reference to its socket. With that cycle, only the
+        garbage collector would free them, much later and thousands in one turn."""
+        self._want_write = lambda on: None
         self._rest.clear()
         self.size = 0
 

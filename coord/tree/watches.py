@@ -16,7 +16,7 @@ Then the parent's `child` and `persistent` watches get "children changed". The e
 of the change, so that the server can withhold it from connections that may not read the znode (CVE-2024-23944).
 """
 
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Callable, Container, Iterable, Iterator
 from itertools import islice
 from typing import Final, NamedTuple
@@ -120,7 +120,7 @@ class Watches:
         self.connections: dict[int, _Own] = {}
         """Watches by connection. Always this same dict object; empty if there are no watches."""
 
-        self.dropped: dict[int, _Own] = {}
+        self.dropped: OrderedDict[int, _Own] = OrderedDict()
         """Watches of closed connections that are still in the tables. They do not fire; `drop_some` removes them."""
 
     def add_data(self, connection: int, path: str) -> None:

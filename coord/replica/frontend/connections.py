@@ -4,7 +4,7 @@ Sessions are replicated (`coord.tree.leases`). The state in this module is local
 server, with which session, and whether a reply may be sent (see `coord.replica.frontend.connection`).
 """
 
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Callable
 from math import inf
 
@@ -27,7 +27,7 @@ from coord_protocol.frames import LENGTH, PING_XID, frame
 from coord_protocol.requests import ConnectRequest, ConnectResponse
 
 MAX_CHUNKS = 300
-"""Number of connections that receive data in one turn. The system call takes up to 20 µs for each."""
+"""Number of connections that receive data in one turn, and that are closed. A system call takes up to 20 µs."""
 
 MAX_PINGS = 100
 """Number of pings of one client that are answered in one tick. Clients send a few per minute, and do not count the
@@ -61,14 +61,15 @@ class Connections:
         self.now = 0.0
         self.table: dict[ConnectionId, Connection] = {}
         self.by_session: dict[int, Connection] = {}
-        self._strangers: dict[ConnectionId, Connection] = {}
+        self._strangers: OrderedDict[ConnectionId, Connection] = OrderedDict()
         """Connections without a handshake yet, in order of arrival."""
         self._speaking: list[Connection] = []
         self.held: dict[ConnectionId, Connection] = {}
         """Connections whose replies and events may not be sent at present (`Connection.is_covered`)."""
         self.held_bytes = 0
         """Bytes that were held since `Intake` last checked the limit."""
-        self._closing: list[ConnectionId] = []
+        self._closing: deque[tuple[Connection, bool]] = deque()
+        """Connections to close, and whether their replies were held: those are never sent."""
         self.waiting: deque[Connection] = deque()
         """Connections with requests that can be served as soon as a turn has time (`coord.replica.frontend.intake`)."""
         self._reading: dict[ConnectionId, bool] = {}
@@ -131,8 +132,8 @@ class Connections:
     def close(self, connection: Connection) -> None:
         """Send the remaining replies, then close the connection. Nothing more is read from it."""
         if connection.phase is not Phase.CLOSING:
+            self._closing.append((connection, connection.id in self.held))
             self.forget(connection.id)
-            self._closing.append(connection.id)
 
     def close_at_limit(self, connection: Connection, limit: str) -> None:
         """Close a connection because of a limit, whose name and value are logged."""
@@ -406,8 +407,8 @@ class Connections:
 
     @property
     def has_more(self) -> bool:
-        """Whether replies, or watches to remove, are left for the next turn after `take_replies`."""
-        return bool(self._speaking or self._watches.dropped)
+        """Whether replies, connections to close, or watches to remove, are left after `take_replies`."""
+        return bool(self._speaking or self._closing or self._watches.dropped)
 
     def take_replies(self) -> Replies:
         """Return one chunk for each connection that may receive data now. The others are held (see `is_covered`).
@@ -422,7 +423,8 @@ class Connections:
             return _NO_REPLIES
         speaking, self._speaking = self._speaking, []
         if len(speaking) > MAX_CHUNKS:
-            speaking, self._speaking = speaking[:MAX_CHUNKS], speaking[MAX_CHUNKS:]
+            speaking, self._speaking = speaking[:MAX_CHUNKS], speaking
+            del self._speaking[:MAX_CHUNKS]
         chunks: list[tuple[ConnectionId, bytes]] = []
         full: list[ConnectionId] = []
         for connection in speaking:
@@ -436,10 +438,12 @@ class Connections:
             else:
                 self._hold(connection)
         replies = Replies(chunks, [], full)
-        if self._closing:
-            waiting = {connection.id for connection in self._speaking}  # those receive their last replies first
-            replies.closing = [closing for closing in self._closing if closing not in waiting]
-            self._closing = [closing for closing in self._closing if closing in waiting]
+        while self._closing and len(replies.closing) < MAX_CHUNKS:
+            connection, was_held = self._closing[0]
+            if connection.is_speaking and not was_held:
+                break  # it receives its last replies first
+            self._closing.popleft()
+            replies.closing.append(connection.id)
         if self._reading:
             replies.reading, self._reading = self._reading, {}
         return replies

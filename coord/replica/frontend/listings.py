@@ -78,10 +78,9 @@ class Listing:
             return True
         self.state = None
         self._encoded = b""
-        children = znode.children or {}
-        if self._paths is None or self._paths[0] != state:
-            self._paths = state, list(children)
-        paths = self._paths[1]
+        if self._paths is None:  # not after each change: a copy in each step would take quadratic time
+            self._paths = state, list(znode.children or ())
+        copied, paths = self._paths
         chunks: list[_Chunk] = []
         position = encoded = 0
         for number, chunk in enumerate(self.chunks):
@@ -115,8 +114,8 @@ class Listing:
         self.chunks = chunks
         if position < len(paths):
             return False
-        self.state, self._paths = state, None
-        return True
+        self.state, self._paths = copied, None
+        return copied == state
 
 
 class Listings:

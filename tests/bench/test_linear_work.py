@@ -1,0 +1,175 @@
+"""Work grows at most linearly with sessions, connections and znodes. These tests count it, and read no clock."""
+
+import gc
+import inspect
+import re
+import socket
+import sys
+import weakref
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from itertools import count
+from random import Random
+from typing import Any, NamedTuple
+
+import pytest
+
+from coord.replica.frontend import connections
+from coord.replica.frontend.listings import MAX_ENCODED, Listings
+from coord.replica.inputs import ConnectionId
+from coord.server.admission import Admission
+from coord.server.hub import SocketHub
+from coord.server.settings import Limits
+from coord.server.sockets import ClientSocket
+from coord.tree import commands, leases
+from coord.tree.snapshots import freeze
+from coord.tree.watches import Watches
+from tests.replica.test_listings import children_of, listed, parent
+from tests.replica.world import World
+from tests.server.stage import NoWords
+from tests.tree.world import World as TreeWorld
+
+
+def lines_of(work: Callable[[], None]) -> int:
+    """Return the number of lines and calls that `work` executes."""
+    lines = count()
+
+    def trace(*_: object) -> Any:
+        next(lines)
+        return trace
+
+    before = sys.gettrace()
+    sys.settrace(trace)
+    try:
+        work()
+    finally:
+        sys.settrace(before)
+    return next(lines)
+
+
+def test_sessions_expire_one_after_another_with_linear_work() -> None:
+    def work(sessions: int) -> int:
+        world = TreeWorld()
+        world.apply(*(commands.create_session(10_000 + number, "10.0.0.1") for number in range(sessions)))
+        world.clock_ms += 10_000 + leases.MAX_GRACE_MS
+
+        def expire() -> None:
+            for left in reversed(range(sessions)):
+                world.clock_ms += 1
+                list(world.steps())
+                assert len(world.machine.leases.table) == left
+
+        return lines_of(expire)
+
+    assert work(500) < 11 * work(50)
+
+
+def test_heap_of_deadlines_is_bounded_and_ends_sessions_on_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(leases, "MAX_LOOKED_AT", 3)
+    monkeypatch.setattr(leases, "SPARE_DEADLINES", 0)
+    world, random = TreeWorld(), Random(1)
+    table = world.machine.leases.table
+    for _ in range(500):
+        one = random.choice(list(table.values())) if table else table[world.session().session]
+        ttl_ms = random.choice([1000, 2000, 10**9])
+        keep, close = commands.keep_alive([(one.id, one.epoch)]), commands.close_session(one.id, one.epoch)
+        world.apply(random.choice([keep, close, close, commands.attach_session(one.id, ttl_ms, "10.0.0.1")]))
+        world.session(ttl_ms)
+        before = sorted((lease.deadline_ms, lease.id) for lease in table.values())
+
+        world.pass_time(random.randrange(1, 400))
+
+        assert [end.lease.id for end in world.machine.ended] == [id_ for at, id_ in before if at < world.clock_ms]
+        assert len(world.machine.leases._deadlines) <= 2 * len(before)
+
+
+def test_turn_closes_a_limited_number_of_connections(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(connections, "MAX_CHUNKS", 10)
+    world = World()
+    clients = [world.client() for _ in range(35)]
+    world.settle()
+    for connection in list(world.leader.connections.table.values()):
+        world.leader.connections.close(connection)
+
+    for closed in 10, 20, 30, 35:
+        assert world.leader.next_deadline() <= world.now
+        world.take_turns(1)
+        assert sum(client.is_closed for client in clients) == closed
+
+
+def test_listing_copies_children_twice_while_they_change() -> None:
+    copies = count()
+
+    class Children(dict[str, None]):
+        def __iter__(self) -> Iterator[str]:
+            next(copies)
+            return super().__iter__()
+
+    children = Children(children_of("/a", [str(number) for number in range(5 * MAX_ENCODED)]))
+    listings = Listings()
+    listing = listings.of("/a")
+
+    for step in range(10):
+        children[f"/a/new{step}"] = None
+        if listings.update(listing, parent(children, step), step):
+            break
+
+    assert next(copies) == 2
+    assert listed(listing) == [path[3:] for path in children]
+
+
+def test_connection_at_the_limit_does_not_scan_all_addresses(monkeypatch: pytest.MonkeyPatch) -> None:
+    class Silent(NamedTuple):
+        number: int
+        address: str
+
+    monkeypatch.setattr("coord.server.admission.len", lambda items: items.__len__(), raising=False)  # as a line
+
+    def work(addresses: int) -> int:
+        dropped: list[Any] = []
+        admission = Admission(Limits(max_connections=addresses), dropped.append)
+        clients: list[Any] = [Silent(*one) for one in enumerate(map(str, [*range(addresses), 5, 7, 7]))]
+        for client in clients:
+            admission.entered(client)
+
+        def make_room() -> None:
+            for _ in range(3):
+                assert not admission.make_room("new")
+                admission.left(dropped[-1])
+
+        lines = lines_of(make_room)
+        assert dropped == [clients[7], clients[5], clients[-2]]
+        return lines
+
+    assert work(1000) == work(10)
+
+
+def test_collector_does_not_scan_the_copy_of_the_tree() -> None:
+    world = TreeWorld()
+    world.session().create("/a")
+
+    frozen = freeze(world.machine)
+
+    assert frozen.is_whole
+    assert not [one for one in gc.get_referrers(world.znode("/a")) if isinstance(one, list)]
+
+
+def test_closed_connection_is_freed_without_the_collector() -> None:
+    with closing(SocketHub(Limits(), NoWords())) as hub:  # type: ignore[arg-type]
+        client = ClientSocket(socket.socket(), ConnectionId(1), "10.0.0.1", hub, 1)
+        output = weakref.ref(client.output)
+
+        client.close()
+        del client
+
+        assert output() is None
+
+
+@pytest.mark.parametrize("owner", [SocketHub, Admission, connections.Connections, Watches])
+def test_queue_of_connections_is_no_plain_dictionary(owner: type) -> None:
+    """`next(iter(...))` of a plain dictionary scans all items that were deleted at its front. That work is in C, and
+    cannot be counted."""
+    source = inspect.getsource(owner)
+
+    for name in re.findall(r"next\(iter\(self\.(\w+)", source):
+        assert re.search(rf"self\.{name}: .*OrderedDict", source), name
