@@ -20,14 +20,18 @@ KINDS: Final = {"writes": "#c2410c", "reads": "#1d4ed8"}
 def plot(rows: Mapping[tuple[str, str], Sequence[Result]]) -> str:
     """Return the picture. `rows`: results by choice and place, one for each delay."""
     height = TOP + LINE * len(rows) + 20
+    delays = [result.delay for result in next(iter(rows.values()))]
+    return document(WIDTH, height, [*_legend(delays), *_scale(height), *_lines(rows)])
+
+
+def document(width: int, height: int, elements: Sequence[str]) -> str:
+    """Return an SVG file with these elements on a white background."""
     return "\n".join(
         [
-            f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {height}" font-family="sans-serif" '
+            f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {height}" font-family="sans-serif" '
             'font-size="13">',
-            f'<rect width="{WIDTH}" height="{height}" fill="white"/>',
-            *_legend([result.delay for result in next(iter(rows.values()))]),
-            *_scale(height),
-            *_lines(rows),
+            f'<rect width="{width}" height="{height}" fill="white"/>',
+            *elements,
             "</svg>\n",
         ]
     )
@@ -38,7 +42,7 @@ def _x(seconds: float) -> float:
     return LEFT + min(share, 1.0) * (RIGHT - LEFT)
 
 
-def _text(x: float, y: float, text: str, colour: str = "black", anchor: str = "start") -> str:
+def label(x: float, y: float, text: str, colour: str = "black", anchor: str = "start") -> str:
     return f'<text x="{x:.0f}" y="{y + 4:.0f}" fill="{colour}" text-anchor="{anchor}">{escape(text)}</text>'
 
 
@@ -48,12 +52,12 @@ def _dot(x: float, y: float, colour: str, delay: float) -> str:
 
 
 def _legend(delays: Sequence[float]) -> Iterator[str]:
-    yield _text(10, 18, "Median latency")
+    yield label(10, 18, "Median latency")
     x = LEFT
     for delay in delays:
         for kind, colour in KINDS.items():
             yield _dot(x, 18, colour, delay)
-            yield _text(x + 10, 18, f"{kind}, {delay * 1000:.0f} ms link delay" if delay else kind)
+            yield label(x + 10, 18, f"{kind}, {delay * 1000:.0f} ms link delay" if delay else kind)
             x += 190 if delay else 70
 
 
@@ -62,7 +66,7 @@ def _scale(height: int) -> Iterator[str]:
         seconds = SHORTEST * 10**decade
         x = _x(seconds)
         yield f'<line x1="{x:.0f}" x2="{x:.0f}" y1="{TOP - 14}" y2="{height - 12}" stroke="#ddd"/>'
-        yield _text(x, TOP - 24, f"{seconds * 1000:g} ms", "#555", "middle")
+        yield label(x, TOP - 24, f"{seconds * 1000:g} ms", "#555", "middle")
 
 
 def _lines(rows: Mapping[tuple[str, str], Sequence[Result]]) -> Iterator[str]:
@@ -72,8 +76,8 @@ def _lines(rows: Mapping[tuple[str, str], Sequence[Result]]) -> Iterator[str]:
         if choice != named:
             named = choice
             yield f'<line x1="10" x2="{WIDTH - 10}" y1="{y - LINE // 2}" y2="{y - LINE // 2}" stroke="#ddd"/>'
-            yield _text(10, y, choice)
-        yield _text(LEFT - 15, y, place, "#555", "end")
+            yield label(10, y, choice)
+        yield label(LEFT - 15, y, place, "#555", "end")
         failed = []
         for kind, colour in KINDS.items():
             medians = [(result.delay, getattr(result, kind).median) for result in results]
@@ -81,4 +85,4 @@ def _lines(rows: Mapping[tuple[str, str], Sequence[Result]]) -> Iterator[str]:
             if any(median is None for _, median in medians):
                 failed.append(kind)
         if failed:
-            yield _text(RIGHT + 20, y, f"{' and '.join(failed)} fail", "#b91c1c")
+            yield label(RIGHT + 20, y, f"{' and '.join(failed)} fail", "#b91c1c")

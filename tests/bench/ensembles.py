@@ -73,7 +73,9 @@ class Kind(Protocol):
 class Ensemble:
     """A group of servers, not yet started. A single server is a cluster of one."""
 
-    def __init__(self, kind: Kind, size: int = SIZE) -> None:
+    def __init__(self, kind: Kind, size: int = SIZE, patience: float = START_PATIENCE) -> None:
+        """`patience`: seconds from the start of a server to its first write."""
+        self._patience = patience
         self.kind = kind
         self._size = size
         self._processes: dict[int, subprocess.Popen[bytes]] = {}
@@ -172,12 +174,12 @@ class Ensemble:
         return [resident_of(pid) for pid in self.pids]
 
     def _await_write(self, addresses: Sequence[Address]) -> None:
-        deadline = time.monotonic() + START_PATIENCE
+        deadline = time.monotonic() + self._patience
         while not self.kind.write_once(addresses):
             self._check_alive()
             if time.monotonic() > deadline:
                 raise LoadError(
-                    f"{self.kind.name} accepts no write {START_PATIENCE:.0f} s after its start: {self._log_tail(0)}"
+                    f"{self.kind.name} accepts no write {self._patience:.0f} s after its start: {self._log_tail(0)}"
                 )
             time.sleep(PROBE_PAUSE)
 

@@ -1,0 +1,51 @@
+"""Data directories with a large tree. They are written directly, which is many times faster than requests."""
+
+import time
+from typing import Final
+
+from coord.backup.bootstrap import PIECE_BYTES, PIECE_ZNODES, NewMember, machine_without_clients
+from coord.local.ports import LOOPBACK
+from coord.raft.types import BEGINNING, MemberId
+from coord.replica.frontend.passwords import SECRET_BYTES
+from coord.storage.files import RealFiles
+from coord.storage.founding import found_directory
+from coord.storage.identity import Identity
+from coord.storage.records import CHAIN_BYTES
+from coord.tree.acl import OPEN
+from coord.tree.members import ClusterIdentity
+from coord.tree.rebirth import begin_anew
+from coord.tree.snapshots import freeze
+from coord.tree.tree import Tree
+from coord.tree.znode import Znode
+from coord_protocol.paths import parent_of
+from tests.bench.ensembles import Layout
+from tests.bench.snapshot_servers import ROOT, SIBLINGS, VALUE, data_of, path_of
+
+_NO_CHAIN: Final = bytes(CHAIN_BYTES)
+
+
+def write_directories(layout: Layout, znodes: int) -> None:
+    """Give each member a snapshot with the tree that `snapshot_servers.plant` creates."""
+    now_ms = int(time.time() * 1000)
+    machine = machine_without_clients()
+    machine.cluster = ClusterIdentity(1, bytes(SECRET_BYTES))
+    _fill(machine.tree, znodes, now_ms)
+    members = {MemberId(member): f"{LOOPBACK}:{port}" for member, port in enumerate(layout.peer_ports, 1)}
+    configuration = NewMember(MemberId(1), members, now_ms, 1).configuration
+    reborn = begin_anew(machine, BEGINNING, _NO_CHAIN, configuration, now_ms, is_final=True)
+    frozen = freeze(machine)
+    pieces = list(iter(lambda: frozen.next_piece(PIECE_ZNODES, PIECE_BYTES), None))
+    for member in members:
+        identity = Identity(member, reborn.cluster.id, incarnation=0, directory=member)
+        found_directory(RealFiles(str(data_of(layout, member - 1))), identity, reborn.log_id, reborn.chain, pieces)
+
+
+def _fill(tree: Tree, znodes: int, now_ms: int) -> None:
+    zxid = znodes  # all znodes share one value here; a server that loads them has an object for each
+    znode = Znode(VALUE, OPEN, zxid, zxid, zxid, now_ms, now_ms, 0, 0, 0, 0, 0, None, 0)
+    tree.add(ROOT, znode, "/", tree.znodes["/"], zxid)
+    for first in range(0, znodes, SIBLINGS):
+        parent = parent_of(path_of(first))
+        tree.add(parent, znode, ROOT, tree.znodes[ROOT], zxid)
+        for number in range(first, min(first + SIBLINGS, znodes)):
+            tree.add(path_of(number), znode, parent, tree.znodes[parent], zxid)

@@ -1,0 +1,64 @@
+"""The command that measures growth: its check, its table, and its rounds at small sizes."""
+
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner, Result
+
+from tests.bench.growth.__main__ import RESULTS, main
+from tests.bench.growth.figures import AXES, FIGURES, add, read, superlinear, table
+from tests.bench.growth.plot import plot
+from tests.test_house import ROOT
+
+
+def run(data: Path, *arguments: str) -> Result:
+    return CliRunner().invoke(main, [f"--data={data}", *arguments], catch_exceptions=False)
+
+
+@pytest.mark.parametrize("axis", AXES)
+@pytest.mark.parametrize(("exponent", "exit_code"), [(1, 0), (2, 1)])
+def test_command_fails_for_quadratic_growth(tmp_path: Path, axis: str, exponent: int, exit_code: int) -> None:
+    data = tmp_path / "data.json"
+    for size in AXES[axis]:
+        cost = 1e7 * (size / AXES[axis][0]) ** exponent
+        others = {"writes": 1e14 / cost, "reads": 1e14 / cost, "each": cost / size}
+        add(data, axis, size, {figure.key: cost for figure in FIGURES} | others)
+
+    result = run(data, "--rounds=0")
+
+    assert result.exit_code == exit_code
+    assert result.output.count(f"(**{exponent}.00**)") == len(FIGURES)
+    assert sum(f"{figure.title}: " in result.output for figure in FIGURES) == exit_code * len(FIGURES)
+
+
+def test_table_shows_the_median_of_the_newest_rounds(tmp_path: Path) -> None:
+    for seconds in 90, 90, 10, 50, 20:
+        add(tmp_path / "data.json", "members", 3, {"restart": seconds})
+
+    assert "| restart, s | 20 |" in run(tmp_path / "data.json", "--rounds=0").output
+
+
+def test_documentation_shows_the_recorded_results() -> None:
+    results = read(RESULTS)
+
+    assert {axis: tuple(sorted(points)) for axis, points in results.items()} == AXES
+    assert list(superlinear(results)) == []
+    assert "\n".join(table(results)) in (ROOT / "coord/PERFORMANCE.md").read_text()
+    assert plot(results) == RESULTS.with_suffix(".svg").read_text()
+
+
+@pytest.mark.parametrize(
+    ("axis", "size", "missing"),
+    [
+        ("watches", 30, {"expiry"}),
+        pytest.param("clients", 300, set(), marks=pytest.mark.slow),
+        pytest.param("znodes", 2500, {"expiry", "reconnect"}, marks=pytest.mark.slow),
+        pytest.param("members", 5, {"expiry", "reconnect", "each"}, marks=pytest.mark.slow),
+    ],
+)
+def test_round_measures_all_figures(tmp_path: Path, axis: str, size: int, missing: set[str]) -> None:
+    result = run(tmp_path / "data.json", "--rounds=1", "--duration=0.1", f"{axis}={size}")
+
+    assert result.exit_code == 0, result.output
+    (figures,) = read(tmp_path / "data.json")[axis][size]
+    assert figures.keys() == {figure.key for figure in FIGURES} - missing
