@@ -6,13 +6,15 @@ The simulator runs the production code, injects faults and checks invariants aft
     run  shrink                   executes a run: faults, healing, silence, verdict; reduces a failing run
     clock  trace                  virtual time; a digest of everything that happened
     links  streams  disk          network between members, connections of clients, disks
-    process  writer               the production driver on a virtual hub and a virtual disk
+    process  turns  writer        the production driver on a virtual hub and a virtual disk
+    readers  reader_checks        reader processes on a virtual link, and their own invariants
     server  cluster  faults       machines that run the processes, and the faults that are injected
     scheduler  threads            trio tasks and threads in virtual time, in a reproducible order
     hosts                         machines that run the client library on the simulated network
     simulated                     `coord.simulated()`: all of this for the tests of users
     session  world                the library's session with checks; state that all clients share
     workloads  registers          clients that test the servers with single requests
+    delegated                     clients whose requests a reader passes to its member
     programs  tally               clients that use recipes, caches, threads and merged data
     invariants  leaseclock        invariants that are checked after every turn
     quorums  merges               checks of each decision of a leader, and of each merge

@@ -21,6 +21,7 @@ from coord.sim.faults import (
     BreakClient,
     BreakLink,
     ChangeRate,
+    CrashReader,
     CutClient,
     DamageSnapshot,
     FailSync,
@@ -29,11 +30,14 @@ from coord.sim.faults import (
     FillDisk,
     FlipByte,
     Freeze,
+    HangReader,
     Isolate,
     Kill,
     KillAll,
+    LagReader,
     LoseWrites,
     PauseClient,
+    ReaderFault,
     Retire,
     SetWall,
     SlowDisk,
@@ -159,6 +163,7 @@ class SimulatedCluster:
             prune_interval=10 * profile.heartbeat,
             compare_interval=40 * profile.heartbeat,
             tick=profile.tick,
+            audit=profile.audit,
             max_hold=0.0 if profile.seed % 5 < 2 else 0.010,  # without it, more entry batches are in flight
             max_outstanding_bytes=profile.outstanding_bytes,
             handshake_deadline=profile.handshake_deadline,
@@ -386,7 +391,8 @@ class SimulatedCluster:
             return
         self.trace.tell(self.timeline.now, f"fault: {fault}")
         self.trace.mark(type(fault).__name__)
-        self.disturbed(getattr(fault, "lasts", 0.0))
+        if not isinstance(fault, CrashReader):  # it excuses no lost session
+            self.disturbed(getattr(fault, "lasts", 0.0))
         match fault:
             case Kill():
                 self._kill(fault)
@@ -442,6 +448,8 @@ class SimulatedCluster:
             case PauseClient():
                 self.hosts[fault.client].pause()
                 self.timeline.after(fault.lasts, self.hosts[fault.client].resume)
+            case CrashReader() | HangReader() | LagReader():
+                self._strike_reader(fault)
             case Wipe():
                 self._lose_disk(fault)
             case PutBack():
@@ -456,6 +464,10 @@ class SimulatedCluster:
                 self.operator.take(fault, self.timeline.now)
             case _:
                 assert_never(fault)
+
+    def _strike_reader(self, fault: ReaderFault) -> None:
+        if readers := self._server(fault.member).readers:
+            max(readers, key=lambda reader: len(reader.wires)).strike(fault)
 
     def _kill(self, fault: Kill) -> None:
         server = self._server(fault.member)

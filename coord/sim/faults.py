@@ -20,6 +20,9 @@ TURN_POINTS = (
 )  # fmt: skip
 """Points of a turn at which a process can be killed. Points at which the disk can lose most are listed more often."""
 
+READER_POINTS = ("wake", "send", "send half", "reply", "reply half")
+"""Points of a turn at which a reader can be killed."""
+
 
 @dataclass(frozen=True, slots=True)
 class Kill:
@@ -222,8 +225,41 @@ class PauseClient:
     lasts: float
 
 
+@dataclass(frozen=True, slots=True)
+class CrashReader:
+    """Kill a reader process. Like the other faults of readers, it hits the member's reader with the most clients."""
+
+    at: float
+    member: int
+    point: str
+    """One of `READER_POINTS`. The reader is killed when a turn reaches it."""
+
+
+@dataclass(frozen=True, slots=True)
+class HangReader:
+    """Stop a reader process, as with SIGSTOP."""
+
+    at: float
+    member: int
+    lasts: float
+    is_final: bool
+    """The reader never continues, not even after healing. Its member must replace it within `lasts`."""
+
+
+@dataclass(frozen=True, slots=True)
+class LagReader:
+    """Delay the link between a member and its reader by `seconds` in each direction."""
+
+    at: float
+    member: int
+    lasts: float
+    seconds: float
+
+
+ReaderFault: TypeAlias = CrashReader | HangReader | LagReader
+
 Fault: TypeAlias = (
     Kill | KillAll | Retire | Freeze | Isolate | Split | BreakLink | FlipByte | FalseAlarm | SlowDisk | FailSync |
     FillDisk | LoseWrites | DamageSnapshot | Upgrade | ChangeRate | SetWall | CutClient | BreakClient | PauseClient |
-    Move
+    Move | ReaderFault
 )  # fmt: skip

@@ -2,7 +2,7 @@
 
 Those of Raft are in `coord.raft.invariants`. The others are here:
 
-- States at the same index have the same digest.
+- States at the same index have the same digest, in members and readers (see also `reader_checks`).
 - Every ephemeral znode has a living owner.
 - A session accepts commands only from its newest connection.
 - No lease ends while its holder believes that it has it.
@@ -22,7 +22,7 @@ from coord.raft.configuration import Configuration
 from coord.raft.invariants import InvariantChecker
 from coord.raft.messages import Message, ReadIndex, ReadIndexReply
 from coord.raft.types import BEGINNING, EntryBatch, HardState, Index, Integrity, LogId, MemberId
-from coord.replica.inputs import Contributions, PeerMessage, ReplicaReady, Replies
+from coord.replica.inputs import ConnectionId, Contributions, PeerMessage, ReplicaReady, Replies
 from coord.replica.replica import Replica
 from coord.replica.snapshots.disk_work import (
     BeginSnapshot,
@@ -40,8 +40,11 @@ from coord.sim.growth import surplus
 from coord.sim.leaseclock import LeaseClock
 from coord.sim.merges import Merges
 from coord.sim.quorums import Quorums
+from coord.sim.reader_checks import Barrier
+from coord.sim.readers import with_pauses
 from coord.sim.server import Server
 from coord.sim.swarm import Profile
+from coord.sim.turns import TurnLoop
 from coord.sim.verdict import Violation
 from coord.storage.store import Store
 from coord.tree.levels import MERGES
@@ -99,6 +102,7 @@ class Invariants:
         self._levels: dict[MemberId, int] = {}
         """Highest feature level that each member's last started release supports."""
 
+        self._barriers: dict[MemberId, Barrier] = {}
         self._read_batches: dict[MemberId, int] = {}
         self._digests: dict[Index, bytes] = {}
         self.living: dict[int, float] = {}
@@ -174,6 +178,8 @@ class Invariants:
         self._rafts[server.member] = raft
         self._configurations[server.member] = raft.configuration, raft.configuration
         self._merges.observe(replica)
+        if server.world.machinery.readers:
+            self._barriers[server.member] = Barrier(server.member)
         steps, adopt, take_ready = machine.steps, machine.adopt, replica.take_ready
 
         def observed_take_ready() -> ReplicaReady:
@@ -192,18 +198,10 @@ class Invariants:
         def observed_steps(batch: EntryBatch, origin: Origin, on_outcome: OnOutcome) -> Iterator[None]:
             self.consensus.took(raft, [batch])
             level = machine.levels.in_force
-            yield from steps(batch, origin, on_outcome)
+            yield from steps(batch, origin, with_pauses(server, machine, on_outcome))
             if machine.levels.in_force != level:
                 self._on_level(server.member, machine.levels.in_force)
-            if batch.last > self.frontier:
-                self.frontier = batch.last
-                self._on_new_state(machine)
-                _check_departed(machine)
-                if batch.is_configuration:
-                    present = machine.members.membership.configuration.members
-                    self._relics = {member: disk for member, disk in self._relics.items() if member in present}
-            if batch.first % DIGEST_EVERY == 0:
-                self.check_digest(server.member, machine)
+            self._on_applied(server.member, machine, batch)
 
         def observed_adopt(state: ReplicatedState) -> None:
             self.consensus.installed(raft, raft.snapshot)
@@ -214,6 +212,21 @@ class Invariants:
         machine.steps = observed_steps  # type: ignore[method-assign]
         machine.adopt = observed_adopt  # type: ignore[method-assign]
         if machine.applied_index:
+            self.check_digest(server.member, machine)
+
+    def on_reader(self, server: Server, original: Machine, machine: Machine) -> None:
+        """Check a new reader's copy of the state, now and after its entry batches."""
+        steps = machine.steps
+
+        def observed_steps(batch: EntryBatch, origin: Origin, on_outcome: OnOutcome) -> Iterator[None]:
+            if batch != self.consensus.committed_at(batch.last):
+                raise Violation("a reader applies the committed log", f"a reader of member {server.member}: {batch}")
+            yield from steps(batch, origin, with_pauses(server, machine, on_outcome))
+            self._on_applied(server.member, machine, batch)
+
+        machine.steps = observed_steps  # type: ignore[method-assign]
+        if machine.applied_index:
+            self.check_digest(server.member, original)
             self.check_digest(server.member, machine)
 
     def may_lose_snapshot(self, member: MemberId, newest: Index) -> bool:
@@ -300,17 +313,33 @@ class Invariants:
         if not self._rafts[member].config.lease_reads:
             self._quorums.check_read(member, message.term, asker, message.read_batch, self._configurations[member])
 
-    def on_replies(self, server: Server, replies: Replies) -> None:
+    def on_requests(self, process: TurnLoop, connection: ConnectionId, data: bytes) -> None:
+        if process.member in self._barriers:
+            self._barriers[process.member].on_requests(connection, data)
+
+    def on_replies(self, process: TurnLoop, replies: Replies) -> None:
         """Record that the server has sent data to these sessions. Clients treat that as a sign that their session is
         alive."""
-        assert server.process is not None, "it is just speaking"
-        connections = server.process.replica.connections.table
-        for connection, _ in replies.chunks:
-            speaker = connections.get(connection)
-            if speaker is not None and speaker.session:
+        for connection, data in replies.chunks:
+            speaker = process.connections.table.get(connection)
+            if speaker is not None and speaker.session and data:  # the chunks of a proxy are empty
                 self._book.told_at[speaker.session] = self._timeline.now
+            if process.member in self._barriers:
+                self._barriers[process.member].on_replies(connection, data)
 
     # -- the state
+
+    def _on_applied(self, member: MemberId, machine: Machine, batch: EntryBatch) -> None:
+        """Check the state of a member or of its reader, which may be the first to finish a batch."""
+        if batch.last > self.frontier:
+            self.frontier = batch.last
+            self._on_new_state(machine)
+            _check_departed(machine)
+            if batch.is_configuration:
+                present = machine.members.membership.configuration.members
+                self._relics = {member: disk for member, disk in self._relics.items() if member in present}
+        if batch.first % DIGEST_EVERY == 0:
+            self.check_digest(member, machine)
 
     def _on_new_state(self, machine: Machine) -> None:
         """Record the newest state that any member has reached."""

@@ -60,9 +60,9 @@ READS: dict[int, type[GetDataRequest | ExistsRequest | GetChildrenRequest]] = {
     OpCode.EXISTS: ExistsRequest,
     OpCode.GET_CHILDREN2: GetChildrenRequest,
 }
-APART = ("/zookeeper", "/f/")
+APART = ("/zookeeper", "/f/", "/t")
 """Prefixes of paths that the replay ignores. Those of the chain have an order of their own, which `coord.sim.history`
-checks."""
+checks. The merged counter has none."""
 
 PERMANENT = (CreateMode.PERSISTENT, CreateMode.PERSISTENT_SEQUENTIAL)
 SUFFIX_DIGITS = 10

@@ -22,6 +22,7 @@ import trio
 from coord.raft.types import Integrity, MemberId
 from coord.sim.clock import Timeline
 from coord.sim.cluster import SimulatedCluster
+from coord.sim.delegated import delegated
 from coord.sim.exclusivity import Exclusivity, LeaseBook
 from coord.sim.faults import Fault
 from coord.sim.hosts import Host
@@ -30,6 +31,8 @@ from coord.sim.moves import Move
 from coord.sim.new_cluster import LIVES_ON, Beginning, Rebirth, faults_of_a_second_life
 from coord.sim.programs import following, once, rights
 from coord.sim.programs.program import Program
+from coord.sim.reader_checks import REPLACED_WITHIN, leftovers_of
+from coord.sim.readers import ReaderProcess
 from coord.sim.registers import register
 from coord.sim.replay import Replay
 from coord.sim.scheduler import Scheduler, virtual_time
@@ -45,7 +48,9 @@ from coord.tree.levels import LEVEL
 
 Workload = Callable[[CheckedSession, World], Awaitable[None]]
 
-WORKLOADS: dict[str, Workload] = {one.__name__: one for one in (register, queue, pair, watch, probe, ephemeral)}
+WORKLOADS: dict[str, Workload] = {
+    one.__name__: one for one in (register, queue, pair, watch, probe, ephemeral, delegated)
+}
 
 PROGRAMS: dict[str, Callable[[Program], Awaitable[None]]] = {
     one.__name__: one
@@ -244,12 +249,18 @@ class Simulation:
 
     async def _heal(self) -> None:
         self.cluster.heal()
+        replaced_at = self.timeline.now + REPLACED_WITHIN / self.profile.rates[0]
         await self._wait(
             LEADER_WITHIN * self.profile.election_timeout,
             lambda: self.cluster.leader() is not None,
             lambda: "no leader",
         )
         self.world.is_stopping = True
+        await self._wait(
+            replaced_at - self.timeline.now,
+            lambda: not any(reader.is_frozen for reader in self._readers()),
+            lambda: "a reader that hangs is not replaced",
+        )
         await self._finish()
         await self._wait(
             CHANGED_WITHIN,
@@ -300,6 +311,9 @@ class Simulation:
         if remains and not self.beginning.disks and not self.parents_may_stay:
             raise Violation("recipes leave nothing behind", str(remains))
         await self._wait(SETTLE_WITHIN, self._is_merged, lambda: "contributions are not merged")
+        await self._wait(SETTLE_WITHIN, lambda: not self._reader_leftovers(), self._reader_leftovers)
+        for reader in self._readers():
+            self.invariants.check_digest(reader.member, reader.core.machine)
         for server in self.cluster.present():
             assert server.process is not None
             # The marks include the losses of the old cluster. The faults of a new one lose no data.
@@ -311,6 +325,12 @@ class Simulation:
         await self._wait(
             SETTLE_WITHIN, lambda: not self._former(), lambda: f"members {self._former()} were removed, and serve"
         )
+
+    def _readers(self) -> list[ReaderProcess]:
+        return [reader for server in self.cluster.present() for reader in server.readers]
+
+    def _reader_leftovers(self) -> str:
+        return "; ".join(found for server in self.cluster.present() for found in leftovers_of(server))
 
     def _surplus(self) -> str:
         return "; ".join(filter(None, (self.invariants.surplus(one, self.profile) for one in self.cluster.present())))
@@ -328,6 +348,8 @@ class Simulation:
         )
 
     def _has_nothing_to_pass_on(self) -> bool:
+        if any(reader.core.command_queue.slots for reader in self._readers()):
+            return False
         processes = [server.process for server in self.cluster.present()]
         return all(process is not None and not process.replica.command_queue.slots for process in processes)
 

@@ -12,6 +12,7 @@ from coord.sim.disk import DiskImage, PowerLost, VirtualFiles
 from coord.sim.durability import Durable
 from coord.sim.links import SimulatedLinks
 from coord.sim.process import Process
+from coord.sim.readers import ReaderProcess
 from coord.sim.streams import Streams
 from coord.sim.trace import Trace
 from coord.storage.errors import DiskFailed
@@ -27,7 +28,7 @@ PREVIOUS_LEVEL = LEVEL - 1
 
 @dataclass(frozen=True, slots=True)
 class Machinery:
-    """Speed of the hardware. Times are in seconds."""
+    """Speed and size of the hardware. Times are in seconds."""
 
     turn: float = 0.0002
     """Half of the maximum time that a turn keeps the process busy."""
@@ -39,6 +40,12 @@ class Machinery:
     """The disk answers before `submit` returns, as in production on a fast disk."""
 
     segment_bytes: int = 65536
+
+    readers: int = 0
+    """Number of reader processes of each server."""
+
+    reader_delay: float = 0.0
+    """Average delay between a member and its reader."""
 
 
 Backup: TypeAlias = tuple[DiskImage, Durable]
@@ -94,6 +101,12 @@ class Server:
 
         self._configure = configure
         world.observer.on_disk(self)
+
+    @property
+    def readers(self) -> list[ReaderProcess]:
+        """Reader processes that run or hang."""
+        started = self.process.readers.started if self.process and self.process.readers else []
+        return [reader for reader in started if not reader.is_over]
 
     def longest_lease(self) -> float:
         """Return the longest timeout of all sessions and leases that the server knows, in seconds."""
@@ -204,6 +217,8 @@ class Server:
             process.kill_at = None
             if process.is_frozen:
                 process.thaw()
+        for reader in self.readers:
+            reader.heal()
 
     def fill_disk(self) -> None:
         self.disk_is_full = True
@@ -220,7 +235,8 @@ class Server:
     def change_rate(self, rate: float) -> None:
         self.clock.change_rate(rate)
         if self.process is not None:
-            self.process.reschedule()
+            for process in (self.process, *self.readers):
+                process.reschedule()
 
     def stop(self) -> None:
         """Stop the process gracefully, after it has handed over leadership. Its log is marked as complete."""

@@ -65,6 +65,11 @@ class SessionChecker:
             for counter in self._counters(path):
                 counter.check(self.who, path, stat)
 
+    def on_counter(self, path: str, count: int) -> None:
+        """Check a read with a watch of a merged counter. Its value is the mark: its mzxid differs between servers."""
+        self._check_told(path, count)
+        self.data_watches[path] = count
+
     def on_children(self, path: str, stat: Stat, watch: bool) -> None:
         armed = self.child_watches.get(path)
         if armed is not None and armed != stat.pzxid:

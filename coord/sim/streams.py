@@ -84,12 +84,15 @@ class Streams:
 
     def hang_up(self, member: MemberId) -> None:
         """Disconnect a server that has stopped. Most of its clients receive a reset."""
-        listener = self._listeners.pop(member)
+        self.disconnect(self._listeners.pop(member))
+
+    def disconnect(self, listener: Listener, reset_chance: float = 0.8) -> None:
+        """Break the connections of a process that has ended."""
         for wire in list(self._wires.values()):
             if wire.listener is listener:
                 wire.listener = None
                 wire.is_broken = True
-                if self._chance.random() < 0.8:
+                if self._chance.random() < reset_chance:
                     self._timeline.after(self._chance.uniform(0.0005, 0.05), self._tell_client, wire)
 
     # Clients.

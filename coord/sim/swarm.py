@@ -11,10 +11,12 @@ from random import Random
 
 from coord.sim.faults import (
     LEADER,
+    READER_POINTS,
     TURN_POINTS,
     BreakClient,
     BreakLink,
     ChangeRate,
+    CrashReader,
     CutClient,
     DamageSnapshot,
     FailSync,
@@ -23,9 +25,11 @@ from coord.sim.faults import (
     FillDisk,
     FlipByte,
     Freeze,
+    HangReader,
     Isolate,
     Kill,
     KillAll,
+    LagReader,
     LoseWrites,
     PauseClient,
     Retire,
@@ -37,6 +41,7 @@ from coord.sim.faults import (
 from coord.sim.links import NetworkProfile
 from coord.sim.migration import draw_moves
 from coord.sim.moves import Move, Remove, Return
+from coord.sim.reader_checks import REPLACED_WITHIN
 from coord.sim.server import Machinery
 
 CALM_SHARE = 0.15
@@ -78,6 +83,12 @@ MIXED_UPGRADED = range(740, 770)
 """Parts of `MIXED` in which the cluster is lost, or is upgraded while clients try to set the policies."""
 
 MIXED_WORKLOADS = ("texts", "tally", "stale_reads") * 2 + ("register",) * 3
+
+READERS = range(22, 30)
+"""Remainders of the seeds, divided by 40, whose servers have reader processes. They cross all other kinds."""
+
+AUDIT_SHARE = 0.3
+"""Share of these seeds with an audit log, for which readers delegate all writes."""
 
 CREATED_WITHIN = 1.5
 """Seconds without faults in seeds with merged or chained subtrees, so that these are created before most of the
@@ -150,6 +161,9 @@ class Profile:
     early: tuple[int, ...] = ()
     """Members that run the previous release until they are upgraded; the others run this one."""
 
+    audit: bool = False
+    """Whether the servers create the records of an audit log."""
+
     @property
     def is_gentle(self) -> bool:
         """Whether machines and network are fast enough to serve the clients at all times, except during faults."""
@@ -207,6 +221,30 @@ def healthy_profile(seed: int, members: int) -> Profile:
 
 def draw(seed: int, duration: float, chance: Random) -> tuple[Profile, list[Fault]]:
     """Draw the parameters and faults of a run. The same seed and duration give the same run."""
+    profile, faults = _draw_without_readers(seed, duration, chance)
+    return _add_readers(profile, faults) if has_readers(seed) else (profile, faults)
+
+
+def has_readers(seed: int) -> bool:
+    return seed % 40 in READERS
+
+
+def _add_readers(profile: Profile, faults: list[Fault]) -> tuple[Profile, list[Fault]]:
+    chance = Random(f"readers {profile.seed}")  # a separate generator, so that the rest of the run is drawn as usual
+    readers, delay = chance.choice((1, 1, 2, 3)), chance.choice((0.0001, 0.001, 0.005))
+    profile = replace(
+        profile,
+        machinery=replace(profile.machinery, readers=readers, reader_delay=delay),
+        audit=chance.random() < AUDIT_SHARE,
+        workloads=(*profile.workloads, "delegated", "delegated"),
+    )
+    makers = [maker for maker in READER_MAKERS if chance.random() < 0.5]
+    for _ in range(round(len(makers) * profile.duration * chance.uniform(0.1, 0.6))):
+        faults.append(chance.choice(makers)(_Draw(chance, profile, chance.uniform(0.5, profile.duration))))
+    return profile, sorted(faults, key=lambda fault: fault.at)
+
+
+def _draw_without_readers(seed: int, duration: float, chance: Random) -> tuple[Profile, list[Fault]]:
     if seed % 1000 in MIXED:
         return _draw_mixed(seed, duration, chance)
     profile, faults = _draw(seed, seed % 4, duration, chance)
@@ -402,6 +440,12 @@ def _break_client(draw: _Draw) -> Fault:
     return BreakClient(draw.at, draw.client(), tells_client, tells_server)
 
 
+def _hang_reader(draw: _Draw) -> Fault:
+    is_final = draw.chance.random() < 0.25
+    lasts = REPLACED_WITHIN / draw.profile.rates[0] if is_final else draw.lasts()
+    return HangReader(draw.at, draw.any_member(), lasts, is_final)
+
+
 MAKERS: dict[str, Maker] = {
     "kill": _kill,
     "kill all": lambda draw: KillAll(draw.at, draw.lasts()),
@@ -427,6 +471,12 @@ MAKERS: dict[str, Maker] = {
     "pause client": lambda draw: PauseClient(draw.at, draw.client(), draw.lasts()),
 }
 """Functions that draw a fault, by kind. New kinds must be added at the end, so that old seeds do not change."""
+
+READER_MAKERS: tuple[Maker, ...] = (
+    lambda draw: CrashReader(draw.at, draw.any_member(), draw.chance.choice(READER_POINTS)),
+    _hang_reader,
+    lambda draw: LagReader(draw.at, draw.any_member(), draw.lasts(), 10 ** draw.chance.uniform(-2, 0)),
+)
 
 NEED_TWO = frozenset({"isolate", "split", "break link", "false alarm", "flip byte"})
 

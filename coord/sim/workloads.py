@@ -117,7 +117,7 @@ async def watch(client: CheckedSession, world: World) -> None:
         path = world.chance.choice(paths)
         dice = world.chance.random()
         if dice < 0.3:
-            await _set(client, path, f"{client.number}.{count}".encode())
+            await set_data(client, path, f"{client.number}.{count}".encode())
         elif dice < 0.35:
             await sync(client, world)
         elif dice < 0.4:
@@ -127,9 +127,9 @@ async def watch(client: CheckedSession, world: World) -> None:
         elif dice < 0.6:
             await exists(client, f"/w/child-{world.chance.randrange(8)}", watch=True)
         elif dice < 0.7:
-            await _watch_for_ever(client, path, AddWatchMode.PERSISTENT)
+            await watch_for_ever(client, path, AddWatchMode.PERSISTENT)
         elif dice < 0.73:
-            await _watch_for_ever(client, "/w", AddWatchMode.PERSISTENT_RECURSIVE)
+            await watch_for_ever(client, "/w", AddWatchMode.PERSISTENT_RECURSIVE)
         else:
             await read(client, world, path, watch=world.chance.random() < 0.7)
     for path in paths:
@@ -137,7 +137,7 @@ async def watch(client: CheckedSession, world: World) -> None:
         await read(client, world, path)
 
 
-def _set(client: CheckedSession, path: str, data: bytes) -> SimulatedRequest:
+def set_data(client: CheckedSession, path: str, data: bytes) -> SimulatedRequest:
     def on_answer(call: SimulatedRequest) -> None:
         if call.is_ok:
             client.checker.on_write(path, SetDataResponse.decode(call.answer).stat)
@@ -145,7 +145,7 @@ def _set(client: CheckedSession, path: str, data: bytes) -> SimulatedRequest:
     return client.send(OpCode.SET_DATA, SetDataRequest(path, data, -1), on_answer)
 
 
-def _watch_for_ever(client: CheckedSession, path: str, mode: AddWatchMode) -> SimulatedRequest:
+def watch_for_ever(client: CheckedSession, path: str, mode: AddWatchMode) -> SimulatedRequest:
     def on_answer(call: SimulatedRequest) -> None:
         if not call.is_ok:
             return

@@ -11,6 +11,7 @@ from click.testing import CliRunner
 from coord.cli.sim import sim
 from coord.sim.faults import LEADER, BreakLink, Fault, FillDisk, Freeze, Isolate, Kill, KillAll, LoseWrites, Upgrade
 from coord.sim.migration import MAKERS as MOVES
+from coord.sim.migration import READER_MAKERS
 from coord.sim.moves import (
     Add,
     DamageLog,
@@ -52,8 +53,8 @@ def test_swarm_draws_all_kinds_of_seeds() -> None:
     assert {type(fault) for drawn in faults for fault in drawn} >= {
         type(fault) for fault in [*EVERYTHING_FAILS, BreakLink(0.0, 1, 2)]
     }
-    assert len({type(fault) for drawn in faults for fault in drawn}) == len(MAKERS) + len([Upgrade, LoseWrites]) + len(
-        MOVES
+    assert len({type(fault) for drawn in faults for fault in drawn}) == len(
+        [*MAKERS, *READER_MAKERS, Upgrade, LoseWrites, *MOVES]
     )
 
 

@@ -1,0 +1,46 @@
+"""Workload for servers with readers: pipelines of requests that a reader delegates, forwards or answers itself.
+
+It watches the merged counter and the chained registers of other workloads, if the run has them. Their events reach a
+reader outside of the log. `SessionChecker` checks the order of all replies and events.
+"""
+
+from collections.abc import Callable
+
+import trio
+
+from coord.sim.session import CheckedSession, SimulatedRequest
+from coord.sim.tally import PATH as COUNTER
+from coord.sim.workloads import set_data, watch_for_ever
+from coord.sim.world import CHAINED, World, ensure, exists, read, sync
+from coord_protocol.extensions import CheckLevel, FreshnessRequest
+from coord_protocol.requests import AddWatchMode, GetDataRequest, GetDataResponse, OpCode
+
+PATH = "/d"
+
+
+async def delegated(client: CheckedSession, world: World) -> None:
+    chance = world.chance
+    requests: list[Callable[[], SimulatedRequest]] = [
+        lambda: set_data(client, PATH, chance.randbytes(4)),
+        lambda: set_data(client, PATH, chance.randbytes(4)),
+        lambda: read(client, world, PATH, watch=True),
+        lambda: watch_for_ever(client, PATH, AddWatchMode.PERSISTENT),
+        lambda: sync(client, world),
+        lambda: client.send(OpCode.FRESHNESS, FreshnessRequest(chance.choice(list(CheckLevel)), -1)),
+        lambda: _watch_counter(client),
+        lambda: exists(client, f"{CHAINED}/0", watch=True),
+    ]
+    await ensure(client, world, PATH)
+    while not world.is_stopping:
+        await trio.sleep(world.think_time())
+        await client.connected()
+        for call in [send() for send in chance.choices(requests, k=chance.randint(1, 5))]:
+            await call
+
+
+def _watch_counter(client: CheckedSession) -> SimulatedRequest:
+    def on_answer(call: SimulatedRequest) -> None:
+        if call.is_ok:
+            client.checker.on_counter(COUNTER, int(GetDataResponse.decode(call.answer).data or 0))
+
+    return client.send(OpCode.GET_DATA, GetDataRequest(COUNTER, True), on_answer, COUNTER)
