@@ -12,6 +12,8 @@ member is an ordered stream that loses nothing; after any failure, the reader is
   delegation  The member serves requests that need more than tree and log, on a *proxy* of the client's connection.
               Their replies and watches, and the events of merged and chained subtrees, are part of the stream. So they
               have the same order in the reader as in the member. All watches of a connection are in its reader.
+              While a proxy waits for a reply, the reader begins a batch only when the member has finished it. So it can
+              pass on a reply from the middle of the batch at the same index.
   barrier     Before the member sends batches or replies, it publishes the last index in shared memory. A reader that
               has received requests applies up to that index first. So a client sees all that another client of the same
               server has seen, as with one process.

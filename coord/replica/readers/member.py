@@ -13,6 +13,7 @@ from coord.replica.readers.link import MAX_LAG_BYTES, PROBE_INTERVAL, ReaderLink
 from coord.replica.readers.messages import (
     AddWatch,
     Answer,
+    Applied,
     Apply,
     AskIndex,
     CloseProxy,
@@ -30,7 +31,7 @@ from coord.replica.readers.messages import (
 from coord.replica.readers.reader import Start
 from coord.replica.replica import Replica
 from coord.tree.acl import Acl
-from coord.tree.machine import Origin
+from coord.tree.machine import Machine, Origin
 from coord.tree.snapshots import ReplicatedState
 from coord.tree.watches import Watches
 
@@ -44,7 +45,9 @@ MESSAGE_BYTES: Final = 256
 
 class ReplicaWithReaders(Replica):
     __slots__ = (
+        "_asking",
         "_begun",
+        "_has_answers",
         "_is_taking",
         "_probe_at",
         "_proxies",
@@ -57,6 +60,10 @@ class ReplicaWithReaders(Replica):
         self.publish: Callable[[int], None] = lambda index: None
         """Writes an index to the memory that the readers share (`Reader.published`)."""
         self._proxies: dict[int, _Proxy] = {}
+        self._asking: set[Connection] = set()
+        """Proxies that may have a request without a reply."""
+        self._has_answers = False
+        """`Apply.has_answers` of the newest batch."""
         super().__init__(*arguments, **options)
         self._applier.on_begin = self._on_begin
         self._begun = self.machine.applied_index
@@ -138,7 +145,15 @@ class ReplicaWithReaders(Replica):
 
     def _on_begin(self, batch: EntryBatch) -> None:
         self._begun = batch.last
-        self._broadcast(Apply(batch))
+        if self._asking:
+            self._asking = {proxy for proxy in self._asking if proxy.pending or proxy.unread or proxy.steps}
+        self._has_answers = bool(self._asking)
+        self._broadcast(Apply(batch, self._has_answers))
+
+    def _on_applied(self, batch: EntryBatch) -> bool:
+        if self._has_answers:
+            self._broadcast(Applied())
+        return super()._on_applied(batch)
 
     def _follow_leader(self) -> None:
         super()._follow_leader()
@@ -161,6 +176,7 @@ class ReplicaWithReaders(Replica):
                 return sum(map(len, commands))
             case Delegate(connection, data) if connection in self.connections.table:
                 proxy = self.connections.table[connection]
+                self._asking.add(proxy)
                 self.requests.intake.receive(proxy, data)
                 return len(data)
             case AskIndex(request):
@@ -177,13 +193,14 @@ class ReplicaWithReaders(Replica):
             new = _Uncounted(client.connection, client.address, self.now, patience=inf)
             new.phase = Phase.OPEN if client.is_open else Phase.READ_ONLY
             new.session, new.epoch, new.has_extensions = client.session, client.epoch, client.has_extensions
-            new.out = self._proxies[new.id] = _Proxy(new, link, self._on_event)
+            new.out = self._proxies[new.id] = _Proxy(new, link, self.machine, self._on_event)
             self.connections.table[new.id] = new
         connection = self._proxies[client.connection].connection
         connection.identities, connection.is_operator = client.identities, client.is_operator
 
     def _close_proxy(self, connection: ConnectionId) -> None:
-        self._proxies.pop(connection, None)
+        if connection in self._proxies:
+            self._asking.discard(self._proxies.pop(connection).connection)
         self.connections.forget(connection)
 
 
@@ -201,6 +218,7 @@ class _Proxy(list[bytes]):
 
     connection: Connection
     link: ReaderLink
+    machine: Machine
     on_event: Callable[[LimitReached], None]
     is_cut_off: bool = False
 
@@ -213,7 +231,7 @@ class _Proxy(list[bytes]):
             self.on_event(LimitReached(connection.address, "disconnected", f"MAX_ANSWERS_BYTES = {MAX_ANSWERS_BYTES}"))
             link.add(Disconnect(connection.id).encode())
         else:
-            link.add(Answer(connection.id, data, connection.is_full).encode())
+            link.add(Answer(connection.id, data, connection.is_full, self.machine.applied_index).encode())
 
 
 class _MemberWatches(Watches):

@@ -80,6 +80,12 @@ ToMember = Commands | AskIndex | Describe | Delegate | CloseProxy | Report
 
 class Apply(Message, frozen=True):
     batch: EntryBatch
+    has_answers: bool
+    """Whether proxies may be answered in the middle of this batch. The reader then waits for `Applied`."""
+
+
+class Applied(Message, frozen=True):
+    """The member has finished a batch with `has_answers`."""
 
 
 class Numbered(Message, frozen=True):
@@ -107,6 +113,9 @@ class Answer(Message, frozen=True):
     data: bytes
     is_full: bool
     """Whether the proxy serves nothing more until the client has read its replies."""
+
+    index: int
+    """The member's applied index. The reader handles the answer at the same index."""
 
 
 class AddWatch(Message, frozen=True):
@@ -148,4 +157,4 @@ class Probe(Message, frozen=True):
     """Asks for a `Report`."""
 
 
-ToReader = Apply | Numbered | IndexKnown | LeaderIs | Answer | AddWatch | Fire | Disconnect | Probe
+ToReader = Apply | Applied | Numbered | IndexKnown | LeaderIs | Answer | AddWatch | Fire | Disconnect | Probe

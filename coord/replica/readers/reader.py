@@ -19,6 +19,7 @@ from coord.replica.read_index import ReadIndexWaiters
 from coord.replica.readers.messages import (
     AddWatch,
     Answer,
+    Applied,
     Apply,
     AskIndex,
     Commands,
@@ -83,7 +84,11 @@ class Reader:
         self._numbered: deque[Numbered] = deque()
         """Which of the member's unapplied commands are ours."""
         self._begun = machine.applied_index
-        """Last index of the newest batch that is applied, at least in part."""
+        """Last index of the newest batch that is applied, at least in part, or is `_awaited`."""
+        self._awaited: EntryBatch | None = None
+        """Batch that waits for its `Applied`. Requests wait too, as in the middle of a batch."""
+        self._within_batch: deque[ToReader] = deque()
+        """Unhandled messages between `Apply` and `Applied`."""
         self._barrier = 0
         self._behind_barrier: list[Input] = []
         """Inputs that wait until `_begun` has reached `_barrier`."""
@@ -102,7 +107,7 @@ class Reader:
             or self.command_queue.is_fresh
             or connections.has_more
             or self._read_waiters.is_due
-            or (connections.waiting and not self.is_congested)
+            or (connections.waiting and not self.is_congested and self._awaited is None)
         ):
             return connections.now
         if self._has_leader:
@@ -121,12 +126,13 @@ class Reader:
         if not applier.is_interrupted:
             self._read_waiters.release(self.machine.applied_index, self._budget)
         self._budget.begin()
-        intake.begin(applier.is_interrupted)
+        is_held = applier.is_interrupted or self._awaited is not None
+        intake.begin(is_held)
         if self._begun >= self._barrier:
             self._handle_inputs()
         if not self._has_leader:
             self.requests.read_only.tick()
-        if connections.waiting and not applier.is_interrupted and not self.is_congested:
+        if connections.waiting and not is_held and not self.is_congested:
             intake.go_on()
         connections.close_strangers()
         connections.flush_touches()
@@ -170,15 +176,27 @@ class Reader:
             if budget.is_spent:
                 return
         while self.inbox and not applier.has_more:
-            self._handle_message(self.inbox.popleft())
+            message = self.inbox.popleft()
+            if self._awaited is not None and type(message) is not Applied:
+                self._within_batch.append(message)
+                continue
+            self._handle_message(message)
             if budget.is_spent:
                 break
 
     def _handle_message(self, message: ToReader) -> None:
         match message:
-            case Apply(batch):
+            case Apply(batch, has_answers):
                 self._begun = batch.last
-                self._applier.apply([batch])
+                if has_answers:
+                    self._awaited = batch
+                else:
+                    self._applier.apply([batch])
+            case Applied():
+                awaited, self._awaited = self._awaited, None
+                assert awaited is not None, "`Apply` has announced it"
+                self._handle_within_batch()
+                self._applier.apply([awaited])
             case Numbered():
                 self._numbered.append(message)
             case Answer():
@@ -201,6 +219,12 @@ class Reader:
             case _:
                 assert_never(message)
 
+    def _handle_within_batch(self) -> None:
+        """Handle the messages up to the first answer that the member gave at a later index."""
+        messages = self._within_batch
+        while messages and not (type(messages[0]) is Answer and messages[0].index > self.machine.applied_index):
+            self._handle_message(messages.popleft())
+
     def _add_watch(self, watch: AddWatch) -> None:
         connection = self.connections.table.get(ConnectionId(watch.connection))
         if connection is not None:
@@ -217,6 +241,8 @@ class Reader:
             if number == numbered[0].last:
                 numbered.popleft()
             self.requests.replies.on_outcome(zxid, outcome)
+        if self._within_batch:
+            self._handle_within_batch()
 
     def _on_pause(self) -> None:
         machine = self.machine
@@ -226,6 +252,7 @@ class Reader:
         machine.ended.clear()
 
     def _on_applied(self, batch: EntryBatch) -> bool:
+        assert not self._within_batch, "within a batch, the index changes only at commands of the member"
         self._on_pause()
         self.machine.tree.alerts.clear()  # the member logs them
         self.command_queue.trim()
