@@ -41,7 +41,6 @@ from coord.sim.leaseclock import LeaseClock
 from coord.sim.merges import Merges
 from coord.sim.quorums import Quorums
 from coord.sim.reader_checks import Barrier
-from coord.sim.readers import with_pauses
 from coord.sim.server import Server
 from coord.sim.swarm import Profile
 from coord.sim.turns import TurnLoop
@@ -50,12 +49,17 @@ from coord.storage.store import Store
 from coord.tree.levels import MERGES
 from coord.tree.machine import Machine, OnOutcome, Origin
 from coord.tree.members import Members
+from coord.tree.outcomes import MAX_TOLD, Outcome
 from coord.tree.snapshots import ReplicatedState
 from coord.tree.znode import Znode
 
 DIGEST_EVERY = 32
 """The states after entry batches that start at a multiple of this index are compared. That costs far more than applying
 a batch."""
+
+PAUSE_CHANCE = 0.2
+"""Probability that an entry batch pauses after a command of a server with readers, so that its processes stop at
+different points. Simulated batches are too short to pause otherwise."""
 
 
 class Invariants:
@@ -85,7 +89,9 @@ class Invariants:
         self._timeline = timeline
         self._lease_clock = LeaseClock(fastest)
         self.frontier = beginning.index
-        """Highest index that any member has applied. No client can have seen a later one."""
+        """Highest index that ends an entry batch that any process has applied."""
+        self.answered = 0
+        """Highest zxid of an applied command that a server could answer. It exceeds `frontier` while a batch pauses."""
         self.checked_digests = 0
         self._durable: dict[MemberId, Durable] = {}
         self._relics: dict[MemberId, Durable] = {}
@@ -198,7 +204,7 @@ class Invariants:
         def observed_steps(batch: EntryBatch, origin: Origin, on_outcome: OnOutcome) -> Iterator[None]:
             self.consensus.took(raft, [batch])
             level = machine.levels.in_force
-            yield from steps(batch, origin, with_pauses(server, machine, on_outcome))
+            yield from steps(batch, origin, self._observed(server, machine, on_outcome))
             if machine.levels.in_force != level:
                 self._on_level(server.member, machine.levels.in_force)
             self._on_applied(server.member, machine, batch)
@@ -221,13 +227,22 @@ class Invariants:
         def observed_steps(batch: EntryBatch, origin: Origin, on_outcome: OnOutcome) -> Iterator[None]:
             if batch != self.consensus.committed_at(batch.last):
                 raise Violation("a reader applies the committed log", f"a reader of member {server.member}: {batch}")
-            yield from steps(batch, origin, with_pauses(server, machine, on_outcome))
+            yield from steps(batch, origin, self._observed(server, machine, on_outcome))
             self._on_applied(server.member, machine, batch)
 
         machine.steps = observed_steps  # type: ignore[method-assign]
         if machine.applied_index:
             self.check_digest(server.member, original)
             self.check_digest(server.member, machine)
+
+    def _observed(self, server: Server, machine: Machine, on_outcome: OnOutcome) -> OnOutcome:
+        def observed(zxid: int, outcome: Outcome) -> None:
+            self.answered = max(self.answered, zxid)
+            on_outcome(zxid, outcome)
+            if server.world.machinery.readers and server.world.chance.random() < PAUSE_CHANCE:
+                machine.watches.told += MAX_TOLD + 1  # as after a change that many clients watch
+
+        return observed
 
     def may_lose_snapshot(self, member: MemberId, newest: Index) -> bool:
         """Return whether a stopped member can recover without its snapshot at `newest`. If so, the model drops it."""

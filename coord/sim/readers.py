@@ -4,7 +4,7 @@ This module replaces `coord.server.readers`: the fork, the sockets, the shared m
 """
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, NoReturn, assert_never
+from typing import Any, NoReturn, assert_never
 
 import msgspec
 
@@ -21,13 +21,9 @@ from coord.sim.streams import Wire
 from coord.sim.turns import TurnLoop
 from coord.sim.verdict import Violation
 from coord.sim.writer import Killed
-from coord.tree.machine import Machine, OnOutcome, Outcome
-from coord.tree.outcomes import MAX_TOLD
+from coord.tree.machine import Machine
 from coord.tree.snapshots import Loader, freeze
 from coord_protocol.frames import FrameSplitter
-
-if TYPE_CHECKING:
-    from coord.sim.server import Server
 
 MAX_START_DELAY = 0.2
 """Seconds until a missing reader is forked."""
@@ -37,9 +33,6 @@ MAX_KILL_DELAY = 0.02
 
 SPLIT_CHANCE = 0.2
 """Probability that data on a link arrives in two parts."""
-
-PAUSE_CHANCE = 0.2
-"""Probability of a pause within an entry batch after a command of the server; see `with_pauses`."""
 
 _PIECE_LIMIT = 1 << 20  # znodes and bytes in a piece of the copied state
 
@@ -257,21 +250,6 @@ class _Pipe:
             self._world.trace.note(self._world.timeline.now, "reader link", self._receiver.member, 0, data)
             self._frames += self._splitter.feed(data)
         self._receiver.deliver(Woken())
-
-
-def with_pauses(server: "Server", machine: Machine, on_outcome: OnOutcome) -> OnOutcome:
-    """Return `on_outcome` with random pauses of the entry batch, as after a change that many clients watch.
-
-    Simulated batches are too short to pause otherwise. Only servers with readers get these pauses: their processes then
-    stop at different points of a batch.
-    """
-
-    def pausing(zxid: int, outcome: Outcome) -> None:
-        on_outcome(zxid, outcome)
-        if server.world.chance.random() < PAUSE_CHANCE:
-            machine.watches.told += MAX_TOLD + 1
-
-    return pausing if server.world.machinery.readers else on_outcome
 
 
 def _fork(original: Machine) -> Machine:

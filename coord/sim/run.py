@@ -153,7 +153,7 @@ class Simulation:
             self.chance,
             Exclusivity(profile.keeps_drift),
             book,
-            frontier=lambda: self.invariants.frontier,
+            frontier=lambda: max(self.invariants.frontier, self.invariants.answered),
             think=profile.think,
             keys=profile.keys,
             is_chained=profile.seed % 4 == CHAINED or profile.is_mixed,
