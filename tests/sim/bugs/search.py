@@ -8,8 +8,8 @@ from random import Random
 import pytest
 
 from coord.sim.run import run_seed
-from coord.sim.swarm import CHAINED, LOST, MERGED, RECIPES, draw
-from tests.sim.bugs import BUGS, chains, merging, rebirth
+from coord.sim.swarm import CHAINED, LOST, MERGED, READERS, RECIPES, draw, has_readers
+from tests.sim.bugs import BUGS, chains, merging, readers, rebirth
 from tests.sim.bugs.registry import RECIPE_OF
 from tests.sim.bugs.scripts import SCRIPTS
 
@@ -34,6 +34,10 @@ def seeds_for(name: str, count: int) -> list[int]:
     if name in SCRIPTS:
         suitable = (seed for seed in range(MAX_SEED) if SCRIPTS[name].suits(draw(seed, SECONDS, Random(seed))[0]))
         return list(dict.fromkeys([FOUND_BY.get(name, 0), *islice(suitable, count)]))
+    if BUGS[name].__module__ == readers.__name__:
+        return list(
+            dict.fromkeys([FOUND_BY.get(name, READERS[0]), *islice(filter(has_readers, range(MAX_SEED)), count)])
+        )
     kinds = {chains.__name__: (CHAINED, 4), merging.__name__: (MERGED, 4), rebirth.__name__: (LOST, 12)}
     first, step = kinds.get(BUGS[name].__module__, (0, 1))
     if name in RECIPE_OF:
