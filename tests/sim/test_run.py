@@ -9,9 +9,20 @@ import pytest
 from click.testing import CliRunner
 
 from coord.cli.sim import sim
-from coord.sim.faults import LEADER, BreakLink, Fault, FillDisk, Freeze, Isolate, Kill, KillAll, LoseWrites, Upgrade
+from coord.sim.faults import (
+    LEADER,
+    BreakLink,
+    Fault,
+    FillDisk,
+    Freeze,
+    Isolate,
+    Kill,
+    KillAll,
+    LoseWrites,
+    ReaderFault,
+    Upgrade,
+)
 from coord.sim.migration import MAKERS as MOVES
-from coord.sim.migration import READER_MAKERS
 from coord.sim.moves import (
     Add,
     DamageLog,
@@ -27,7 +38,7 @@ from coord.sim.moves import (
 )
 from coord.sim.run import RunResult, run_seed
 from coord.sim.shrink import rule_of, shrink
-from coord.sim.swarm import MAKERS, draw
+from coord.sim.swarm import MAKERS, READER_MAKERS, draw
 from tests.sim.bugs import BUGS
 from tests.sim.bugs.search import FOUND_BY, SECONDS
 
@@ -47,7 +58,7 @@ EVERYTHING_FAILS: list[Fault] = [
 def test_swarm_draws_all_kinds_of_seeds() -> None:
     profiles, faults = zip(*(draw(seed, 8.0, Random(seed)) for seed in range(300)), strict=True)
 
-    calm = sum(not drawn for drawn in faults)
+    calm = sum(all(isinstance(fault, ReaderFault) for fault in drawn) for drawn in faults)
     assert 0.1 < calm / 300 < 0.2
     assert {profile.members for profile in profiles} == {1, 3, 5}
     assert {type(fault) for drawn in faults for fault in drawn} >= {

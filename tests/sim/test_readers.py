@@ -1,0 +1,67 @@
+"""Simulator runs with reader processes. Their seeded bugs are in `bugs/readers.py`."""
+
+from collections import Counter
+from random import Random
+
+import pytest
+
+from coord.sim.faults import READER_POINTS, CrashReader, Fault, HangReader, LagReader
+from coord.sim.moves import Move
+from coord.sim.reader_checks import REPLACED_WITHIN
+from coord.sim.run import run_seed
+from coord.sim.swarm import CHAINED, MERGED, draw, has_readers
+from tests.sim.test_seeds import assert_all_well
+
+SMALL, SMALL_AUDITED = 63, 388
+"""Seeds with one member and few clients."""
+
+CRASHED = "reader replaced: it crashed"
+HUNG = "reader replaced: it hung or lagged for 5 s"
+
+
+def test_seeds_with_readers_include_all_other_kinds() -> None:
+    runs = [draw(seed, 8.0, Random(seed)) for seed in range(1000) if has_readers(seed)]
+    profiles = [profile for profile, _ in runs]
+
+    assert len(runs) == 200
+    assert {profile.machinery.readers for profile in profiles} == {1, 2, 3}
+    assert {profile.seed % 4 for profile in profiles} > {MERGED, CHAINED}
+    for kind in ("audit", "is_mixed", "is_lost", "early", "lease_reads"):
+        assert {bool(getattr(profile, kind)) for profile in profiles} == {False, True}, kind
+    assert any(isinstance(fault, Move) for _, faults in runs for fault in faults)
+
+
+def test_sessions_survive_a_crash_at_each_point_of_a_turn() -> None:
+    faults = [CrashReader(1 + number / 2, 1, point) for number, point in enumerate(READER_POINTS)]
+
+    outcome = run_seed(SMALL, 4.0, keep=lambda drawn: faults)
+
+    assert outcome.failure is None
+    assert outcome.reached[CRASHED] >= 3
+    assert "session expired" not in outcome.reached
+
+
+def test_only_the_reader_that_does_not_continue_is_replaced() -> None:
+    faults: list[Fault] = [
+        LagReader(1.0, 1, 0.5, 0.2),
+        HangReader(2.0, 1, 0.5, is_final=False),
+        HangReader(3.0, 1, REPLACED_WITHIN, is_final=True),
+    ]
+
+    outcome, again = (run_seed(SMALL_AUDITED, 4.0, keep=lambda drawn: faults) for _ in range(2))
+
+    assert outcome.failure is None
+    assert outcome.reached[HUNG] == 1
+    assert outcome.reached["Audited"] > 0
+    assert outcome == again
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(400)
+def test_seeds_reach_all_ends_of_a_reader() -> None:
+    outcomes = [run_seed(seed) for seed in range(600, 800) if has_readers(seed)]
+    reached = sum((Counter(outcome.reached) for outcome in outcomes), Counter[str]())
+
+    assert_all_well(outcomes)
+    assert reached["client of a reader"] > 1000
+    assert reached.keys() >= {CRASHED, HUNG, "reader replaced: its member installed a snapshot", "LagReader"}
