@@ -7,9 +7,10 @@ from coord.raft.types import MemberId
 from coord.replica.frontend.connection import MAX_LARGE_BYTES
 from coord.replica.inputs import LimitReached
 from coord.replica.readers import link, member
-from coord.tree.acl import OPEN
+from coord.tree.acl import ADMIN, CREATE, OPEN, READ
 from coord_protocol.errors import Code
-from coord_protocol.records import EventType, WatcherEvent
+from coord_protocol.policies import POLICY_PATH
+from coord_protocol.records import ACL, EventType, WatcherEvent
 from coord_protocol.requests import (
     AddWatchMode,
     AddWatchRequest,
@@ -220,3 +221,27 @@ def test_proxy_ends_with_its_connection(end: str) -> None:
     world.pass_time(0.5)
 
     assert client.id not in world.leader.connections.table
+
+
+def test_merged_change_reaches_only_permitted_watchers_without_its_acl_in_the_stream() -> None:
+    world = World()
+    reader, stranger, direct = parts(world)
+    friend = world.client(address="10.9.9.9")
+    friend.connect()
+    long = [ACL(READ, "digest", f"{number}:{'x' * 1000}") for number in range(100)]
+    acl = (ACL(ADMIN | CREATE, "world", "anyone"), ACL(READ, "ip", "10.9.9.9"), *long)
+    direct.ask(OpCode.CREATE, CreateRequest("/m", b"", acl, 0))
+    direct.ask(*create(POLICY_PATH))
+    assert direct.ask(*create(f"{POLICY_PATH}/m", b"kind=crdt type=counter"))[0] == Code.OK
+    for client in (stranger, friend):
+        client.ask(OpCode.ADD_WATCH, AddWatchRequest("/", AddWatchMode.PERSISTENT_RECURSIVE))
+    reader.is_delayed = True
+
+    direct.request(*create("/m/a"))
+    direct.request(*create("/m/a/b"))
+    world.settle()
+    assert sum(map(len, reader.stream)) < 1000
+    reader.is_delayed = False
+    world.settle()
+
+    assert (len(friend.frames), len(stranger.frames)) == (2, 0)

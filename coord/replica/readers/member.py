@@ -258,14 +258,14 @@ class _ApartWatches(Watches):
         self.add_recursive(0, "/")  # stands for the readers' watches: callers fire nothing if there is no watch
 
     def fire_created(self, path: str, parent_path: str, zxid: int, acl: Acl, parent_acl: Acl) -> None:
-        self._fire(Fire("created", path, zxid, acl, parent_acl))
+        self._fire(Fire("created", path, zxid), acl, parent_acl)
 
     def fire_deleted(self, path: str, parent_path: str, zxid: int, acl: Acl, parent_acl: Acl) -> None:
-        self._fire(Fire("deleted", path, zxid, acl, parent_acl))
+        self._fire(Fire("deleted", path, zxid), acl, parent_acl)
 
     def fire_data_changed(self, path: str, zxid: int, acl: Acl) -> None:
-        self._fire(Fire("data", path, zxid, acl))
+        self._fire(Fire("data", path, zxid), acl, ())
 
-    def _fire(self, message: Fire) -> None:
+    def _fire(self, message: Fire, acl: Acl, parent_acl: Acl) -> None:
         self._broadcast(message)
-        message.fire(self._own)
+        message.fire(self._own, acl, parent_acl)

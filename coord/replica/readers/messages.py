@@ -127,21 +127,20 @@ class AddWatch(Message, frozen=True):
 
 
 class Fire(Message, frozen=True):
-    """A merged or chained znode has changed outside of the log."""
+    """A merged or chained znode has changed outside of the log. Its ACL is not sent: it may be 10,000 times as long as
+    the request."""
 
     change: Literal["created", "deleted", "data"]
     path: str
     zxid: int
-    acl: Acl
-    parent_acl: Acl = ()
 
-    def fire(self, watches: Watches) -> None:
+    def fire(self, watches: Watches, acl: Acl, parent_acl: Acl) -> None:
         """Deliver all events of this change."""
         if self.change == "data":
-            watches.fire_data_changed(self.path, self.zxid, self.acl)
+            watches.fire_data_changed(self.path, self.zxid, acl)
         else:
             fire = watches.fire_created if self.change == "created" else watches.fire_deleted
-            fire(self.path, parent_of(self.path), self.zxid, self.acl, self.parent_acl)
+            fire(self.path, parent_of(self.path), self.zxid, acl, parent_acl)
         if watches.told > MAX_TOLD:
             for _ in watches.tell_rest():
                 pass

@@ -34,8 +34,10 @@ from coord.replica.readers.messages import (
     ToReader,
 )
 from coord.replica.readers.requests import ReaderRequests
+from coord.tree.acl import Acl
 from coord.tree.machine import Machine, Origin, Outcome
 from coord.tree.watches import TooManyWatches, Watches
+from coord_protocol.paths import parent_of
 
 
 class Start(NamedTuple):
@@ -205,8 +207,8 @@ class Reader:
                 self._read_waiters.confirm(request, index)
             case AddWatch():
                 self._add_watch(message)
-            case Fire():
-                message.fire(self.watches)
+            case Fire(path=path):
+                message.fire(self.watches, self._acl_of(path), self._acl_of(parent_of(path)))
             case Disconnect(connection):
                 if connection in self.connections.table:
                     self.connections.close(self.connections.table[connection])
@@ -224,6 +226,13 @@ class Reader:
         messages = self._within_batch
         while messages and not (type(messages[0]) is Answer and messages[0].index > self.machine.applied_index):
             self._handle_message(messages.popleft())
+
+    def _acl_of(self, path: str) -> Acl:
+        """Return the ACL of a merged or chained znode. One that the tree does not contain has that of its parent."""
+        znodes = self.machine.znodes
+        while path not in znodes:
+            path = parent_of(path)
+        return znodes[path].acl
 
     def _add_watch(self, watch: AddWatch) -> None:
         connection = self.connections.table.get(ConnectionId(watch.connection))
