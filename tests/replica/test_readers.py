@@ -245,3 +245,18 @@ def test_merged_change_reaches_only_permitted_watchers_without_its_acl_in_the_st
     world.settle()
 
     assert (len(friend.frames), len(stranger.frames)) == (2, 0)
+
+
+def test_delegated_writes_congest_the_reader_of_a_congested_member() -> None:
+    world = World(3, max_outstanding_bytes=len(LARGE), audit=True)
+    reader, clients = world.readers[MemberId(1)], [joined(world, 1) for _ in range(30)]
+    world.cut_off = {MemberId(1)}
+
+    for client in clients:
+        client.request(OpCode.SET_DATA, SetDataRequest("/", LARGE, -1))
+        world.settle()
+    assert len(reader.inputs) > 10
+    world.cut_off = set()
+    world.pass_time(1.5)
+
+    assert [client.take()[2] for client in clients] == [Code.OK] * 30

@@ -4,7 +4,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from coord.replica.readers.messages import Probe, Report, ToMember
+from coord.replica.readers.messages import Congested, Delegate, Probe, Report, ToMember
 
 PROBE_INTERVAL: Final = 0.25  # seconds
 PROBE_BYTES: Final = 1024 * 1024
@@ -18,6 +18,12 @@ MAX_LAG_TICKS: Final = 20
 
 MAX_LAG_BYTES: Final = 128 * 1024 * 1024
 """Unhandled bytes of the stream at which a reader is replaced. The longest entry batch has half as many."""
+
+MAX_DELEGATED_BYTES: Final = 4 * 1024 * 1024
+"""Delegated requests after which a reader takes nothing from its clients until the member has emptied its inbox."""
+
+MESSAGE_BYTES: Final = 256
+"""Bytes that a message of a reader counts as, in addition to its commands or its request."""
 
 _PROBE: Final = Probe().encode()
 
@@ -44,6 +50,9 @@ class ReaderLink:
         self._unsent: list[bytes] = []
         self._probes: deque[_Unanswered] = deque()
         self._tick = 0
+        self._delegated = 0
+        """Bytes of delegated requests since `inbox` was last empty."""
+        self._is_congested = False
         # Positions in the stream, in bytes:
         self._added = self._probed = self._handled = 0
 
@@ -68,6 +77,8 @@ class ReaderLink:
             self.report = message
         else:
             self.inbox.append(message)
+            if type(message) is Delegate:
+                self._delegated += MESSAGE_BYTES + len(message.data)
 
     def add(self, frame: bytes) -> None:
         """Add an encoded message to the stream."""
@@ -79,6 +90,8 @@ class ReaderLink:
             self.close(f"it lagged by more than MAX_LAG_BYTES = {MAX_LAG_BYTES}")
 
     def end_turn(self) -> None:
+        if self._delegated:
+            self._limit_inbox()
         if self._added - self._probed >= PROBE_BYTES:
             self._probe()
         elif self.has_clients:
@@ -105,6 +118,13 @@ class ReaderLink:
             self._unsent.clear()
             self.inbox.clear()
             self._stop(reason)
+
+    def _limit_inbox(self) -> None:
+        if not self.inbox:
+            self._delegated = 0
+        if self._is_congested != (self._delegated > MAX_DELEGATED_BYTES):
+            self._is_congested = not self._is_congested
+            self.add(Congested(self._is_congested).encode())
 
     def _probe(self) -> None:
         self._probes.append(_Unanswered(self._tick, self._added))

@@ -9,7 +9,7 @@ from coord.raft.types import EntryBatch, LogId
 from coord.replica.command_queue import MAX_SEALED_BYTES
 from coord.replica.frontend.connection import SMALL_BYTES, Connection, Phase, Slot, ignore_outcome
 from coord.replica.inputs import ConnectionId, LimitReached, ReplicaReady, Replies
-from coord.replica.readers.link import MAX_LAG_BYTES, PROBE_INTERVAL, ReaderLink
+from coord.replica.readers.link import MAX_LAG_BYTES, MESSAGE_BYTES, PROBE_INTERVAL, ReaderLink
 from coord.replica.readers.messages import (
     AddWatch,
     Answer,
@@ -38,9 +38,6 @@ from coord.tree.watches import Watches
 MAX_ANSWERS_BYTES: Final = MAX_LAG_BYTES // 2
 """Lag of a reader from which a client with a large delegated answer is disconnected. Otherwise a few clients could ask
 for so much that the reader is replaced."""
-
-MESSAGE_BYTES: Final = 256
-"""Bytes that a message of a reader counts as in a turn, in addition to its commands."""
 
 
 class ReplicaWithReaders(Replica):

@@ -152,8 +152,14 @@ class Disconnect(Message, frozen=True):
     connection: ConnectionId
 
 
+class Congested(Message, frozen=True):
+    """Back-pressure for delegated requests. Commands need none: the reader's own command queue limits them."""
+
+    is_on: bool
+
+
 class Probe(Message, frozen=True):
     """Asks for a `Report`."""
 
 
-ToReader = Apply | Applied | Numbered | IndexKnown | LeaderIs | Answer | AddWatch | Fire | Disconnect | Probe
+ToReader = Apply | Applied | Numbered | IndexKnown | LeaderIs | Answer | AddWatch | Fire | Disconnect | Congested | Probe

@@ -23,6 +23,7 @@ from coord.replica.readers.messages import (
     Apply,
     AskIndex,
     Commands,
+    Congested,
     Disconnect,
     Fire,
     IndexKnown,
@@ -82,6 +83,7 @@ class Reader:
         self.outbox: list[bytes] = []
         """Frames for the member. The driver sends and removes them after each turn."""
         self._has_leader = False
+        self._is_member_congested = False
         self._applied_commands = start.applied_commands
         self._numbered: deque[Numbered] = deque()
         """Which of the member's unapplied commands are ours."""
@@ -98,7 +100,8 @@ class Reader:
     @property
     def is_congested(self) -> bool:
         """Whether no more requests may be read from clients."""
-        return bool(self._behind_barrier) or self.command_queue.is_full or self.command_queue.has_rest
+        queue = self.command_queue
+        return bool(self._behind_barrier) or queue.is_full or queue.has_rest or self._is_member_congested
 
     def next_deadline(self) -> float:
         """Return the time of the next turn without any input. It may be in the past."""
@@ -216,6 +219,8 @@ class Reader:
                 self._has_leader = leader is not None
                 self.requests.read_only.leader_is(leader)
                 self.connections.leader_is(self._has_leader)
+            case Congested(is_on):
+                self._is_member_congested = is_on
             case Probe():
                 self._send(Report(self.machine.applied_index))
             case _:
