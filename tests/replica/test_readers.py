@@ -20,6 +20,7 @@ from coord_protocol.requests import (
     GetDataResponse,
     OpCode,
     SetDataRequest,
+    SyncRequest,
 )
 from tests.replica.inline_reader import InlineReader
 from tests.replica.test_chained import chained_world, joined
@@ -260,3 +261,15 @@ def test_delegated_writes_congest_the_reader_of_a_congested_member() -> None:
     world.pass_time(1.5)
 
     assert [client.take()[2] for client in clients] == [Code.OK] * 30
+
+
+def test_close_session_is_answered_when_the_machine_pauses_before_its_outcome() -> None:
+    _, client, _ = parts(World())
+    client.ask(*create("/a", LARGE))
+    for _ in range(4):  # a megabyte of replies that have waited causes the pause
+        client.request(OpCode.SYNC, SyncRequest("/"))
+        client.request(OpCode.GET_DATA, GetDataRequest("/a", False))
+        client.world.settle()
+    client.frames.clear()
+
+    assert client.ask(OpCode.CLOSE_SESSION)[0] == Code.OK

@@ -35,6 +35,7 @@ from coord.replica.readers.messages import (
     ToReader,
 )
 from coord.replica.readers.requests import ReaderRequests
+from coord.replica.replica import MAX_ENDED
 from coord.tree.acl import Acl
 from coord.tree.machine import Machine, Origin, Outcome
 from coord.tree.watches import TooManyWatches, Watches
@@ -259,6 +260,10 @@ class Reader:
             self._handle_within_batch()
 
     def _on_pause(self) -> None:
+        if len(self.machine.ended) > MAX_ENDED:  # not always: the reply to a closeSession may follow this pause
+            self._close_departed()
+
+    def _close_departed(self) -> None:
         machine = self.machine
         for session, _ in machine.departed:
             self.connections.session_changed(session)
@@ -267,7 +272,7 @@ class Reader:
 
     def _on_applied(self, batch: EntryBatch) -> bool:
         assert not self._within_batch, "within a batch, the index changes only at commands of the member"
-        self._on_pause()
+        self._close_departed()
         self.machine.tree.alerts.clear()  # the member logs them
         self.command_queue.trim()
         self.requests.replies.sample_latency()
