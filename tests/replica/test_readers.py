@@ -4,6 +4,7 @@ members, see the mark `also_at_readers`."""
 import pytest
 
 from coord.raft.types import MemberId
+from coord.replica.frontend import replies
 from coord.replica.frontend.connection import MAX_LARGE_BYTES
 from coord.replica.inputs import LimitReached
 from coord.replica.readers import link, member
@@ -23,7 +24,7 @@ from coord_protocol.requests import (
     SyncRequest,
 )
 from tests.replica.inline_reader import InlineReader
-from tests.replica.test_chained import chained_world, joined
+from tests.replica.test_chained import chained_world, joined, read
 from tests.replica.world import Client, World
 
 LARGE = bytes(300_000)
@@ -273,3 +274,12 @@ def test_close_session_is_answered_when_the_machine_pauses_before_its_outcome() 
     client.frames.clear()
 
     assert client.ask(OpCode.CLOSE_SESSION)[0] == Code.OK
+
+
+def test_delegated_answer_may_be_as_long_as_at_the_member(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(replies, "MAX_ANSWERED_BYTES", len(LARGE) // 2)
+    _, client, direct = parts(chained_world(1))
+    direct.ask(*create("/c/a", LARGE))
+
+    assert read(direct, "/c/a") == LARGE
+    assert read(client, "/c/a") == LARGE

@@ -204,7 +204,7 @@ class ReplyQueue:
                 self.answer_failed(connection, first.xid, error)
             else:
                 if isinstance(reply, bytes):
-                    if reply:  # empty after `Requests._follow`
+                    if reply:  # empty after `Requests._follow` and `ReaderRequests.on_answer`
                         self._connections.say(connection, reply)
                 else:  # before the next write changes what it reads
                     for _ in self._answer_in_steps(connection, first.xid, reply):

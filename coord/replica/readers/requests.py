@@ -74,7 +74,12 @@ class ReaderRequests(Requests):
             self._connections.say(connection, data)
             return
         op, slot = self._delegations[connection.id].unanswered.popleft()
-        self.replies.settle(slot, lambda *_: self._with_own_zxid(data) if op == OpCode.FRESHNESS else data)
+        if op == OpCode.FRESHNESS:
+            self.replies.settle(slot, lambda *_: self._with_own_zxid(data))
+            return
+        assert connection.pending[0] is slot, "it was delegated only behind requests that the member has answered"
+        self._connections.say(connection, data)  # not by `settle`, whose limit is for reads behind a write
+        self.replies.settle(slot, lambda *_: b"")
 
     def on_drained(self, connection: ConnectionId) -> None:
         """Tell the proxy, if there is one, that its client has read all replies."""
