@@ -1,7 +1,9 @@
 """Real reader processes: passed sockets, signals, limits and TLS."""
 
 import os
+import resource
 import signal
+import socket
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
@@ -14,6 +16,7 @@ from coord.local.cluster import LocalCluster, running
 from coord.local.ports import LOOPBACK
 from coord_client import Client, connect
 from coord_client.four_letter_words import ask
+from coord_protocol.address import Address
 from coord_protocol.errors import OperationTimeout
 from tests.bench.machine import children_of
 from tests.certificates import Authority
@@ -126,3 +129,18 @@ async def test_readers_keep_their_clients_through_an_election(tmp_path: Path) ->
 
             assert names == sorted(set(names))
             assert readers_of(cluster, follower) == readers
+
+
+async def test_reader_closes_the_open_descriptors_whatever_their_limit_is(tmp_path: Path) -> None:
+    async with running(tmp_path, 1, ("--readers", "1")) as cluster:
+        member, [old] = cluster.processes[1].pid, readers_of(cluster)
+        silent = [socket.create_connection(Address.parse(cluster.address(1))) for _ in range(100)]
+        await until(lambda: clients_of(member) > 100)
+        with silent.pop():
+            for sock in silent:
+                sock.close()
+            await until(lambda: clients_of(member) < 10)
+            resource.prlimit(member, resource.RLIMIT_NOFILE, (100, 100))
+            os.kill(old, signal.SIGKILL)
+
+            await until(lambda: [clients_of(pid) for pid in readers_of(cluster) if pid != old] == [0])

@@ -16,6 +16,7 @@ import threading
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from itertools import pairwise
 from pathlib import Path
 from typing import Final, NoReturn
 
@@ -63,7 +64,7 @@ def _run_child(settings: Settings, number: int, member: int, end: End, main: Cal
         gc.freeze()
         _prctl(PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGKILL))  # also ends a reader that hangs
         signal.set_wakeup_fd(-1)
-        _close_all_but(sorted(sock.fileno() for sock in end))
+        _close_all_but({0, 1, 2, *(sock.fileno() for sock in end)})
         for which, handler in _SIGNALS.items():
             signal.signal(which, handler)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, _SIGNALS)
@@ -88,11 +89,15 @@ def _yield_to_member() -> None:
         os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
 
 
-def _close_all_but(kept: list[int]) -> None:
-    first = 3  # after stderr
-    for file in (*kept, os.sysconf("SC_OPEN_MAX")):
-        os.closerange(first, file)
-        first = max(first, file + 1)
+def _close_all_but(kept: set[int]) -> None:
+    """Close the inherited descriptors. Their limit is only the last resort: it may have been lowered, and in a
+    container it may be a billion, each of which Python closes with a system call if it lacks close_range(2)."""
+    try:
+        end = max(map(int, os.listdir("/proc/self/fd"))) + 1
+    except OSError:
+        end = os.sysconf("SC_OPEN_MAX")
+    for before, after in pairwise([*sorted(kept), end]):
+        os.closerange(before + 1, after)
 
 
 def _run_loop(main: Callable[[], Awaitable[None]]) -> None:
