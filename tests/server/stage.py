@@ -20,9 +20,9 @@ LONG_ANSWER = bytes(8 << 20)
 
 class NoWords:
     def answer(self, first_bytes: bytes) -> bytes | None:
-        if first_bytes.startswith(b"slow"):
+        if first_bytes.startswith(b"cons"):
             sleep(0.01)
-        return {b"ruok": b"imok", b"long": LONG_ANSWER, b"slow": b"slow"}.get(first_bytes[:4])
+        return {b"ruok": b"imok", b"dump": LONG_ANSWER, b"cons": b"cons"}.get(first_bytes[:4])
 
 
 class Stage:

@@ -130,7 +130,7 @@ async def test_expensive_words_are_spread_over_turns() -> None:
         with crowd(one, 20) as clients:
             await one.gather()
             for client in clients:
-                client.sendall(b"slow")
+                client.sendall(b"cons")
             left = [20]
             while left[-1]:
                 await one.hub.gather(monotonic(), True)

@@ -80,7 +80,7 @@ async def test_client_that_closes_its_side_gets_the_whole_answer() -> None:
     """As `echo cons | nc` does: it closes its side of the connection first."""
     async with stage() as one:
         with one.client() as sock:
-            sock.sendall(b"long\n")
+            sock.sendall(b"dump\n")
             sock.shutdown(socket.SHUT_WR)
             await one.gather()
             async with trio.open_nursery() as nursery:

@@ -162,4 +162,6 @@ class Probe(Message, frozen=True):
     """Asks for a `Report`."""
 
 
-ToReader = Apply | Applied | Numbered | IndexKnown | LeaderIs | Answer | AddWatch | Fire | Disconnect | Congested | Probe
+ToReader = (
+    Apply | Applied | Numbered | IndexKnown | LeaderIs | Answer | AddWatch | Fire | Disconnect | Congested | Probe
+)
