@@ -45,8 +45,6 @@ class ReaderLink:
         delays no write. The owner of the sockets sets it, and then calls `flush`."""
         self.inbox: deque[ToMember] = deque()
         """Messages of the reader's clients. They wait here while the member is congested."""
-        self.report: Report | None = None
-        """Newest report; None before the first one."""
         self._unsent: list[bytes] = []
         self._probes: deque[_Unanswered] = deque()
         self._tick = 0
@@ -74,7 +72,6 @@ class ReaderLink:
         """Take a message of the reader. A turn of the replica must follow."""
         if type(message) is Report:
             self._handled = self._probes.popleft().position
-            self.report = message
         else:
             self.inbox.append(message)
             if type(message) is Delegate:

@@ -69,8 +69,6 @@ class CloseProxy(Message, frozen=True):
 class Report(Message, frozen=True):
     """Answer to the oldest unanswered `Probe`."""
 
-    applied_index: int
-
 
 ToMember = Commands | AskIndex | Describe | Delegate | CloseProxy | Report
 

@@ -223,7 +223,7 @@ class Reader:
             case Congested(is_on):
                 self._is_member_congested = is_on
             case Probe():
-                self._send(Report(self.machine.applied_index))
+                self._send(Report())
             case _:
                 assert_never(message)
 

@@ -80,7 +80,7 @@ def readers_stay_through_an_installation(patch: pytest.MonkeyPatch) -> None:
 @bug
 def reader_ignores_the_end_of_a_session(patch: pytest.MonkeyPatch) -> None:
     """A reader keeps the connection of a session that has ended or moved."""
-    patch.setattr(Reader, "_on_pause", lambda self: None)
+    patch.setattr(Reader, "_close_departed", lambda self: None)
 
 
 @bug
