@@ -59,7 +59,7 @@ _GAUGES: Final = {
 
 _SUMMARIES: Final = {
     "updatelatency": "Duration of writes in ms, with one sample for each entry batch.",
-    "fsynctime": "Duration of writes to the log on disk, in ms.",
+    "fsynctime": "Time spent waiting for a write to the log on disk, in ms.",
     "snapshottime": "Duration of snapshots in ms, with the pauses between their pieces.",
     "election_time": "Time without a known leader, in ms.",
 }
@@ -131,7 +131,7 @@ def _readers(now: Statistics) -> Iterator[str]:
     yield family("connections", "Connections of a reader's clients.", lambda each: each.connections)
     yield family("watches", "Watches of a reader's clients.", lambda each: each.watches)
     yield family("requests_total", "Requests of a reader's clients.", lambda each: each.requests)
-    yield family("restarts_total", "Processes of a reader that ended or did not start.", lambda each: each.restarts)
+    yield family("restarts_total", "Processes of a reader that failed or did not start.", lambda each: each.restarts)
     yield family("cpu_seconds_total", "Processor time of a reader.", lambda each: each.cpu_s)
     text = "Resident memory of a reader, including the pages that it shares with its member."
     yield family("resident_memory_bytes", text, lambda each: each.pid and _resident_bytes(each.pid))

@@ -138,6 +138,7 @@ def statuses_of(answers: Iterable[StatusAnswer]) -> list[ServerStatus]:
 def print_readers(statuses: Sequence[ServerStatus]) -> None:
     """Print the reader processes, if there are any."""
     shown = plain_table("member", "reader", "state")
+    shown.caption = "up to 250 ms old; the numbers of a member include these"
     for heading in ("pid", "applied", "connections", "watches", "requests", "restarts"):
         shown.add_column(heading, justify="right")
     for member, readers in sorted({status.member: status.readers for status in statuses}.items()):

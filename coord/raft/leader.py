@@ -441,7 +441,7 @@ class Leader:
         return raft.commit_index < raft.log.last_index
 
     def is_waiting(self, raft: "Raft") -> bool:
-        """Return whether the acknowledgements of this turn leave nothing to write, apply, answer or send."""
+        """Advance the commit index. Return whether this turn leaves nothing to write, apply, answer or send."""
         before = raft.commit_index
         if self._disk_moved:
             self._commit(raft)

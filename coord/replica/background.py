@@ -1,5 +1,5 @@
 """Tasks of a replica that are not urgent: they are done when one is due, and at least with each heartbeat. So
-short turns, which are the most frequent, stay cheap."""
+turns with few requests, which are the most frequent, stay cheap."""
 
 from collections.abc import Callable
 from typing import Final

@@ -1,6 +1,6 @@
 """One server without I/O: Raft, the state machine, and the connections of its clients.
 
-The driver (`coord.server.driver`) calls these methods in each turn:
+The driver (`coord.server.driver`) calls these methods in each turn; a `short_turn` ends after the first two:
 
     advance_time(now, wall_ms)   sets the time of the turn
     handle(input)                takes one input; called for each, in the order of arrival
@@ -166,7 +166,7 @@ class Replica:
         self._on_event = on_event
         self.event_log = EventLog(self.member)
         self.log_writes = Durations()
-        """Durations of the writes to the log on disk, including the sync. The disk adds them."""
+        """Times spent waiting for writes to the log on disk, including the sync. The disk adds them."""
         self.wall_ms = 0
         self._proposer: Proposer | None = None
         """Set as soon as this leader can propose."""

@@ -303,7 +303,7 @@ def check(settings: Settings) -> None:
             f"({timing.max_session})"
         )
     if not 0 <= settings.readers <= MAX_READERS:
-        raise ConfigError(f"readers = {settings.readers}: expected 0 to {MAX_READERS} processes, fewer than the cores")
+        raise ConfigError(f"readers = {settings.readers}: expected 0 to {MAX_READERS} processes")
     if settings.snapshots.log_bytes <= 0:
         raise ConfigError(
             f"snapshots.log_bytes = {settings.snapshots.log_bytes}: expected a number of bytes above 0, like 67108864"

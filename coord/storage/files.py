@@ -37,7 +37,7 @@ FULL_PAUSE = 0.5  # seconds between attempts to write to a full disk
 _sync_file_range = getattr(ctypes.CDLL(None, use_errno=True), "sync_file_range", None)
 _WHOLE_FILE = ctypes.c_int64(0)
 _SYNC_FILE_RANGE_WRITE = 2
-_UNSUPPORTED = (errno.ENOSYS, errno.EPERM, errno.EINVAL, errno.EOPNOTSUPP)  # by a sandbox, or by the file system
+_UNSUPPORTED = (errno.ENOSYS, errno.EPERM, errno.EACCES, errno.EINVAL, errno.EOPNOTSUPP)  # by a sandbox or file system
 
 T = TypeVar("T")
 

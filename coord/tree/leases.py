@@ -329,7 +329,7 @@ class Leases:
             heappush(self._deadlines, (lease.deadline_ms, lease.id))
         self.bound_ms = min(self.bound_ms, lease.deadline_ms)
         if self._needs_rebuild():
-            self.bound_ms = min(self.bound_ms, clock_ms)  # the next entry batch calls `overdue`, which can pause
+            self.bound_ms = min(self.bound_ms, clock_ms)  # a batch with a later clock calls `overdue`, which can pause
 
     def overdue(self, clock_ms: int) -> Generator[None, None, Iterator[Lease]]:
         """Find the leases whose deadline has passed, with pauses, and update `bound_ms`.

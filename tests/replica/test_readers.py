@@ -283,3 +283,17 @@ def test_delegated_answer_may_be_as_long_as_at_the_member(monkeypatch: pytest.Mo
 
     assert read(direct, "/c/a") == LARGE
     assert read(client, "/c/a") == LARGE
+
+
+def test_reader_may_take_as_long_for_a_batch_as_its_member() -> None:
+    reasons: list[str] = []
+    silent = link.ReaderLink(lambda data: None, reasons.append)
+    long = 2 * link.MAX_LAG_TICKS
+
+    for step in [silent.excuse_tick] * long + [silent.tick] * long:
+        step()
+    assert not reasons
+    for _ in range(link.MAX_LAG_TICKS):
+        silent.tick()
+
+    assert reasons

@@ -76,7 +76,8 @@ def parse_mix(text: str) -> str:
 @click.option(
     "--trace", type=click.Choice(["write", "turns"]),
     help="Start a temporary local cluster with its data in TMPDIR, and show where its time goes. write: the steps of "
-    "one write at a time. turns: CPU time by phase, system calls and wake-ups under the chosen load.",
+    "one write at a time. turns: CPU time by phase, system calls and wake-ups under the chosen load. At most 60 s, "
+    "and not with --servers. See coord/PERFORMANCE.md.",
 )  # fmt: skip
 @click.option("--json", "as_json", is_flag=True, help="Print one line of JSON.")
 @connection_options

@@ -47,7 +47,7 @@ class ReaderLink:
         """Messages of the reader's clients. They wait here while the member is congested."""
         self._unsent: list[bytes] = []
         self._probes: deque[_Unanswered] = deque()
-        self._tick = 0
+        self._tick = self._excused_until = 0
         self._delegated = 0
         """Bytes of delegated requests since `inbox` was last empty."""
         self._is_congested = False
@@ -94,10 +94,15 @@ class ReaderLink:
         elif self.has_clients:
             self.flush()
 
+    def excuse_tick(self) -> None:
+        """Count a probe interval that the member spent on one batch. The reader may take as long again, because it may
+        begin only after the member (`Apply.has_answers`)."""
+        self._excused_until = max(self._excused_until, self._tick) + 1
+
     def tick(self) -> None:
         """Send a probe, or close the link of a reader that has not answered for too long."""
         self._tick += 1
-        if self.lag_ticks < MAX_LAG_TICKS:
+        if min(self.lag_ticks, self._tick - self._excused_until) < MAX_LAG_TICKS:
             self._probe()
         else:
             self.close(f"it hung or lagged for {MAX_LAG_TICKS * PROBE_INTERVAL:g} s")

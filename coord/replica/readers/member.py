@@ -35,22 +35,27 @@ from coord.tree.machine import Machine, Origin
 from coord.tree.snapshots import ReplicatedState
 from coord.tree.watches import Watches
 
+INSTALLED: Final = "its member installed a snapshot"
+"""Reason for the end of a reader that has not failed."""
+
 MAX_ANSWERS_BYTES: Final = MAX_LAG_BYTES // 2
 """Lag of a reader from which a client with a large delegated answer is disconnected. Otherwise a few clients could ask
 for so much that the reader is replaced."""
 
 
 class ReplicaWithReaders(Replica):
+    # Slots, because Python is slower with more than 30 other attributes, and `Replica` has nearly as many.
     __slots__ = (
         "_asking",
         "_begun",
+        "_begun_at_tick",
         "_has_answers",
         "_is_taking",
         "_probe_at",
         "_proxies",
         "links",
         "publish",
-    )  # Python is slower with over 30 others
+    )
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         self.links: list[ReaderLink] = []
@@ -65,6 +70,7 @@ class ReplicaWithReaders(Replica):
         self._applier.on_begin = self._on_begin
         self._begun = self.machine.applied_index
         """Last index of the newest batch in the streams."""
+        self._begun_at_tick = self._begun
         self._probe_at = self.now
         self._is_taking = True
         """Whether this turn takes requests."""
@@ -125,8 +131,12 @@ class ReplicaWithReaders(Replica):
 
     def _tick(self) -> None:
         self._probe_at = self.now + PROBE_INTERVAL
-        if not self._applier.is_interrupted:  # a long batch takes the readers as long as us
-            for link in self.links:
+        is_in_long_batch = self._applier.is_interrupted and self._begun == self._begun_at_tick
+        self._begun_at_tick = self._begun
+        for link in self.links:
+            if is_in_long_batch:
+                link.excuse_tick()
+            else:
                 link.tick()
         if any(link.is_closed for link in self.links):
             self.links = [link for link in self.links if not link.is_closed]
@@ -158,7 +168,7 @@ class ReplicaWithReaders(Replica):
 
     def _adopt(self, state: ReplicatedState, log_id: LogId) -> None:
         for link in self.links:
-            link.close("its member installed a snapshot")
+            link.close(INSTALLED)
         super()._adopt(state, log_id)
         self._begun = log_id.index
 

@@ -96,7 +96,8 @@ class Reader:
         """Unhandled messages between `Apply` and `Applied`."""
         self._barrier = 0
         self._behind_barrier: list[Input] = []
-        """Inputs that wait until `_begun` has reached `_barrier`."""
+        """Inputs that wait until `_begun` has reached `_barrier`. In an unused reader, that lasts until the next probe
+        or client (`ReaderLink.has_clients`)."""
 
     @property
     def is_congested(self) -> bool:

@@ -11,8 +11,9 @@ from typing import Final
 
 import trio
 
-from coord.replica.readers.member import ReplicaWithReaders
+from coord.replica.readers.member import INSTALLED, ReplicaWithReaders
 from coord.replica.replica import Replica
+from coord.server.cores import usable_cores
 from coord.server.hub import SocketHub
 from coord.server.process import tune_process
 from coord.server.readers.channel import open_channel
@@ -36,6 +37,8 @@ async def supervise(settings: Settings, replica: Replica, hub: SocketHub, task_s
     """Start the readers, report that, and replace each one that ends. A cancellation kills them."""
     assert isinstance(replica, ReplicaWithReaders)
     assert isinstance(hub, MemberHub)
+    if settings.readers >= (cores := usable_cores()):
+        log.warning("%d readers and their member share %d cores: set fewer readers", settings.readers, cores)
     tune_process()  # before the forks: a later collection would write to the shared pages
     warnings.filterwarnings("ignore", ".*multi-threaded, use of fork", DeprecationWarning)  # see `process`
     supervisor = _Supervisor(settings, replica, hub)
@@ -67,8 +70,8 @@ class _Supervisor:
                 reason = await self._run(number, record)
             except OSError as error:
                 reason = f"{error}; check the limits for memory, processes and open files, or set fewer readers"
-            record.restarts += 1
-            if trio.current_time() - begin >= MAX_PAUSE:
+            record.restarts += reason != INSTALLED
+            if reason == INSTALLED or trio.current_time() - begin >= MAX_PAUSE:
                 pause = FIRST_PAUSE
             text = "reader %d ended: %s; its clients reconnect with their sessions, and a new one starts in %g s"
             log.warning(text, number, reason, pause)

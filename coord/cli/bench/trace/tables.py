@@ -16,7 +16,8 @@ def write_table(role: str, trace: WriteTrace) -> Table:
         Column("median", justify="right"),
         Column("typical", justify="right"),
         title=f"one write at a time, in µs; role of the client's server: {role}",
-        caption=f"{trace.traced:,} of {trace.writes:,} writes traced; typical: mean of the writes near p50",
+        caption=f"{trace.traced:,} of {trace.writes:,} writes traced; typical: mean of the writes near p50; medians do "
+        "not add up to p50; busy: rest of the previous turn",
     )
     for step in trace.steps:
         table.add_row(step.name, step.kind, f"{step.median_us:,.0f}", f"{step.typical_us:,.0f}")
