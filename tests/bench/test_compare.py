@@ -40,8 +40,8 @@ def test_table_has_all_rows_and_targets() -> None:
 
     assert lines[0] == "| what | target | ratio to ZooKeeper 3.8 | coord | ZooKeeper 3.8 | etcd 3.4 |"
     assert lines[2] == (
-        "| writes/s, 64 sessions × 1 outstanding · 1000 × 1 · 16 × 64 | ≥ 1.3 · ≥ 2 · ≥ 3 "
-        "| **1.50** · 1.50 (missed) · 1.50 (missed) | 1.50 · 1.50 · 1.50 | 1.00 · 1.00 · 1.00 | – · – · – |"
+        "| writes/s, 64 sessions × 1 outstanding · 1000 × 1 · 16 × 64 | ≥ 3 · ≥ 2 · ≥ 3 "
+        "| 1.50 (missed) · 1.50 (missed) · 1.50 (missed) | 1.50 · 1.50 · 1.50 | 1.00 · 1.00 · 1.00 | – · – · – |"
     )
     assert lines[7] == (
         "| longest gap in writes after kill -9 of the leader · after SIGTERM | ≤ 0.5 · ≤ 0.1 "
@@ -54,7 +54,7 @@ def test_table_has_all_rows_and_targets() -> None:
 def test_table_shows_missing_figures_as_dashes() -> None:
     lines = list(markdown(Results(), NAMES[:2]))
 
-    assert lines[3] == "| reads/s, 64 × 1 · 16 × 64 | ≥ 2 · ≥ 5 | – · – | – · – | – · – |"
+    assert lines[3] == "| reads/s, 64 × 1 · 16 × 64 | ≥ 4 · ≥ 5 | – · – | – · – | – · – |"
 
 
 def test_every_load_is_in_the_table() -> None:

@@ -146,4 +146,4 @@ def test_readers_are_listed_only_if_there_are_any(capsys: pytest.CaptureFixture[
     print_readers([replace(statuses.LEADER, readers=(statuses.READER, ended))])
 
     rows = [" ".join(line.split()) for line in capsys.readouterr().out.strip().splitlines()]
-    assert rows[-2:] == ["1 1 serving 4711 4990 12 34 5 0", "1 2 restarting 4990 12 34 5 3"]
+    assert rows[-4:-2] == ["1 1 serving 4711 4990 12 34 5 0", "1 2 restarting 4990 12 34 5 3"]
