@@ -524,9 +524,7 @@ class Replica:
     def _report_ended(self) -> None:
         """Close the connections of ended sessions, and add the ended sessions and leases to the event log."""
         machine = self.machine
-        for session, _ in machine.departed:
-            self.connections.session_changed(session)
-        machine.departed.clear()
+        self.connections.close_departed()
         if machine.ended:
             self.event_log.ended(machine.ended, machine.wall_ms)
             machine.ended.clear()

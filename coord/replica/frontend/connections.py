@@ -153,6 +153,12 @@ class Connections:
                 break
             self.close(first)
 
+    def close_departed(self) -> None:
+        """Close the connections in `Machine.departed`, and clear that list."""
+        for session, _ in self._machine.departed:
+            self.session_changed(session)
+        self._machine.departed.clear()
+
     def session_changed(self, session: int) -> None:
         """Close our connection of a session that has ended or has moved to another connection."""
         connection = self.by_session.get(session)

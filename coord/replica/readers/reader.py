@@ -265,11 +265,8 @@ class Reader:
             self._close_departed()
 
     def _close_departed(self) -> None:
-        machine = self.machine
-        for session, _ in machine.departed:
-            self.connections.session_changed(session)
-        machine.departed.clear()
-        machine.ended.clear()
+        self.connections.close_departed()
+        self.machine.ended.clear()
 
     def _on_applied(self, batch: EntryBatch) -> bool:
         assert not self._within_batch, "within a batch, the index changes only at commands of the member"
