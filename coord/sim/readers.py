@@ -116,7 +116,7 @@ class ReaderProcess(TurnLoop):
         self.to_member = _Pipe(readers.process, _decode_to_member)
         self._to_reader = _Pipe(self, _decode_to_reader)
         self.link = ReaderLink(self._to_reader.send, self._on_link_closed)
-        machine = _fork(replica.machine)
+        machine = fork_machine(replica.machine)
         self.core = Reader(
             replica.attach(self.link),
             machine,
@@ -252,7 +252,7 @@ class _Pipe:
         self._receiver.deliver(Woken())
 
 
-def _fork(original: Machine) -> Machine:
+def fork_machine(original: Machine) -> Machine:
     """Return a copy of the state. As after a real fork, it has references to the member that the reader must remove."""
     frozen, loader = freeze(original), Loader(original.levels.known)
     while (piece := frozen.next_piece(_PIECE_LIMIT, _PIECE_LIMIT)) is not None:

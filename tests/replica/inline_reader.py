@@ -9,9 +9,7 @@ from coord.replica.readers.link import MAX_LAG_BYTES, ReaderLink
 from coord.replica.readers.member import ReplicaWithReaders
 from coord.replica.readers.messages import ToMember, ToReader
 from coord.replica.readers.reader import Reader
-from coord.tree.machine import Machine
-from coord.tree.snapshots import Loader, freeze
-from coord.tree.watches import Watches
+from coord.sim.readers import fork_machine
 from coord_protocol.frames import FrameSplitter
 
 _decode_to_reader = msgspec.msgpack.Decoder(ToReader).decode
@@ -33,7 +31,7 @@ class InlineReader:
         published = [0]
         replica.publish = published.append
         start = replica.attach(self.link)
-        machine = _copy(replica.machine)
+        machine = fork_machine(replica.machine)
         self.core = Reader(start, machine, replica.now, lambda: published[-1], bytes, on_event, stopwatch)
 
     def is_due(self, now: float) -> bool:
@@ -56,12 +54,3 @@ def _take_frames(chunks: list[bytes]) -> list[bytes]:
     frames = FrameSplitter(MAX_LAG_BYTES).feed(b"".join(chunks))
     chunks.clear()
     return frames
-
-
-def _copy(machine: Machine) -> Machine:
-    frozen, loader = freeze(machine), Loader(machine.levels.known)
-    while piece := frozen.next_piece(1000, 1 << 20):
-        loader.add(piece)
-    copy = Machine(Watches(), machine.levels.known)
-    copy.adopt(loader.finish())
-    return copy
