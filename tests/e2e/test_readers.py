@@ -15,12 +15,13 @@ import trio
 from coord.local.cluster import LocalCluster, running
 from coord.local.ports import LOOPBACK
 from coord_client import Client, connect
-from coord_client.four_letter_words import ask
+from coord_client.four_letter_words import ask, monitor
 from coord_protocol.address import Address
 from coord_protocol.errors import OperationTimeout
 from tests.bench.machine import children_of
 from tests.certificates import Authority
 from tests.e2e.clusters import until
+from tests.e2e.test_snapshots import OPTIONS, overwrite
 from tests.e2e.test_tls import options
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120)]
@@ -144,3 +145,20 @@ async def test_reader_closes_the_open_descriptors_whatever_their_limit_is(tmp_pa
             os.kill(old, signal.SIGKILL)
 
             await until(lambda: [clients_of(pid) for pid in readers_of(cluster) if pid != old] == [0])
+
+
+async def test_snapshot_install_replaces_readers_and_is_no_failure(tmp_path: Path) -> None:
+    async with running(tmp_path, 3, (*READERS, *OPTIONS)) as cluster:
+        leader = await cluster.leader()
+        behind = leader % 3 + 1
+        await cluster.kill(behind)
+        async with connect(cluster.address(leader)) as client:
+            await client.create("/early")
+            await overwrite(client, 2500)  # more than the leader keeps in memory
+        await cluster.start_soon(behind)
+        await until(lambda: cluster.log(behind).read_text().count("runs as process") >= 6)
+
+        async with one_at_each(cluster, behind) as clients:
+            for client in clients:
+                assert await client.exists("/early")
+        assert (await trio.to_thread.run_sync(monitor, cluster.address(behind)))["zk_coord_reader_restarts"] == "0"
