@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 import trio
+from trio.testing import wait_all_tasks_blocked
 
 from coord.local.cluster import LocalCluster, running
 from coord.local.ports import LOOPBACK
@@ -56,11 +57,21 @@ async def one_at_each(cluster: LocalCluster, member: int = 1, **options: Any) ->
 
 
 async def test_clients_of_one_server_see_each_others_writes_without_sync(tmp_path: Path) -> None:
-    async with running(tmp_path, 1, READERS) as cluster, one_at_each(cluster) as clients:
-        await clients[0].create("/a")
-        for number in range(300):
-            await clients[number % 3].set("/a", b"%d" % number)
-            assert (await clients[(number + 1) % 3].get("/a"))[0] == b"%d" % number
+    async def expect_last(client: Client) -> None:
+        assert await client.exists("/last")
+
+    async with running(tmp_path, 1, READERS) as cluster, one_at_each(cluster) as (at_member, *at_readers):
+        readers = readers_of(cluster)
+        for pid in readers:
+            os.kill(pid, signal.SIGSTOP)
+        await at_member.create("/large", bytes(1_000_000))  # more than a reader receives in one turn
+        await at_member.create("/last")
+        async with trio.open_nursery() as nursery:
+            for client in at_readers:
+                nursery.start_soon(expect_last, client)
+            await wait_all_tasks_blocked()
+            for pid in readers:
+                os.kill(pid, signal.SIGCONT)
 
 
 @pytest.mark.parametrize("fault", [signal.SIGKILL, signal.SIGSTOP], ids=["killed", "stopped"])
