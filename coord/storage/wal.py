@@ -57,10 +57,13 @@ the rest is used for sessions and deletions. On a nearly full disk, new segments
 
 *Preallocation.* Measured: an fdatasync takes 80–160 µs if the space already contains data, and 210–260 µs if the file
 must grow, or if the space was reserved but never written, because the file system commits its journal. So a segment's
-space is reserved at once, but zeros are written only 256 KiB ahead, in the same pwrite as the batch that reaches the
+space is reserved at once, but zeros are written only 256 KiB ahead, with the same sync as the batch that reaches the
 end of the earlier zeros. So one sync in a hundred takes 1 ms, and a start writes at most 256 KiB of zeros. Creating the
 next segment in advance was rejected: a new segment costs only one extra fsync of the directory per 64 MiB, and an
 unused segment would be one more state for recovery to handle.
+
+The zeros are written in pieces of about the size of a batch. Linux caches one large write in one large folio, and then
+visits all of its blocks for each later write to it and each sync: 6 % of the latency of a single write (measured).
 """
 
 from collections.abc import Callable
@@ -96,9 +99,7 @@ SEGMENT_BYTES = 64 * 1024 * 1024
 ROOM_CHECK_BYTES = 1024 * 1024  # bytes between two looks at the free space, each of which takes 2 µs
 OTHER_RECORDS_BYTES = 2 * SECTOR_BYTES  # the head of a batch, its padding, and records other than entry batches
 ZERO_AHEAD_BYTES = 256 * 1024  # see "Preallocation": 64 KiB and 1 MiB were not faster overall
-
-
-_ZEROS = bytes(ZERO_AHEAD_BYTES)
+MIN_ZEROS_BYTES = 16 * 1024  # per write; see "Preallocation"
 
 
 class Position(msgspec.Struct, frozen=True, gc=False):
@@ -264,11 +265,16 @@ class Wal:
         parts.append(bytes(extent - BATCH_HEAD.size - length))
         self._files.write(self._name, self._offset, b"".join(parts))
         if end > self._zeroed:
-            self._zeroed = min(end + ZERO_AHEAD_BYTES, self._size)
-            self._files.write(self._name, end, _ZEROS[: self._zeroed - end])
+            self._write_zeros(end, max(2 * extent, MIN_ZEROS_BYTES))
         self._offset = end
         self._number += 1
         self._unchecked_bytes += extent
+
+    def _write_zeros(self, start: int, piece_bytes: int) -> None:
+        """Write the next zeros; see "Preallocation"."""
+        self._zeroed = end = min(start + ZERO_AHEAD_BYTES, self._size)
+        for offset in range(start, end, piece_bytes):
+            self._files.write(self._name, offset, bytes(min(piece_bytes, end - offset)))
 
     def _segment_record(self, position: Position) -> bytes:
         """Return the first records of the next segment."""

@@ -1,10 +1,14 @@
 """The write-ahead log returns what was written, in order, for any division into batches and segments."""
 
+from itertools import pairwise
+
 import pytest
 
 from coord.raft.configuration import Configuration, encode_configuration
 from coord.raft.ready import Persist
 from coord.raft.types import EntryBatch, HardState, Index, MemberId, Term
+from coord.storage.records import segment_name
+from coord.storage.wal import MIN_ZEROS_BYTES, ZERO_AHEAD_BYTES
 from tests.storage.building import append, found_in, open_wal, run, runs, truncate, vote, write_log
 from tests.storage.simulated import Crashed, SimulatedFiles, nothing
 
@@ -185,3 +189,18 @@ def test_new_segment_of_killed_process_is_durable() -> None:
     open_wal(files, segment_bytes=4096)
 
     assert len(found_in(files.after_crash(nothing)).batches) == 2
+
+
+@pytest.mark.parametrize("size", [100, 50_000])
+def test_zeros_are_written_ahead_in_pieces_that_suit_the_batch(size: int) -> None:
+    files = SimulatedFiles()
+    wal = open_wal(files, 4 * ZERO_AHEAD_BYTES)
+    wal.write([append(run(1, bytes(ZERO_AHEAD_BYTES - 100)))])  # ends with the first zeros
+
+    wal.start_write(append(run(2, bytes(size))))
+
+    writes = [(offset, len(data)) for offset, data in files._names[segment_name(1)].pending]
+    batch, *zeros = [length for _, length in writes]
+    assert all(sum(one) == following for one, (following, _) in pairwise(writes))
+    assert sum(zeros) == ZERO_AHEAD_BYTES
+    assert batch <= max(zeros) <= max(2 * batch, MIN_ZEROS_BYTES)
