@@ -15,6 +15,7 @@ from trio.testing import wait_all_tasks_blocked
 
 from coord.local.cluster import LocalCluster, running
 from coord.local.ports import LOOPBACK
+from coord.server.cores import usable_cores
 from coord_client import Client, connect
 from coord_client.four_letter_words import ask, monitor
 from coord_protocol.address import Address
@@ -173,3 +174,13 @@ async def test_snapshot_install_replaces_readers_and_is_no_failure(tmp_path: Pat
             for client in clients:
                 assert await client.exists("/early")
         assert (await trio.to_thread.run_sync(monitor, cluster.address(behind)))["zk_coord_reader_restarts"] == "0"
+
+
+async def test_member_keeps_fewer_clients_than_each_reader(tmp_path: Path) -> None:
+    async with running(tmp_path, 1, options=READERS) as cluster, AsyncExitStack() as stack:
+        for _ in range(13):
+            await stack.enter_async_context(connect(cluster.address(1)))
+
+        assert list(map(clients_of, readers_of(cluster))) == [5, 5]
+        policy = os.SCHED_BATCH if usable_cores() <= 2 else os.SCHED_OTHER
+        assert os.sched_getscheduler(cluster.processes[1].pid) == policy

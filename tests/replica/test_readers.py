@@ -297,3 +297,16 @@ def test_reader_may_take_as_long_for_a_batch_as_its_member() -> None:
         silent.tick()
 
     assert reasons
+
+
+def test_keep_alives_of_member_and_reader_are_due_together() -> None:
+    world = World()
+    reader, *clients = parts(world)
+    tick = world.leader.config.tick
+    world.pass_time(3.1 * tick - world.now % tick, step=tick / 10)
+
+    for client in clients * 2:  # the first request of each is committed at once
+        client.ask(OpCode.GET_DATA, GetDataRequest("/", False))
+        world.pass_time(tick / 10, step=tick / 10)
+
+    assert reader.core.connections.next_deadline() == world.leader.connections.next_deadline() < world.now + tick

@@ -355,7 +355,8 @@ class Connections:
         reply waits for it. Without a leader the clients stay on the list, which has one item per connection."""
         if not self._touched or not self._has_leader or not (self._is_flush_urgent or self.now >= self._flush_at):
             return
-        self._flush_at = self.now + self._config.tick
+        # At multiples of the tick, so that the commands of a member and of its readers share a commit.
+        self._flush_at = (self.now // self._config.tick + 1) * self._config.tick
         self._is_flush_urgent = False
         promises = []
         for connection in self._touched:

@@ -69,7 +69,9 @@ def _run_child(settings: Settings, number: int, member: int, end: End, main: Cal
             signal.signal(which, handler)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, _SIGNALS)
         _prctl(PR_SET_NAME, f"coord-reader-{number}".encode())
-        _yield_to_member()
+        with suppress(OSError):  # when memory is scarce, the member matters more
+            Path("/proc/self/oom_score_adj").write_text("1000")
+        stop_preempting()
         logging.root.handlers.clear()
         log_to_stderr(settings.id, settings.log_level, settings.log_format, number)
         if os.getppid() == member:
@@ -80,13 +82,12 @@ def _run_child(settings: Settings, number: int, member: int, end: End, main: Cal
         os._exit(1)
 
 
-def _yield_to_member() -> None:
-    """Tell the kernel that the member matters more, when memory or cores are scarce."""
+def stop_preempting() -> None:
+    """Let this thread wait for a core when it wakes up, instead of interrupting another process. It then finds more
+    requests in each turn. Its share of the cores stays the same, and so does a policy that the operator has chosen."""
     with suppress(OSError):
-        Path("/proc/self/oom_score_adj").write_text("1000")
-    # A reader that wakes up then does not interrupt a running process, and finds more requests when its time comes.
-    with suppress(OSError):
-        os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
+        if os.sched_getscheduler(0) == os.SCHED_OTHER:
+            os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
 
 
 def _close_all_but(kept: set[int]) -> None:

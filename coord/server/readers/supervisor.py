@@ -18,7 +18,7 @@ from coord.server.hub import SocketHub
 from coord.server.process import tune_process
 from coord.server.readers.channel import open_channel
 from coord.server.readers.hubs import MemberHub
-from coord.server.readers.process import fork, serve_clients
+from coord.server.readers.process import fork, serve_clients, stop_preempting
 from coord.server.readers.survey import ReaderRecord
 from coord.server.settings import Settings
 
@@ -39,6 +39,7 @@ async def supervise(settings: Settings, replica: Replica, hub: SocketHub, task_s
     assert isinstance(hub, MemberHub)
     if settings.readers >= (cores := usable_cores()):
         log.warning("%d readers and their member share %d cores: set fewer readers", settings.readers, cores)
+        stop_preempting()
     tune_process()  # before the forks: a later collection would write to the shared pages
     warnings.filterwarnings("ignore", ".*multi-threaded, use of fork", DeprecationWarning)  # see `process`
     supervisor = _Supervisor(settings, replica, hub)
