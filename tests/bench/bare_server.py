@@ -1,12 +1,14 @@
 """A server that makes only the system calls of a replicated service, to measure the limits of the machine.
 
-    python -m tests.bench.bare_server FILE CLIENT_PORT LEADER_PORT leader|follower
+    python -m tests.bench.bare_server DIRECTORY CLIENT_PORT LEADER_PORT leader|follower bare|tree
 
 It has no tree, sessions, checksums, elections or timers. A setData is answered when the leader and one follower have
 synced its bytes, with one batch in flight. All other requests get a constant reply at once.
+
+With `tree`, it also does the work for a setData that no change of coord's main loop can remove, with coord's functions:
+the checksums of the log, the change of the znode on each server, and a Stat for the reply.
 """
 
-import os
 import select
 import socket
 import sys
@@ -16,6 +18,15 @@ from contextlib import suppress
 from struct import Struct
 
 from coord.local.ports import LOOPBACK
+from coord.replica.frontend import reply_encoding
+from coord.replica.frontend.connection import BODY
+from coord.storage.files import RealFiles
+from coord.storage.records import NO_CHAIN, RecordKind, encode_record
+from coord.storage.wal import MIN_ZEROS_BYTES
+from coord.tree.leases import Lease
+from coord.tree.transactions import set_data
+from coord.tree.tree import Tree
+from coord.tree.znode import Znode
 from coord_protocol.frames import LENGTH, FrameSplitter, frame
 from coord_protocol.requests import ConnectResponse, OpCode
 
@@ -23,6 +34,7 @@ HEAD = Struct(">II")
 """Start of a frame between servers: number of the newest batch, and of the writes that are forwarded or committed."""
 
 FOLLOWERS = 2
+LOG = "log"
 FILE_BYTES = 4 << 20  # overwritten in a circle
 READ_BYTES = 64 * 1024
 CONNECT_ATTEMPTS, CONNECT_PAUSE = 1000, 0.01
@@ -33,11 +45,12 @@ SET_DATA, CLOSE_SESSION = LENGTH.pack(OpCode.SET_DATA), LENGTH.pack(OpCode.CLOSE
 
 
 class BareServer:
-    def __init__(self, path: str, port: int, peers: list[socket.socket]) -> None:
-        self._file = os.open(path, os.O_RDWR | os.O_CREAT)
-        for _ in range(FILE_BYTES // READ_BYTES):
-            os.write(self._file, bytes(READ_BYTES))
-        os.fsync(self._file)
+    def __init__(self, directory: str, port: int, peers: list[socket.socket]) -> None:
+        self._files = RealFiles(directory)
+        self._files.create(LOG, FILE_BYTES)
+        for offset in range(0, FILE_BYTES, MIN_ZEROS_BYTES):
+            self._files.write(LOG, offset, bytes(MIN_ZEROS_BYTES))
+        self._files.sync(LOG)
         self._offset = 0
         self._peers = peers
         self._listener = socket.create_server((LOOPBACK, port))
@@ -86,13 +99,19 @@ class BareServer:
                             sock.close()
         return messages
 
-    def _answer_and_sync(self, count: int, data: bytes) -> None:
+    def _answer_and_sync(self, count: int, batches: list[bytes]) -> None:
+        if data := b"".join(batches):
+            self._files.write(LOG, self._offset % FILE_BYTES, data)
+            self._files.start_sync(LOG)
+            self._offset += len(data)
+        self._answer(count)
+        if data:
+            self._files.sync(LOG)
+
+    def _answer(self, count: int) -> None:
         for _ in range(count):
             client, xid = self._waiting.popleft()
             client.send(REPLY_START + xid + REPLY_END)
-        if data:
-            self._offset += os.pwrite(self._file, data, self._offset % FILE_BYTES)
-            os.fdatasync(self._file)
 
     def lead(self) -> None:
         while True:
@@ -109,7 +128,7 @@ class BareServer:
                 for peer in self._peers:
                     if data or committed[peer]:
                         peer.sendall(frame(HEAD.pack(self._written, committed[peer]) + data))
-                self._answer_and_sync(committed[None], data)
+                self._answer_and_sync(committed[None], [data])
 
     def follow(self) -> None:
         while True:
@@ -117,11 +136,42 @@ class BareServer:
             if self._data or self._acknowledged < self._written:
                 self._peers[0].sendall(frame(HEAD.pack(self._written, len(self._data)) + b"".join(self._data)))
                 self._acknowledged, self._data = self._written, []
-            committed, data = 0, b""
+            committed, batches = 0, []
             for _, message in messages:
                 self._written, count = HEAD.unpack_from(message)
-                committed, data = committed + count, data + message[HEAD.size :]
-            self._answer_and_sync(committed, data)
+                committed += count
+                batches.append(message[HEAD.size :])
+            self._answer_and_sync(committed, batches)
+
+
+class TreeServer(BareServer):
+    def __init__(self, directory: str, port: int, peers: list[socket.socket]) -> None:
+        super().__init__(directory, port, peers)
+        self._tree, self._session = Tree(), Lease(1, 30_000)
+        self._changed = self._tree.znodes["/"]
+        self._committed = self._uncommitted = b""
+
+    def _answer_and_sync(self, count: int, batches: list[bytes]) -> None:
+        if batches:  # each one, even if it is empty, commits those before it
+            self._committed, self._uncommitted = self._uncommitted + b"".join(batches[:-1]), batches[-1]
+            records = [encode_record(RecordKind.ENTRY_BATCH, data, NO_CHAIN)[0] + data for data in batches if data]
+            super()._answer_and_sync(count, records)
+
+    def _answer(self, count: int) -> None:
+        tree, requests, offset = self._tree, self._committed, BODY
+        while offset < len(requests):
+            middle = offset + 4 + LENGTH.unpack_from(requests, offset)[0]
+            end = middle + 4 + LENGTH.unpack_from(requests, middle)[0]
+            path = requests[offset + 4 : middle].decode()
+            outcome = set_data(tree, self._session, path, requests[middle + 4 : end], -1, self._written, 0)
+            if type(outcome) is Znode:
+                self._changed = outcome
+            else:
+                tree.znodes[path] = self._changed  # creates are not replicated
+            offset = end + 4 + BODY
+        for _ in range(count):
+            client, xid = self._waiting.popleft()
+            client.send(reply_encoding.stat(int.from_bytes(xid), 0, self._changed))
 
 
 def connect(port: int) -> socket.socket:
@@ -132,12 +182,13 @@ def connect(port: int) -> socket.socket:
     sys.exit(f"no leader listens on port {port}: see its log")
 
 
-def main(path: str, port: str, leader_port: str, role: str) -> None:
+def main(directory: str, port: str, leader_port: str, role: str, kind: str) -> None:
+    server = TreeServer if kind == "tree" else BareServer
     if role == "leader":
         listener = socket.create_server((LOOPBACK, int(leader_port)))
-        BareServer(path, int(port), [listener.accept()[0] for _ in range(FOLLOWERS)]).lead()
+        server(directory, int(port), [listener.accept()[0] for _ in range(FOLLOWERS)]).lead()
     else:
-        BareServer(path, int(port), [connect(int(leader_port))]).follow()
+        server(directory, int(port), [connect(int(leader_port))]).follow()
 
 
 if __name__ == "__main__":

@@ -27,18 +27,21 @@ LOADS = [Scenario("get", 64, 1), Scenario("set", 64, 1), Scenario("set", 1, 1)]
 class Bare:
     """Bare servers. The first one is the leader."""
 
-    name = "bare servers"
     speaks_zookeeper = True
     _leader: Address | None = None
+
+    def __init__(self, *, has_tree: bool) -> None:
+        self.name = "bare servers with the tree" if has_tree else "bare servers"
+        self._kind = "tree" if has_tree else "bare"
 
     def check_installed(self) -> None:
         """Do nothing: they need only this repository."""
 
     def command(self, layout: Layout, number: int) -> list[str]:
         self._leader = layout.addresses[0]
-        arguments = layout.of(number) / "log", layout.client_ports[number], layout.peer_ports[0]
+        arguments = layout.of(number), layout.client_ports[number], layout.peer_ports[0]
         role = "follower" if number else "leader"
-        return [sys.executable, "-m", "tests.bench.bare_server", *map(str, arguments), role]
+        return [sys.executable, "-m", "tests.bench.bare_server", *map(str, arguments), role, self._kind]
 
     def is_leading(self, address: Address) -> bool:
         return address == self._leader
@@ -59,16 +62,19 @@ def measure(ensemble: Ensemble, load: Scenario, duration: float) -> tuple[float,
 
 
 def table(ensembles: Sequence[Ensemble], rounds: int, duration: float) -> Iterator[str]:
-    """Measure, and yield the lines of a table with the medians."""
-    yield "| load | servers | operations/s | p50, µs | CPU of the servers, µs | of the generator, µs |"
-    yield "|---|---|---|---|---|---|"
+    """Measure, and yield the lines of a table with the medians. Ratios are to the last ensemble in the same round."""
+    yield "| load | servers | operations/s | ratio | p50, µs | ratio | CPU of the servers, µs | of the generator, µs |"
+    yield "|---" * 8 + "|"
     for load in LOADS:
         results: dict[Ensemble, list[tuple[float, ...]]] = {ensemble: [] for ensemble in ensembles}
         for _ in range(rounds):
             for ensemble in random.sample(ensembles, len(ensembles)):
                 results[ensemble].append(measure(ensemble, load, duration))
         for ensemble, values in results.items():
-            cells = " | ".join(f"{statistics.median(column):,.0f}" for column in zip(*values, strict=True))
+            rate, p50, servers, generator = map(statistics.median, zip(*values, strict=True))
+            pairs = list(zip(values, results[ensembles[-1]], strict=True))
+            speed, latency = (statistics.median(one[part] / last[part] for one, last in pairs) for part in (0, 1))
+            cells = f"{rate:,.0f} | {speed:.2f} | {p50:,.0f} | {latency:.2f} | {servers:,.0f} | {generator:,.0f}"
             yield f"| {load.mix} {load.sessions} × {load.outstanding} | {ensemble.kind.name} | {cells} |"
 
 
@@ -79,7 +85,7 @@ def table(ensembles: Sequence[Ensemble], rounds: int, duration: float) -> Iterat
 @click.option("--warmup", type=click.FloatRange(4, 600), default=60.0, show_default=True, help="Seconds for the JVM.")
 def main(*, zookeeper: bool, rounds: int, duration: float, warmup: float) -> None:
     """Load three bare servers and three of coord, in rounds of random order."""
-    kinds: list[Kind] = [Bare(), Coord(), *([ZooKeeper()] if zookeeper else [])]
+    kinds: list[Kind] = [Bare(has_tree=False), Bare(has_tree=True), Coord(), *([ZooKeeper()] if zookeeper else [])]
     try:
         with ExitStack() as stack:
             ensembles = [stack.enter_context(Ensemble(kind)) for kind in kinds]
