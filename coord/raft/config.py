@@ -46,6 +46,9 @@ class Config:
     s, the slowest advances by at least 1 s × (1 - max_clock_drift). A quartz clock is off by less than 0.0002. If the
     limit is exceeded reads may be stale; nothing else is affected."""
 
+    active_period: float = 0.5
+    """Time after a read or a command from a peer for which the leader holds no message to it (`leader`)."""
+
     max_append_bytes: int = 1 << 20
     """Highest size of the entry batches in one Append, which always contains at least one. 1 MiB takes a few
     milliseconds on a 1 Gbit/s link."""

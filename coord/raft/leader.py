@@ -9,7 +9,9 @@ that lacks nothing gets an empty Append if a round has started (heartbeat, reads
 the last Append. So a peer usually gets one message per turn, and often the same object as the other peers.
 
 An Append that only brings the commit index is a *notice*. The driver may expect more entries so soon that their Append
-can bring it (`notices_at`). Then only peers with active clients get a notice at once.
+can bring it (`notices_at`). Then only peers with active clients get a notice at once. A peer without active clients
+that the latest commit did not need is *spare*, and gets entries only in groups ("thrifty" replication: Moraru et al.,
+SOSP 2013). If a commit then needs this peer, it is delayed until `notices_at`.
 
 A peer that needs entries that our log no longer contains gets a snapshot offer in place of the empty Append that starts
 a round. Such a peer follows us, counts for the quorum and confirms rounds like the others.
@@ -49,8 +51,8 @@ if TYPE_CHECKING:
 DISK_PATIENCE: Final = 2
 """Election timeouts without an answer of the leader's disk until it transfers the leadership."""
 
-ACTIVE_SECONDS: Final = 0.5
-"""Time after a read or a command from a peer for which its clients count as active."""
+MAX_HELD_ENTRIES: Final = 3
+"""Entries that a spare peer may lack. It then takes one frame and one sync for four single writes."""
 
 
 class Majority:
@@ -99,6 +101,7 @@ class Leader:
     """State of a member while it leads one term."""
 
     __slots__ = (
+        "_active_period",
         "_disk_moved",
         "_heartbeats",
         "_majorities",
@@ -131,6 +134,7 @@ class Leader:
         """Time of the next heartbeat."""
         self.notices_at = -inf
         """Time before which peers without active clients get no notice. The driver sets it, and runs a turn then."""
+        self._active_period = raft.config.active_period
         self._heartbeats = Heartbeats(raft.config)
         self._heartbeats.begin(self.round, now)
         self._may_be_replaced = False
@@ -341,7 +345,7 @@ class Leader:
     def on_activity(self, member: MemberId, now: float) -> None:
         """Record that a member has clients that may wait for commits."""
         if member in self.progress:
-            self.progress[member].asked_at = now
+            self.progress[member].active_until = now + self._active_period
 
     def on_persisted(self, raft: "Raft", now: float) -> None:
         """Count our own disk like a peer's at the end of the turn."""
@@ -449,7 +453,7 @@ class Leader:
             return False
         last_index = raft.log.last_index
         for peer in self._peers:
-            if peer.is_probing:
+            if peer.is_probing or (peer.is_spare and self._can_wait(raft, peer)):
                 continue
             if peer.sent_index < last_index or (peer.sent_commit < before and self._is_notice_due(peer, raft.now)):
                 return False
@@ -466,8 +470,10 @@ class Leader:
         paper, section 5.4.2 and figure 8)."""
         ours = raft.log.durable_index
         index = min([majority.agrees_on(ours, _match_index) for majority in self._majorities])
-        if index >= self.term_start:
+        if index >= self.term_start and index > raft.commit_index:
             raft.commit(index)
+            for peer in self._peers:
+                peer.is_spare = peer.match_index < index
 
     def _end_change(self, raft: "Raft") -> None:
         """Append the new configuration once the joint one is committed, whichever leader started the change (Raft
@@ -494,6 +500,8 @@ class Leader:
         append: Append | None = None  # last one built; shared by peers with equal sent_index
         size = 0
         for peer in self._peers:
+            if peer.is_spare and self._can_wait(raft, peer):
+                continue
             while peer.sent_index < last_index and not peer.is_probing and peer.has_room(raft.config):
                 if append is None or append.prev_index != peer.sent_index or not append.batches:
                     batches = raft.log.following(peer.sent_index, raft.config.max_append_bytes)
@@ -513,10 +521,15 @@ class Leader:
                     (outbox if peer.sent_round < round_ else notices).append((peer.member, append))
                 peer.sent_round, peer.sent_commit = round_, commit_index
 
+    def _can_wait(self, raft: "Raft", peer: Progress) -> bool:
+        """Return whether a spare peer needs no message in this turn."""
+        lacks_few = raft.log.last_index - peer.sent_index <= MAX_HELD_ENTRIES
+        return lacks_few and peer.sent_round == self.round and not self._is_notice_due(peer, raft.now)
+
     def _is_notice_due(self, peer: Progress, now: float) -> bool:
         if peer.is_probing:
             return False
-        return now >= self.notices_at or now < peer.asked_at + ACTIVE_SECONDS or self.transfer is not None
+        return now >= self.notices_at or now < peer.active_until or self.transfer is not None
 
     def _append(self, raft: "Raft", prev_index: Index, batches: tuple[EntryBatch, ...]) -> Append:
         prev_term = raft.log.term_at(prev_index)

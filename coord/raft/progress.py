@@ -69,8 +69,11 @@ class Progress:
     sent_round: Round = NO_ROUND
     sent_commit: Index = BEFORE_FIRST
 
-    asked_at: float = NEVER
-    """Time at which the peer last sent a read or a command of its clients."""
+    active_until: float = NEVER
+    """Time until which the peer's clients count as active (`Config.active_period`)."""
+
+    is_spare: bool = False
+    """Whether the latest commit was decided without the peer."""
 
     fed_since: Round = NO_ROUND
     """Round of the last step back. Answers to older rounds belong to earlier Appends and are ignored: after one lost

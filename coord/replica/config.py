@@ -66,8 +66,8 @@ class ReplicaConfig:
     slow links still have several entry batches in flight."""
 
     burst_gap: float = 0.002
-    """Maximum seconds between two proposals of a burst. Followers without active clients then
-    learn of a commit with the next Append, or this long after the proposal (`leadership.proposer`)."""
+    """Maximum seconds between two proposals of a burst. Followers without active clients then learn of a commit with
+    a later Append, or this long after the last proposal (`leadership.proposer`)."""
 
     min_session_timeout: float = 2.0
     max_session_timeout: float = 60.0

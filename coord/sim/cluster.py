@@ -138,6 +138,8 @@ class SimulatedCluster:
 
     def _configure(self, server: Server, store: Store) -> ReplicaConfig:
         profile, member = self.profile, server.member
+        # Simulated clients write too slowly for a burst, and ping too often for a quiet follower.
+        burst_gap, active_period = (0.030, 0.010) if profile.seed % 7 == 6 else (0.002, 0.5)
         raft = RaftConfig(
             member=member,
             voters=server.founders,
@@ -148,6 +150,7 @@ class SimulatedCluster:
             lease_reads=profile.lease_reads,
             max_clock_drift=LEASE_DRIFT,
             pre_vote_interval=profile.heartbeat,
+            active_period=active_period,
             max_append_bytes=profile.append_bytes,
             max_inflight_appends=profile.appends_in_flight,
             max_committed_entries=profile.entries_per_turn,
@@ -165,6 +168,7 @@ class SimulatedCluster:
             tick=profile.tick,
             audit=profile.audit,
             max_hold=0.0 if profile.seed % 5 < 2 else 0.010,  # without it, more entry batches are in flight
+            burst_gap=burst_gap,
             max_outstanding_bytes=profile.outstanding_bytes,
             handshake_deadline=profile.handshake_deadline,
             min_session_timeout=0.1,

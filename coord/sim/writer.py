@@ -69,9 +69,10 @@ class VirtualDisk:
             self._begin()
 
     def flush(self) -> bool:
-        if self._queue and not self._under_way:
-            self._begin()
-        return False  # each write takes virtual time
+        if self._under_way or not self._queue:
+            return False
+        self._begin()
+        return self._is_inline
 
     @property
     def _is_inline(self) -> bool:

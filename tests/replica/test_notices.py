@@ -1,10 +1,12 @@
-"""In a burst of writes, followers without active clients learn of a commit with the next Append."""
+"""In a burst of writes, followers without active clients learn of a commit with the next Append. Those that
+the commits do not need get their entries in groups."""
 
 import pytest
 
-from coord.raft.leader import ACTIVE_SECONDS
+from coord.raft.leader import MAX_HELD_ENTRIES
 from coord.replica.leadership.proposer import MIN_BURST
 from coord.replica.replica import Replica
+from coord_protocol.errors import Code
 from coord_protocol.requests import GetDataRequest, OpCode, SetDataRequest
 from tests.replica.world import Client, World
 
@@ -17,7 +19,7 @@ def quiet_world() -> tuple[World, Client, Client]:
     writer, other = world.client(world.leader.member), world.client(world.leader.member % 3 + 1)
     writer.connect()
     other.connect()
-    world.pass_time(2 * ACTIVE_SECONDS)
+    world.pass_time(2 * world.leader.raft.config.active_period)
     return world, writer, other
 
 
@@ -34,9 +36,21 @@ def lagging(world: World) -> list[Replica]:
 def test_few_writes_are_applied_everywhere_at_once() -> None:
     world, writer, _ = quiet_world()
     write(writer, MIN_BURST - 1)
-    world.pass_time(world.leader.config.burst_gap)
+    world.pass_time(MIN_BURST * world.leader.config.burst_gap)
     write(writer, MIN_BURST - 1)
     assert not lagging(world)
+
+
+@pytest.mark.parametrize(("pauses", "is_burst"), [(1, True), (5, False)])
+def test_long_burst_survives_one_short_pause(pauses: int, is_burst: bool) -> None:
+    world, writer, _ = quiet_world()
+    write(writer, 4 * MIN_BURST)
+
+    for _pause in range(pauses):
+        world.pass_time(2 * world.leader.config.burst_gap, step=world.leader.config.burst_gap)
+        write(writer, 1)
+
+    assert bool(lagging(world)) == is_burst
 
 
 def test_last_write_of_a_burst_is_applied_after_the_gap() -> None:
@@ -70,3 +84,63 @@ def test_read_index_brings_the_held_notice() -> None:
     world.settle()  # no time passes
 
     assert answers == [world.leader.raft.last_index]
+
+
+def burst_with_spare() -> tuple[World, Client, Client]:
+    """As `quiet_world`, in a burst. The follower of the second client has acknowledged too late for the last commit."""
+    world, writer, other = quiet_world()
+    write(writer, MIN_BURST)
+    writer.request(*WRITE)
+    for member in [member for member in world.replicas if member != other.member] * 4:
+        world.turn(member)
+    assert writer.take()[2] == Code.OK
+    world.settle()
+    return world, writer, other
+
+
+def lacking(world: World, client: Client) -> int:
+    """Return the number of entries that the client's server has not received."""
+    return world.leader.raft.last_index - world.replicas[client.member].raft.last_index
+
+
+def test_spare_follower_gets_entries_in_groups() -> None:
+    world, writer, other = burst_with_spare()
+
+    for expected in (*range(1, MAX_HELD_ENTRIES + 1), 0):
+        write(writer, 1)
+        assert lacking(world, other) == expected
+
+
+@pytest.mark.parametrize("cause", ["pause", "read", "sync", "transfer"])
+def test_spare_follower_catches_up(cause: str) -> None:
+    world, writer, other = burst_with_spare()
+    write(writer, 1)
+    last = world.leader.raft.last_index
+
+    match cause:
+        case "pause":
+            world.pass_time(world.leader.config.burst_gap, step=world.leader.config.burst_gap)
+        case "read":
+            other.ask(OpCode.GET_DATA, GetDataRequest("/", False))
+        case "sync":
+            world.replicas[other.member].read_waiters.add(lambda index: None)
+        case "transfer":
+            world.leader.raft.transfer_leadership(world.now, other.member)
+    world.settle()
+
+    assert world.replicas[other.member].machine.applied_index >= last
+
+
+def test_spare_follower_replaces_a_silent_one_after_one_gap() -> None:
+    world, writer, other = burst_with_spare()
+    world.cut_off = world.replicas.keys() - {writer.member, other.member}
+    gap = world.leader.config.burst_gap
+    writer.request(*WRITE)
+    world.settle()
+    assert world.leader.raft.commit_index < world.leader.raft.last_index
+    assert world.leader.next_deadline() <= world.now + gap
+
+    world.pass_time(gap, step=gap)
+
+    assert writer.take()[2] == Code.OK
+    write(writer, 2 * MIN_BURST)  # none of these waits

@@ -36,6 +36,9 @@ MAX_HELD_BYTES = 128 * 1024
 MIN_BURST = 16
 """Number of proposals from which on they are a burst. A recipe, such as a lock, makes fewer in a row."""
 
+PAUSE_COST = 2
+"""Proposals that a pause takes from a burst, for each `burst_gap` of its length. One slow sync thus ends no burst."""
+
 
 class Proposer:
     def __init__(
@@ -56,8 +59,8 @@ class Proposer:
         self._blocks: list[tuple[bytes, int]] = []
         self._bytes = 0
         self._proposed_at = -_NEVER
-        self._streak = 0
-        """Number of the latest proposals that followed each other within `burst_gap`."""
+        self._streak = 0.0
+        """Number of the latest proposals that followed each other within `burst_gap`, up to twice `MIN_BURST`."""
         self.held_until = _NEVER
         """Latest time at which held blocks are proposed, or held notices are sent; infinity if none are held."""
         self.is_disk_full = False
@@ -122,8 +125,13 @@ class Proposer:
             self.held_until = min(self.held_until, until)
             return
         policies = self._machine.tree.policies
-        has_chain = policies is not None and policies.chained  # its writes wait for the commit index on each member
-        self._streak = self._streak + 1 if now < self._proposed_at + self._burst_gap and not has_chain else 1
+        gaps = (now - self._proposed_at) / self._burst_gap
+        if policies is not None and policies.chained:  # its writes wait for the commit index on each member
+            self._streak = 1.0
+        elif gaps >= 1:
+            self._streak = max(1.0, self._streak - PAUSE_COST * gaps)
+        elif self._streak < 2 * MIN_BURST:
+            self._streak += 1
         if self._streak >= MIN_BURST:
             self.held_until = leader.notices_at = now + self._burst_gap
         self._proposed_at = now

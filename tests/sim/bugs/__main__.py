@@ -3,7 +3,7 @@
 `python -m tests.sim.bugs chains oldest_disk_is_taken` searches only for the bugs of one module, and for another one.
 
 The tests use these seeds. After a change to the simulator or to the code under test, some no longer find their bug, and
-their tests fail until this is run again. Seeds that still find their bug are kept.
+their tests fail until this is run again. A seed that finds its bug early is preferred, which keeps the tests short.
 """
 
 import json
@@ -11,7 +11,7 @@ import sys
 from multiprocessing import Pool
 
 from tests.sim.bugs import BUGS, HIDING
-from tests.sim.bugs.search import FOUND_BY, SEEDS, SEEDS_FILE, failure_of, search
+from tests.sim.bugs.search import FOUND_BY, SEEDS_FILE, failure_of, search_fastest
 
 
 def main() -> int:
@@ -33,7 +33,7 @@ def main() -> int:
 
 def find_seed(name: str) -> tuple[str, int | None]:
     """Return the name of a bug, and a seed that finds it."""
-    seed = search(name, SEEDS)
+    seed = search_fastest(name)
     assert seed is None or not failure_of(name, seed), f"seed {seed} also fails without {name}"
     return name, seed
 

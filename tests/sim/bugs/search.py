@@ -1,6 +1,7 @@
 """Search for a bug by running the simulator with one seed after the other."""
 
 import json
+import time
 from itertools import islice
 from pathlib import Path
 from random import Random
@@ -21,6 +22,10 @@ SEEDS = 600
 
 MAX_SEED = 200_000
 """Number of seeds among which those that suit a script are searched."""
+
+FAST_ENOUGH = 0.2
+SEARCH_FACTOR = 12
+"""A seed that takes more than `FAST_ENOUGH` seconds is worth a search for a faster one, of so many times its length."""
 
 SEEDS_FILE = Path(__file__).with_name("seeds.json")
 """Written by `python -m tests.sim.bugs`."""
@@ -50,6 +55,21 @@ def search(name: str, count: int) -> int | None:
     with pytest.MonkeyPatch.context() as patch:
         BUGS[name](patch)
         return next((seed for seed in seeds_for(name, count) if failure_of(name, seed)), None)
+
+
+def search_fastest(name: str) -> int | None:
+    """As `search`, but continue for a while after the first seed, and return the one that takes the least time."""
+    found: list[tuple[float, int]] = []
+    start = time.process_time()
+    with pytest.MonkeyPatch.context() as patch:
+        BUGS[name](patch)
+        for seed in seeds_for(name, SEEDS):
+            begin = time.process_time()
+            if found and ((best := min(found)[0]) < FAST_ENOUGH or begin - start > SEARCH_FACTOR * best):
+                break
+            if failure_of(name, seed):
+                found.append((time.process_time() - begin, seed))
+    return min(found)[1] if found else None
 
 
 def failure_of(name: str, seed: int) -> str | None:
