@@ -1,13 +1,20 @@
 """The command that measures growth: its check, its table, and its rounds at small sizes."""
 
+import sys
 from pathlib import Path
 
 import pytest
 from click.testing import CliRunner, Result
 
+from coord.cli.bench.scenario import Scenario, run_scenario
+from coord_client.four_letter_words import monitor
+from tests.bench.ensembles import Ensemble
 from tests.bench.growth.__main__ import RESULTS, main
 from tests.bench.growth.figures import AXES, FIGURES, add, read, superlinear, table
 from tests.bench.growth.plot import plot
+from tests.bench.growth.rounds import START_PATIENCE
+from tests.bench.growth.trees import write_directories
+from tests.bench.production import Monitored
 from tests.test_house import ROOT
 
 
@@ -62,3 +69,23 @@ def test_round_measures_all_figures(tmp_path: Path, axis: str, size: int, missin
     assert result.exit_code == 0, result.output
     (figures,) = read(tmp_path / "data.json")[axis][size]
     assert figures.keys() == {figure.key for figure in FIGURES} - missing
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(900)
+def test_advised_election_timeout_covers_the_rebuild_of_a_large_tree(tmp_path: Path) -> None:
+    """Needs 10 GB of memory. With `-s`, it prints the pause."""
+    capacity = 2**23 * 2 // 3  # entries of a dictionary before Python rebuilds it
+    (tmp_path / "coord.toml").write_text("[timing]\nelection = 3\n")
+    with Ensemble(Monitored(f"--config={tmp_path}/coord.toml"), patience=START_PATIENCE) as ensemble:
+        write_directories(ensemble.layout, capacity - 10_000)
+        ensemble.start()
+        ensemble.await_all()
+        leader = ensemble.addresses[ensemble.leader()]
+        before = monitor(str(leader))
+
+        load = run_scenario([leader], Scenario("create", 64, 1), warmup=0, duration=15)
+
+        sys.stdout.write(f"longest pause: {load.longest_gap_ns / 1e9:.1f} s\n")
+        assert 0 < capacity - int(before["zk_znode_count"]) < load.latencies.count
+        assert monitor(str(leader))["zk_coord_term"] == before["zk_coord_term"]
