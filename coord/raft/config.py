@@ -47,7 +47,7 @@ class Config:
     limit is exceeded reads may be stale; nothing else is affected."""
 
     active_period: float = 0.5
-    """Time after a read or a command from a peer for which the leader holds no message to it (`leader`)."""
+    """Time after a peer's read or command during which the leader delays no message to that peer."""
 
     max_append_bytes: int = 1 << 20
     """Highest size of the entry batches in one Append, which always contains at least one. 1 MiB takes a few

@@ -9,9 +9,11 @@ that lacks nothing gets an empty Append if a round has started (heartbeat, reads
 the last Append. So a peer usually gets one message per turn, and often the same object as the other peers.
 
 An Append that only brings the commit index is a *notice*. The driver may expect more entries so soon that their Append
-can bring it (`notices_at`). Then only peers with active clients get a notice at once. A peer without active clients
-that the latest commit did not need is *spare*, and gets entries only in groups ("thrifty" replication: Moraru et al.,
-SOSP 2013). If a commit then needs this peer, it is delayed until `notices_at`.
+can bring it (`notices_at`). Then only peers with active clients get a notice at once.
+
+A peer that the latest commit did not need is *spare*. While its notices are held, a few of its entries are held too
+("thrifty" replication: Moraru et al., SOSP 2013). If another member is slow, the commit waits for that member or for
+`notices_at`.
 
 A peer that needs entries that our log no longer contains gets a snapshot offer in place of the empty Append that starts
 a round. Such a peer follows us, counts for the quorum and confirms rounds like the others.
@@ -52,7 +54,7 @@ DISK_PATIENCE: Final = 2
 """Election timeouts without an answer of the leader's disk until it transfers the leadership."""
 
 MAX_HELD_ENTRIES: Final = 3
-"""Entries that a spare peer may lack. It then takes one frame and one sync for four single writes."""
+"""Entries that are held for a spare peer. Four single writes thus cost that peer one frame and one sync."""
 
 
 class Majority:
@@ -133,7 +135,8 @@ class Leader:
         self.deadline = now + raft.config.heartbeat_interval
         """Time of the next heartbeat."""
         self.notices_at = -inf
-        """Time before which peers without active clients get no notice. The driver sets it, and runs a turn then."""
+        """Time before which peers without active clients get no notice, and spare ones no single entries. The driver
+        sets it, and runs a turn then."""
         self._active_period = raft.config.active_period
         self._heartbeats = Heartbeats(raft.config)
         self._heartbeats.begin(self.round, now)

@@ -66,8 +66,8 @@ class ReplicaConfig:
     slow links still have several entry batches in flight."""
 
     burst_gap: float = 0.002
-    """Maximum seconds between two proposals of a burst. Followers without active clients then learn of a commit with
-    a later Append, or this long after the last proposal (`leadership.proposer`)."""
+    """Seconds within which the proposals of a burst follow each other (`leadership.proposer`); above 0. Held messages
+    are sent this long after the last proposal, so a write that needs a spare follower can wait as long."""
 
     min_session_timeout: float = 2.0
     max_session_timeout: float = 60.0
@@ -137,6 +137,7 @@ class ReplicaConfig:
         assert 0 < self.min_session_timeout <= self.max_session_timeout
         assert 0 < self.max_frame_bytes <= LARGEST_FRAME_BYTES, "a longer command would not fit into an entry batch"
         assert self.turn_budget > 0
+        assert self.burst_gap > 0
         assert self.change_patience > 0
         assert self.prune_interval > 0
         assert self.max_outstanding_bytes > 0

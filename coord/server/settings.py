@@ -239,6 +239,7 @@ class Settings:
                 infos=self.infos,
                 incarnation=incarnation,
                 heartbeat_interval=self.timing.heartbeat,
+                active_period=5 * self.timing.tick,  # a follower reports its reading clients once per tick
                 election_timeout=self.timing.election,
                 lease_reads=self.timing.lease_reads,
                 max_clock_drift=self.timing.max_clock_drift,

@@ -138,7 +138,8 @@ class SimulatedCluster:
 
     def _configure(self, server: Server, store: Store) -> ReplicaConfig:
         profile, member = self.profile, server.member
-        # Simulated clients write too slowly for a burst, and ping too often for a quiet follower.
+        # With the defaults, simulated clients write too slowly for a burst, and ping too often for a quiet follower. So
+        # one seed in seven has other values.
         burst_gap, active_period = (0.030, 0.010) if profile.seed % 7 == 6 else (0.002, 0.5)
         raft = RaftConfig(
             member=member,

@@ -72,7 +72,7 @@ class VirtualDisk:
         if self._under_way or not self._queue:
             return False
         self._begin()
-        return self._is_inline
+        return self._is_inline  # such a write takes no virtual time, so its answer is already delivered
 
     @property
     def _is_inline(self) -> bool:

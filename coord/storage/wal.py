@@ -62,8 +62,8 @@ end of the earlier zeros. So one sync in a hundred takes 1 ms, and a start write
 next segment in advance was rejected: a new segment costs only one extra fsync of the directory per 64 MiB, and an
 unused segment would be one more state for recovery to handle.
 
-The zeros are written in pieces of about the size of a batch. Linux caches one large write in one large folio, and then
-visits all of its blocks for each later write to it and each sync: 6 % of the latency of a single write (measured).
+The zeros are written in pieces of two batches, at least 16 KiB. Linux caches one large write in one large folio, and
+then visits all of its blocks for each later write to it and each sync: 5 % of the latency of a single write (measured).
 """
 
 from collections.abc import Callable

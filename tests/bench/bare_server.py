@@ -6,7 +6,8 @@ It has no tree, sessions, checksums, elections or timers. A setData is answered 
 synced its bytes, with one batch in flight. All other requests get a constant reply at once.
 
 With `tree`, it also does the work for a setData that no change of coord's main loop can remove, with coord's functions:
-the checksums of the log, the change of the znode on each server, and a Stat for the reply.
+the checksums of a log record, the change of the znode on each server, and a Stat for the reply (that of the last
+changed znode). Unlike coord, it sends each single write to both followers, so it is no limit for one write at a time.
 """
 
 import select
@@ -27,6 +28,7 @@ from coord.tree.leases import Lease
 from coord.tree.transactions import set_data
 from coord.tree.tree import Tree
 from coord.tree.znode import Znode
+from coord_protocol.errors import Code
 from coord_protocol.frames import LENGTH, FrameSplitter, frame
 from coord_protocol.requests import ConnectResponse, OpCode
 
@@ -167,6 +169,7 @@ class TreeServer(BareServer):
             if type(outcome) is Znode:
                 self._changed = outcome
             else:
+                assert outcome == Code.NO_NODE, "the request was decoded correctly"
                 tree.znodes[path] = self._changed  # creates are not replicated
             offset = end + 4 + BODY
         for _ in range(count):

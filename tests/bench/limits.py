@@ -1,7 +1,7 @@
 """`python -m tests.bench.limits`: compare coord with the limits of this machine, and with ZooKeeper.
 
 The limits are the figures of three bare servers (`tests.bench.bare_server`): the cost of the kernel, the disk and the
-load generator, with almost no other work.
+load generator, with almost no other work. Three more also apply the writes to a tree.
 """
 
 import random
@@ -84,7 +84,7 @@ def table(ensembles: Sequence[Ensemble], rounds: int, duration: float) -> Iterat
 @click.option("--duration", type=click.FloatRange(0.05, 60), default=1.0, show_default=True, help="Seconds of each.")
 @click.option("--warmup", type=click.FloatRange(4, 600), default=60.0, show_default=True, help="Seconds for the JVM.")
 def main(*, zookeeper: bool, rounds: int, duration: float, warmup: float) -> None:
-    """Load three bare servers and three of coord, in rounds of random order."""
+    """Load three servers of each kind, in rounds of random order."""
     kinds: list[Kind] = [Bare(has_tree=False), Bare(has_tree=True), Coord(), *([ZooKeeper()] if zookeeper else [])]
     try:
         with ExitStack() as stack:

@@ -15,7 +15,6 @@ from trio.testing import wait_all_tasks_blocked
 
 from coord.local.cluster import LocalCluster, running
 from coord.local.ports import LOOPBACK
-from coord.server.cores import usable_cores
 from coord_client import Client, connect
 from coord_client.four_letter_words import ask, monitor
 from coord_protocol.address import Address
@@ -182,5 +181,13 @@ async def test_member_keeps_fewer_clients_than_each_reader(tmp_path: Path) -> No
             await stack.enter_async_context(connect(cluster.address(1)))
 
         assert list(map(clients_of, readers_of(cluster))) == [5, 5]
-        policy = os.SCHED_BATCH if usable_cores() <= 2 else os.SCHED_OTHER
-        assert os.sched_getscheduler(cluster.processes[1].pid) == policy
+
+
+async def test_member_does_not_preempt_readers_on_shared_cores(tmp_path: Path) -> None:
+    cores = os.sched_getaffinity(0)
+    os.sched_setaffinity(0, sorted(cores)[:2])
+    try:
+        async with running(tmp_path, 1, READERS) as cluster:
+            assert os.sched_getscheduler(cluster.processes[1].pid) == os.SCHED_BATCH
+    finally:
+        os.sched_setaffinity(0, cores)

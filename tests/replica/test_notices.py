@@ -1,10 +1,9 @@
-"""In a burst of writes, followers without active clients learn of a commit with the next Append. Those that
+"""In a burst of writes, followers without active clients learn of a commit with a later Append. Those that
 the commits do not need get their entries in groups."""
 
 import pytest
 
-from coord.raft.leader import MAX_HELD_ENTRIES
-from coord.replica.leadership.proposer import MIN_BURST
+from coord.replica.leadership.proposer import MAX_HELD_BYTES, MIN_BURST
 from coord.replica.replica import Replica
 from coord_protocol.errors import Code
 from coord_protocol.requests import GetDataRequest, OpCode, SetDataRequest
@@ -106,7 +105,7 @@ def lacking(world: World, client: Client) -> int:
 def test_spare_follower_gets_entries_in_groups() -> None:
     world, writer, other = burst_with_spare()
 
-    for expected in (*range(1, MAX_HELD_ENTRIES + 1), 0):
+    for expected in (1, 2, 3, 0):
         write(writer, 1)
         assert lacking(world, other) == expected
 
@@ -115,6 +114,7 @@ def test_spare_follower_gets_entries_in_groups() -> None:
 def test_spare_follower_catches_up(cause: str) -> None:
     world, writer, other = burst_with_spare()
     write(writer, 1)
+    assert lacking(world, other) == 1
     last = world.leader.raft.last_index
 
     match cause:
@@ -144,3 +144,11 @@ def test_spare_follower_replaces_a_silent_one_after_one_gap() -> None:
 
     assert writer.take()[2] == Code.OK
     write(writer, 2 * MIN_BURST)  # none of these waits
+
+
+def test_large_write_ends_a_burst() -> None:
+    world, writer, _ = burst_with_spare()
+
+    writer.ask(OpCode.SET_DATA, SetDataRequest("/", bytes(MAX_HELD_BYTES), -1))
+
+    assert not lagging(world)

@@ -310,3 +310,19 @@ def test_keep_alives_of_member_and_reader_are_due_together() -> None:
         world.pass_time(tick / 10, step=tick / 10)
 
     assert reader.core.connections.next_deadline() == world.leader.connections.next_deadline() < world.now + tick
+
+
+def test_keep_alive_at_a_multiple_of_the_tick_is_the_only_one_of_that_tick() -> None:
+    world = World()
+    client = parts(world)[2]
+    tick = world.leader.config.tick
+    for number in range(1020, 1030):
+        world.now = number * tick
+        world.settle()
+        before = world.leader.raft.last_index
+
+        for _ in range(3):
+            world.leader.connections.touch(client.connection)
+            world.settle()
+
+        assert world.leader.raft.last_index <= before + 1

@@ -203,4 +203,4 @@ def test_zeros_are_written_ahead_in_pieces_that_suit_the_batch(size: int) -> Non
     batch, *zeros = [length for _, length in writes]
     assert all(sum(one) == following for one, (following, _) in pairwise(writes))
     assert sum(zeros) == ZERO_AHEAD_BYTES
-    assert batch <= max(zeros) <= max(2 * batch, MIN_ZEROS_BYTES)
+    assert max(zeros) == max(2 * batch, MIN_ZEROS_BYTES)

@@ -357,6 +357,8 @@ class Connections:
             return
         # At multiples of the tick, so that the commands of a member and of its readers share a commit.
         self._flush_at = (self.now // self._config.tick + 1) * self._config.tick
+        if self._flush_at <= self.now:  # by rounding
+            self._flush_at += self._config.tick
         self._is_flush_urgent = False
         promises = []
         for connection in self._touched:

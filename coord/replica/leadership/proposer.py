@@ -12,8 +12,9 @@ Group commit: blocks are held while the previous entry batch waits for its major
 The next batch is then fuller, and its Append carries the commit index, which saves each follower a turn.
 
 Bursts: if many proposals follow each other within `burst_gap`, the next Append will probably follow as soon, and can
-carry the commit index as well. Followers with active clients do not wait for it. The leader knows them by their blocks:
-a member whose clients only read sends a keep-alive command in each tick.
+carry the commit index as well; for a spare follower, also the last few entries (`coord.raft.leader`). Followers with
+active clients do not wait for it. The leader knows them by their blocks: a member whose clients only read sends a
+keep-alive command in each tick.
 """
 
 from collections.abc import Collection
@@ -34,10 +35,10 @@ MAX_HELD_BYTES = 128 * 1024
 """Bytes of held blocks at which they are proposed at once: a larger batch saves nothing."""
 
 MIN_BURST = 16
-"""Number of proposals from which on they are a burst. A recipe, such as a lock, makes fewer in a row."""
+"""Score from which proposals are a burst. A recipe, such as a lock, makes fewer proposals in a row."""
 
 PAUSE_COST = 2
-"""Proposals that a pause takes from a burst, for each `burst_gap` of its length. One slow sync thus ends no burst."""
+"""Score that a pause costs for each `burst_gap` of its length. A long burst thus survives a slow sync."""
 
 
 class Proposer:
@@ -59,10 +60,10 @@ class Proposer:
         self._blocks: list[tuple[bytes, int]] = []
         self._bytes = 0
         self._proposed_at = -_NEVER
-        self._streak = 0.0
-        """Number of the latest proposals that followed each other within `burst_gap`, up to twice `MIN_BURST`."""
+        self._burst_score = 0.0
+        """Rises by 1 with each proposal within `burst_gap` of the previous one, up to twice `MIN_BURST`."""
         self.held_until = _NEVER
-        """Latest time at which held blocks are proposed, or held notices are sent; infinity if none are held."""
+        """Latest time at which held blocks are proposed, or held messages are sent; infinity if none are held."""
         self.is_disk_full = False
         """Whether to refuse commands that need space (`coord.replica.disk_space`)."""
         self._last_taken = {member: (origin.incarnation, origin.last_seq) for member, origin in machine.origins.items()}
@@ -125,14 +126,15 @@ class Proposer:
             self.held_until = min(self.held_until, until)
             return
         policies = self._machine.tree.policies
+        has_chain = policies is not None and policies.chained  # its writes wait for the commit index on each member
         gaps = (now - self._proposed_at) / self._burst_gap
-        if policies is not None and policies.chained:  # its writes wait for the commit index on each member
-            self._streak = 1.0
+        if has_chain or self._bytes >= MAX_HELD_BYTES:
+            self._burst_score, leader.notices_at = 1.0, now
         elif gaps >= 1:
-            self._streak = max(1.0, self._streak - PAUSE_COST * gaps)
-        elif self._streak < 2 * MIN_BURST:
-            self._streak += 1
-        if self._streak >= MIN_BURST:
+            self._burst_score = max(1.0, self._burst_score - PAUSE_COST * gaps)
+        elif self._burst_score < 2 * MIN_BURST:
+            self._burst_score += 1
+        if self._burst_score >= MIN_BURST:
             self.held_until = leader.notices_at = now + self._burst_gap
         self._proposed_at = now
         self._is_lease_due = False

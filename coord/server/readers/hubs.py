@@ -1,7 +1,7 @@
 """Hubs of a member with readers, and of a reader.
 
 The member accepts all clients. It passes a socket on when the first request is complete, or when TLS begins. The
-reader with the fewest connections gets it, or the member itself (`MEMBER_SHARE`). With `SO_REUSEPORT` the kernel would
+reader with the fewest connections gets it, or the member itself (`MEMBER_WEIGHT`). With `SO_REUSEPORT` the kernel would
 also choose readers that hang, the limits for connections would hold only for each process, and four-letter words would
 reach processes that cannot answer them.
 """
@@ -27,7 +27,7 @@ from coord.server.tls import FIRST_BYTE
 MAX_WORDS_BYTES: Final = MAX_LAG_BYTES // 8
 """Unsent bytes for a reader from which its four-letter words get no answer, so that long lists cannot end its link."""
 
-MEMBER_SHARE: Final = 0.6
+MEMBER_WEIGHT: Final = 0.6
 """Connections of the member for each one of a reader. The member also runs Raft, the log and the readers' streams."""
 
 _FromReader = ToMember | Spoke | Drop | Word | Figures
@@ -130,7 +130,7 @@ class MemberHub(SocketHub):
         readers = [reader for reader in self._readers if reader.link.takes_clients]
         reader = min(readers, key=lambda reader: len(reader.clients), default=None)
         own = len(self._clients) - len(self._expiring)
-        return reader if reader is not None and len(reader.clients) * MEMBER_SHARE < own else None
+        return reader if reader is not None and len(reader.clients) * MEMBER_WEIGHT < own else None
 
     def _pass_on(self, client: ClientSocket, data: bytes, admit: Callable[[ClientSocket], None]) -> bool:
         """Pass a client to a reader, and call `admit`. Return False if the member serves the client."""

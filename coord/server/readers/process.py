@@ -84,10 +84,9 @@ def _run_child(settings: Settings, number: int, member: int, end: End, main: Cal
 
 def stop_preempting() -> None:
     """Let this thread wait for a core when it wakes up, instead of interrupting another process. It then finds more
-    requests in each turn. Its share of the cores stays the same, and so does a policy that the operator has chosen."""
+    requests in each turn. This also ends a real-time policy, with which a busy reader could starve its member."""
     with suppress(OSError):
-        if os.sched_getscheduler(0) == os.SCHED_OTHER:
-            os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
+        os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
 
 
 def _close_all_but(kept: set[int]) -> None:

@@ -39,7 +39,8 @@ async def supervise(settings: Settings, replica: Replica, hub: SocketHub, task_s
     assert isinstance(hub, MemberHub)
     if settings.readers >= (cores := usable_cores()):
         log.warning("%d readers and their member share %d cores: set fewer readers", settings.readers, cores)
-        stop_preempting()
+        if os.sched_getscheduler(0) == os.SCHED_OTHER:  # another policy is the operator's decision
+            stop_preempting()
     tune_process()  # before the forks: a later collection would write to the shared pages
     warnings.filterwarnings("ignore", ".*multi-threaded, use of fork", DeprecationWarning)  # see `process`
     supervisor = _Supervisor(settings, replica, hub)

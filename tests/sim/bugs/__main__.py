@@ -3,7 +3,7 @@
 `python -m tests.sim.bugs chains oldest_disk_is_taken` searches only for the bugs of one module, and for another one.
 
 The tests use these seeds. After a change to the simulator or to the code under test, some no longer find their bug, and
-their tests fail until this is run again. A seed that finds its bug early is preferred, which keeps the tests short.
+their tests fail until this is run again. It prefers the seeds that take the least time here, to keep the tests short.
 """
 
 import json

@@ -24,8 +24,10 @@ MAX_SEED = 200_000
 """Number of seeds among which those that suit a script are searched."""
 
 FAST_ENOUGH = 0.2
-SEARCH_FACTOR = 12
-"""A seed that takes more than `FAST_ENOUGH` seconds is worth a search for a faster one, of so many times its length."""
+"""Processor seconds of a seed below which no faster one is searched."""
+
+SEARCH_FACTOR = 4
+"""Time limit of the search for a faster seed, as a multiple of the best seed's time."""
 
 SEEDS_FILE = Path(__file__).with_name("seeds.json")
 """Written by `python -m tests.sim.bugs`."""
