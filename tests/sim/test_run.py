@@ -190,9 +190,10 @@ def test_command_summarizes_many_seeds() -> None:
 
 
 def test_command_prints_how_to_reproduce_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:
-    BUGS["ephemerals_outlive_their_session"](monkeypatch)
+    bug = "ephemerals_outlive_their_session"
+    BUGS[bug](monkeypatch)
 
-    code, output = invoke("--seed", "0", "--seeds", "2", "--time", "3")
+    code, output = invoke("--seed", str(FOUND_BY[bug]), "--seeds", "2", "--time", str(SECONDS))
 
     assert code == 1
     assert "FAILED" in output
