@@ -38,9 +38,9 @@ class ValidityScope:
             self.scope.deadline = deadline - self._margin
 
     def end(self, reason: str) -> None:
-        """Report that the right has ended, and cancel the work. The first reason is kept."""
-        if self._lost is None:
-            self._lost = reason
+        """Report that the right has ended, and cancel the work. The first reason is kept, also if it is the deadline:
+        after a pause of this process, the consequences of the expiry may arrive before the timer fires."""
+        self._lost = self.lost or reason
         self._stop()
 
     def give_up(self) -> None:

@@ -39,3 +39,14 @@ async def test_first_reason_is_kept() -> None:
         await anyio.sleep(600)
 
     assert validity.lost == "it was revoked"
+
+
+@on_both_backends
+async def test_deadline_is_the_reason_after_a_pause() -> None:
+    """The event of the expired session's znode waits in the socket. It must not blame another client."""
+    validity = ValidityScope(anyio.current_time() + 2.0)
+    with validity.scope:
+        block(3.0)
+        validity.end("another client changed its znode: DELETED")
+
+    assert validity.lost == "the session could not be confirmed in time"
