@@ -265,7 +265,7 @@ class ReaderStatus:
     connections: int
 
     restarts: int
-    """Number of its processes that have ended, or could not be started."""
+    """Number of its processes that failed or could not be started. A replacement after a snapshot is not counted."""
 
     reported_s: float
     """The server's `uptime_s` at which the reader measured the following fields; use it for exact rates. A serving
@@ -361,7 +361,7 @@ class ServerStatus:
     """Time from the arrival of a write to its reply."""
 
     disk: DurationStatistics
-    """Time of a write to the log, including the sync."""
+    """Time for which a write to the log blocked its thread, mostly in the sync."""
 
     version: str
 

@@ -106,7 +106,7 @@ class Follower:
         if message.round > self.round:
             self.round = message.round
         # After match_index our log may still differ from the leader's, so that the leader's commit index says nothing
-        # about it.
+        # about it. Here and in `finish_turn`, a call of `min` would take 0.1 µs more in each turn.
         raft.commit(message.commit_index if message.commit_index < self.match_index else self.match_index)
 
     def _reject(self, raft: "Raft", message: Append) -> None:

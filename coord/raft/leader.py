@@ -8,8 +8,8 @@ if they exceed max_append_bytes and the window allows it; the rest follows when 
 that lacks nothing gets an empty Append if a round has started (heartbeat, reads) or the commit index has moved since
 the last Append. So a peer usually gets one message per turn, and often the same object as the other peers.
 
-An Append that only brings the commit index is a *notice*. The driver may expect more entries so soon that their Append
-can bring it (`notices_at`). Then only peers with active clients get a notice at once.
+An Append that only brings the commit index is a *notice*. The proposer may expect more entries so soon that their
+Append can bring it (`notices_at`). Then only peers with active clients get a notice at once.
 
 A peer that the latest commit did not need is *spare*. While its notices are held, a few of its entries are held too
 ("thrifty" replication: Moraru et al., SOSP 2013). If another member is slow, the commit waits for that member or for
@@ -135,8 +135,8 @@ class Leader:
         self.deadline = now + raft.config.heartbeat_interval
         """Time of the next heartbeat."""
         self.notices_at = -inf
-        """Time before which peers without active clients get no notice, and spare ones no single entries. The driver
-        sets it, and runs a turn then."""
+        """Time before which peers without active clients get no notice, and spare ones no single entries. The
+        proposer sets it, and requests a turn for that time."""
         self._active_period = raft.config.active_period
         self._heartbeats = Heartbeats(raft.config)
         self._heartbeats.begin(self.round, now)
@@ -447,7 +447,7 @@ class Leader:
             self._commit(raft)
         return raft.commit_index < raft.log.last_index
 
-    def is_waiting(self, raft: "Raft") -> bool:
+    def try_short_turn(self, raft: "Raft") -> bool:
         """Advance the commit index. Return whether this turn leaves nothing to write, apply, answer or send."""
         before = raft.commit_index
         if self._disk_moved:
@@ -456,7 +456,7 @@ class Leader:
             return False
         last_index = raft.log.last_index
         for peer in self._peers:
-            if peer.is_probing or (peer.is_spare and self._can_wait(raft, peer)):
+            if peer.is_probing or (peer.is_spare and self._can_hold(raft, peer)):
                 continue
             if peer.sent_index < last_index or (peer.sent_commit < before and self._is_notice_due(peer, raft.now)):
                 return False
@@ -503,7 +503,7 @@ class Leader:
         append: Append | None = None  # last one built; shared by peers with equal sent_index
         size = 0
         for peer in self._peers:
-            if peer.is_spare and self._can_wait(raft, peer):
+            if peer.is_spare and self._can_hold(raft, peer):
                 continue
             while peer.sent_index < last_index and not peer.is_probing and peer.has_room(raft.config):
                 if append is None or append.prev_index != peer.sent_index or not append.batches:
@@ -524,7 +524,7 @@ class Leader:
                     (outbox if peer.sent_round < round_ else notices).append((peer.member, append))
                 peer.sent_round, peer.sent_commit = round_, commit_index
 
-    def _can_wait(self, raft: "Raft", peer: Progress) -> bool:
+    def _can_hold(self, raft: "Raft", peer: Progress) -> bool:
         """Return whether a spare peer needs no message in this turn."""
         lacks_few = raft.log.last_index - peer.sent_index <= MAX_HELD_ENTRIES
         return lacks_few and peer.sent_round == self.round and not self._is_notice_due(peer, raft.now)

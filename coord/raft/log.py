@@ -313,7 +313,7 @@ class Log:
 
     def has_unsaved(self) -> bool:
         """Return whether the next Persist has to change the log."""
-        return len(self.unsaved) > 0 or self._cut is not None or self._restart is not None or self._are_values_due
+        return bool(self.unsaved) or self._cut is not None or self._restart is not None or self._are_values_due
 
     def keep(self, values: dict[bytes, bytes], *, is_urgent: bool) -> None:
         """Store values of this member alone with the next Persist (`Persist.values`). An empty value deletes all keys

@@ -1,6 +1,6 @@
 """One server without I/O: Raft, the state machine, and the connections of its clients.
 
-The driver (`coord.server.driver`) calls these methods in each turn; a `short_turn` ends after the first two:
+The driver (`coord.server.driver`) calls these methods in each turn; a `short_turn` skips the last three:
 
     advance_time(now, wall_ms)   sets the time of the turn
     handle(input)                takes one input; called for each, in the order of arrival

@@ -30,7 +30,7 @@ def end_short_turn(replica: Replica, batch: Sequence[Input]) -> list[tuple[Membe
         return None
     role = raft.role
     if type(role) is Leader:
-        return [] if role.is_waiting(raft) else None
+        return [] if role.try_short_turn(raft) else None
     if type(role) is not Follower or raft.leader is None:
         return None
     role.finish_turn(raft)

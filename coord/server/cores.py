@@ -11,8 +11,8 @@ MAX_DEFAULT_READERS: Final = 4
 
 
 def default_readers(cores: int | None = None) -> int:
-    """Return the number of readers for these cores, by default `usable_cores`. The other half is for the member, its
-    disk and the kernel's network work.
+    """Return half of `cores` (by default `usable_cores`), at most 4; 0 for one or two. The other cores are for the
+    member, its disk and the kernel's network work.
 
     >>> [default_readers(cores) for cores in (1, 2, 3, 4, 8, 64)]
     [0, 0, 1, 2, 4, 4]

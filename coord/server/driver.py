@@ -17,7 +17,8 @@ The order of the steps at the end of `drive` matters (see `coord.raft`):
            9 % more writes than with this wait first, with 64 clients and one outstanding request each).
   work     a piece of a snapshot, if one is being written. It takes a millisecond and delays only the next turn.
 
-A turn with only acknowledgements that commit nothing ends after the first step (`coord.replica.short_turn`).
+A turn with only acknowledgements that commit nothing sends a follower's reply, and skips all other steps
+(`coord.replica.short_turn`).
 
 `coord.sim` runs this coroutine with a virtual hub, disk and clock. It awaits only `hub.gather`.
 """
@@ -82,6 +83,7 @@ async def drive(replica: Replica, hub: Hub, disk: DiskQueue, clock: Clock) -> No
     """Run the replica's turns. All changes of its state happen here, in order."""
     has_input = False
     while True:
+        # With the disk's answer, `gather` returns at once. No deadline is then needed, which allows a short turn.
         until = inf if has_input else replica.next_deadline()
         batch = await hub.gather(until, not replica.is_congested)
         now = clock.now()

@@ -5,7 +5,8 @@ established (`coord.transport.links`), and the end is awaited. An error in any o
 processes are restarted internally (`coord.server.readers`).
 
 This module does not change the process: `process.py` does so for a server with its own process, and
-`coord.local.embedded` runs a server in another program's process.
+`coord.local.embedded` runs a server in another program's process. Only the supervisor of readers tunes the process,
+before it forks.
 """
 
 import contextlib

@@ -75,13 +75,13 @@ class Output:
 
     @property
     def progress(self) -> tuple[int, int]:
-        """Value that changes whenever the reader has read something, including data in the kernel's buffer. That buffer
-        alone may hold megabytes, for which a slow reader needs minutes."""
+        """Value that changes whenever the receiver has read something, including data in the kernel's buffer. That
+        buffer alone may hold megabytes, for which a slow receiver needs minutes."""
         unread = fcntl.ioctl(self._socket.fileno(), termios.TIOCOUTQ, bytes(4))
         return self.sent, struct.unpack("i", unread)[0]
 
     def send(self, data: bytes) -> bool:
-        """Send data. Return False if the connection must be closed: it is broken, or the reader is too far behind."""
+        """Send data. Return False if the connection must be closed: it is broken, or the receiver lags too far."""
         if self._rest:
             self._rest.append(data)
             self.size += len(data)

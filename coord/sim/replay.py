@@ -12,6 +12,7 @@ possible:
     expiry        Ephemeral znodes and znodes with a TTL may disappear at any time.
 """
 
+import re
 from collections import defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass, field
@@ -60,8 +61,8 @@ READS: dict[int, type[GetDataRequest | ExistsRequest | GetChildrenRequest]] = {
     OpCode.EXISTS: ExistsRequest,
     OpCode.GET_CHILDREN2: GetChildrenRequest,
 }
-APART = ("/zookeeper", "/f/", "/t")
-"""Prefixes of paths that the replay ignores. Those of the chain have an order of their own, which `coord.sim.history`
+is_apart = re.compile(r"/zookeeper|/f/|/t(/|$)").match
+"""Tells whether the replay ignores a path. Those of the chain have an order of their own, which `coord.sim.history`
 checks. The merged counter has none."""
 
 PERMANENT = (CreateMode.PERSISTENT, CreateMode.PERSISTENT_SEQUENTIAL)
@@ -142,7 +143,7 @@ class Replay:
 
     def _on_result(self, zxid: int, operation: Record, error: int, result: Record | None) -> None:
         path = _path(operation)
-        if path.startswith(APART):
+        if is_apart(path):
             return
         if error:
             self._on_refusal(zxid, operation, error)
@@ -179,7 +180,7 @@ class Replay:
         request = READS[call.opcode].decode(call.body)
         path, zxid = request.path, call.zxid
         assert path is not None
-        if path.startswith(APART):
+        if is_apart(path):
             return
         if call.error == Code.NO_NODE:
             self._compare(zxid, path, None)
@@ -201,7 +202,7 @@ class Replay:
         for child in sorted(known - found):
             self._compare(zxid, child, None)
         for child in sorted(found - known):
-            if not child.startswith(APART):
+            if not is_apart(child):
                 self._expect(zxid, child)
 
     # -- the model

@@ -32,7 +32,7 @@ class TurnCoord(Coord):
 
     def command(self, layout: Layout, number: int) -> list[str]:
         flags = super().command(layout, number)[len(self.program) :]
-        command = [*PROGRAM, "turns", str(turns_file(layout, number)), *flags]
+        command = [*PROGRAM, "turn-times", str(turns_file(layout, number)), *flags]
         if self._log_bytes is not None:
             configuration = layout.of(number) / "coord.toml"
             configuration.write_text(f"[snapshots]\nlog_bytes = {self._log_bytes}\n")

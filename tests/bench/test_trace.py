@@ -109,6 +109,7 @@ def test_every_phase_and_system_call_is_seen(capsys: pytest.CaptureFixture[str])
         ("turns --survive-loss", "omit --survive-loss"),
         ("write --mix set --sessions 2", "omit --sessions"),
         ("turns --duration 60", "reduce --duration"),
+        ("write --duration 30", "reduce --duration"),
     ],
 )
 def test_impossible_trace_is_refused(arguments: str, remedy: str) -> None:
@@ -138,7 +139,7 @@ def test_terminated_trace_leaves_no_server_and_no_file(tmp_path: Path) -> None:
 def test_counted_system_calls_agree_with_strace(tmp_path: Path) -> None:
     """The two differ by the calls of the tracing, of the memory allocator, and of the server's stop."""
     kind, marks, log = Coord(), tmp_path / "marks", tmp_path / "strace"
-    kind.program = ("strace", "-Df", "-e", "trace=!clock_gettime,futex", "-o", str(log), *PROGRAM, "phases", str(marks))
+    kind.program = ("strace", "-Df", "-e", "trace=!clock_gettime,futex", "-o", str(log), *PROGRAM, "turns", str(marks))
     with Ensemble(kind, 1) as ensemble:
         ensemble.start()
         start = log.stat().st_size

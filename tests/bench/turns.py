@@ -1,4 +1,4 @@
-"""Read the durations of a server's turns from the files of `coord.cli.bench.trace.server turns`."""
+"""Read the durations of a server's turns from the files of `coord.cli.bench.trace.server turn-times`."""
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass

@@ -134,7 +134,7 @@ def test_member_keeps_a_limited_stream(is_delayed: bool, monkeypatch: pytest.Mon
     for number in range(10):
         assert direct.ask(*create(f"/{number}", LARGE))[0] == Code.OK
 
-    assert ["MAX_LAG_BYTES" in reason for reason in reader.reasons] == [True] * is_delayed
+    assert reader.reasons == ["it lagged by more than 2 MiB"] * is_delayed
 
 
 def test_unused_reader_is_not_woken_for_a_write() -> None:
@@ -290,7 +290,7 @@ def test_reader_may_take_as_long_for_a_batch_as_its_member() -> None:
     silent = link.ReaderLink(lambda data: None, reasons.append)
     long = 2 * link.MAX_LAG_TICKS
 
-    for step in [silent.excuse_tick] * long + [silent.tick] * long:
+    for step in [silent.extend_deadline] * long + [silent.tick] * long:
         step()
     assert not reasons
     for _ in range(link.MAX_LAG_TICKS):

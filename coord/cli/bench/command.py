@@ -76,8 +76,8 @@ def parse_mix(text: str) -> str:
 @click.option(
     "--trace", type=click.Choice(["write", "turns"]),
     help="Start a temporary local cluster with its data in TMPDIR, and show where its time goes. write: the steps of "
-    "one write at a time. turns: CPU time by phase, system calls and wake-ups under the chosen load. At most 60 s, "
-    "and not with --servers. See coord/PERFORMANCE.md.",
+    "one write at a time. turns: CPU time by phase, system calls and wake-ups under the chosen load. At most 60 s "
+    "(write: 30 s, at two servers), and not with --servers. See coord/PERFORMANCE.md.",
 )  # fmt: skip
 @click.option("--json", "as_json", is_flag=True, help="Print one line of JSON.")
 @connection_options
@@ -103,7 +103,7 @@ def bench(
     """
     scenario = Scenario(mix, sessions, outstanding, size, keys, policy)
     if trace is not None:
-        _check_trace(trace, warmup + duration)
+        _check_trace(trace, (warmup + duration) * (2 if trace == "write" else 1))  # at the leader, then at a follower
         click.echo(f"tracing a temporary cluster of {MEMBERS} local servers with data in {gettempdir()}", err=True)
     document: dict[str, Any]
     try:

@@ -67,7 +67,7 @@ class ReplicaRequests(Requests):
         self.read_only = self._new_read_only(config, self._read_merged, write_merged)
 
     def saved(self) -> None:
-        """Go on with what waits for this server's disk."""
+        """Resume the requests that wait for this server's disk."""
         self.merged.release()
         self._chained.saved()
 

@@ -125,17 +125,7 @@ class Proposer:
         if now < until and self._bytes < MAX_HELD_BYTES and not self._is_lease_due and self._raft.awaits_majority():
             self.held_until = min(self.held_until, until)
             return
-        policies = self._machine.tree.policies
-        has_chain = policies is not None and policies.chained  # its writes wait for the commit index on each member
-        gaps = (now - self._proposed_at) / self._burst_gap
-        if has_chain or self._bytes >= MAX_HELD_BYTES:
-            self._burst_score, leader.notices_at = 1.0, now
-        elif gaps >= 1:
-            self._burst_score = max(1.0, self._burst_score - PAUSE_COST * gaps)
-        elif self._burst_score < 2 * MIN_BURST:
-            self._burst_score += 1
-        if self._burst_score >= MIN_BURST:
-            self.held_until = leader.notices_at = now + self._burst_gap
+        self._update_burst(now)
         self._proposed_at = now
         self._is_lease_due = False
         self._clock_in_flight = clock_ms = int(self._clock * 1000)
@@ -154,3 +144,18 @@ class Proposer:
         assert count >= len(batch), "an entry batch has an index for each command"
         self._raft.propose(commands.batch_data(clock_ms, wall_ms, batch), count, now)
         self._blocks, self._bytes = [], 0
+
+    def _update_burst(self, now: float) -> None:
+        """Add a proposal to the score, and hold the leader's messages in a burst. A full batch or a chained subtree
+        ends the burst."""
+        policies = self._machine.tree.policies
+        has_chain = policies is not None and policies.chained  # its writes wait for the commit index on each member
+        pause = now - self._proposed_at
+        if has_chain or self._bytes >= MAX_HELD_BYTES:
+            self._burst_score, self._leader.notices_at = 1.0, now
+        elif pause >= self._burst_gap:
+            self._burst_score = max(1.0, self._burst_score - PAUSE_COST * (pause / self._burst_gap))
+        elif self._burst_score < 2 * MIN_BURST:
+            self._burst_score += 1
+        if self._burst_score >= MIN_BURST:
+            self.held_until = self._leader.notices_at = now + self._burst_gap

@@ -1,7 +1,8 @@
 """Reader processes, without I/O: a server's additional processes for clients. `coord.server.readers` runs them.
 
-A reader has a copy of its member's state, no vote and no disk. It runs the same frontend as the member. Its link to the
-member is an ordered stream that loses nothing; after any failure, the reader is replaced by a new copy.
+*Member* means the server's main process here, which runs Raft. A reader has a copy of its state, no vote and no disk.
+It runs the same frontend. Its link to the member is an ordered stream that loses nothing. After any failure, and when
+the member installs a snapshot, the reader is replaced by a new copy.
 
   log         The member sends each entry batch when it begins to apply it. The reader applies it too, fires the watches
               of its clients, and answers their reads.
@@ -12,13 +13,15 @@ member is an ordered stream that loses nothing; after any failure, the reader is
   delegation  The member serves requests that need more than tree and log, on a *proxy* of the client's connection.
               Their replies and watches, and the events of merged and chained subtrees, are part of the stream. So they
               have the same order in the reader as in the member. All watches of a connection are in its reader.
-              While a proxy waits for a reply, the reader begins a batch only when the member has finished it. So it can
-              pass on a reply from the middle of the batch at the same index.
+              The member may answer in the middle of a batch. The reader must send that reply at the same index, or it
+              would overtake watch events. So it buffers the stream from `Apply` to `Applied`, and then handles the
+              batch and these replies in index order.
   barrier     Before the member sends batches or replies, it publishes the last index in shared memory. A reader that
               has received requests applies up to that index first. So a client sees all that another client of the same
               server has seen, as with one process.
   probes      The reader answers a probe when it has handled the stream up to there. A reader that hangs or lags gets
               no new clients, and is then replaced.
 
-Modules: `messages`; `member` and `link` run in the member's process, `reader` and `requests` in the reader's.
+Modules: `messages`; `member` and `link` run in the member's process, `reader` and `requests` in the reader's. They
+subclass the replica and the frontend, so that a server without readers makes no additional call in its hot path.
 """

@@ -4,7 +4,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from coord.replica.readers.messages import Congested, Delegate, Probe, Report, ToMember
+from coord.replica.readers.messages import Congested, Delegate, Probe, ProbeReply, ToMember
 
 PROBE_INTERVAL: Final = 0.25  # seconds
 PROBE_BYTES: Final = 1024 * 1024
@@ -70,7 +70,7 @@ class ReaderLink:
 
     def receive(self, message: ToMember) -> None:
         """Take a message of the reader. A turn of the replica must follow."""
-        if type(message) is Report:
+        if type(message) is ProbeReply:
             self._handled = self._probes.popleft().position
         else:
             self.inbox.append(message)
@@ -84,7 +84,7 @@ class ReaderLink:
         self._unsent.append(frame)
         self._added += len(frame)
         if self.lag_bytes > MAX_LAG_BYTES:
-            self.close(f"it lagged by more than MAX_LAG_BYTES = {MAX_LAG_BYTES}")
+            self.close(f"it lagged by more than {MAX_LAG_BYTES >> 20} MiB")
 
     def end_turn(self) -> None:
         if self._delegated:
@@ -94,9 +94,9 @@ class ReaderLink:
         elif self.has_clients:
             self.flush()
 
-    def excuse_tick(self) -> None:
-        """Count a probe interval that the member spent on one batch. The reader may take as long again, because it may
-        begin only after the member (`Apply.has_answers`)."""
+    def extend_deadline(self) -> None:
+        """Give the reader one more probe interval, because the member has spent this one on a single batch. The reader
+        may begin it only after the member (`Apply.has_answers`)."""
         self._excused_until = max(self._excused_until, self._tick) + 1
 
     def tick(self) -> None:

@@ -44,7 +44,7 @@ for so much that the reader is replaced."""
 
 
 class ReplicaWithReaders(Replica):
-    # Slots, because Python is slower with more than 30 other attributes, and `Replica` has nearly as many.
+    # Python 3.11 is slower above 30 attributes per instance, and `Replica` has almost 30. Slots do not count.
     __slots__ = (
         "_asking",
         "_begun",
@@ -120,7 +120,7 @@ class ReplicaWithReaders(Replica):
     def apply(self, turn: ReplicaReady) -> Replies:
         replies = super().apply(turn)
         for closed in replies.closing:
-            if closed in self._proxies:  # it stays there until the reader closes it, so that it is not created again
+            if closed in self._proxies:  # keep it until `CloseProxy`: a late `Describe` must not create it again
                 self._proxies[closed].link.add(Disconnect(closed).encode())
         self.publish(self._begun)
         if self.now >= self._probe_at:
@@ -135,7 +135,7 @@ class ReplicaWithReaders(Replica):
         self._begun_at_tick = self._begun
         for link in self.links:
             if is_in_long_batch:
-                link.excuse_tick()
+                link.extend_deadline()
             else:
                 link.tick()
         if any(link.is_closed for link in self.links):

@@ -66,11 +66,11 @@ class CloseProxy(Message, frozen=True):
     connection: ConnectionId
 
 
-class Report(Message, frozen=True):
+class ProbeReply(Message, frozen=True):
     """Answer to the oldest unanswered `Probe`."""
 
 
-ToMember = Commands | AskIndex | Describe | Delegate | CloseProxy | Report
+ToMember = Commands | AskIndex | Describe | Delegate | CloseProxy | ProbeReply
 
 
 # -- from the member
@@ -157,7 +157,7 @@ class Congested(Message, frozen=True):
 
 
 class Probe(Message, frozen=True):
-    """Asks for a `Report`."""
+    """Asks for a `ProbeReply`."""
 
 
 ToReader = (

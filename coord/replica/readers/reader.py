@@ -30,7 +30,7 @@ from coord.replica.readers.messages import (
     LeaderIs,
     Numbered,
     Probe,
-    Report,
+    ProbeReply,
     ToMember,
     ToReader,
 )
@@ -43,7 +43,7 @@ from coord_protocol.paths import parent_of
 
 
 class Start(NamedTuple):
-    """What a new reader knows about its member, besides the state."""
+    """Data that a new reader gets from its member, besides the state."""
 
     config: ReplicaConfig
     origin: Origin
@@ -87,7 +87,7 @@ class Reader:
         self._is_member_congested = False
         self._applied_commands = start.applied_commands
         self._numbered: deque[Numbered] = deque()
-        """Which of the member's unapplied commands are ours."""
+        """Number ranges of this reader's unapplied commands in the member's queue."""
         self._begun = machine.applied_index
         """Last index of the newest batch that is applied, at least in part, or is `_awaited`."""
         self._awaited: EntryBatch | None = None
@@ -125,7 +125,7 @@ class Reader:
         """Handle the member's stream, then the inputs from clients. Return the replies."""
         connections, intake, applier = self.connections, self.requests.intake, self._applier
         connections.now = now
-        if not self._behind_barrier:  # otherwise no request was read, and a moving barrier might never be reached
+        if not self._behind_barrier:  # keep the barrier while inputs wait: a moving one might never be reached
             self._barrier = self._published()
         self._behind_barrier += inputs
         if self.inbox or applier.has_more:
@@ -224,7 +224,7 @@ class Reader:
             case Congested(is_on):
                 self._is_member_congested = is_on
             case Probe():
-                self._send(Report())
+                self._send(ProbeReply())
             case _:
                 assert_never(message)
 
@@ -261,7 +261,7 @@ class Reader:
             self._handle_within_batch()
 
     def _on_pause(self) -> None:
-        if len(self.machine.ended) > MAX_ENDED:  # not always: the reply to a closeSession may follow this pause
+        if len(self.machine.ended) > MAX_ENDED:  # only above the limit: it could drop the reply to a closeSession
             self._close_departed()
 
     def _close_departed(self) -> None:

@@ -13,7 +13,7 @@ from coord.replica.frontend.writes import paths_written
 from coord.replica.inputs import ConnectionId
 from coord.replica.readers.messages import Answer, CloseProxy, Delegate, Describe, ToMember
 from coord.tree.policies import Plan, Policies, is_policy_path
-from coord_protocol.frames import LENGTH
+from coord_protocol.frames import LENGTH, REPLY_ZXID
 from coord_protocol.requests import OpCode
 
 DELEGATED: Final = (
@@ -23,16 +23,13 @@ DELEGATED: Final = (
 
 _STATUS: Final = int(OpCode.STATUS)  # access to a member of an Enum takes 0.1 µs
 
-_ZXID: Final = slice(8, 16)
-"""Position of the zxid in the frame of a reply or event."""
-
 _MISSED_EVENT: Final = (-1).to_bytes(8, signed=True)
 """Zxid of the events of a setWatches. The xid cannot identify them, because a client may choose any for its request."""
 
 
 @dataclass(slots=True)
 class _Delegations:
-    """What a reader knows about the proxy of a connection."""
+    """State of a connection's proxy, as the reader knows it."""
 
     described: Describe | None = None
     unanswered: deque[tuple[int, Slot]] = field(default_factory=deque)
@@ -47,8 +44,9 @@ class ReaderRequests(Requests):
         self.on_status: Callable[[], None] = lambda: None
         """Called for each status request, so that the driver can send new statistics to the member before it."""
         self._delegations: dict[ConnectionId, _Delegations] = {}
-        # Two distinct functions, so that a read is not delegated behind a write. The member would answer it in the
-        # middle of an entry batch, and its watch would miss the rest of that batch.
+        # `_serve_outside_log` lets a request follow only those with an equal function, and two `partial`s differ.
+        # So a read is not delegated behind a write: the member would answer it in the middle of an entry batch, and its
+        # watch would miss the rest of that batch.
         self._delegate_read = partial(self._serve_outside_log, partial(self._delegate))
         self._delegate_write = partial(self._serve_outside_log, partial(self._delegate))
         # The member serves all audited requests, so the end of a reader loses no record.
@@ -59,7 +57,7 @@ class ReaderRequests(Requests):
             self._special[op] = partial(self._delegate_write, op)
         self._special[OpCode.FRESHNESS] = partial(self._delegate, OpCode.FRESHNESS)  # it changes nothing
         self.read_only = self._new_read_only(config, self._delegate_read, self._delegate_write)
-        # Without a leader, a request has no limit of its own: see `_serve_other`.
+        # In read-only mode, `_serve_other` does not limit pending requests. `_delegate_write` does.
         waiting = {op: partial(self._delegate_write, op) for op in (OpCode.FRESHNESS, *audited)}
         self.read_only.handlers = {**self.read_only.handlers, **waiting}
 
@@ -70,7 +68,7 @@ class ReaderRequests(Requests):
         if answer.is_full:
             connection.is_full = connection.is_halted = True
         data = answer.data
-        if data[_ZXID] == _MISSED_EVENT:
+        if data[REPLY_ZXID] == _MISSED_EVENT:
             self._connections.say(connection, data)
             return
         op, slot = self._delegations[connection.id].unanswered.popleft()
@@ -128,4 +126,4 @@ class ReaderRequests(Requests):
 
     def _with_own_zxid(self, reply: bytes) -> bytes:
         """Return a reply that may have waited for later entries. The zxids of a connection's replies never decrease."""
-        return reply[: _ZXID.start] + self._machine.applied_index.to_bytes(8) + reply[_ZXID.stop :]
+        return reply[: REPLY_ZXID.start] + self._machine.applied_index.to_bytes(8) + reply[REPLY_ZXID.stop :]

@@ -25,30 +25,30 @@ class Passed(msgspec.Struct, frozen=True, array_like=True):
     address: str
     tls_setting: str
     data: bytes
-    """What the member has read from the socket."""
+    """Bytes that the member has already read from the socket."""
 
 
 class Spoke(Message, frozen=True):
-    """To the member: the first request of a TLS connection is complete (`Admission.spoke`)."""
+    """Tells the member that the first request of a TLS connection is complete (`Admission.spoke`)."""
 
     connection: ConnectionId
 
 
 class Drop(Message, frozen=True):
-    """In both directions: the sender's hub has dropped this connection."""
+    """Tells the other process that the sender's hub has dropped this connection."""
 
     connection: ConnectionId
 
 
 class Word(Message, frozen=True):
-    """To the member: a four-letter word of a TLS connection. To the reader: its answer."""
+    """A four-letter word of a reader's TLS connection, or the member's answer to it."""
 
     connection: ConnectionId
     text: bytes
 
 
 class Reload(Message, frozen=True):
-    """To the reader: read the certificates again."""
+    """Tells the reader to read the certificates again."""
 
 
 class End(NamedTuple):

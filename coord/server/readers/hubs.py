@@ -38,7 +38,7 @@ class MemberLost(Exception):
     """The member has closed the link, or has ended."""
 
 
-class _Reader:
+class _ReaderHandle:
     """A reader, as its member's hub knows it."""
 
     link: ReaderLink
@@ -58,13 +58,13 @@ class _Reader:
 class MemberHub(SocketHub):
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
-        self._readers: list[_Reader] = []
+        self._readers: list[_ReaderHandle] = []
         self.survey = Survey()
 
     def add_reader(self, end: End, record: ReaderRecord, on_closed: Callable[[str], None]) -> ReaderLink:
         """Serve the member's end of a channel. `on_closed` is called once, with the reason, which is "" if the reader
         has closed its end."""
-        reader = _Reader(end.packets, record)
+        reader = _ReaderHandle(end.packets, record)
 
         def stop(reason: str) -> None:
             self._readers.remove(reader)
@@ -125,7 +125,7 @@ class MemberHub(SocketHub):
         else:
             answer()
 
-    def _choose(self) -> _Reader | None:
+    def _choose(self) -> _ReaderHandle | None:
         """Return the reader for a new client, or None if the member serves it."""
         readers = [reader for reader in self._readers if reader.link.takes_clients]
         reader = min(readers, key=lambda reader: len(reader.clients), default=None)
@@ -154,13 +154,13 @@ class MemberHub(SocketHub):
         reader.link.flush()
         return True
 
-    def _forget(self, reader: _Reader, connection: ConnectionId) -> None:
+    def _forget(self, reader: _ReaderHandle, connection: ConnectionId) -> None:
         if connection in reader.clients:
             self._admission.left(reader.clients.pop(connection))
             reader.link.has_clients = bool(reader.clients)
             self.survey.discard(connection)
 
-    def _on_message(self, reader: _Reader, message: _FromReader) -> None:
+    def _on_message(self, reader: _ReaderHandle, message: _FromReader) -> None:
         match message:
             case Drop(connection):
                 self._forget(reader, connection)

@@ -1,9 +1,10 @@
 """The process of a reader: a fork of its member between two turns.
 
 A fork has the state at once, at an exact index, and shares its memory with the member until one of them writes to a
-page. It also inherits what it must not use: descriptors, signal handlers, the log's lost thread, and a running trio.
-The objects that own these stay alive and untouched, because their finalizers would close descriptors that have been
-reused: the forking thread never returns, the collector ignores them, and the process ends with `os._exit`.
+page. It also inherits what it must not use: descriptors, signal handlers, a running trio, and a log writer whose thread
+does not exist in the child. The objects that own these stay alive and untouched, because their finalizers would close
+descriptors that have been reused: the forking thread never returns, the collector ignores them, and the process ends
+with `os._exit`.
 """
 
 import ctypes

@@ -18,13 +18,13 @@ MAX_COMPARED_PATHS: Final = 2000
 
 
 class AskFigures(Message, frozen=True):
-    """To the reader: send `Figures` after this turn."""
+    """Tells the reader to send `Figures` after this turn."""
 
     with_lists: bool
 
 
 class ResetConnections(Message, frozen=True):
-    """To the reader: reset the counters of all connections (`crst`)."""
+    """Tells the reader to reset the counters of all connections (`crst`)."""
 
 
 class Counters(NamedTuple):
@@ -50,7 +50,7 @@ class Lists(NamedTuple):
 
 
 class Figures(Message, frozen=True):
-    """To the member: sent for each probe, for `AskFigures`, and before a client's status request."""
+    """Statistics for the member. Sent for each probe, for `AskFigures`, and before a client's status request."""
 
     at: float
     """Time on the monotonic clock, which all processes share."""

@@ -40,6 +40,7 @@ async def supervise(settings: Settings, replica: Replica, hub: SocketHub, task_s
     if settings.readers >= (cores := usable_cores()):
         log.warning("%d readers and their member share %d cores: set fewer readers", settings.readers, cores)
         if os.sched_getscheduler(0) == os.SCHED_OTHER:  # another policy is the operator's decision
+            log.info("the member runs with SCHED_BATCH like its readers, because they share cores")
             stop_preempting()
     tune_process()  # before the forks: a later collection would write to the shared pages
     warnings.filterwarnings("ignore", ".*multi-threaded, use of fork", DeprecationWarning)  # see `process`
@@ -76,7 +77,7 @@ class _Supervisor:
             if reason == INSTALLED or trio.current_time() - begin >= MAX_PAUSE:
                 pause = FIRST_PAUSE
             text = "reader %d ended: %s; its clients reconnect with their sessions, and a new one starts in %g s"
-            log.warning(text, number, reason, pause)
+            log.log(logging.INFO if reason == INSTALLED else logging.WARNING, text, number, reason, pause)
             await trio.sleep(pause - FIRST_PAUSE)
             async with self._restarting:  # the member sends heartbeats between two forks
                 await trio.sleep(FIRST_PAUSE)

@@ -25,8 +25,8 @@ from coord_protocol.address import Address
 
 MEMBERS: Final = 3
 PROGRAM: Final = (sys.executable, "-m", "coord.cli.bench.trace.server")
-ENVIRONMENT: Final = {"COORD_PEER_SECRET": "", "COORD_READERS": "0"}
-"""Links have no secret, as by default. Members serve their clients themselves, because readers are not traced."""
+ENVIRONMENT: Final = {"COORD_PEER_SECRET": ""}
+"""Links have no secret, as by default."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,15 +45,15 @@ class TurnTrace:
 
 
 class TracedCluster(LocalCluster):
-    def __init__(self, directory: Path, what: str) -> None:
-        """`what`: the first argument of PROGRAM."""
+    def __init__(self, directory: Path, mode: str) -> None:
+        """`mode`: the first argument of PROGRAM."""
         ports = free_ports(2 * MEMBERS)
         super().__init__(directory, ports[:MEMBERS], ports[MEMBERS:])
         self.environments = dict.fromkeys(self.members, ENVIRONMENT)
-        self._what = what
+        self._mode = mode
 
     def program(self, member: int) -> list[str]:
-        return [*PROGRAM, self._what, str(self._marks(member))]
+        return [*PROGRAM, self._mode, str(self._marks(member))]
 
     def describe(self, member: int) -> Member:
         return Member(parse_hosts(self.address(member))[0][0], self.processes[member].pid, self._marks(member))
@@ -73,7 +73,7 @@ class TracedCluster(LocalCluster):
 
 
 @contextmanager
-def _running(what: str) -> Iterator[tuple[list[Member], Callable[[], None]]]:
+def _running(mode: str) -> Iterator[tuple[list[Member], Callable[[], None]]]:
     """Yield the members, the leader first, and a function that stops them. Raises `LoadError`."""
     # The members are detached from the terminal, and would outlive this process.
     handlers = {each: signal.signal(each, signal.default_int_handler) for each in (signal.SIGTERM, signal.SIGHUP)}
@@ -81,7 +81,7 @@ def _running(what: str) -> Iterator[tuple[list[Member], Callable[[], None]]]:
         with (
             TemporaryDirectory(prefix="coord-trace-") as directory,
             start_blocking_portal("trio") as portal,
-            portal.wrap_async_context_manager(TracedCluster(Path(directory), what)) as cluster,
+            portal.wrap_async_context_manager(TracedCluster(Path(directory), mode)) as cluster,
         ):
             portal.call(cluster.start)
             leader = portal.call(cluster.leader)
@@ -96,7 +96,7 @@ def _running(what: str) -> Iterator[tuple[list[Member], Callable[[], None]]]:
 
 def trace_write(scenario: Scenario, warmup: float, duration: float) -> dict[str, WriteTrace]:
     """Trace one write at a time. The result's keys are the roles of the client's server. Raises `LoadError`."""
-    with _running("steps") as (members, finish):
+    with _running("write") as (members, finish):
         direct, forwarded = (_starts(member.address, scenario, warmup, duration) for member in members[:2])
         finish()
         leader, *followers = (Timeline(read_marks(member.marks)) for member in members)
@@ -127,7 +127,7 @@ def trace_turns(scenario: Scenario, warmup: float, duration: float) -> tuple[Mea
         readings.append([kernel_totals(member.pid) for member in members])
         return 0.0
 
-    with _running("phases") as (members, finish):
+    with _running("turns") as (members, finish):
         addresses = [member.address for member in members]
         measured = run_scenario(addresses, scenario, warmup=warmup, duration=duration, meter=meter)
         finish()

@@ -1,6 +1,6 @@
 """A server that writes marks (`marks`) to a file.
 
-    python -m coord.cli.bench.trace.server turns|phases|steps FILE --id 1 …      the flags of `coord serve`
+    python -m coord.cli.bench.trace.server write|turns|turn-times FILE --id 1 …      the flags of `coord serve`
 
 It wraps the methods that `coord.server.driver` calls, and Python's functions for system calls. Hooks in the server were
 rejected, because they would cost time in each turn of each server. A mark takes about a microsecond.
@@ -24,9 +24,9 @@ from coord.replica.replica import Replica
 from coord.server.hub import SocketHub
 from coord.storage.disk import Disk
 from coord.storage.files import RealFiles
+from coord_protocol.frames import REPLY_ZXID
 
 BUFFER_BYTES: Final = 256 * 1024  # one write to the file in about a thousand turns
-ZXID: Final = slice(8, 16)  # position in a reply, after length and xid
 
 Function = Callable[..., Any]
 Write = Callable[[bytes], object]
@@ -222,14 +222,14 @@ class StepRecorder:
 
     def _on_reply(self, _: SocketHub, replies: Replies) -> None:
         for _connection, data in replies.chunks:
-            self._mark(Event.REPLY_SENT, int.from_bytes(data[ZXID], signed=True))
+            self._mark(Event.REPLY_SENT, int.from_bytes(data[REPLY_ZXID], signed=True))
 
 
-def main(what: str, path: str, *flags: str) -> None:
+def main(mode: str, path: str, *flags: str) -> None:
     with open(path, "wb", BUFFER_BYTES) as file:
         setattr(select, select.epoll.__name__, Epoll)
         phases, steps = PhaseRecorder(file.write), StepRecorder(file.write)
-        {"turns": phases.record_turns, "phases": phases.record_phases, "steps": steps.record_steps}[what]()
+        {"write": steps.record_steps, "turns": phases.record_phases, "turn-times": phases.record_turns}[mode]()
         serve.main(flags)
 
 

@@ -2,7 +2,7 @@
 
 The zxid of a reply is the write's log index, which identifies its messages. Only the critical path is followed: through
 the follower that acknowledges first. The steps of a write have no gaps and do not overlap, so their sum is its latency.
-Their medians do not add up, because a write that waits longer in one step often waits less in the next one. So each
+Their medians do not add up, because most writes wait for a core at some step, but not at the same one. So each
 step also has its mean among the *typical* writes: those with a latency near the median.
 """
 
