@@ -489,6 +489,8 @@ class Leader:
     def _leave(self, raft: "Raft", now: float) -> None:
         """Step down after a committed change that removed this member (Ongaro's thesis, section 4.2.2). TimeoutNow lets
         a successor start an election without waiting for the election timeout."""
+        self.notices_at = -inf  # a successor whose entries are held would lose the election
+        self._replicate(raft)
         successor = self._successor(raft)
         if successor is not None:
             raft.send(successor, TimeoutNow(raft.term))

@@ -2,6 +2,7 @@
 the commits do not need get their entries in groups."""
 
 import pytest
+from msgspec.structs import replace
 
 from coord.replica.leadership.proposer import MAX_HELD_BYTES, MIN_BURST
 from coord.replica.replica import Replica
@@ -144,6 +145,34 @@ def test_spare_follower_replaces_a_silent_one_after_one_gap() -> None:
 
     assert writer.take()[2] == Code.OK
     write(writer, 2 * MIN_BURST)  # none of these waits
+
+
+def test_removed_leader_sends_held_entries_to_its_successor() -> None:
+    world = World(4)
+    leader, raft = world.leader, world.leader.raft
+    *quick, spare = others = [member for member in world.replicas if member != leader.member]
+    writer = world.client(quick[0])
+    writer.connect()
+    world.pass_time(1.0)
+    world.now = raft.next_deadline() - 0.001  # it leaves at its next heartbeat
+    infos = tuple(info for info in raft.configuration.infos if info.member in others)
+    raft.change_members(replace(raft.configuration, voters=tuple(others), infos=infos), world.now)
+    world.settle()
+    write(writer, 2 * MIN_BURST)
+    writer.request(*WRITE)
+    for member in [leader.member, *quick] * 5:
+        world.turn(member)
+    world.now += 0.0001  # the spare follower answers last, which makes it the successor
+    world.settle()
+    writer.request(*WRITE)
+    world.turn(quick[0])
+    world.turn(leader.member)
+
+    world.now = raft.next_deadline()
+    world.turn(leader.member)
+    world.settle()
+
+    assert world.leader.member == spare
 
 
 def test_large_write_ends_a_burst() -> None:
