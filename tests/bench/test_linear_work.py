@@ -83,6 +83,18 @@ def test_heap_of_deadlines_is_bounded_and_ends_sessions_on_time(monkeypatch: pyt
         assert len(world.machine.leases._deadlines) <= 2 * len(before)
 
 
+def test_reconnects_with_shorter_timeouts_leave_no_lasting_deadlines() -> None:
+    world = TreeWorld()
+    id_ = world.session(3000).session
+    world.apply(*(commands.attach_session(id_, ttl_ms, "10.0.0.1") for ttl_ms in range(2900, 2000, -1)))
+
+    for _ in range(4):
+        world.pass_time(1000)
+        world.apply(commands.keep_alive([(id_, world.machine.leases.table[id_].epoch)]))
+
+    assert len(world.machine.leases._deadlines) == 1
+
+
 def test_turn_closes_a_limited_number_of_connections(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(connections, "MAX_CHUNKS", 10)
     world = World()
@@ -115,6 +127,21 @@ def test_listing_copies_children_twice_while_they_change() -> None:
             break
 
     assert next(copies) == 2
+    assert listed(listing) == [path[3:] for path in children]
+
+
+def test_listing_catches_up_with_deletions_in_many_chunks() -> None:
+    children = children_of("/a", [str(number) for number in range(10 * MAX_ENCODED)])
+    victims = Random(1).sample(list(children), 1000)
+    listings = Listings()
+    listing = listings.of("/a")
+
+    for step in range(20):
+        if listings.update(listing, parent(children, step), step):
+            break
+        for _ in range(7):
+            del children[victims.pop()]
+
     assert listed(listing) == [path[3:] for path in children]
 
 

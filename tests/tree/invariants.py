@@ -62,9 +62,10 @@ def _check_leases(machine: Machine) -> None:
     assert leases.count() == (len(sessions), len(leases.table) - len(sessions), len(keys))
     assert leases.held[True] == sum(session.size for session in sessions)
     assert sum(leases.held.values()) == sum(lease.size for lease in leases.table.values())
-    noted = {id_: deadline_ms for deadline_ms, id_ in sorted(leases._deadlines, reverse=True)}
+    noted = set(leases._deadlines)
     for lease in leases.table.values():
-        assert noted[lease.id] <= lease.deadline_ms
+        assert (lease.noted_ms, lease.id) in noted
+        assert lease.noted_ms <= lease.deadline_ms
         assert lease.deadline_ms >= machine.clock_ms, f"{lease.kind} {lease.id} should have ended"
         assert leases.bound_ms <= lease.deadline_ms
         assert lease.znodes_in_order() == sorted(lease.znodes, key=lambda path: lease.znodes[path])

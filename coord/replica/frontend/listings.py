@@ -55,6 +55,8 @@ class Listing:
         """State of the znode whose children `chunks` contains completely; None if children are missing."""
         self._paths: tuple[_State, list[str]] | None = None
         """All children of an incomplete listing, and the state of the znode at that time."""
+        self.passes = 0
+        """Number of passes in a row that ended after the children had changed again."""
         self._encoded = b""
         """Cached result of `encoded`; empty after a change."""
 
@@ -115,6 +117,7 @@ class Listing:
         if position < len(paths):
             return False
         self.state, self._paths = copied, None
+        self.passes = 0 if copied == state else self.passes + 1
         return copied == state
 
 
@@ -141,7 +144,7 @@ class Listings:
         `attempt` counts the calls for one request. Later calls do more work, so that the listing gets complete even if
         other clients create and delete children all the time.
         """
-        is_complete = listing.follow(znode, MAX_ENCODED * (1 + attempt // PATIENCE))
+        is_complete = listing.follow(znode, MAX_ENCODED * (1 + listing.passes + attempt // PATIENCE))
         _, before = self._cached.pop(listing.path, (None, 0))
         size = listing.size
         self._cached[listing.path] = listing, size
