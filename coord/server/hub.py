@@ -145,6 +145,10 @@ class SocketHub:
 
     def reply(self, replies: Replies) -> None:
         clients = self._clients
+        if not self._gate.is_open:  # it reports no writable sockets, so a client that reads could reach its limit
+            for connection, _ in replies.chunks:
+                if connection in clients and clients[connection].output.size:
+                    clients[connection].on_writable()
         for connection, data in replies.chunks:
             client = clients.get(connection)
             if client is None:

@@ -278,6 +278,21 @@ async def test_back_pressure_stops_reading_only_from_clients() -> None:
             assert len(await one.gather()) == 2
 
 
+async def test_back_pressure_does_not_stop_the_output_of_a_client_that_reads() -> None:
+    async with stage(max_output_bytes=1 << 20) as one:
+        with one.client() as sock:
+            sock.sendall(FIRST_REQUEST)
+            await one.gather()
+            await one.gather(take_clients=False)
+            one.hub.reply(Replies([(ConnectionId(1), bytes(4 << 20))]))  # more than the kernel takes
+
+            for _ in range(500):
+                one.hub.reply(Replies([(ConnectionId(1), bytes(4096))]))
+                assert sock.recv(1 << 20)
+
+            assert one.hub.connections == 1
+
+
 async def test_input_from_another_thread_wakes_the_hub() -> None:
     async with stage() as one:
         async with trio.open_nursery() as nursery:
