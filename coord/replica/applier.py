@@ -28,8 +28,9 @@ class Applier:
         self._on_outcome = on_outcome
         self._on_pause = on_pause
         self._on_applied = on_applied
-        self.on_begin: Callable[[EntryBatch], None] | None = None
-        """Called before the first step of each batch."""
+        self.try_begin: Callable[[EntryBatch], bool] | None = None
+        """Called before the first step of each batch. If it returns False, the batches wait without `has_more` until
+        the next call of `queue` or `apply`."""
         self._batches: deque[EntryBatch] = deque()
         """Batches that are not completely applied."""
         self._steps: Iterator[None] | None = None
@@ -64,8 +65,9 @@ class Applier:
         waiting += batches
         budget.begin()
         while waiting:
-            if self.on_begin is not None and self._steps is None:
-                self.on_begin(waiting[0])
+            if self.try_begin is not None and self._steps is None and not self.try_begin(waiting[0]):
+                self.has_more = False
+                return
             steps = self._steps or self._machine.steps(waiting[0], self._origin, self._on_outcome)
             for _ in steps:
                 self._on_pause()

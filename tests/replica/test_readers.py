@@ -1,6 +1,8 @@
 """What only readers have: the barrier, lag, shared command numbers and proxies. For the guarantees that they share with
 members, see the mark `also_at_readers`."""
 
+from itertools import count
+
 import pytest
 
 from coord.raft.types import MemberId
@@ -8,6 +10,7 @@ from coord.replica.frontend import replies
 from coord.replica.frontend.connection import MAX_LARGE_BYTES
 from coord.replica.inputs import LimitReached
 from coord.replica.readers import link, member
+from coord.replica.readers.messages import ProbeReply, ToMember
 from coord.tree.acl import ADMIN, CREATE, OPEN, READ
 from coord_protocol.errors import Code
 from coord_protocol.policies import POLICY_PATH
@@ -326,3 +329,155 @@ def test_keep_alive_at_a_multiple_of_the_tick_is_the_only_one_of_that_tick() -> 
             world.settle()
 
         assert world.leader.raft.last_index <= before + 1
+
+
+def slow_reader(world: World) -> InlineReader:
+    """Return a second reader of member 1. It handles one message in each turn, and the world does not run its turns."""
+    replica = world.replicas[MemberId(1)]
+    assert isinstance(replica, member.ReplicaWithReaders)
+    return InlineReader(replica, world.events.append, count().__next__)
+
+
+def write_beside(slow: InlineReader, writer: Client, data: bytes, rounds: int) -> int:
+    """Try two writes, one at a time, for each turn of the reader. A round takes 50 ms. Return the number of replies."""
+    writer.request(OpCode.SET_DATA, SetDataRequest("/", data, -1))
+    replies = 0
+    for _ in range(rounds):
+        for _ in range(2):
+            writer.world.pass_time(0.025, step=0.025)
+            if writer.frames:
+                replies += writer.take()[2] == Code.OK
+                writer.request(OpCode.SET_DATA, SetDataRequest("/", data, -1))
+        slow.turn(writer.world.now)
+    return replies
+
+
+@pytest.mark.parametrize("data", [b"", LARGE * 3], ids=["by time", "by bytes"])
+def test_writes_slow_down_for_a_working_reader(data: bytes) -> None:
+    world = World()
+    slow = slow_reader(world)
+
+    replies = write_beside(slow, parts(world)[2], data, rounds=200)
+
+    assert 50 < replies < 250
+    assert not slow.reasons
+    assert slow.link.lag_bytes < 2 * link.WINDOW_BYTES
+
+
+@pytest.mark.parametrize(("data", "patience"), [(b"", 0.0), (LARGE * 3, 0.75)], ids=["small", "large"])
+def test_writes_hardly_wait_for_a_hung_reader(data: bytes, patience: float) -> None:
+    world = World()
+    reader, _, direct = parts(world)
+    reader.is_delayed = True
+    waited = 0.0
+
+    for _ in range(30):
+        direct.request(OpCode.SET_DATA, SetDataRequest("/", data, -1))
+        world.settle()
+        while not direct.frames and waited < 5:
+            world.pass_time(0.05)
+            waited += 0.05
+        direct.take()
+        world.pass_time(0.05)
+
+    assert waited <= patience
+
+
+def test_member_sleeps_until_an_overloaded_reader_has_caught_up() -> None:
+    world = World()
+    reader, _, direct = parts(world)
+    reader.is_delayed = True
+    for _ in range(6):
+        direct.request(OpCode.SET_DATA, SetDataRequest("/", LARGE * 3, -1))
+        world.settle()
+    assert len(direct.frames) == 5
+    assert world.leader.next_deadline() > world.now
+
+    reader.is_delayed = False
+    reader.turn(world.now)
+
+    assert world.leader.next_deadline() <= world.now
+
+
+def test_member_keeps_limited_batches_for_a_slow_reader(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The leader's clients do not wait for a follower."""
+    monkeypatch.setattr(member, "MAX_LAG_BYTES", 10 * len(LARGE))
+    world = World(3)
+    follower = next(one for one in world.replicas.values() if one is not world.leader)
+    writer = joined(world, world.leader.member)
+    world.readers[follower.member].is_delayed = True
+
+    for _ in range(40):
+        writer.ask(OpCode.SET_DATA, SetDataRequest("/", LARGE, -1))
+
+    assert 5 < follower.raft.commit_index - follower.machine.applied_index <= 10
+
+
+@pytest.mark.parametrize("is_busy", [False, True])
+def test_many_large_answers_wait_for_room_in_the_link(is_busy: bool) -> None:
+    world = chained_world(1)
+    reader, _, direct = parts(world)
+    direct.ask(*create("/c/a", LARGE))
+    clients = [joined(world, 1) for _ in range(40)]
+    reader.is_delayed = True
+    for client in clients:
+        client.request(OpCode.GET_DATA, GetDataRequest("/c/a", False))
+    reader.turn(world.now)
+    if is_busy:  # then the member takes all requests before it serves one
+        direct.connection.is_waiting = True
+        world.leader.connections.waiting.append(direct.connection)
+
+    world.settle()
+    assert link.WINDOW_BYTES < reader.link.lag_bytes < link.WINDOW_BYTES + 2 * len(LARGE)
+    reader.is_delayed = False
+    world.settle()
+
+    assert [len(client.frames) for client in clients] == [1] * 40
+
+
+def test_answered_probes_end_the_extensions_for_long_batches() -> None:
+    reasons: list[str] = []
+    one = link.ReaderLink(lambda data: None, reasons.append)
+    for _ in range(100):
+        for step in (one.extend_deadline, one.extend_deadline, one.tick):
+            step()
+        one.receive(ProbeReply(has_backlog=False))
+
+    for _ in range(link.MAX_LAG_TICKS + 1):
+        one.tick()
+
+    assert reasons
+
+
+def test_reads_behind_a_large_audited_write_are_answered() -> None:
+    client = joined(World(audit=True), 1)
+
+    client.request(OpCode.SET_DATA, SetDataRequest("/", LARGE * 2, -1))
+    for _ in range(10):
+        client.request(OpCode.GET_DATA, GetDataRequest("/", False))
+    client.world.settle()
+
+    assert (client.is_closed, len(client.frames)) == (False, 11)
+
+
+@pytest.mark.parametrize("has_expired", [False, True], ids=["moved", "expired"])
+def test_late_merged_write_of_a_departed_session_is_refused(has_expired: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    world = World()
+    old, to_member = world.client(), world.readers[MemberId(1)].link
+    welcome = old.connect()
+    policy = f"{POLICY_PATH}/m", b"kind=crdt type=register"
+    for path, data in (("/m", b""), (POLICY_PATH, b""), policy, ("/m/a", b"")):
+        assert old.ask(*create(path, data))[0] == Code.OK
+    late: list[ToMember] = []
+    receive = to_member.receive
+    monkeypatch.setattr(to_member, "receive", lambda one: (receive if type(one) is ProbeReply else late.append)(one))
+    old.request(OpCode.SET_DATA, SetDataRequest("/m/a", b"old", -1))
+    world.pass_time(8 if has_expired else 0.1)
+    new = world.client(is_operator=True)
+    new.connect(0 if has_expired else welcome.session_id, welcome.password)
+    new.ask(OpCode.SET_DATA, SetDataRequest("/m/a", b"new", -1))
+
+    to_member.inbox += late
+    world.settle()
+
+    assert read(new, "/m/a") == b"new"

@@ -5,6 +5,7 @@ from random import Random
 
 import pytest
 
+from coord.replica.readers import link
 from coord.sim.faults import READER_POINTS, CrashReader, Fault, HangReader, LagReader
 from coord.sim.moves import Move
 from coord.sim.reader_checks import REPLACED_WITHIN
@@ -54,6 +55,17 @@ def test_only_the_reader_that_does_not_continue_is_replaced() -> None:
     assert outcome.reached[HUNG] == 1
     assert outcome.reached["Audited"] > 0
     assert outcome == again
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("seeds", [range(62, 64), pytest.param(range(600, 1000), marks=pytest.mark.slow)], ids=str)
+def test_guarantees_hold_while_members_wait_for_readers(seeds: range, monkeypatch: pytest.MonkeyPatch) -> None:
+    """With the real window, the simulator's small writes never fill a link. With 256 bytes per round trip, a link is
+    slower than the clients of seed 629, and they time out."""
+    monkeypatch.setattr(link, "PROBE_BYTES", 256)
+    monkeypatch.setattr(link, "WINDOW_BYTES", 1024)
+
+    assert_all_well([run_seed(seed, 4.0) for seed in seeds if has_readers(seed)])
 
 
 @pytest.mark.slow

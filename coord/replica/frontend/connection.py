@@ -98,8 +98,8 @@ class Connection:
     """Whether the connection is on the list for the next keep-alive."""
 
     is_halted: bool = False
-    """Whether its next frame must wait: one of the next three fields is true, it has `steps`, or it is attaching or
-    closed."""
+    """Whether its next frame must wait: one of the next three fields is true, it has `steps`, it is attaching or
+    closed, or it is a proxy with a full link."""
 
     is_ending: bool = False
     """Whether its last request was served. It is closed once everything is answered."""

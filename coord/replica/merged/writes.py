@@ -72,7 +72,10 @@ class MergedWrites:
 
     def serve(self, op: int, connection: Connection, xid: int, frame: bytes) -> None:
         """Serve a request that writes to a merged subtree, or one of our SDK for merged data."""
-        if not self._pending.accepts_writes:
+        session = self._machine.leases.session(connection.session)
+        # A reader's request may arrive after its session has ended or moved. The log does not check this write.
+        has_departed = connection.is_open and (session is None or session.epoch != connection.epoch)
+        if has_departed or not self._pending.accepts_writes:
             lost = reply_encoding.error(xid, self._machine.applied_index, int(Code.CONNECTION_LOSS))
             self._replies.end(connection, xid, lost)  # the client then tries another server
             return

@@ -16,6 +16,12 @@ SLOW_TICKS: Final = 2
 MAX_LAG_TICKS: Final = 20
 """Lag at which a reader is replaced: 5 s."""
 
+WINDOW_BYTES: Final = 4 * PROBE_BYTES
+"""Unhandled bytes of the stream above which the member adds no answers, and waits for a working reader."""
+WORKING_TICKS: Final = 3
+"""Probe intervals after an answer in which a reader counts as working. So the member waits at most 0.75 s for a reader
+that hangs, and not at all for one that is more than three times slower."""
+
 MAX_LAG_BYTES: Final = 128 * 1024 * 1024
 """Unhandled bytes of the stream at which a reader is replaced. The longest entry batch has half as many."""
 
@@ -32,6 +38,8 @@ class _Unanswered(NamedTuple):
     tick: int
     position: int
     """Bytes of the stream before the probe."""
+    extensions: int
+    """Number of calls of `extend_deadline` before the probe."""
 
 
 class ReaderLink:
@@ -44,10 +52,12 @@ class ReaderLink:
         """Whether the stream is sent after each turn. Otherwise it is sent with the probes, so that an unused reader
         delays no write. The owner of the sockets sets it, and then calls `flush`."""
         self.inbox: deque[ToMember] = deque()
-        """Messages of the reader's clients. They wait here while the member is congested."""
+        """Messages of the reader's clients. They wait here while the member is congested, or the link is full."""
         self._unsent: list[bytes] = []
         self._probes: deque[_Unanswered] = deque()
-        self._tick = self._excused_until = 0
+        self._tick = self._answered_tick = self._excused_until = self._extensions = 0
+        self._has_backlog = False
+        """`ProbeReply.has_backlog` of the newest answer."""
         self._delegated = 0
         """Bytes of delegated requests since `inbox` was last empty."""
         self._is_congested = False
@@ -68,10 +78,22 @@ class ReaderLink:
     def takes_clients(self) -> bool:
         return not self.is_closed and self.lag_ticks < SLOW_TICKS
 
+    @property
+    def is_full(self) -> bool:
+        return self.lag_bytes > WINDOW_BYTES
+
+    @property
+    def is_overloaded(self) -> bool:
+        """Whether the reader works, but more slowly than the member: because of large writes, or many watch events."""
+        is_behind = self.is_full or (self._has_backlog and self.lag_ticks >= SLOW_TICKS)
+        return is_behind and not self.is_closed and self._tick - self._answered_tick < WORKING_TICKS
+
     def receive(self, message: ToMember) -> None:
         """Take a message of the reader. A turn of the replica must follow."""
         if type(message) is ProbeReply:
-            self._handled = self._probes.popleft().position
+            probe = self._probes.popleft()
+            self._handled, self._answered_tick, self._has_backlog = probe.position, self._tick, message.has_backlog
+            self._excused_until = min(self._excused_until, self._tick + self._extensions - probe.extensions)
         else:
             self.inbox.append(message)
             if type(message) is Delegate:
@@ -97,6 +119,7 @@ class ReaderLink:
     def extend_deadline(self) -> None:
         """Give the reader one more probe interval, because the member has spent this one on a single batch. The reader
         may begin it only after the member (`Apply.has_answers`)."""
+        self._extensions += 1
         self._excused_until = max(self._excused_until, self._tick) + 1
 
     def tick(self) -> None:
@@ -129,7 +152,7 @@ class ReaderLink:
             self.add(Congested(self._is_congested).encode())
 
     def _probe(self) -> None:
-        self._probes.append(_Unanswered(self._tick, self._added))
+        self._probes.append(_Unanswered(self._tick, self._added, self._extensions))
         self._probed = self._added
         self.add(_PROBE)
         self.flush()

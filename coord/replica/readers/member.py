@@ -39,8 +39,8 @@ INSTALLED: Final = "its member installed a snapshot"
 """Reason for the end of a reader that has not failed."""
 
 MAX_ANSWERS_BYTES: Final = MAX_LAG_BYTES // 2
-"""Lag of a reader from which a client with a large delegated answer is disconnected. Otherwise a few clients could ask
-for so much that the reader is replaced."""
+"""Lag of a reader from which a client with a large delegated answer is disconnected. Only requests that were already
+pending are answered above `WINDOW_BYTES`. Without this limit, they could have the reader replaced."""
 
 
 class ReplicaWithReaders(Replica):
@@ -49,10 +49,13 @@ class ReplicaWithReaders(Replica):
         "_asking",
         "_begun",
         "_begun_at_tick",
+        "_halted",
         "_has_answers",
         "_is_taking",
+        "_is_waiting",
         "_probe_at",
         "_proxies",
+        "_waiting_bytes",
         "links",
         "publish",
     )
@@ -64,16 +67,22 @@ class ReplicaWithReaders(Replica):
         self._proxies: dict[int, _Proxy] = {}
         self._asking: set[Connection] = set()
         """Proxies that may have a request without a reply."""
+        self._halted: dict[ReaderLink, list[Connection]] = {}
+        """Proxies whose requests wait until their link has room."""
         self._has_answers = False
         """`Apply.has_answers` of the newest batch."""
         super().__init__(*arguments, **options)
-        self._applier.on_begin = self._on_begin
+        self._applier.try_begin = self._try_begin
         self._begun = self.machine.applied_index
         """Last index of the newest batch in the streams."""
         self._begun_at_tick = self._begun
         self._probe_at = self.now
         self._is_taking = True
         """Whether this turn takes requests."""
+        self._is_waiting = False
+        """Whether committed batches wait for an overloaded reader."""
+        self._waiting_bytes = 0
+        """Bytes of the committed batches that are not begun."""
 
     def _new_watches(self) -> tuple[Watches, Watches]:
         watches = _MemberWatches(self._proxies, self.config.max_watch_bytes)
@@ -101,8 +110,10 @@ class ReplicaWithReaders(Replica):
     def next_deadline(self) -> float:
         if not self.is_congested:
             for link in self.links:
-                if link.inbox:
+                if link.inbox and not link.is_full:
                     return self.now
+        if self._is_waiting and not self._must_wait():
+            return self.now
         return min(super().next_deadline(), self._probe_at)
 
     def advance_time(self, now: float, wall_ms: int) -> None:
@@ -110,14 +121,21 @@ class ReplicaWithReaders(Replica):
         super().advance_time(now, wall_ms)
 
     def take_ready(self) -> ReplicaReady:
+        if self._halted:
+            self._resume_proxies()
         if self._is_taking:
             for link in self.links:
                 taken = 0
-                while link.inbox and taken * len(self.links) < MAX_SEALED_BYTES:
+                while link.inbox and not link.is_full and taken * len(self.links) < MAX_SEALED_BYTES:
                     taken += MESSAGE_BYTES + self._handle_message(link, link.inbox.popleft())
         return super().take_ready()
 
     def apply(self, turn: ReplicaReady) -> Replies:
+        for batch in turn.committed:
+            self._waiting_bytes += len(batch.data)
+        if self._is_waiting:
+            self._is_waiting = False
+            self._applier.queue(())
         replies = super().apply(turn)
         for closed in replies.closing:
             if closed in self._proxies:  # keep it until `CloseProxy`: a late `Describe` must not create it again
@@ -150,12 +168,25 @@ class ReplicaWithReaders(Replica):
         for link in self.links:
             link.add(frame)
 
-    def _on_begin(self, batch: EntryBatch) -> None:
+    def _must_wait(self) -> bool:
+        """Return whether the next batch must wait for a reader. One process would spend this time on the same work.
+        Writes at other members do not slow down, so the batches that wait are limited too."""
+        for link in self.links:
+            if link.is_overloaded:
+                return self._waiting_bytes < MAX_LAG_BYTES
+        return False
+
+    def _try_begin(self, batch: EntryBatch) -> bool:
+        if self._must_wait():
+            self._is_waiting = True
+            return False
+        self._waiting_bytes -= len(batch.data)
         self._begun = batch.last
         if self._asking:
             self._asking = {proxy for proxy in self._asking if proxy.pending or proxy.unread or proxy.steps}
         self._has_answers = bool(self._asking)
         self._broadcast(Apply(batch, self._has_answers))
+        return True
 
     def _on_applied(self, batch: EntryBatch) -> bool:
         if self._has_answers:
@@ -170,7 +201,7 @@ class ReplicaWithReaders(Replica):
         for link in self.links:
             link.close(INSTALLED)
         super()._adopt(state, log_id)
-        self._begun = log_id.index
+        self._begun, self._waiting_bytes = log_id.index, 0
 
     # -- from the readers
 
@@ -200,10 +231,23 @@ class ReplicaWithReaders(Replica):
             new = _Uncounted(client.connection, client.address, self.now, patience=inf)
             new.phase = Phase.OPEN if client.is_open else Phase.READ_ONLY
             new.session, new.epoch, new.has_extensions = client.session, client.epoch, client.has_extensions
-            new.out = self._proxies[new.id] = _Proxy(new, link, self.machine, self._on_event)
+            new.out = self._proxies[new.id] = _Proxy(new, link, self.machine, self._on_event, self._halt)
             self.connections.table[new.id] = new
         connection = self._proxies[client.connection].connection
         connection.identities, connection.is_operator = client.identities, client.is_operator
+
+    def _halt(self, link: ReaderLink) -> None:
+        """Stop serving the waiting requests of a full link. Each may have a large answer."""
+        if link not in self._halted:
+            waiting = (self._proxies.get(connection.id) for connection in self.connections.waiting)
+            self._halted[link] = [proxy.connection for proxy in waiting if proxy is not None and proxy.link is link]
+            for connection in self._halted[link]:
+                connection.is_halted = True
+
+    def _resume_proxies(self) -> None:
+        for link in [link for link in self._halted if link.is_closed or not link.is_full]:
+            for connection in self._halted.pop(link):
+                self.connections.resume(connection)
 
     def _close_proxy(self, connection: ConnectionId) -> None:
         if connection in self._proxies:
@@ -227,6 +271,7 @@ class _Proxy(list[bytes]):
     link: ReaderLink
     machine: Machine
     on_event: Callable[[LimitReached], None]
+    on_full: Callable[[ReaderLink], None]
     is_cut_off: bool = False
 
     def append(self, data: bytes) -> None:
@@ -239,6 +284,8 @@ class _Proxy(list[bytes]):
             link.add(Disconnect(connection.id).encode())
         else:
             link.add(Answer(connection.id, data, connection.is_full, self.machine.applied_index).encode())
+            if link.is_full:
+                self.on_full(link)
 
 
 class _MemberWatches(Watches):

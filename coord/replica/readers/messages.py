@@ -69,6 +69,9 @@ class CloseProxy(Message, frozen=True):
 class ProbeReply(Message, frozen=True):
     """Answer to the oldest unanswered `Probe`."""
 
+    has_backlog: bool
+    """Whether later messages of the stream already wait in the reader."""
+
 
 ToMember = Commands | AskIndex | Describe | Delegate | CloseProxy | ProbeReply
 

@@ -224,7 +224,7 @@ class Reader:
             case Congested(is_on):
                 self._is_member_congested = is_on
             case Probe():
-                self._send(ProbeReply())
+                self._send(ProbeReply(has_backlog=bool(self.inbox)))
             case _:
                 assert_never(message)
 

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Final
 
 from coord.replica.frontend.audit import AUDITED
-from coord.replica.frontend.connection import Connection, Local, Slot
+from coord.replica.frontend.connection import LONG_WRITE_BYTES, Connection, Local, Slot
 from coord.replica.frontend.requests import Frontend, Requests
 from coord.replica.frontend.writes import paths_written
 from coord.replica.inputs import ConnectionId
@@ -119,6 +119,8 @@ class ReaderRequests(Requests):
         if described != delegations.described:
             delegations.described = described
             self._send(described)
+        if len(frame) > LONG_WRITE_BYTES:  # as in `_serve_write`, for the reads behind it
+            connection.longest_write = max(connection.longest_write, len(frame))
         if op == _STATUS:
             self.on_status()
         self._send(Delegate(connection.id, LENGTH.pack(len(frame)) + frame))
