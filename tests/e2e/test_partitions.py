@@ -65,11 +65,12 @@ async def test_isolated_leader_acknowledges_nothing_and_majority_continues(coord
     assert await agree_on(cluster, "/inside") in {b"before", b"after"}
 
 
-async def test_isolated_holder_is_told_before_its_znodes_are_deleted(coord_cluster: Cluster) -> None:
+@pytest.mark.parametrize("is_busy", [False, True], ids=["idle", "busy"])
+async def test_isolated_holder_is_told_before_its_znodes_are_deleted(coord_cluster: Cluster, is_busy: bool) -> None:
     """Otherwise two clients could believe to hold the same lock. So an isolated server must stop answering in time.
 
     Here the holder's server was the leader when it was isolated. The holders are a coord_client, which knows its
-    session's deadline, and a kazoo client, which only notices the silence.
+    session's deadline, and a kazoo client, which notices the silence only while it sends nothing.
     """
     cluster = coord_cluster
     old = cluster.leader()
@@ -100,6 +101,12 @@ async def test_isolated_holder_is_told_before_its_znodes_are_deleted(coord_clust
                 assert (await change.wait()).type is EventType.DELETED
                 happened.append(f"{path} is deleted")
 
+            async def send_requests() -> None:
+                while is_busy:
+                    kazoo.exists_async("/")
+                    await trio.sleep(0.1)
+
+            nursery.start_soon(send_requests)
             nursery.start_soon(watch_states)
             nursery.start_soon(watch_znode, "/ours")
             nursery.start_soon(watch_znode, "/kazoos")

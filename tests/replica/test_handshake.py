@@ -2,6 +2,7 @@
 
 import pytest
 
+from coord.raft.types import MemberId
 from coord_protocol.frames import frame
 from coord_protocol.requests import ConnectRequest, ConnectResponse
 from tests.replica.world import World
@@ -42,3 +43,18 @@ def test_password_is_ignored_without_a_session(password: bytes | None) -> None:
     assert response.session_id > 0
     assert response.password is not None
     assert len(response.password) == 16
+
+
+@pytest.mark.parametrize("role", ["leader", "follower"])
+def test_isolated_server_disconnects_a_client_shortly_before_its_session_can_expire(role: str) -> None:
+    world = World(3)
+    member = world.leader.member if role == "leader" else world.leader.member % 3 + 1
+    client = world.client(member)
+    timeout = client.connect().timeout_ms / 1000
+    world.cut_off = {MemberId(member)}
+
+    world.pass_time(timeout - 0.2)
+    assert not client.is_closed
+    world.pass_time(0.2)
+
+    assert client.is_closed

@@ -8,7 +8,8 @@ from the state; writes after them enter the log when they are answered (`held`).
 
 ZooKeeper clients take any reply as proof that their session is alive, and give up by themselves only two thirds of the
 timeout later. So a reply is sent only if a message that the client sent within the last third of the timeout (plus the
-grace period of every deadline) is known to be committed as a keep-alive: see `is_covered`.
+grace period of every deadline) is known to be committed as a keep-alive: see `is_covered`. kazoo does not give up while
+it sends requests, so a server without a leader also closes the connection before the session can expire.
 """
 
 from collections import deque
@@ -98,8 +99,8 @@ class Connection:
     """Whether the connection is on the list for the next keep-alive."""
 
     is_halted: bool = False
-    """Whether its next frame must wait: one of the next three fields is true, it has `steps`, it is attaching or
-    closed, or it is a proxy with a full link."""
+    """Whether its next frame must wait: one of the next three fields is true, it has `steps`, or it is attaching or
+    closed."""
 
     is_ending: bool = False
     """Whether its last request was served. It is closed once everything is answered."""

@@ -80,6 +80,8 @@ class Connections:
         self.accepting_read_only: dict[ConnectionId, tuple[Connection, ConnectRequest]] = {}
         """Unanswered handshakes that accept read-only mode, including those that a leader was asked to commit."""
         self._has_leader = False
+        self._unconfirmed_at = inf
+        """Time at which `close_unconfirmed` may have work; infinity while a leader is known."""
         self._flush_at = 0.0
         self._is_flush_urgent = False
         self._received_before = 0
@@ -153,6 +155,19 @@ class Connections:
                 break
             self.close(first)
 
+    def close_unconfirmed(self) -> None:
+        """Close the connections whose sessions other members could soon end. Called in each turn without a leader."""
+        if self.now < self._unconfirmed_at:
+            return
+        tick, earliest = self._config.tick, inf
+        for connection in list(self.by_session.values()):
+            deadline = connection.covered_at + connection.timeout_ms / 1000 - tick
+            if deadline <= self.now:
+                self.close(connection)
+            elif deadline < earliest:
+                earliest = deadline
+        self._unconfirmed_at = max(earliest, self.now + tick)  # one scan per tick, not one per connection
+
     def close_departed(self) -> None:
         """Close the connections in `Machine.departed`, and clear that list."""
         for session, _ in self._machine.departed:
@@ -199,6 +214,7 @@ class Connections:
     def leader_is(self, is_known: bool) -> None:
         """Set whether a leader is known. Must be called after every change."""
         self._has_leader = is_known
+        self._unconfirmed_at = inf if is_known else self.now
         if is_known:
             arriving, self.arriving = self.arriving, {}
             for connection, request in arriving.values():
@@ -281,6 +297,8 @@ class Connections:
         if former is not None:
             self.close(former)
         self.by_session[session.id] = connection
+        if not self._has_leader:
+            self._unconfirmed_at = self.now
         self._welcome(connection)
 
     def serve_read_only(self, connection: Connection) -> None:
@@ -386,13 +404,13 @@ class Connections:
             self._speaking.append(connection)
 
     def next_deadline(self) -> float:
-        flush_at = inf
+        deadline = self._unconfirmed_at
         if self._touched and self._has_leader:
-            flush_at = self.now if self._is_flush_urgent else self._flush_at
+            deadline = self.now if self._is_flush_urgent else self._flush_at
         if not self._strangers:
-            return flush_at
+            return deadline
         first = next(iter(self._strangers.values()))
-        return min(flush_at, first.opened_at + self._config.handshake_deadline)
+        return min(deadline, first.opened_at + self._config.handshake_deadline)
 
     # -- replies
 
