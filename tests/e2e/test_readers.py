@@ -13,6 +13,7 @@ import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
+from coord.admin.descriptors import room_for_clients
 from coord.local.cluster import LocalCluster, running
 from coord.local.ports import LOOPBACK
 from coord_client import Client, connect
@@ -156,6 +157,18 @@ async def test_reader_closes_the_open_descriptors_whatever_their_limit_is(tmp_pa
             os.kill(old, signal.SIGKILL)
 
             await until(lambda: [clients_of(pid) for pid in readers_of(cluster) if pid != old] == [0])
+
+
+async def test_member_serves_the_clients_for_which_a_reader_has_no_descriptors(tmp_path: Path) -> None:
+    async with running(tmp_path, 1, ("--readers", "1")) as cluster, AsyncExitStack() as stack:
+        [reader] = readers_of(cluster)
+        for pid in cluster.processes[1].pid, reader:
+            resource.prlimit(pid, resource.RLIMIT_NOFILE, (100, 100))
+
+        for _ in range(95):
+            await stack.enter_async_context(connect(cluster.address(1)))
+
+        assert clients_of(reader) == room_for_clients(100)
 
 
 async def test_snapshot_install_replaces_readers_and_is_no_failure(tmp_path: Path) -> None:

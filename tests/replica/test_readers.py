@@ -11,8 +11,10 @@ from coord.replica.frontend.connection import MAX_LARGE_BYTES
 from coord.replica.inputs import LimitReached
 from coord.replica.readers import link, member
 from coord.replica.readers.messages import ProbeReply, ToMember
+from coord.replica.replica import Replica
 from coord.tree.acl import ADMIN, CREATE, OPEN, READ
 from coord_protocol.errors import Code
+from coord_protocol.frames import REQUEST_HEADER, frame
 from coord_protocol.policies import POLICY_PATH
 from coord_protocol.records import ACL, EventType, WatcherEvent
 from coord_protocol.requests import (
@@ -399,18 +401,60 @@ def test_member_sleeps_until_an_overloaded_reader_has_caught_up() -> None:
     assert world.leader.next_deadline() <= world.now
 
 
-def test_member_keeps_limited_batches_for_a_slow_reader(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The leader's clients do not wait for a follower."""
-    monkeypatch.setattr(member, "MAX_LAG_BYTES", 10 * len(LARGE))
+def overloaded_followers() -> tuple[World, list[Replica]]:
+    """Return a cluster and its followers, whose batches wait for their readers. The leader's clients do not wait."""
     world = World(3)
-    follower = next(one for one in world.replicas.values() if one is not world.leader)
+    followers = [one for one in world.replicas.values() if one is not world.leader]
     writer = joined(world, world.leader.member)
-    world.readers[follower.member].is_delayed = True
-
-    for _ in range(40):
+    for follower in followers:
+        world.readers[follower.member].is_delayed = True
+    for _ in range(20):
         writer.ask(OpCode.SET_DATA, SetDataRequest("/", LARGE, -1))
+    world.pass_time(0.01)
+    assert all(one.machine.applied_index < one.raft.commit_index for one in followers)
+    return world, followers
 
-    assert 5 < follower.raft.commit_index - follower.machine.applied_index <= 10
+
+def test_batch_waits_a_limited_time_for_a_slow_reader(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(link, "WORKING_TICKS", link.MAX_LAG_TICKS)
+    world, followers = overloaded_followers()
+    committed = world.leader.raft.commit_index
+
+    world.pass_time(member.MAX_WAIT)
+
+    assert all(one.machine.applied_index >= committed for one in followers)
+
+
+def test_new_leader_does_not_wait_for_its_reader_before_it_proposes() -> None:
+    world, (successor, _) = overloaded_followers()
+
+    world.leader.raft.transfer_leadership(world.now, successor.member)
+    world.settle()
+
+    assert world.leader is successor
+    assert successor._proposer is not None
+
+
+@pytest.mark.parametrize("cause", ["batches", "answers"])
+def test_commands_of_a_lagging_reader_are_proposed(cause: str) -> None:
+    """They include the keep-alives of all its clients."""
+    world = chained_world(1)
+    reader, client, direct = parts(world)
+    direct.ask(*create("/c/a", LARGE))
+    others = [joined(world, 1) for _ in range(20)]
+    for other in others:
+        if cause == "answers":
+            other.request(OpCode.GET_DATA, GetDataRequest("/c/a", False))
+        else:
+            other.request(OpCode.SET_DATA, SetDataRequest("/", LARGE, -1))
+    client.request(*create("/last"))
+    reader.is_delayed = True
+
+    world.settle()
+
+    assert reader.link.lag_bytes > link.WINDOW_BYTES
+    assert not reader.link.inbox
+    assert ("/last" in world.leader.machine.znodes) == (cause == "answers")
 
 
 @pytest.mark.parametrize("is_busy", [False, True])
@@ -433,6 +477,19 @@ def test_many_large_answers_wait_for_room_in_the_link(is_busy: bool) -> None:
     world.settle()
 
     assert [len(client.frames) for client in clients] == [1] * 40
+
+
+def test_proxies_share_a_full_link_in_rotation() -> None:
+    world = chained_world(1)
+    _, _, direct = parts(world)
+    direct.ask(*create("/c/a", LARGE * 3))
+    clients = [joined(world, 1) for _ in range(30)]
+    for client in clients:
+        client.send(frame(REQUEST_HEADER.pack(1, OpCode.GET_DATA) + GetDataRequest("/c/a", False).encode()) * 20)
+
+    world.take_turns(25)
+
+    assert 0 < min(len(client.frames) for client in clients) >= max(len(client.frames) for client in clients) - 2
 
 
 def test_answered_probes_end_the_extensions_for_long_batches() -> None:

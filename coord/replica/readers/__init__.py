@@ -21,8 +21,8 @@ the member installs a snapshot, the reader is replaced by a new copy.
               server has seen, as with one process.
   probes      The reader answers a probe when it has handled the stream up to there. A reader that hangs or lags gets
               no new clients, and is then replaced.
-  flow        While a reader lags because of its work, the member begins no batch. While the link is full, it also takes
-              no messages from that reader. So clients slow down as they would with one process.
+  flow        While a reader lags because of its work, each batch waits up to 0.5 s in the member. While it lags behind
+              large answers, its proxies are not served. So clients slow down as they would with one process.
 
 Modules: `messages`; `member` and `link` run in the member's process, `reader` and `requests` in the reader's. They
 subclass the replica and the frontend, so that a server without readers makes no additional call in its hot path.

@@ -17,10 +17,10 @@ MAX_LAG_TICKS: Final = 20
 """Lag at which a reader is replaced: 5 s."""
 
 WINDOW_BYTES: Final = 4 * PROBE_BYTES
-"""Unhandled bytes of the stream above which the member adds no answers, and waits for a working reader."""
+"""Unhandled bytes of answers above which proxies are halted. The same number of other bytes overloads a reader. The
+two windows are separate, so that neither kind starves the other."""
 WORKING_TICKS: Final = 3
-"""Probe intervals after an answer in which a reader counts as working. So the member waits at most 0.75 s for a reader
-that hangs, and not at all for one that is more than three times slower."""
+"""Probe intervals after an answer in which a reader counts as working. One that hangs soon delays no batch."""
 
 MAX_LAG_BYTES: Final = 128 * 1024 * 1024
 """Unhandled bytes of the stream at which a reader is replaced. The longest entry batch has half as many."""
@@ -38,6 +38,8 @@ class _Unanswered(NamedTuple):
     tick: int
     position: int
     """Bytes of the stream before the probe."""
+    answers: int
+    """The part of these bytes that `add_answer` has added."""
     extensions: int
     """Number of calls of `extend_deadline` before the probe."""
 
@@ -52,7 +54,7 @@ class ReaderLink:
         """Whether the stream is sent after each turn. Otherwise it is sent with the probes, so that an unused reader
         delays no write. The owner of the sockets sets it, and then calls `flush`."""
         self.inbox: deque[ToMember] = deque()
-        """Messages of the reader's clients. They wait here while the member is congested, or the link is full."""
+        """Messages of the reader's clients. They wait here while the member is congested."""
         self._unsent: list[bytes] = []
         self._probes: deque[_Unanswered] = deque()
         self._tick = self._answered_tick = self._excused_until = self._extensions = 0
@@ -61,6 +63,9 @@ class ReaderLink:
         self._delegated = 0
         """Bytes of delegated requests since `inbox` was last empty."""
         self._is_congested = False
+        self.answer_bytes = 0
+        """Bytes of all answers so far."""
+        self._answers_handled = 0
         # Positions in the stream, in bytes:
         self._added = self._probed = self._handled = 0
 
@@ -79,20 +84,22 @@ class ReaderLink:
         return not self.is_closed and self.lag_ticks < SLOW_TICKS
 
     @property
-    def is_full(self) -> bool:
-        return self.lag_bytes > WINDOW_BYTES
+    def has_many_answers(self) -> bool:
+        return self.answer_bytes - self._answers_handled > WINDOW_BYTES
 
     @property
     def is_overloaded(self) -> bool:
         """Whether the reader works, but more slowly than the member: because of large writes, or many watch events."""
-        is_behind = self.is_full or (self._has_backlog and self.lag_ticks >= SLOW_TICKS)
+        is_full = self.lag_bytes - (self.answer_bytes - self._answers_handled) > WINDOW_BYTES
+        is_behind = is_full or (self._has_backlog and self.lag_ticks >= SLOW_TICKS)
         return is_behind and not self.is_closed and self._tick - self._answered_tick < WORKING_TICKS
 
     def receive(self, message: ToMember) -> None:
         """Take a message of the reader. A turn of the replica must follow."""
         if type(message) is ProbeReply:
             probe = self._probes.popleft()
-            self._handled, self._answered_tick, self._has_backlog = probe.position, self._tick, message.has_backlog
+            self._handled, self._answers_handled = probe.position, probe.answers
+            self._answered_tick, self._has_backlog = self._tick, message.has_backlog
             self._excused_until = min(self._excused_until, self._tick + self._extensions - probe.extensions)
         else:
             self.inbox.append(message)
@@ -107,6 +114,11 @@ class ReaderLink:
         self._added += len(frame)
         if self.lag_bytes > MAX_LAG_BYTES:
             self.close(f"it lagged by more than {MAX_LAG_BYTES >> 20} MiB")
+
+    def add_answer(self, frame: bytes) -> None:
+        """Add an encoded `Answer` to the stream."""
+        self.answer_bytes += len(frame)
+        self.add(frame)
 
     def end_turn(self) -> None:
         if self._delegated:
@@ -152,7 +164,7 @@ class ReaderLink:
             self.add(Congested(self._is_congested).encode())
 
     def _probe(self) -> None:
-        self._probes.append(_Unanswered(self._tick, self._added, self._extensions))
+        self._probes.append(_Unanswered(self._tick, self._added, self.answer_bytes, self._extensions))
         self._probed = self._added
         self.add(_PROBE)
         self.flush()

@@ -1,5 +1,6 @@
 """A replica that also supplies readers."""
 
+from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from math import inf
@@ -43,6 +44,11 @@ MAX_ANSWERS_BYTES: Final = MAX_LAG_BYTES // 2
 pending are answered above `WINDOW_BYTES`. Without this limit, they could have the reader replaced."""
 
 
+MAX_WAIT: Final = 0.5
+"""Seconds that a committed batch may wait for overloaded readers. Writes at other members do not slow down, so a longer
+wait would only make the whole server lag."""
+
+
 class ReplicaWithReaders(Replica):
     # Python 3.11 is slower above 30 attributes per instance, and `Replica` has almost 30. Slots do not count.
     __slots__ = (
@@ -55,7 +61,7 @@ class ReplicaWithReaders(Replica):
         "_is_waiting",
         "_probe_at",
         "_proxies",
-        "_waiting_bytes",
+        "_waits_until",
         "links",
         "publish",
     )
@@ -67,8 +73,8 @@ class ReplicaWithReaders(Replica):
         self._proxies: dict[int, _Proxy] = {}
         self._asking: set[Connection] = set()
         """Proxies that may have a request without a reply."""
-        self._halted: dict[ReaderLink, list[Connection]] = {}
-        """Proxies whose requests wait until their link has room."""
+        self._halted: list[ReaderLink] = []
+        """Links that had many answers at the end of the last turn."""
         self._has_answers = False
         """`Apply.has_answers` of the newest batch."""
         super().__init__(*arguments, **options)
@@ -81,8 +87,8 @@ class ReplicaWithReaders(Replica):
         """Whether this turn takes requests."""
         self._is_waiting = False
         """Whether committed batches wait for an overloaded reader."""
-        self._waiting_bytes = 0
-        """Bytes of the committed batches that are not begun."""
+        self._waits_until: deque[float] = deque()
+        """End of `MAX_WAIT` for each committed batch that is not begun."""
 
     def _new_watches(self) -> tuple[Watches, Watches]:
         watches = _MemberWatches(self._proxies, self.config.max_watch_bytes)
@@ -110,29 +116,30 @@ class ReplicaWithReaders(Replica):
     def next_deadline(self) -> float:
         if not self.is_congested:
             for link in self.links:
-                if link.inbox and not link.is_full:
+                if link.inbox:
                     return self.now
-        if self._is_waiting and not self._must_wait():
-            return self.now
-        return min(super().next_deadline(), self._probe_at)
+        deadline = min(super().next_deadline(), self._probe_at)
+        if self._is_waiting:
+            return min(deadline, self._waits_until[0] if self._must_wait() else self.now)
+        return deadline
 
     def advance_time(self, now: float, wall_ms: int) -> None:
         self._is_taking = not self.is_congested  # as for our own clients, so that neither kind starves the other
         super().advance_time(now, wall_ms)
 
     def take_ready(self) -> ReplicaReady:
-        if self._halted:
-            self._resume_proxies()
+        for link in self._halted:
+            if not link.has_many_answers:
+                self._resume_proxies(link)
         if self._is_taking:
             for link in self.links:
                 taken = 0
-                while link.inbox and not link.is_full and taken * len(self.links) < MAX_SEALED_BYTES:
+                while link.inbox and taken * len(self.links) < MAX_SEALED_BYTES:
                     taken += MESSAGE_BYTES + self._handle_message(link, link.inbox.popleft())
         return super().take_ready()
 
     def apply(self, turn: ReplicaReady) -> Replies:
-        for batch in turn.committed:
-            self._waiting_bytes += len(batch.data)
+        self._waits_until += [self.now + MAX_WAIT] * len(turn.committed)
         if self._is_waiting:
             self._is_waiting = False
             self._applier.queue(())
@@ -145,6 +152,7 @@ class ReplicaWithReaders(Replica):
             self._tick()
         for link in self.links:
             link.end_turn()
+        self._halted = [link for link in self.links if link.has_many_answers]
         return replies
 
     def _tick(self) -> None:
@@ -169,18 +177,15 @@ class ReplicaWithReaders(Replica):
             link.add(frame)
 
     def _must_wait(self) -> bool:
-        """Return whether the next batch must wait for a reader. One process would spend this time on the same work.
-        Writes at other members do not slow down, so the batches that wait are limited too."""
-        for link in self.links:
-            if link.is_overloaded:
-                return self._waiting_bytes < MAX_LAG_BYTES
-        return False
+        """Return whether the next batch must wait for a reader. One process would spend this time on the same work."""
+        is_taking_over = self.raft.is_leader and self._proposer is None  # all writes of the cluster wait for that
+        return not is_taking_over and self.now < self._waits_until[0] and any(link.is_overloaded for link in self.links)
 
     def _try_begin(self, batch: EntryBatch) -> bool:
         if self._must_wait():
             self._is_waiting = True
             return False
-        self._waiting_bytes -= len(batch.data)
+        self._waits_until.popleft()
         self._begun = batch.last
         if self._asking:
             self._asking = {proxy for proxy in self._asking if proxy.pending or proxy.unread or proxy.steps}
@@ -201,7 +206,8 @@ class ReplicaWithReaders(Replica):
         for link in self.links:
             link.close(INSTALLED)
         super()._adopt(state, log_id)
-        self._begun, self._waiting_bytes = log_id.index, 0
+        self._begun = log_id.index
+        self._waits_until.clear()
 
     # -- from the readers
 
@@ -228,26 +234,20 @@ class ReplicaWithReaders(Replica):
     def _describe(self, link: ReaderLink, client: Describe) -> None:
         if client.connection not in self._proxies:
             # The reader decides whether a reply may be sent (`Connection.is_covered`).
-            new = _Uncounted(client.connection, client.address, self.now, patience=inf)
+            new = _ProxyConnection(client.connection, client.address, self.now, patience=inf)
+            new.link = link
             new.phase = Phase.OPEN if client.is_open else Phase.READ_ONLY
             new.session, new.epoch, new.has_extensions = client.session, client.epoch, client.has_extensions
-            new.out = self._proxies[new.id] = _Proxy(new, link, self.machine, self._on_event, self._halt)
+            new.out = self._proxies[new.id] = _Proxy(new, link, self.machine, self._on_event)
             self.connections.table[new.id] = new
         connection = self._proxies[client.connection].connection
         connection.identities, connection.is_operator = client.identities, client.is_operator
 
-    def _halt(self, link: ReaderLink) -> None:
-        """Stop serving the waiting requests of a full link. Each may have a large answer."""
-        if link not in self._halted:
-            waiting = (self._proxies.get(connection.id) for connection in self.connections.waiting)
-            self._halted[link] = [proxy.connection for proxy in waiting if proxy is not None and proxy.link is link]
-            for connection in self._halted[link]:
-                connection.is_halted = True
-
-    def _resume_proxies(self) -> None:
-        for link in [link for link in self._halted if link.is_closed or not link.is_full]:
-            for connection in self._halted.pop(link):
-                self.connections.resume(connection)
+    def _resume_proxies(self, link: ReaderLink) -> None:
+        """Serve the requests that waited for room in the link, first those of the proxies with the oldest answers."""
+        waiting = [proxy for proxy in self._proxies.values() if proxy.link is link and proxy.connection.unread]
+        for proxy in sorted(waiting, key=lambda proxy: proxy.answered_at):
+            self.connections.resume(proxy.connection)
 
     def _close_proxy(self, connection: ConnectionId) -> None:
         if connection in self._proxies:
@@ -255,11 +255,21 @@ class ReplicaWithReaders(Replica):
         self.connections.forget(connection)
 
 
-class _Uncounted(Connection):
+class _ProxyConnection(Connection):
     """The connection of a proxy. Its counters stay 0, because the reader counts its requests and replies."""
 
-    __slots__ = ()
+    __slots__ = ("_is_halted", "link")
+    link: ReaderLink
     received = sent = property(lambda _: 0, lambda *_: None)
+
+    @property
+    def is_halted(self) -> bool:
+        """Also true while the reader has many answers to handle: each request may cause a megabyte more."""
+        return self._is_halted or self.link.has_many_answers
+
+    @is_halted.setter
+    def is_halted(self, value: bool) -> None:
+        self._is_halted = value
 
 
 @dataclass(slots=True, eq=False)
@@ -271,8 +281,9 @@ class _Proxy(list[bytes]):
     link: ReaderLink
     machine: Machine
     on_event: Callable[[LimitReached], None]
-    on_full: Callable[[ReaderLink], None]
     is_cut_off: bool = False
+    answered_at: int = 0
+    """`ReaderLink.answer_bytes` after its newest answer."""
 
     def append(self, data: bytes) -> None:
         connection, link = self.connection, self.link
@@ -283,9 +294,8 @@ class _Proxy(list[bytes]):
             self.on_event(LimitReached(connection.address, "disconnected", f"MAX_ANSWERS_BYTES = {MAX_ANSWERS_BYTES}"))
             link.add(Disconnect(connection.id).encode())
         else:
-            link.add(Answer(connection.id, data, connection.is_full, self.machine.applied_index).encode())
-            if link.is_full:
-                self.on_full(link)
+            link.add_answer(Answer(connection.id, data, connection.is_full, self.machine.applied_index).encode())
+            self.answered_at = link.answer_bytes
 
 
 class _MemberWatches(Watches):

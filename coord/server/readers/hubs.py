@@ -6,6 +6,7 @@ also choose readers that hang, the limits for connections would hold only for ea
 reach processes that cannot answer them.
 """
 
+import logging
 import socket
 from collections.abc import Callable
 from functools import partial
@@ -13,6 +14,7 @@ from typing import Any, Final, NoReturn
 
 import msgspec
 
+from coord.admin.descriptors import max_file_descriptors, room_for_clients
 from coord.replica.inputs import ConnectionId, Input
 from coord.replica.readers.link import MAX_LAG_BYTES, ReaderLink
 from coord.replica.readers.messages import ToMember
@@ -23,6 +25,8 @@ from coord.server.readers.survey import SURVEYED, ReaderRecord, Running, Survey
 from coord.server.settings import Limits
 from coord.server.sockets import ClientSocket
 from coord.server.tls import FIRST_BYTE
+
+log = logging.getLogger("coord.server")
 
 MAX_WORDS_BYTES: Final = MAX_LAG_BYTES // 8
 """Unsent bytes for a reader from which its four-letter words get no answer, so that long lists cannot end its link."""
@@ -130,7 +134,10 @@ class MemberHub(SocketHub):
         readers = [reader for reader in self._readers if reader.link.takes_clients]
         reader = min(readers, key=lambda reader: len(reader.clients), default=None)
         own = len(self._clients) - len(self._expiring)
-        return reader if reader is not None and len(reader.clients) * MEMBER_WEIGHT < own else None
+        files = max_file_descriptors()
+        if reader is None or (files >= 0 and len(reader.clients) >= room_for_clients(files)):
+            return None
+        return reader if len(reader.clients) * MEMBER_WEIGHT < own else None
 
     def _pass_on(self, client: ClientSocket, data: bytes, admit: Callable[[ClientSocket], None]) -> bool:
         """Pass a client to a reader, and call `admit`. Return False if the member serves the client."""
@@ -199,6 +206,7 @@ class ReaderHub(SocketHub):
                 raise MemberLost
             passed = msgspec.msgpack.decode(packet, type=Passed)
             if not files:  # no descriptor was left, and the kernel has closed the socket
+                log.warning("refused a client from %s: raise the limit of open files (ulimit -n)", passed.address)
                 self.messages.send(Drop(passed.connection).encode())
                 continue
             sock = socket.socket(fileno=files[0])
