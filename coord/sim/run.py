@@ -20,6 +20,7 @@ from random import Random
 import trio
 
 from coord.raft.types import Integrity, MemberId
+from coord.replica.command_queue import CommandQueue
 from coord.sim.clock import Timeline
 from coord.sim.cluster import SimulatedCluster
 from coord.sim.delegated import delegated
@@ -300,7 +301,9 @@ class Simulation:
 
     async def _fall_silent(self) -> None:
         # A member whose last slow write is still in progress may hold commands of clients that have left long ago.
-        await self._wait(SETTLE_WITHIN, self._has_nothing_to_pass_on, self._unrest)
+        # Later commands do not count: with keep-alives, the queues may never be empty at the same time.
+        last = {queue: queue.applied + len(queue.slots) for queue in self._command_queues()}
+        await self._wait(SETTLE_WITHIN, lambda: self._has_applied(last), self._unrest)
         self._switch_off_clients()
         longest = max((server.longest_lease() for server in self.cluster.present()), default=0.0)
         patience = longest / self.profile.rates[0] + END_AFTER if self.profile.keeps_drift else END_ANYHOW_WITHIN
@@ -347,11 +350,14 @@ class Simulation:
             for server in self.cluster.present()
         )
 
-    def _has_nothing_to_pass_on(self) -> bool:
-        if any(reader.core.command_queue.slots for reader in self._readers()):
-            return False
-        processes = [server.process for server in self.cluster.present()]
-        return all(process is not None and not process.replica.command_queue.slots for process in processes)
+    def _command_queues(self) -> list[CommandQueue]:
+        members = [server.process.replica.command_queue for server in self.cluster.present() if server.process]
+        return members + [reader.core.command_queue for reader in self._readers()]
+
+    def _has_applied(self, last: dict[CommandQueue, int]) -> bool:
+        """Return whether all members run, and have applied their commands up to these numbers."""
+        is_up = all(server.process is not None for server in self.cluster.present())
+        return is_up and all(queue.applied >= last.get(queue, 0) for queue in self._command_queues())
 
     def _is_at_rest(self) -> bool:
         processes = [server.process for server in self.cluster.present()]
