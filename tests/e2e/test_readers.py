@@ -190,10 +190,10 @@ async def test_snapshot_install_replaces_readers_and_is_no_failure(tmp_path: Pat
 
 async def test_member_keeps_fewer_clients_than_each_reader(tmp_path: Path) -> None:
     async with running(tmp_path, 1, options=READERS) as cluster, AsyncExitStack() as stack:
-        for _ in range(13):
+        for _ in range(17):
             await stack.enter_async_context(connect(cluster.address(1)))
 
-        assert list(map(clients_of, readers_of(cluster))) == [5, 5]
+        assert list(map(clients_of, readers_of(cluster))) == [6, 6]
 
 
 async def test_member_does_not_preempt_readers_on_shared_cores(tmp_path: Path) -> None:

@@ -1,9 +1,9 @@
 """Hubs of a member with readers, and of a reader.
 
-The member accepts all clients. It passes a socket on when the first request is complete, or when TLS begins. The
-reader with the fewest connections gets it, or the member itself (`MEMBER_WEIGHT`). With `SO_REUSEPORT` the kernel would
-also choose readers that hang, the limits for connections would hold only for each process, and four-letter words would
-reach processes that cannot answer them.
+The member accepts all clients. It passes a socket on when the first request is complete, or when TLS begins. It keeps
+a share for itself (`MEMBER_WEIGHT`), and passes the others to the reader with the fewest connections. With
+`SO_REUSEPORT` the kernel would also choose readers that hang, the limits for connections would hold only for each
+process, and four-letter words would reach processes that cannot answer them.
 """
 
 import logging
@@ -31,7 +31,7 @@ log = logging.getLogger("coord.server")
 MAX_WORDS_BYTES: Final = MAX_LAG_BYTES // 8
 """Unsent bytes for a reader from which its four-letter words get no answer, so that long lists cannot end its link."""
 
-MEMBER_WEIGHT: Final = 0.6
+MEMBER_WEIGHT: Final = 0.8
 """Connections of the member for each one of a reader. The member also runs Raft, the log and the readers' streams."""
 
 _FromReader = ToMember | Spoke | Drop | Word | Figures
