@@ -20,7 +20,7 @@ WINDOW_BYTES: Final = 4 * PROBE_BYTES
 """Unhandled bytes of answers above which proxies are halted. The same number of other bytes overloads a reader. The
 two windows are separate, so that neither kind starves the other."""
 WORKING_TICKS: Final = 3
-"""Probe intervals after an answer in which a reader counts as working. One that hangs soon delays no batch."""
+"""Probe intervals after an answer in which a reader counts as working. After them, no batch waits for it."""
 
 MAX_LAG_BYTES: Final = 128 * 1024 * 1024
 """Unhandled bytes of the stream at which a reader is replaced. The longest entry batch has half as many."""

@@ -43,7 +43,6 @@ MAX_ANSWERS_BYTES: Final = MAX_LAG_BYTES // 2
 """Lag of a reader from which a client with a large delegated answer is disconnected. Only requests that were already
 pending are answered above `WINDOW_BYTES`. Without this limit, they could have the reader replaced."""
 
-
 MAX_WAIT: Final = 0.5
 """Seconds that a committed batch may wait for overloaded readers. Writes at other members do not slow down, so a longer
 wait would only make the whole server lag."""
