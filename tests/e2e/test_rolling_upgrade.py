@@ -3,10 +3,8 @@
 import os
 import subprocess
 import sys
-import tarfile
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
-from io import BytesIO
 from itertools import count
 from pathlib import Path
 from typing import Final
@@ -56,8 +54,8 @@ def commit_before() -> str:
 def unpacked(commit: str, directory: Path) -> dict[str, str]:
     """Unpack a commit, and return the environment in which `python -m coord` runs it."""
     archive = git("archive", commit, "coord", "client").stdout
-    with tarfile.open(fileobj=BytesIO(archive)) as tar:
-        tar.extractall(directory, filter="data")
+    directory.mkdir()
+    subprocess.run(["tar", "-x"], cwd=directory, input=archive, check=True)  # Python 3.11.2's tarfile has no filter
     environment = {"PYTHONPATH": f"{directory}:{directory / 'client'}", "PYTHONSAFEPATH": "1"}
     command = [sys.executable, "-c", "import coord, coord_client; print(coord.__file__, coord_client.__file__)"]
     found = subprocess.run(command, env={**os.environ, **environment}, capture_output=True, text=True, check=True)
