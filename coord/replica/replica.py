@@ -317,7 +317,7 @@ class Replica:
             self._follow_leader()
         if self.raft.leader is None:
             self.requests.read_only.tick()
-            self.connections.close_unconfirmed()
+        self.connections.close_unconfirmed()
 
         # Requests and commands. Nothing may read the state while an entry batch is applied in part.
         can_read = not self._applier.is_interrupted

@@ -4,7 +4,7 @@ import pytest
 
 from coord.raft.types import MemberId
 from coord_protocol.frames import frame
-from coord_protocol.requests import ConnectRequest, ConnectResponse
+from coord_protocol.requests import ConnectRequest, ConnectResponse, ExistsRequest, OpCode, SetDataRequest
 from tests.replica.world import World
 
 pytestmark = pytest.mark.also_at_readers
@@ -57,4 +57,23 @@ def test_isolated_server_disconnects_a_client_shortly_before_its_session_can_exp
     assert not client.is_closed
     world.pass_time(0.2)
 
+    assert client.is_closed
+
+
+@pytest.mark.parametrize("opcode", [OpCode.EXISTS, OpCode.SET_DATA])
+def test_busy_client_is_disconnected_in_time_while_its_server_still_knows_a_leader(opcode: OpCode) -> None:
+    world = World(3)
+    follower = next(one for one in world.replicas.values() if one is not world.leader)
+    client = world.client(follower.member)
+    client.send(frame(ConnectRequest(0, 0, 2000, 0, bytes(16), False).encode()))
+    world.settle()
+    session = client.welcome().session_id
+    world.unheard = {follower.member}
+
+    for _ in range(40):
+        client.request(opcode, ExistsRequest("/", False) if opcode is OpCode.EXISTS else SetDataRequest("/", b"", -1))
+        world.pass_time(0.05)
+
+    assert follower.raft.leader is not None
+    assert world.leader.machine.leases.session(session) is not None
     assert client.is_closed

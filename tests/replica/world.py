@@ -173,6 +173,8 @@ class World:
         self.events: list[Event] = []
         self.cut_off: set[MemberId] = set()
         """Members that reach no other one."""
+        self.unheard: set[MemberId] = set()
+        """Members that receive messages, but whose own are lost."""
         self.separated: set[MemberId] = set()
         """Members that reach only each other."""
         self.replicas: dict[MemberId, Replica] = {}
@@ -363,5 +365,5 @@ class World:
 
     def _deliver(self, sender: MemberId, to: MemberId, messages: list[PeerMessage]) -> None:
         is_cut = sender in self.cut_off or to in self.cut_off or (sender in self.separated) != (to in self.separated)
-        if to in self.replicas and not is_cut:
+        if to in self.replicas and not is_cut and sender not in self.unheard:
             self.give(to, FromPeer(sender, messages))

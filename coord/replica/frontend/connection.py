@@ -9,7 +9,7 @@ from the state; writes after them enter the log when they are answered (`held`).
 ZooKeeper clients take any reply as proof that their session is alive, and give up by themselves only two thirds of the
 timeout later. So a reply is sent only if a message that the client sent within the last third of the timeout (plus the
 grace period of every deadline) is known to be committed as a keep-alive: see `is_covered`. kazoo does not give up while
-it sends requests, so a server without a leader also closes the connection before the session can expire.
+it sends requests, so the server also closes the connection before the session can expire (`close_unconfirmed`).
 """
 
 from collections import deque

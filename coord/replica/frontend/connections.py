@@ -81,7 +81,7 @@ class Connections:
         """Unanswered handshakes that accept read-only mode, including those that a leader was asked to commit."""
         self._has_leader = False
         self._unconfirmed_at = inf
-        """Time at which `close_unconfirmed` may have work; infinity while a leader is known."""
+        """Time at which `close_unconfirmed` may have work."""
         self._flush_at = 0.0
         self._is_flush_urgent = False
         self._received_before = 0
@@ -156,13 +156,18 @@ class Connections:
             self.close(first)
 
     def close_unconfirmed(self) -> None:
-        """Close the connections whose sessions other members could soon end. Called in each turn without a leader."""
+        """Close the connections whose sessions other members could soon end. Called in each turn.
+
+        A known leader may be unreachable too. But then only clients with unconfirmed messages are closed: a silent
+        client keeps its connection until its session expires.
+        """
         if self.now < self._unconfirmed_at:
             return
         tick, earliest = self._config.tick, inf
         for connection in list(self.by_session.values()):
             deadline = connection.covered_at + connection.timeout_ms / 1000 - tick
-            if deadline <= self.now:
+            is_waiting = connection.touched_at > connection.covered_at or connection.pending
+            if deadline <= self.now and (is_waiting or not self._has_leader):
                 self.close(connection)
             elif deadline < earliest:
                 earliest = deadline
@@ -214,7 +219,6 @@ class Connections:
     def leader_is(self, is_known: bool) -> None:
         """Set whether a leader is known. Must be called after every change."""
         self._has_leader = is_known
-        self._unconfirmed_at = inf if is_known else self.now
         if is_known:
             arriving, self.arriving = self.arriving, {}
             for connection, request in arriving.values():
@@ -297,8 +301,7 @@ class Connections:
         if former is not None:
             self.close(former)
         self.by_session[session.id] = connection
-        if not self._has_leader:
-            self._unconfirmed_at = self.now
+        self._unconfirmed_at = min(self._unconfirmed_at, heard_at + connection.timeout_ms / 1000 - self._config.tick)
         self._welcome(connection)
 
     def serve_read_only(self, connection: Connection) -> None:
@@ -404,7 +407,7 @@ class Connections:
             self._speaking.append(connection)
 
     def next_deadline(self) -> float:
-        deadline = self._unconfirmed_at
+        deadline = inf if self._has_leader else self._unconfirmed_at  # heartbeats and requests cause enough turns
         if self._touched and self._has_leader:
             deadline = self.now if self._is_flush_urgent else self._flush_at
         if not self._strangers:

@@ -139,7 +139,7 @@ class Reader:
             self._handle_inputs()
         if not self._has_leader:
             self.requests.read_only.tick()
-            connections.close_unconfirmed()
+        connections.close_unconfirmed()
         if connections.waiting and not is_held and not self.is_congested:
             intake.go_on()
         connections.close_strangers()
