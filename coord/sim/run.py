@@ -108,6 +108,9 @@ class RunResult:
     failure: str | None
     """The broken rule, and how it was broken; None if the run has passed."""
 
+    rule: str | None
+    """Name of the broken rule; None if the run has passed, or if it has ended with another exception."""
+
     digest: str
     """Digest of the trace."""
 
@@ -403,40 +406,46 @@ def run_seed(
 
     `recipes_only`: see `draw_for_recipes`.
     """
-    chance = Random(seed)
-    profile, drawn = (draw_for_recipes if recipes_only else draw)(seed, duration, chance)
-    faults = keep(drawn)
+    profile, drawn = (draw_for_recipes if recipes_only else draw)(seed, duration, Random(seed))
+    return run(profile, keep(drawn), write)
+
+
+def run(profile: Profile, faults: Sequence[Fault], write: Callable[[str], None] | None = None) -> RunResult:
+    """Run a cluster with this profile and these faults. `profile.seed` determines all other random choices.
+
+    `write` is called with one line for each event.
+    """
     trace = Trace(write)
-    run = Simulation(profile, faults, chance, trace)
-    failure = None
+    simulation = Simulation(profile, faults, Random(f"run {profile.seed}"), trace)
+    failure = rule = None
     try:
-        trio.run(run.play)
-        if run.heir is not None:
-            trio.run(run.heir.play)
+        trio.run(simulation.play)
+        if simulation.heir is not None:
+            trio.run(simulation.heir.play)
     except Violation as violation:
-        failure = str(violation)
+        failure, rule = str(violation), violation.rule
     except Exception as error:
         function = traceback.extract_tb(error.__traceback__)[-1].name
         failure = f"{type(error).__name__} in {function}: {error}\n{traceback.format_exc()}"
-    end = (run.heir or run).timeline.now
+    end = (simulation.heir or simulation).timeline.now
     if failure is not None:
         trace.tell(end, f"FAILED: {failure}")
-    return RunResult(seed, profile, faults, failure, trace.digest, end, _figures(run), run.trace.marks)
+    return RunResult(profile.seed, profile, faults, failure, rule, trace.digest, end, _figures(simulation), trace.marks)
 
 
-def _figures(run: Simulation) -> dict[str, int]:
+def _figures(simulation: Simulation) -> dict[str, int]:
     return {
-        "requests answered": sum(call.error is not None for call in run.world.calls),
-        "operations on recipes": run.world.steps,
-        "runs committed": len(run.invariants.consensus.history),
-        "leaders": len(run.invariants.consensus.leaders),
-        "locks won": run.world.exclusivity.won,
-        "leases ended": len(run.world.book.ended),
-        "linearizable operations": sum(len(operations) for operations in run.world.history.operations.values()),
-        "keys undecided": run.undecided,
-        "answers explained": run.replayed,
-        "digests compared": run.invariants.checked_digests,
-        "boots": sum(server.boots for server in run.cluster.servers.values()),
-        "faults": len(run.faults),
-        "events": run.trace.count,
+        "requests answered": sum(call.error is not None for call in simulation.world.calls),
+        "operations on recipes": simulation.world.steps,
+        "runs committed": len(simulation.invariants.consensus.history),
+        "leaders": len(simulation.invariants.consensus.leaders),
+        "locks won": simulation.world.exclusivity.won,
+        "leases ended": len(simulation.world.book.ended),
+        "linearizable operations": sum(map(len, simulation.world.history.operations.values())),
+        "keys undecided": simulation.undecided,
+        "answers explained": simulation.replayed,
+        "digests compared": simulation.invariants.checked_digests,
+        "boots": sum(server.boots for server in simulation.cluster.servers.values()),
+        "faults": len(simulation.faults),
+        "events": simulation.trace.count,
     }
