@@ -4,6 +4,9 @@ The text must be identical to that of Java's `X500Principal.getName()`, because 
 2253: the last part comes first, nine attributes are written by name, and all others as numbers with `#` and the value
 in hex.
 
+Releases of Java disagree on two legacy encodings: BMPString, and non-ASCII bytes outside of a UTF8String. Java 17.0.15
+reads both as UTF-8, and so does this module. Java 17.0.21 reads them as UTF-16 and Latin-1.
+
 The hex value consists of the value's encoded bytes. Neither `SSLObject.getpeercert` nor common certificate libraries
 return these, hence the small DER parser below. It is used only for certificates that OpenSSL has parsed and verified.
 """
@@ -56,7 +59,7 @@ def _pair(pair: bytes) -> str:
         try:
             return f"{name}={_escaped(value.decode())}"
         except UnicodeDecodeError:
-            # Java replaces such bytes with U+FFFD, so that Ren\xe9 and Ren\xe8 become the same name.
+            # Java can replace such bytes with U+FFFD, so that Ren\xe9 and Ren\xe8 become the same name.
             pass
     return f"{name or number}=#{encoded.hex()}"
 

@@ -54,19 +54,28 @@ def test_names_equal_java_texts(subject: bytes, text: str) -> None:
 
 
 def test_names_with_invalid_bytes_stay_different() -> None:
-    """Java replaces the invalid bytes in both names with U+FFFD, so each client would pass the other's ACLs."""
+    """Java 17.0.15 replaces the invalid byte of each name with U+FFFD, so each client would pass the other's ACLs."""
     assert name_of(name([(CN, LATIN, b"Ren\xe9")])) == "CN=#1404" + b"Ren\xe9".hex()
     assert name_of(name([(CN, LATIN, b"Ren\xe9")])) != name_of(name([(CN, LATIN, b"Ren\xe8")]))
 
 
+@pytest.mark.parametrize(
+    ("tag", "value", "text"),
+    [(LATIN, "é".encode(), "CN=é"), (IA5, "é".encode(), "CN=é"), (BMP, "ab".encode("utf-16-be"), r"CN=\00a\00b")],
+)
+def test_legacy_string_types_are_read_as_utf_8(tag: int, value: bytes, text: str) -> None:
+    """Java 17.0.15 prints these texts. Java 17.0.21 prints `Ã©` and `ab`."""
+    assert name_of(name([(CN, tag, value)])) == text
+
+
 def random_name(chance: random.Random) -> bytes:
+    """Return a name on which all releases of Java agree: no BMPString, and only ASCII outside of a UTF8String."""
+
     def pair() -> Pair:
-        letters = "".join(chance.choices(' \r\n\t\0,=+<>#;"\\abé😀', k=chance.randrange(8)))
-        return (
-            chance.choice([CN, O, EMAIL, UID, "550404", "550406", "550407", "550408", "550409", "55040b", "2a0304"]),
-            chance.choice([UTF8, PRINTABLE, LATIN, IA5, BMP, 0x12, 0x1A, 0x1B, 0x1C]),
-            letters.encode(),
-        )
+        oid = chance.choice([CN, O, EMAIL, UID, "550404", "550406", "550407", "550408", "550409", "55040b", "2a0304"])
+        tag = chance.choice([UTF8, UTF8, PRINTABLE, LATIN, IA5, 0x12, 0x1A, 0x1B, 0x1C])
+        letters = ' \r\n\t\0,=+<>#;"\\ab' + ("é😀" if tag == UTF8 else "")
+        return oid, tag, "".join(chance.choices(letters, k=chance.randrange(8))).encode()
 
     return name(*([pair() for _ in range(chance.choice([1, 1, 1, 2]))] for _ in range(chance.randrange(5))))
 
