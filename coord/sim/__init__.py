@@ -17,6 +17,7 @@ The simulator runs the production code, injects faults and checks invariants aft
     delegated                     clients whose requests a reader passes to its member
     programs  tally               clients that use recipes, caches, threads and merged data
     invariants  leaseclock        invariants that are checked after every turn
+    consensus                     the invariants of Raft
     quorums  merges               checks of each decision of a leader, and of each merge
     session_checker  ledger       guarantees for one session; exactly-once guarantees of the log
     exclusivity                   at most one client believes that it holds a lock

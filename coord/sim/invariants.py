@@ -1,6 +1,6 @@
 """Invariants that must hold in every turn of a simulated cluster.
 
-Those of Raft are in `coord.raft.invariants`. The others are here:
+Those of Raft are in `coord.sim.consensus`. The others are here:
 
 - States at the same index have the same digest, in members and readers (see also `reader_checks`).
 - Every ephemeral znode has a living owner.
@@ -19,7 +19,6 @@ from collections.abc import Iterator, Sequence
 
 from coord.raft import Persist, Raft
 from coord.raft.configuration import Configuration
-from coord.raft.invariants import InvariantChecker
 from coord.raft.messages import Message, ReadIndex, ReadIndexReply
 from coord.raft.types import BEGINNING, EntryBatch, HardState, Index, Integrity, LogId, MemberId
 from coord.replica.inputs import ConnectionId, Contributions, PeerMessage, ReplicaReady, Replies
@@ -33,6 +32,7 @@ from coord.replica.snapshots.disk_work import (
 )
 from coord.sim.chain_order import ChainOrder
 from coord.sim.clock import Timeline
+from coord.sim.consensus import InvariantChecker
 from coord.sim.disk import VirtualFiles
 from coord.sim.durability import Durable, check_safe
 from coord.sim.exclusivity import LeaseBook
@@ -351,10 +351,15 @@ class Invariants:
             self._on_new_state(machine)
             _check_departed(machine)
             if batch.is_configuration:
+                self._check_voters(machine.members.membership.configuration)
                 present = machine.members.membership.configuration.members
                 self._relics = {member: disk for member, disk in self._relics.items() if member in present}
         if batch.first % DIGEST_EVERY == 0:
             self.check_digest(member, machine)
+
+    def _check_voters(self, configuration: Configuration) -> None:
+        if absent := [voter for voter in configuration.voters if voter not in self._durable]:
+            raise Violation("a new voter has answered the leader", f"the voters {absent} have no server")
 
     def _on_new_state(self, machine: Machine) -> None:
         """Record the newest state that any member has reached."""

@@ -36,6 +36,7 @@ from coord.sim.disk import VirtualFiles
 from coord.sim.readers import Readers
 from coord.sim.streams import Wire
 from coord.sim.turns import TurnLoop
+from coord.sim.verdict import Violation
 from coord.sim.writer import Killed, VirtualDisk
 from coord.storage.errors import DiskFailed
 from coord.storage.store import Store
@@ -149,7 +150,8 @@ class Process(TurnLoop):
         elif isinstance(event, RequestFailed):
             raise event.error
         elif isinstance(event, PeerRefused):
-            raise AssertionError(f"member {self.member} refused member {event.sender}: {event.reason}")
+            text = f"member {self.member} refused member {event.sender}: {event.reason}"
+            raise Violation("members send only valid messages", text)
         elif isinstance(event, IntegrityChanged):
             self.server.world.trace.mark("data restored" if event.integrity is Integrity.INTACT else "data lost")
         else:

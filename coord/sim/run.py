@@ -31,7 +31,7 @@ from coord.sim.invariants import Invariants
 from coord.sim.moves import Move
 from coord.sim.new_cluster import LIVES_ON, Beginning, Rebirth, faults_of_a_second_life
 from coord.sim.programs import following, once, rights
-from coord.sim.programs.program import Program
+from coord.sim.programs.program import Difference, Program
 from coord.sim.reader_checks import REPLACED_WITHIN, leftovers_of
 from coord.sim.readers import ReaderProcess
 from coord.sim.registers import register
@@ -39,13 +39,14 @@ from coord.sim.replay import Replay
 from coord.sim.scheduler import Scheduler, virtual_time
 from coord.sim.session import CheckedSession
 from coord.sim.stale_reads import stale_reads
-from coord.sim.swarm import CHAINED, LEASE_DRIFT, MIXED_WORKLOADS, NEVER, Profile, draw, draw_for_recipes
+from coord.sim.swarm import LEASE_DRIFT, MIXED_WORKLOADS, NEVER, Profile, draw, draw_for_recipes
 from coord.sim.tally import carry_over, judge, tally, texts
 from coord.sim.trace import Trace
-from coord.sim.verdict import Violation
+from coord.sim.verdict import Crash, Violation
 from coord.sim.workloads import audit, ephemeral, pair, probe, queue, watch
 from coord.sim.world import World
 from coord.tree.levels import LEVEL
+from coord.tree.machine import CannotApply
 
 Workload = Callable[[CheckedSession, World], Awaitable[None]]
 
@@ -111,6 +112,9 @@ class RunResult:
     rule: str | None
     """Name of the broken rule; None if the run has passed, or if it has ended with another exception."""
 
+    crash: Crash | None
+    """The exception that has ended the run, if it is not a `Violation`."""
+
     digest: str
     """Digest of the trace."""
 
@@ -160,7 +164,7 @@ class Simulation:
             frontier=lambda: max(self.invariants.frontier, self.invariants.answered),
             think=profile.think,
             keys=profile.keys,
-            is_chained=profile.seed % 4 == CHAINED or profile.is_mixed,
+            is_chained=profile.is_chained,
         )
         disks = self.beginning.disks
         self.cluster = SimulatedCluster(profile, self.timeline, self.chance, self.trace, self.invariants, disks)
@@ -255,44 +259,52 @@ class Simulation:
         self.cluster.heal()
         replaced_at = self.timeline.now + REPLACED_WITHIN / self.profile.rates[0]
         await self._wait(
+            "a leader is elected",
             LEADER_WITHIN * self.profile.election_timeout,
             lambda: self.cluster.leader() is not None,
             lambda: "no leader",
         )
         self.world.is_stopping = True
         await self._wait(
+            "a reader that hangs is replaced",
             replaced_at - self.timeline.now,
             lambda: not any(reader.is_frozen for reader in self._readers()),
-            lambda: "a reader that hangs is not replaced",
+            lambda: "it is still there",
         )
         await self._finish()
         await self._wait(
+            "a change of members ends",
             CHANGED_WITHIN,
             lambda: self.cluster.members.desired is None and not self.cluster.configuration.is_joint,
             lambda: f"the members are still being changed: {self.cluster.members}",
         )
         self._begin(self.profile.clients + 2, "audit", audit)
-        await self._wait(FINISH_WITHIN, lambda: not self.working, lambda: "the auditor has not finished")
+        await self._wait(
+            "every wait ends", FINISH_WITHIN, lambda: not self.working, lambda: "the auditor has not finished"
+        )
 
     async def _finish(self) -> None:
         """Wait until all workloads have ended, and check what the programs know and have left."""
         idle = self.world.expectations.keys()
 
         def busy() -> str:
-            return f"every wait ends: { {number: name for number, name in self.working.items() if number not in idle} }"
+            return str({number: name for number, name in self.working.items() if number not in idle})
 
-        await self._wait(FINISH_WITHIN, lambda: self.working.keys() <= idle, busy)
-        await self._wait(FINISH_WITHIN, lambda: not self._difference(), self._difference)
+        await self._wait("every wait ends", FINISH_WITHIN, lambda: self.working.keys() <= idle, busy)
+        for number, (rule, difference) in self.world.expectations.items():
+            await self._wait_for_expectation(number, rule, difference)
         self.world.expectations.clear()
         self.world.is_checked.set()
-        await self._wait(FINISH_WITHIN, lambda: not self.working, busy)
-        await self._wait(FINISH_WITHIN, lambda: not self._leftovers(), lambda: f"left behind: {self._leftovers()}")
+        await self._wait("every wait ends", FINISH_WITHIN, lambda: not self.working, busy)
+        await self._wait(
+            "recipes leave nothing behind", FINISH_WITHIN, lambda: not self._leftovers(), lambda: str(self._leftovers())
+        )
 
-    def _difference(self) -> str:
-        for number, (rule, difference) in self.world.expectations.items():
-            if found := difference(self.invariants.znodes):
-                return f"{rule}: client {number}: {found}"
-        return ""
+    async def _wait_for_expectation(self, number: int, rule: str, difference: Difference) -> None:
+        def found() -> object:
+            return difference(self.invariants.znodes)
+
+        await self._wait(rule, FINISH_WITHIN, lambda: not found(), lambda: f"client {number}: {found()}")
 
     def _leftovers(self) -> list[str]:
         """Return the znodes that recipes must delete while their clients run: the ephemeral ones, and a barrier's."""
@@ -306,18 +318,22 @@ class Simulation:
         # A member whose last slow write is still in progress may hold commands of clients that have left long ago.
         # Later commands do not count: with keep-alives, the queues may never be empty at the same time.
         last = {queue: queue.applied + len(queue.slots) for queue in self._command_queues()}
-        await self._wait(SETTLE_WITHIN, lambda: self._has_applied(last), self._unrest)
+        await self._wait("every command is applied", SETTLE_WITHIN, lambda: self._has_applied(last), self._unrest)
         self._switch_off_clients()
         longest = max((server.longest_lease() for server in self.cluster.present()), default=0.0)
         patience = longest / self.profile.rates[0] + END_AFTER if self.profile.keeps_drift else END_ANYHOW_WITHIN
-        await self._wait(patience, lambda: not self.invariants.living, self._unrest)
-        await self._wait(SETTLE_WITHIN, self._is_at_rest, self._unrest)
+        await self._wait(
+            "sessions and leases expire in time", patience, lambda: not self.invariants.living, self._unrest
+        )
+        await self._wait("all members reach the same state", SETTLE_WITHIN, self._is_at_rest, self._unrest)
         remains = [path for path in self.invariants.znodes if path.startswith(TEMPORARY) and path not in QUEUES]
         # A new cluster has what the clients of the old one were working on.
         if remains and not self.beginning.disks and not self.parents_may_stay:
             raise Violation("recipes leave nothing behind", str(remains))
-        await self._wait(SETTLE_WITHIN, self._is_merged, lambda: "contributions are not merged")
-        await self._wait(SETTLE_WITHIN, lambda: not self._reader_leftovers(), self._reader_leftovers)
+        await self._wait("every contribution is merged", SETTLE_WITHIN, self._is_merged, lambda: "some are still held")
+        await self._wait(
+            "readers leave nothing behind", SETTLE_WITHIN, lambda: not self._reader_leftovers(), self._reader_leftovers
+        )
         for reader in self._readers():
             self.invariants.check_digest(reader.member, reader.core.machine)
         for server in self.cluster.present():
@@ -327,9 +343,9 @@ class Simulation:
             self.invariants.check_digest(server.member, server.process.replica.machine)
             self.invariants.check_level(server)
         if self.profile.snapshot_log_bytes < NEVER:
-            await self._wait(SETTLE_WITHIN, lambda: not self._surplus(), lambda: f"obsolete data: {self._surplus()}")
+            await self._wait("obsolete data is deleted", SETTLE_WITHIN, lambda: not self._surplus(), self._surplus)
         await self._wait(
-            SETTLE_WITHIN, lambda: not self._former(), lambda: f"members {self._former()} were removed, and serve"
+            "a removed member stops serving", SETTLE_WITHIN, lambda: not self._former(), lambda: str(self._former())
         )
 
     def _readers(self) -> list[ReaderProcess]:
@@ -384,13 +400,14 @@ class Simulation:
                 machine, raft = server.process.replica.machine, server.process.replica.raft
                 leases = [*sorted(machine.leases.table), *machine.tree.expirable]
                 states.append(f"member {server.member}, {raft.integrity.name}, at {machine.applied_index}: {leases}")
-        return "no rest: " + ", ".join(states)
+        return ", ".join(states)
 
-    async def _wait(self, seconds: float, is_done: Callable[[], bool], explain: Callable[[], str]) -> None:
+    async def _wait(self, rule: str, seconds: float, is_done: Callable[[], bool], explain: Callable[[], str]) -> None:
+        """Wait until `is_done`. The run breaks `rule` if that takes longer than `seconds`."""
         until = self.timeline.now + seconds
         while not is_done():
             if self.timeline.now >= until:
-                raise Violation("liveness", f"{seconds:.1f} s after healing: {explain()}")
+                raise Violation(rule, f"{seconds:.1f} s after healing: {explain()}")
             await trio.sleep(LOOK_EVERY)
 
 
@@ -417,20 +434,24 @@ def run(profile: Profile, faults: Sequence[Fault], write: Callable[[str], None] 
     """
     trace = Trace(write)
     simulation = Simulation(profile, faults, Random(f"run {profile.seed}"), trace)
-    failure = rule = None
+    failure = rule = crash = None
     try:
         trio.run(simulation.play)
         if simulation.heir is not None:
             trio.run(simulation.heir.play)
-    except Violation as violation:
-        failure, rule = str(violation), violation.rule
     except Exception as error:
-        function = traceback.extract_tb(error.__traceback__)[-1].name
-        failure = f"{type(error).__name__} in {function}: {error}\n{traceback.format_exc()}"
+        # The state machine wraps each error of a command, also that of a checker.
+        cause = (error.__cause__ or error) if isinstance(error, CannotApply) else error
+        if isinstance(cause, Violation):
+            failure, rule = str(cause), cause.rule
+        else:
+            crash = Crash.of(cause)
+            failure = f"{crash}\n{traceback.format_exc()}"
     end = (simulation.heir or simulation).timeline.now
     if failure is not None:
         trace.tell(end, f"FAILED: {failure}")
-    return RunResult(profile.seed, profile, faults, failure, rule, trace.digest, end, _figures(simulation), trace.marks)
+    figures = _figures(simulation)
+    return RunResult(profile.seed, profile, faults, failure, rule, crash, trace.digest, end, figures, trace.marks)
 
 
 def _figures(simulation: Simulation) -> dict[str, int]:

@@ -164,6 +164,9 @@ class Profile:
     audit: bool = False
     """Whether the servers create the records of an audit log."""
 
+    is_chained: bool = False
+    """Whether the keys of the workload `register` are replicated along a chain."""
+
     @property
     def is_gentle(self) -> bool:
         """Whether machines and network are fast enough to serve the clients at all times, except during faults."""
@@ -336,6 +339,7 @@ def _draw(
         snapshot_log_bytes=chance.choice((300, 300, 1000, 5000, 20_000, NEVER)),
         snapshot_piece_znodes=chance.choice((1, 10, 1000)),
         snapshot_piece_bytes=chance.choice((100, 2000, 1 << 17)),
+        is_chained=kind == CHAINED or is_mixed,
         is_lost=seed % 12 == LOST and not is_calm,
         lease_reads=keeps_drift and seed % 3 == 0,  # not drawn from `chance`, so that old seeds do not change
         change_patience=chance.choice((0.5, 1.0, 2.0)),

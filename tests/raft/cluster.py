@@ -1,7 +1,7 @@
 """Test cluster: `Raft` objects with simulated disks and a simulated network, controlled step by step.
 
 Nothing happens by itself. The test decides which message arrives, which disk write completes, which member crashes and
-when a turn ends. After each turn all checks of `coord.raft.invariants` run, and every answered read is compared with
+when a turn ends. After each turn all checks of `coord.sim.consensus` run, and every answered read is compared with
 the commit index of the cluster at the time of the request.
 """
 
@@ -27,10 +27,10 @@ from coord.raft import (
     decode_message,
     encode_message,
 )
-from coord.raft.invariants import InvariantChecker
 from coord.raft.log import Log
 from coord.raft.ready import Happened, ReadReady
 from coord.raft.types import BEFORE_FIRST, BEGINNING, Index, Integrity
+from coord.sim.consensus import InvariantChecker
 
 KEPT_SNAPSHOTS = 2
 

@@ -3,9 +3,9 @@
 import pytest
 
 from coord.raft import MemberId, Raft, Stored
-from coord.raft.invariants import InvariantChecker
 from coord.raft.messages import AppendReply, OfferSnapshot, RequestVote, VoteReply
 from coord.raft.types import BEFORE_FIRST, Index, Round, Term
+from coord.sim.consensus import InvariantChecker
 
 from .texts import disk, elect, follower, leader, member, place, run, runs, save
 

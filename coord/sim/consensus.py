@@ -6,15 +6,18 @@
     Log Matching            logs that contain the same entry batch contain the same ones before it
     Leader Completeness     committed entries are in the logs of all leaders of later terms
     State Machine Safety    members apply the same entry batches in the same order
-    durable promises        votes (one per term) and acknowledgements are on the sender's disk before they are sent;
-                            committed entries are on the disks of a majority
+    one vote per term       unless the member knows that it has lost data
+    durable promises        votes and acknowledgements are on the sender's disk before they are sent
+    durable commits         committed entries are on the disks of a majority
+    current-term commits    a leader counts replicas only for entries of its own term
+    members follow the log  a member uses the newest configuration in its log
     one change at a time    majorities of a configuration overlap with those of the one before it. When a change starts,
                             the previous configuration is committed, and so is an entry of the leader's own term
     valid snapshots         snapshots and the starts of logs are at committed log positions only
 
 An `InvariantChecker` observes a whole cluster from outside, across all crashes: the caller reports events (`started`,
 `sent`, `took`, `installed`) and lets it inspect a member in each turn after `take_ready`, before others can learn what
-the member did (`check`). It raises AssertionError if anything contradicts what it saw before. The cost of a check is
+the member did (`check`). It raises `Violation` if anything contradicts what it saw before. The cost of a check is
 roughly proportional to the changes since the last one.
 """
 
@@ -24,13 +27,14 @@ from dataclasses import dataclass
 from itertools import pairwise
 from types import MappingProxyType
 
-from .configuration import UNTOLD, Configuration, Membership, decode_configuration, encode_configuration
-from .leader import Leader
-from .messages import AppendReply, Message, OfferSnapshot, RecoveringReply, RequestVote, VoteReply
-from .quorum import is_majority
-from .server import Raft
-from .stored import Stored
-from .types import BEGINNING, EntryBatch, Index, Integrity, LogId, MemberId, Term
+from coord.raft.configuration import UNTOLD, Configuration, Membership, decode_configuration, encode_configuration
+from coord.raft.leader import Leader
+from coord.raft.messages import AppendReply, Message, OfferSnapshot, RecoveringReply, RequestVote, VoteReply
+from coord.raft.quorum import is_majority
+from coord.raft.server import Raft
+from coord.raft.stored import Stored
+from coord.raft.types import BEGINNING, EntryBatch, Index, Integrity, LogId, MemberId, Term
+from coord.sim.verdict import Violation
 
 
 @dataclass(slots=True)
@@ -96,15 +100,17 @@ class InvariantChecker:
         `lost`: for each member that recovers from a loss, the state that it had before."""
         seen = self._lives[raft.member]
         assert seen.raft is raft, "started() was not called for this Raft object"
-        assert raft.term >= seen.term, f"member {raft.member} went back from term {seen.term} to {raft.term}"
-        assert raft.commit_index >= seen.commit_index, f"member {raft.member} decreased its commit index"
+        if raft.term < seen.term:
+            raise Violation("durable promises", f"member {raft.member} went back from term {seen.term} to {raft.term}")
+        if raft.commit_index < seen.commit_index:
+            raise Violation("State Machine Safety", f"member {raft.member} decreased its commit index")
         disk = disks[raft.member]
         for log_id in (raft.log.start, raft.snapshot, disk.start, disk.snapshot):
             self._check_log_id(raft.member, log_id)
-        assert raft.log.start.index <= raft.snapshot.index, (
-            f"member {raft.member} removed entries that are in no snapshot"
-        )
-        assert disk.snapshot.index >= raft.snapshot.index, f"member {raft.member} lost its snapshot"
+        if raft.log.start.index > raft.snapshot.index:
+            raise Violation("valid snapshots", f"member {raft.member} removed entries that are in no snapshot")
+        if disk.snapshot.index < raft.snapshot.index:
+            raise Violation("valid snapshots", f"member {raft.member} lost its snapshot")
         self._check_log_matching(seen, raft)
         self._check_leader(seen, raft)
         if raft.commit_index > seen.commit_index:
@@ -120,27 +126,40 @@ class InvariantChecker:
         """Check State Machine Safety when a member applies these entry batches, after `check`."""
         seen = self._lives[raft.member]
         for batch in batches:
-            assert batch.first == seen.applied_index + 1, f"member {raft.member} skips to {batch.first}"
+            if batch.first != seen.applied_index + 1:
+                raise Violation("State Machine Safety", f"member {raft.member} skips to {batch.first}")
             expected = self.history[self._position[seen.applied_index]]
-            assert batch == expected, f"member {raft.member} applies another entry batch at {batch.first} than others"
+            if batch != expected:
+                raise Violation(
+                    "State Machine Safety",
+                    f"member {raft.member} applies another entry batch at {batch.first} than others",
+                )
             seen.applied_index = batch.last
-        assert seen.applied_index <= raft.commit_index, f"member {raft.member} applies what is not committed"
+        if seen.applied_index > raft.commit_index:
+            raise Violation("State Machine Safety", f"member {raft.member} applies what is not committed")
 
     def installed(self, raft: Raft, log_id: LogId) -> None:
         """Check State Machine Safety when a member installs a snapshot: it must not go back."""
         seen = self._lives[raft.member]
         self._check_log_id(raft.member, log_id)
-        assert not raft.is_leader, f"leader {raft.member} installs a snapshot"
-        assert log_id.index > seen.applied_index, f"member {raft.member} goes back to a snapshot at {log_id.index}"
-        assert raft.log.has(log_id.index, log_id.term), f"member {raft.member} installed what its log contradicts"
+        if raft.is_leader:
+            raise Violation("Leader Append-Only", f"leader {raft.member} installs a snapshot")
+        if log_id.index <= seen.applied_index:
+            raise Violation("State Machine Safety", f"member {raft.member} goes back to a snapshot at {log_id.index}")
+        if not raft.log.has(log_id.index, log_id.term):
+            raise Violation("valid snapshots", f"member {raft.member} installed what its log contradicts")
         seen.applied_index = log_id.index
 
     def _check_log_id(self, member: MemberId, log_id: LogId) -> None:
         if log_id == BEGINNING:
             return
         term = self.term_at(log_id.index)
-        assert term is not None, f"member {member} has a snapshot or a start at {log_id.index}: not committed"
-        assert term == log_id.term, f"{log_id} of member {member} is not what is committed"
+        if term is None:
+            raise Violation(
+                "valid snapshots", f"member {member} has a snapshot or a start at {log_id.index}: not committed"
+            )
+        if term != log_id.term:
+            raise Violation("valid snapshots", f"{log_id} of member {member} is not what is committed")
 
     def sent(self, sender: MemberId, to: MemberId, message: Message, disk: Stored) -> None:
         """Check that everything that a message promises is on the sender's disk when the message is sent."""
@@ -159,38 +178,45 @@ class InvariantChecker:
                     else (disk.start.term, disk.start.index)
                 )
                 claim = (message.last_term, message.last_index)
-                assert ends == claim, f"member {sender} claims a log that is not on its disk"
+                if ends != claim:
+                    raise Violation("durable promises", f"member {sender} claims a log that is not on its disk")
             case AppendReply(match_index=index) if index > 0:
                 self._check_ack(sender, index, disk)
             case OfferSnapshot(index=index, snapshot_term=term):
                 self._check_log_id(sender, LogId(index, term))
-                assert disk.snapshot.index >= index, f"member {sender} offers a snapshot that it does not have"
+                if disk.snapshot.index < index:
+                    raise Violation("valid snapshots", f"member {sender} offers a snapshot that it does not have")
             case _:
                 pass
 
     def _check_vote(self, voter: MemberId, term: Term, candidate: MemberId, disk: Stored, integrity: Integrity) -> None:
         durable = disk.hard_state
-        assert durable.term >= term, f"the vote of {voter} in term {term} is not durable"
-        if durable.term == term:
-            assert durable.voted_for == candidate, f"the vote of {voter} in term {term} is not durable"
+        if durable.term < term or (durable.term == term and durable.voted_for != candidate):
+            raise Violation("durable promises", f"the vote of {voter} in term {term} is not durable")
         given = self._votes.setdefault((voter, term), {})
         given.setdefault(candidate, integrity)
         if integrity:  # it may have learned of the loss only after its start
             self._losses[voter] = self._voted_before[voter]
-        if term > self._losses.get(voter, 0):
-            assert len(given) == 1, f"member {voter} voted for {' and '.join(map(str, sorted(given)))} in term {term}"
+        if term > self._losses.get(voter, 0) and len(given) > 1:
+            candidates = " and ".join(map(str, sorted(given)))
+            raise Violation("one vote per term", f"member {voter} voted for {candidates} in term {term}")
 
     def _check_ack(self, member: MemberId, index: Index, disk: Stored) -> None:
         if index <= disk.start.index:
-            assert index in self._position, f"member {member} acknowledges {index}, inside an entry batch"
+            if index not in self._position:
+                raise Violation("durable promises", f"member {member} acknowledges {index}, inside an entry batch")
             return
-        assert disk.batches, f"member {member} acknowledges {index} with an empty disk"
-        assert index <= disk.batches[-1].last, f"member {member} acknowledges {index} too early"
+        if not disk.batches:
+            raise Violation("durable promises", f"member {member} acknowledges {index} with an empty disk")
+        if index > disk.batches[-1].last:
+            raise Violation("durable promises", f"member {member} acknowledges {index} too early")
         batch = _ending_at(disk.batches, index)
-        assert batch is not None, f"member {member} acknowledges {index}, inside an entry batch"
+        if batch is None:
+            raise Violation("durable promises", f"member {member} acknowledges {index}, inside an entry batch")
         log = self._lives[member].raft.log
         expected = _ending_at(log.batches, index) if index > log.start.index else self.committed_at(index)
-        assert batch == expected, f"{index} is another entry batch"
+        if batch != expected:
+            raise Violation("durable promises", f"{index} is another entry batch")
 
     def _check_leader(self, seen: _Seen, raft: Raft) -> None:
         """Check Election Safety. Leader Append-Only is checked by `_check_log_matching`."""
@@ -198,7 +224,8 @@ class InvariantChecker:
             return
         assert raft.leader == raft.member
         first = self.leaders.setdefault(raft.term, raft)
-        assert first is raft, f"{first.member} and {raft.member} both led term {raft.term}"
+        if first is not raft:
+            raise Violation("Election Safety", f"{first.member} and {raft.member} both led term {raft.term}")
         if seen.led != raft.term:
             # A configuration that the leader appended itself was not in effect at its election.
             start = raft.role.term_start
@@ -210,9 +237,8 @@ class InvariantChecker:
             }
             votes.setdefault(raft.member, Integrity.INTACT)  # a single voter asks no other member
             intact = [member for member, integrity in votes.items() if integrity is Integrity.INTACT]
-            assert _is_quorum(voters, intact) or set(votes) >= {*voters.voters, *voters.outgoing}, (
-                f"{raft.member} leads, and only {votes} voted for it"
-            )
+            if not _is_quorum(voters, intact) and not set(votes) >= {*voters.voters, *voters.outgoing}:
+                raise Violation("Election Safety", f"{raft.member} leads, and only {votes} voted for it")
         for progress in raft.role.progress.values():
             assert progress.match_index <= progress.sent_index <= raft.last_index
 
@@ -224,16 +250,21 @@ class InvariantChecker:
         if seen.last is not None and seen.last.last > start.index:
             known = bisect_right(batches, seen.last.last, key=lambda batch: batch.last)
             if not known or batches[known - 1] is not seen.last:
-                assert seen.led != raft.term or not raft.is_leader, f"leader {raft.member} changed its log"
+                if seen.led == raft.term and raft.is_leader:
+                    raise Violation("Leader Append-Only", f"leader {raft.member} changed its log")
                 known = 0
         before = batches[known - 1] if known else self.committed_at(start.index)
         for batch in batches[known:]:
             made, made_after = self._made.setdefault((batch.first, batch.term), (batch, before))
-            assert made == batch, f"different entry batches at {batch.first} in term {batch.term}"
-            assert made_after == before, f"different entries before {batch.first} in term {batch.term}"
-            assert not batch.is_configuration or batch.first <= raft.log.memberships[-1].index, (
-                f"member {raft.member} does not use the configuration in its log at {batch.first}"
-            )
+            if made != batch:
+                raise Violation("Log Matching", f"different entry batches at {batch.first} in term {batch.term}")
+            if made_after != before:
+                raise Violation("Log Matching", f"different entries before {batch.first} in term {batch.term}")
+            if batch.is_configuration and batch.first > raft.log.memberships[-1].index:
+                raise Violation(
+                    "members follow the log",
+                    f"member {raft.member} does not use the configuration in its log at {batch.first}",
+                )
             before = batch
         seen.last = before
 
@@ -242,25 +273,37 @@ class InvariantChecker:
         by a leader that has committed an entry of its own term (Ongaro, raft-dev mailing list, 2015)."""
         memberships = raft.log.memberships
         for before, after in pairwise(memberships):
-            assert self._is_decided(before), (
-                f"member {raft.member} appended configuration {after.index} before {before.index} was committed"
-            )
-            assert before == UNTOLD or _is_step(before.configuration, after.configuration), (
-                f"majorities of {before.configuration} and {after.configuration} need not overlap"
-            )
+            if not self._is_decided(before):
+                raise Violation(
+                    "one change at a time",
+                    f"member {raft.member} appended configuration {after.index} before {before.index} was committed",
+                )
+            if before != UNTOLD and not _is_step(before.configuration, after.configuration):
+                raise Violation(
+                    "one change at a time",
+                    f"majorities of {before.configuration} and {after.configuration} need not overlap",
+                )
         newest = memberships[-1]
         if newest.index <= raft.commit_index:
-            assert self._is_decided(newest), f"member {raft.member} has other members at {newest.index}"
+            if not self._is_decided(newest):
+                raise Violation("members follow the log", f"member {raft.member} has other members at {newest.index}")
             return
         batch = _ending_at(raft.log.batches, newest.index)
-        assert batch is not None, f"member {raft.member} uses configuration {newest.index}, which is not in its log"
-        assert batch.data == encode_configuration(newest.configuration)
+        if batch is None:
+            raise Violation(
+                "members follow the log",
+                f"member {raft.member} uses configuration {newest.index}, which is not in its log",
+            )
+        if batch.data != encode_configuration(newest.configuration):
+            raise Violation("members follow the log", f"member {raft.member} has other members at {newest.index}")
         if (newest.index, batch.term) not in self._changed:
             self._changed.add((newest.index, batch.term))
             position = bisect_left(self.history, batch.term, key=lambda one: one.term)
-            assert {one.term for one in self.history[position : position + 1]} == {batch.term}, (
-                f"configuration {newest.index} was appended before an entry of term {batch.term} was committed"
-            )
+            if {one.term for one in self.history[position : position + 1]} != {batch.term}:
+                raise Violation(
+                    "one change at a time",
+                    f"configuration {newest.index} was appended before an entry of term {batch.term} was committed",
+                )
 
     def _check_committed(self, seen: _Seen, raft: Raft, disks: Collection[tuple[MemberId, Stored]]) -> None:
         """Check that there is one history, and that only a leader extends it, with entries of its own term that are on
@@ -268,19 +311,30 @@ class InvariantChecker:
         end, log = self.end, raft.log
         if raft.commit_index <= end:
             term = self.term_at(raft.commit_index)
-            assert term is not None, f"member {raft.member} commits {raft.commit_index}, inside an entry batch"
-            assert log.has(raft.commit_index, term), (
-                f"member {raft.member} commits another entry batch at {raft.commit_index} than others"
-            )
+            if term is None:
+                raise Violation(
+                    "State Machine Safety", f"member {raft.member} commits {raft.commit_index}, inside an entry batch"
+                )
+            if not log.has(raft.commit_index, term):
+                raise Violation(
+                    "State Machine Safety",
+                    f"member {raft.member} commits another entry batch at {raft.commit_index} than others",
+                )
             return
-        assert raft.is_leader, f"member {raft.member} commits {raft.commit_index} before its leader does"
+        if not raft.is_leader:
+            raise Violation(
+                "State Machine Safety", f"member {raft.member} commits {raft.commit_index} before its leader does"
+            )
         fresh = log.between(end, raft.commit_index, raft.commit_index)
         holders = {member for member, disk in disks if _ending_at(disk.batches, raft.commit_index) == fresh[-1]}
         # Check with the configuration before this turn: one that was added in this turn needs more members, or was
         # added because these entries are committed.
-        assert _is_quorum(seen.configuration, holders), f"{fresh[-1].last} is durable on {sorted(holders)} only"
-        assert fresh[-1].term == raft.term, "an entry of an older term committed by counting (figure 8)"
-        assert fresh[0].first == end + 1, "the leader's log does not continue what is committed"
+        if not _is_quorum(seen.configuration, holders):
+            raise Violation("durable commits", f"{fresh[-1].last} is durable on {sorted(holders)} only")
+        if fresh[-1].term != raft.term:
+            raise Violation("current-term commits", "an entry of an older term committed by counting (figure 8)")
+        if fresh[0].first != end + 1:
+            raise Violation("Leader Completeness", "the leader's log does not continue what is committed")
         self._committed_in = raft.term
         for batch in fresh:
             self.history.append(batch)
@@ -321,9 +375,11 @@ class InvariantChecker:
     def _check_leader_completeness(self, raft: Raft) -> None:
         if raft.is_leader and self.history and raft.term >= self._committed_in:
             last = self.history[-1]
-            assert raft.log.has(last.last, last.term), (
-                f"leader {raft.member} of term {raft.term} lacks {last.last} of term {last.term}"
-            )
+            if not raft.log.has(last.last, last.term):
+                raise Violation(
+                    "Leader Completeness",
+                    f"leader {raft.member} of term {raft.term} lacks {last.last} of term {last.term}",
+                )
 
 
 def _ending_at(batches: list[EntryBatch], last: Index) -> EntryBatch | None:
