@@ -36,7 +36,6 @@ def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "slow: takes minutes, or searches many seeds; runs only with -m slow")
     for name in (*VARIABLES, "COORD_SERVERS", "COORD_AUTH", "COORD_PROFILE"):
         os.environ.pop(name, None)  # servers and commands of the tests must not use the developer's cluster or data
-    os.environ["COORD_READERS"] = "0"  # the same on all machines, unless a test asks for readers
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:

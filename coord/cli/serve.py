@@ -15,7 +15,6 @@ import trio
 from coord.admin.four_letter_words import DEFAULT_WORDS
 from coord.cli.exit_codes import ExitCode, errors_as_exit_codes
 from coord.server.config import load_settings
-from coord.server.cores import default_readers
 from coord.server.environment import parse_setting, settings_in, warn_of_misspelled
 from coord.server.listeners import CannotListen
 from coord.server.log_lines import log_to_stderr
@@ -57,7 +56,7 @@ FLAGS: Final = {
     "tls.required": "Refuse clients that use plain text.  [default: no]",
     "tls.client HOST:PORT": "Additional client address that accepts only TLS.",
     "readers INTEGER": "Additional processes that serve clients, each with a copy of the tree: 0 to 32.  "
-    "[default: half of the cores, at most 4; none on one or two cores]",
+    "[default: 0]",
     "log_level TEXT": "Log level: debug, info, warning or error.  [default: info]",
     "log_format TEXT": "Format of the log on stderr: text or json.  [default: text]",
     "audit_log FILE": "File that records which client changed what, as lines of JSON.  [default: none]",
@@ -125,7 +124,7 @@ def settings_of(config: Path | None, flags: Mapping[str, Any], defaults: Mapping
     """Return the settings from the flags, the environment, the file and `defaults`, in this order of precedence."""
     given = {name.replace("__", "."): value for name, value in flags.items() if value is not None}
     parsed = {key: parse_setting(key, value) if isinstance(value, str) else value for key, value in given.items()}
-    return load_settings(config, settings_in(os.environ) | parsed, {"readers": default_readers(), **(defaults or {})})
+    return load_settings(config, settings_in(os.environ) | parsed, defaults)
 
 
 def run_server(settings: Settings, config: Path | None) -> None:

@@ -259,6 +259,5 @@ class LocalCluster:
             *(*self.program(member), "--id", str(member), *way_in),
             *("--data", str(self.directory / f"member-{member}")),
             *("--client", self.address(member), "--peer", f"{LOOPBACK}:{self._peer_ports[member]}"),
-            *("--readers", "0"),  # the members share the cores of this machine; `options` may override it
             *self._options,
         ]

@@ -1,24 +1,9 @@
-"""The cores that a server may use, and the number of reader processes that follows from them."""
+"""The cores that a server may use."""
 
 import os
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
-
-MAX_DEFAULT_READERS: Final = 4
-"""Each reader may need as much memory as the tree, so more than these are the operator's decision."""
-
-
-def default_readers(cores: int | None = None) -> int:
-    """Return half of `cores` (by default `usable_cores`), at most 4; 0 for one or two. The other cores are for the
-    member, its disk and the kernel's network work.
-
-    >>> [default_readers(cores) for cores in (1, 2, 3, 4, 8, 64)]
-    [0, 0, 1, 2, 4, 4]
-    """
-    cores = cores or usable_cores()
-    return 0 if cores <= 2 else min(cores // 2, MAX_DEFAULT_READERS)
 
 
 def usable_cores(root: Path = Path("/")) -> int:

@@ -175,7 +175,7 @@ class Settings:
     admin: Address | None = None
     """Address for metrics, health probes and the commands of ZooKeeper's AdminServer (`coord.admin.http`), or None."""
     readers: int = 0
-    """Number of reader processes (`coord.replica.readers`). `coord serve` has its own default: `coord.server.cores`."""
+    """Number of reader processes (`coord.replica.readers`)."""
     log_level: str = "info"
     log_format: str = "text"
     audit_log: Path | None = None

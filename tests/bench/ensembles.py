@@ -127,8 +127,7 @@ class Ensemble:
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
-                # The servers share the cores, and `pids` must have all processes. A flag overrides this.
-                env=environment_with_bytecode() | {"PYTHONUNBUFFERED": "1", "COORD_READERS": "0"},
+                env=environment_with_bytecode() | {"PYTHONUNBUFFERED": "1"},
             )
 
     def leader(self) -> int:

@@ -22,14 +22,14 @@ def defaults(settings: Any, prefix: str = "") -> Iterator[tuple[str, str]]:
             yield from defaults(value, f"{field.name}.")
         elif field.name not in FROM_ENVIRONMENT:
             text = ", ".join(value) if field.name == "four_letter_words" else str(value)
-            yield prefix + field.name, text.lower() if isinstance(value, bool) else "–" if not value else text
+            yield prefix + field.name, text.lower() if isinstance(value, bool) else text if value or value == 0 else "–"
 
 
 def test_table_of_keys_matches_the_settings() -> None:
     text = (ROOT / PAGE).read_text()
     table = re.findall(r"^\| `([a-z_.]+)` \| ([^|]+) \|", text, re.MULTILINE)
 
-    assert dict(table) == dict(defaults(Settings()), readers="by the cores")
+    assert dict(table) == dict(defaults(Settings()))
 
 
 def test_example_file_is_valid(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""The default number of readers follows the cores that the process may use."""
+"""The cores that the process may use, and the number of readers, which does not depend on them."""
 
 import os
 from pathlib import Path
@@ -33,11 +33,13 @@ def test_quota_limits_the_cores(
     assert cores.usable_cores(tmp_path) == expected
 
 
-def test_serve_has_readers_unless_told_otherwise(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delenv("COORD_READERS")
-    monkeypatch.setattr(cores, "usable_cores", lambda: 8)
+def test_serve_has_no_readers_by_default_on_many_cores(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(os, "sched_getaffinity", lambda _: set(range(64)), raising=False)
 
-    assert [settings_of(None, {"readers": given}).readers for given in (None, 0, 7)] == [4, 0, 7]
-    for invalid in (-1, 1000):
-        with pytest.raises(ConfigError, match="expected 0 to 32 processes"):
-            settings_of(None, {"readers": invalid})
+    assert [settings_of(None, {"readers": given}).readers for given in (None, 7)] == [0, 7]
+
+
+@pytest.mark.parametrize("readers", [-1, 1000])
+def test_number_of_readers_is_limited(readers: int) -> None:
+    with pytest.raises(ConfigError, match="expected 0 to 32 processes"):
+        settings_of(None, {"readers": readers})

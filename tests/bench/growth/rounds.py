@@ -31,7 +31,7 @@ class _Coord(TurnCoord):
     def command(self, layout: Layout, number: int) -> list[str]:
         configuration = layout.of(number) / "coord.toml"
         configuration.write_text("[limits]\nmax_connections = 1_000_000\n")
-        return [*super().command(layout, number), "--readers", "0", "--config", str(configuration)]
+        return [*super().command(layout, number), "--config", str(configuration)]
 
 
 def measure(axis: str, size: int, duration: float) -> Round:
