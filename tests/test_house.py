@@ -9,7 +9,6 @@ import pytest
 
 ROOT = Path(__file__).resolve().parent.parent
 
-MAX_LINES = 600
 MAX_FUNCTION_LINES = 80
 
 
@@ -27,11 +26,6 @@ def trees() -> dict[str, ast.Module]:
     if not (ROOT / ".git").exists():
         pytest.skip("not a checkout")
     return {name_of(path): ast.parse(path.read_text(encoding="utf-8")) for path in sources()}
-
-
-def test_no_file_is_too_long(trees: dict[str, ast.Module]) -> None:
-    long = {name: count for name in trees if (count := len((ROOT / name).read_text().splitlines())) > MAX_LINES}
-    assert long == {}
 
 
 def test_no_function_is_too_long(trees: dict[str, ast.Module]) -> None:

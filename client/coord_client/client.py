@@ -22,14 +22,13 @@ from coord_client.idempotence import IdempotentCommits
 from coord_client.leases import DEFAULT_TTL, Lease, LeaseKeeper, LeaseKey
 from coord_client.merged import Additions, MergedCounter, MergedRegister
 from coord_client.operators import as_operator
-from coord_client.parents import ensure_path
 from coord_client.reads import Level, Reads
 from coord_client.session import Session, SessionState
 from coord_client.signals import Mailbox
 from coord_client.transaction import Create, Op, OpResult, Transaction, creation, failure_of, result_of
 from coord_client.watches import DEFAULT_STREAM_SIZE, Change, WatchStream
 from coord_protocol.arguments import require_type
-from coord_protocol.errors import LocalProtocolError, NodeExists, NoNode
+from coord_protocol.errors import LocalProtocolError, NoAuth, NodeExists, NoNode
 from coord_protocol.extensions import (
     ChangeMembersRequest,
     EndLeaseRequest,
@@ -53,6 +52,7 @@ from coord_protocol.requests import (
     AddWatchRequest,
     AuthPacket,
     Create2Response,
+    CreateRequest,
     DeleteRequest,
     ExistsRequest,
     ExistsResponse,
@@ -202,14 +202,50 @@ class Client:
             except NoNode:
                 if not make_parents:
                     raise
-                await ensure_path(self, self._chroot, parent_of(path), entries)
+                await self._ensure_path(parent_of(path), entries)
         response = Create2Response.decode(answer.frame, ANSWER_OFFSET)
         created = self._shown(response.path)
         return (created, response.stat) if include_stat else created
 
     async def ensure_path(self, path: str, *, acl: Sequence[ACL] | None = None) -> None:
         """Create `path` and its missing parents. If a recipe has created it as a parent, it remains temporary."""
-        await ensure_path(self, self._chroot, path, self._acl(acl))
+        await self._ensure_path(path, self._acl(acl))
+
+    async def _ensure_path(self, path: str, acl: tuple[ACL, ...]) -> None:
+        """Create `path`, which is relative to the client's chroot, and its missing parents."""
+        try:
+            await self.create(path, acl=acl)
+        except NodeExists:
+            return
+        except NoAuth:
+            await self._require_existing(self._full(path))
+        except NoNode:
+            if path == "/":
+                # "/" is the chroot here. Its parents have no path relative to it.
+                await self._make_chroot(acl)
+                return
+            await self._ensure_path(parent_of(path), acl)
+            await self._ensure_path(path, acl)
+
+    async def _make_chroot(self, acl: tuple[ACL, ...]) -> None:
+        parts = self._chroot.split("/")
+        for length in range(2, len(parts) + 1):
+            path = "/".join(parts[:length])
+            try:
+                await self.session.call(Request(OpCode.CREATE, CreateRequest(path, b"", acl, 0).encode(), path))
+            except NodeExists:
+                continue
+            except NoAuth:
+                await self._require_existing(path)
+
+    async def _require_existing(self, full: str) -> None:
+        """Raise `NoAuth` unless `full` exists: servers check the parent's ACL before they look for the znode."""
+        body = ExistsRequest(full, watch=False).encode()
+        try:
+            await self.session.call(Request(OpCode.EXISTS, body, full, is_repeatable=True))
+        except NoNode:
+            path = self.session.watches.shown(full)
+            raise NoAuth(path, "it does not exist, and its parent's ACL does not let this client create it") from None
 
     def _acl(self, acl: Sequence[ACL] | None) -> tuple[ACL, ...]:
         """Return the ACL of a new znode: `acl`, or `default_acl` if that is None."""

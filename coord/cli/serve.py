@@ -55,8 +55,7 @@ FLAGS: Final = {
     "tls.ca FILE": "Accept TLS only from clients with a certificate of this CA.",
     "tls.required": "Refuse clients that use plain text.  [default: no]",
     "tls.client HOST:PORT": "Additional client address that accepts only TLS.",
-    "readers INTEGER": "Additional processes that serve clients, each with a copy of the tree: 0 to 32.  "
-    "[default: 0]",
+    "readers INTEGER": "Additional processes that serve clients, each with a copy of the tree: 0 to 32.  [default: 0]",
     "log_level TEXT": "Log level: debug, info, warning or error.  [default: info]",
     "log_format TEXT": "Format of the log on stderr: text or json.  [default: text]",
     "audit_log FILE": "File that records which client changed what, as lines of JSON.  [default: none]",

@@ -198,17 +198,3 @@ Message: TypeAlias = (
 
 Outgoing: TypeAlias = tuple[MemberId, Message]
 """Receiver and message."""
-
-
-def answer_to_old_term(message: Message, term: Term) -> Message | None:
-    """Return the answer that tells the sender of a request that its term is over, because `term` has begun. Without it,
-    the sender would repeat the request for ever (raft-rs #42). None if the message is an answer itself."""
-    match message:
-        case RequestPreVote():
-            return PreVoteReply(term, granted=False)
-        case RequestVote():
-            return VoteReply(term, granted=False)
-        case Append() | OfferSnapshot() | TimeoutNow() | ReadIndex() | SetIntegrity():
-            return NewerTerm(term)
-        case _:
-            return None

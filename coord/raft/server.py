@@ -33,7 +33,6 @@ from .messages import (
     SetIntegrity,
     TimeoutNow,
     VoteReply,
-    answer_to_old_term,
 )
 from .plausibility import check
 from .ready import (
@@ -397,9 +396,7 @@ class Raft:
     def _settle_term(self, sender: MemberId, message: Message, now: float) -> bool:
         """Handle a message whose term is not ours. Returns whether the message itself must still be handled."""
         if message.term < self.term:
-            answer = answer_to_old_term(message, self.term)
-            if answer is not None:
-                self.send(sender, answer)
+            self._answer_old_term(sender, message)
             return False
         match message:
             case RequestPreVote():
@@ -415,6 +412,19 @@ class Raft:
             case _:
                 self.become_follower(message.term, None, now)
         return True
+
+    def _answer_old_term(self, sender: MemberId, message: Message) -> None:
+        """Tell the sender of a request that its term is over. Otherwise it would repeat the request for ever (raft-rs
+        #42)."""
+        match message:
+            case RequestPreVote():
+                self.send(sender, PreVoteReply(self.term, granted=False))
+            case RequestVote():
+                self.send(sender, VoteReply(self.term, granted=False))
+            case Append() | OfferSnapshot() | TimeoutNow() | ReadIndex() | SetIntegrity():
+                self.send(sender, NewerTerm(self.term))
+            case _:
+                pass  # an answer to one of our requests of that term
 
     def _follow(self, sender: MemberId, now: float) -> Follower | None:
         """Follow the sender, which leads our term (Raft paper, section 5.2). Returns None if its connection was just

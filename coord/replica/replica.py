@@ -1,6 +1,6 @@
 """One server without I/O: Raft, the state machine, and the connections of its clients.
 
-The driver (`coord.server.driver`) calls these methods in each turn; a `short_turn` skips the last three:
+The driver (`coord.server.driver`) calls these methods in each turn; `end_short_turn` may replace the last three:
 
     advance_time(now, wall_ms)   sets the time of the turn
     handle(input)                takes one input; called for each, in the order of arrival
@@ -14,6 +14,7 @@ puts all blocks of a turn into one entry batch of the Raft log. Each member appl
 that is connected to the client replies (`ReplyQueue`).
 """
 
+import dataclasses
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import assert_never
@@ -23,7 +24,11 @@ from msgspec.structs import replace
 from coord.chain.messages import Process
 from coord.crdt.contribution import ContributionId
 from coord.raft import EntryBatch, MalformedMessage, MemberId, Raft, Stored
-from coord.raft.configuration import Membership
+from coord.raft.candidate import Candidate
+from coord.raft.configuration import MemberInfo, Membership
+from coord.raft.follower import Follower
+from coord.raft.leader import Leader
+from coord.raft.messages import AppendReply
 from coord.raft.types import BEGINNING, Integrity, LogId
 from coord.replica.applier import Applier
 from coord.replica.background import Background
@@ -72,7 +77,7 @@ from coord.replica.inputs import (
 from coord.replica.leadership.proposer import Proposer
 from coord.replica.merged.pending import Pending
 from coord.replica.read_index import ReadIndexWaiters
-from coord.replica.restart import check_not_added_again
+from coord.replica.restart import AddedAgain
 from coord.replica.snapshots.disk_work import (
     ChainRead,
     ChunkRead,
@@ -86,18 +91,35 @@ from coord.replica.snapshots.disk_work import (
 )
 from coord.replica.snapshots.installer import SnapshotInstaller
 from coord.replica.snapshots.writer import SnapshotWriter
-from coord.replica.status import status_of
 from coord.tree import commands
 from coord.tree.admission import Inadmissible, admit
+from coord.tree.configuration import NOTHING_ANNOUNCED
 from coord.tree.machine import Machine, Origin
 from coord.tree.snapshots import Loader, ReplicatedState
 from coord.tree.watches import Watches
+from coord.version import __version__
+from coord_protocol.status import (
+    ChainPhase,
+    ChainStatus,
+    ChangeStatus,
+    LevelStatus,
+    MemberStatus,
+    Part,
+    RequestCounts,
+    Role,
+    ServerStatus,
+    SnapshotStatus,
+    SubtreeStatus,
+)
 
 MAX_EARLY_BLOCKS = 1000
 """Number of blocks from other members that a new leader keeps until it can propose. Others are resent later."""
 
 MAX_ENDED = 500
 """Number of ended sessions and leases that are handled together: less than a millisecond of work."""
+
+MAX_SUBTREES = 20
+"""Number of subtrees in a status: there may be thousands of policies, and monitoring asks each second."""
 
 
 @dataclass(slots=True)
@@ -145,7 +167,7 @@ class Replica:
             config, self.machine, self.watches, self.command_queue, self.read_waiters, on_event
         )
         self.connections.now = now
-        self.reads = Reads(self.machine, self.watches, lambda: status_of(self), config.max_frame_bytes, on_event)
+        self.reads = Reads(self.machine, self.watches, self.status, config.max_frame_bytes, on_event)
         self.snapshots = SnapshotWriter(config, self.raft, self.machine, stored.snapshot, on_event)
         self.installation = SnapshotInstaller(config, self.raft, on_event)
         pending = Pending(self.machine, apart, self.raft.log, ContributionId(self.member, incarnation, 1))
@@ -306,6 +328,34 @@ class Replica:
         """Whether this server is the leader, or follows one."""
         return self.raft.leader is not None
 
+    def end_short_turn(self, batch: Sequence[Input]) -> list[tuple[MemberId, Sequence[PeerMessage]]] | None:
+        """Return the frames to send after `batch` is handled; None if it needs a full turn.
+
+        The only inputs of a short turn are acknowledgements that commit nothing. Half of the turns of a single write
+        are of this kind: the disk's answer on each member, and the second follower's answer on the leader. There is
+        nothing to propose, write or apply, so they end without `take_ready` and `apply`.
+
+        These inputs are then the first ones of the next full turn. So a wrong decision here can delay work until
+        `next_deadline`, but cannot lose it.
+        """
+        for item in batch:
+            if type(item) is FromPeer:
+                if len(item.messages) != 1 or type(item.messages[0]) is not AppendReply:
+                    return None
+            elif type(item) is not Persisted:
+                return None
+        raft = self.raft
+        if raft.outbox or self.now >= self.background.due_at:
+            return None
+        role = raft.role
+        if type(role) is Leader:
+            return [] if role.try_short_turn(raft) else None
+        if type(role) is not Follower or raft.leader is None:
+            return None
+        role.finish_turn(raft)
+        outbox, raft.outbox = raft.outbox, []
+        return [(to, [message]) for to, message in outbox]
+
     def take_ready(self) -> ReplicaReady:
         """Return what follows from the inputs of this turn."""
         # Raft's timeouts come after all inputs: after a long turn, or a pause of the process, acknowledgements and
@@ -394,6 +444,121 @@ class Replica:
             work += self.requests.proofs.take_work()
         return work
 
+    # -- status
+
+    @property
+    def role(self) -> Role:
+        """Role of this member as operators see it."""
+        raft = self.raft
+        configuration = raft.configuration
+        if isinstance(raft.role, Leader):
+            return Role.LEADER
+        if raft.member not in configuration.members:
+            return Role.REMOVED if configuration.members else Role.JOINING
+        if not configuration.has_vote(raft.member):
+            return Role.LEARNER
+        if isinstance(raft.role, Candidate) or raft.leader is None:
+            return Role.CANDIDATE
+        return Role.RECOVERING if raft.integrity else Role.FOLLOWER
+
+    def status(self) -> ServerStatus:
+        """Return the status for the status request, the four-letter words and the HTTP commands."""
+        raft, machine = self.raft, self.machine
+        levels, cluster = machine.levels, machine.cluster
+        sessions, leases, znodes = machine.leases.count()
+        received, sent = self.connections.count_traffic()
+        subtrees, more_subtrees = self._subtree_statuses()
+        return ServerStatus(
+            member=raft.member,
+            role=self.role,
+            leader=raft.leader,
+            term=raft.term,
+            commit_index=raft.commit_index,
+            applied_index=machine.applied_index,
+            last_index=raft.last_index,
+            log_start=raft.log.start.index,
+            snapshot=SnapshotStatus(index=self.snapshots.newest.index, bytes=self.snapshots.size),
+            sessions=sessions,
+            leases=leases,
+            lease_znodes=znodes,
+            znodes=len(machine.znodes),
+            connections=len(self.connections.table),
+            watches=self.watches.count().watches,
+            uptime_s=round(self.now - self.started_at, 3),
+            wall_ms=self.wall_ms,
+            requests=RequestCounts(received=received, sent=sent, outstanding=len(self.command_queue.slots)),
+            latency=self.requests.replies.latency.statistics(),
+            disk=self.log_writes.statistics(),
+            version=__version__,
+            level=LevelStatus(
+                in_force=levels.in_force,
+                known=levels.known,
+                waits_for=tuple(levels.behind(raft.configuration.members)) if raft.is_leader else (),
+            ),
+            cluster_id=f"{cluster.id:016x}" if cluster is not None else None,
+            members={member: self._member_status(member) for member in raft.configuration.members},
+            is_handing_over=raft.is_leader and not raft.can_propose,
+            change=ChangeStatus(
+                doing=machine.members.doing(),
+                failure=machine.members.failure,
+                index=machine.members.membership.index,
+            ),
+            events=self.event_log.events(),
+            operator_socket=self.config.operator_socket,
+            subtrees=subtrees,
+            more_subtrees=more_subtrees,
+            unmerged=self.background.pending.count_entries(),
+            chain=self._chain_status(),
+        )
+
+    def _subtree_statuses(self) -> tuple[tuple[SubtreeStatus, ...], int]:
+        """Return the first subtrees with a policy, and the number of the others."""
+        policies, pending = self.machine.tree.policies, self.background.pending
+        if policies is None:
+            return (), 0
+        subtrees = [
+            SubtreeStatus(path=path, policy=str(policies.policy_of(path)), unmerged=pending.count_entries(path))
+            for path in sorted(policies.first(MAX_SUBTREES))
+        ]
+        return tuple(subtrees), len(policies.reads) - len(subtrees)
+
+    def _chain_status(self) -> ChainStatus | None:
+        chained = self.background.chained
+        if not chained.is_active:
+            return None
+        member = chained.member
+        return ChainStatus(
+            version=member.version,
+            members=tuple(process.member for process in member.order),
+            phase=ChainPhase(member.phase.name.lower()),
+            is_serving=member.may_serve(self.now),
+            dirty=len(member.updates),
+        )
+
+    def _member_status(self, member: MemberId) -> MemberStatus:
+        raft, configuration = self.raft, self.raft.configuration
+        info = configuration.info_of(member) or MemberInfo(member, "")
+        announced = self.machine.members.announced.get(member, NOTHING_ANNOUNCED)
+        part = Part.LEARNER if member in configuration.learners else Part.LEAVING
+        status = MemberStatus(
+            client=announced.client or info.client,
+            peer=info.address or announced.peer,
+            part=Part.VOTER if member in configuration.voters else part,
+            level=self.machine.levels.announced.get(member),
+            link_problem=self.config.link_problem(member),
+        )
+        if not isinstance(raft.role, Leader):
+            return status
+        if member == raft.member:
+            return dataclasses.replace(status, match_index=raft.last_index, round_trip_ms=0.0, silent_ms=0)
+        peer = raft.role.progress[member]
+        return dataclasses.replace(
+            status,
+            match_index=peer.match_index,
+            round_trip_ms=None if peer.round_trip is None else round(peer.round_trip * 1000, 3),
+            silent_ms=round((self.now - peer.contact) * 1000),
+        )
+
     # -- inside: snapshots
 
     def _load(self, pieces: Iterable[bytes]) -> None:
@@ -427,7 +592,7 @@ class Replica:
         taken = self.machine.origins.get(self.member)
         if taken is not None and taken.incarnation == self.command_queue.incarnation:
             self.command_queue.skip(taken.last_seq)
-        check_not_added_again(self.machine, self.command_queue)
+        self._check_not_added_again()
         self.snapshots.installed(log_id)
         self.background.comparison.cancel()
         self._on_event(SnapshotInstalled(log_id.index, before))
@@ -564,9 +729,17 @@ class Replica:
         return False
 
     def _on_configuration(self) -> None:
-        check_not_added_again(self.machine, self.command_queue)
+        self._check_not_added_again()
         if self._proposer is not None:
             self._proposer.members_are((0, *self.machine.members.membership.configuration.members))
+
+    def _check_not_added_again(self) -> None:
+        """Raise `AddedAgain` if the cluster has forgotten the numbers of our commands: it would ignore all new ones."""
+        machine, queue = self.machine, self.command_queue
+        taken = machine.origins.get(queue.member)
+        is_counted = taken is not None and (taken.incarnation, taken.last_seq) >= (queue.incarnation, queue.applied)
+        if queue.applied and not is_counted and machine.members.knows(queue.member):
+            raise AddedAgain(MemberId(queue.member))
 
     def _announce(self) -> None:
         """Send our addresses and level to each new leader. Its state may come from a snapshot without them."""

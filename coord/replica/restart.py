@@ -1,8 +1,6 @@
 """Reasons for which a server must start again. It does so by itself."""
 
 from coord.raft.types import Index, MemberId
-from coord.replica.command_queue import CommandQueue
-from coord.tree.machine import Machine
 
 
 class RestartNeeded(Exception):
@@ -24,11 +22,3 @@ class StateDiverged(RestartNeeded):
             f"the data of this member differs from that of the others at index {index}: it restores the data from them."
             " Check the memory of this machine"
         )
-
-
-def check_not_added_again(machine: Machine, queue: CommandQueue) -> None:
-    """Raise `AddedAgain` if the cluster has forgotten the numbers of our commands: it would ignore all new ones."""
-    taken = machine.origins.get(queue.member)
-    is_counted = taken is not None and (taken.incarnation, taken.last_seq) >= (queue.incarnation, queue.applied)
-    if queue.applied and not is_counted and machine.members.knows(queue.member):
-        raise AddedAgain(MemberId(queue.member))

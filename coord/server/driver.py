@@ -18,7 +18,7 @@ The order of the steps at the end of `drive` matters (see `coord.raft`):
   work     a piece of a snapshot, if one is being written. It takes a millisecond and delays only the next turn.
 
 A turn with only acknowledgements that commit nothing sends a follower's reply, and skips all other steps
-(`coord.replica.short_turn`).
+(`Replica.end_short_turn`).
 
 `coord.sim` runs this coroutine with a virtual hub, disk and clock. It awaits only `hub.gather`.
 """
@@ -31,7 +31,6 @@ from coord.raft import Persist
 from coord.raft.types import MemberId
 from coord.replica.inputs import Input, PeerMessage, Replies
 from coord.replica.replica import Replica
-from coord.replica.short_turn import end_short_turn
 from coord.replica.snapshots.disk_work import SnapshotWork
 
 
@@ -90,7 +89,7 @@ async def drive(replica: Replica, hub: Hub, disk: DiskQueue, clock: Clock) -> No
         replica.advance_time(now, clock.wall_ms())
         for item in batch:
             replica.handle(item)
-        if batch and now < until and (frames := end_short_turn(replica, batch)) is not None:
+        if batch and now < until and (frames := replica.end_short_turn(batch)) is not None:
             hub.send(frames)
             has_input = False
             continue

@@ -28,7 +28,6 @@ from coord.replica.frontend.connection import Connection
 from coord.replica.frontend.connections import Connections
 from coord.replica.inputs import Event
 from coord.replica.replica import Replica
-from coord.replica.status import role_of, status_of
 from coord.server.audit_log import AuditLog
 from coord.server.hub import PATIENCE, SocketHub
 from coord.server.settings import BACKLOG, Settings
@@ -93,7 +92,7 @@ class Monitor:
     def look(self) -> Statistics:
         replica, hub = self._replica, self._hub()
         machine = replica.machine
-        status = self.recent.get("status", self._status)
+        status = self.recent.get("status", self._replica.status)
         return Statistics(
             status=status,
             configuration=self._configuration,
@@ -135,7 +134,7 @@ class Monitor:
 
     def restart_statistics(self) -> None:
         """Reset the statistics. Counters from which `coord status` and `coord top` compute rates are not reset."""
-        status = self._status()
+        status = self._replica.status()
         self._requests_before, self._writes_before = status.requests, status.latency
         self._replica.requests.replies.latency.forget_extremes()
         self.recent.clear()
@@ -143,9 +142,6 @@ class Monitor:
     def restart_connections(self) -> None:
         self._replica.connections.restart_counts()
         self.recent.clear()
-
-    def _status(self) -> ServerStatus:
-        return status_of(self._replica)
 
     def _directories(self) -> Directories:
         told = self._configuration
@@ -156,7 +152,7 @@ class Monitor:
 
 def why_not_ready(replica: Replica) -> str:
     """Return why clients should use another server, and a rolling restart should wait; "" if this server is ready."""
-    role = role_of(replica)
+    role = replica.role
     if role in _NOT_READY:
         return _NOT_READY[role]
     if not replica.is_serving:

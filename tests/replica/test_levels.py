@@ -4,7 +4,6 @@ import pytest
 
 from coord.raft.types import MemberId
 from coord.replica.inputs import LevelRaised
-from coord.replica.status import status_of
 from coord.tree.levels import LEVEL, NewerLevel
 from coord_protocol.errors import Code
 from coord_protocol.extensions import ChangeMembersRequest, JoiningMember
@@ -53,7 +52,7 @@ def test_member_of_previous_release_prevents_higher_level(next_level: int) -> No
         lead(world, leader)
         assert in_force(world) == {LEVEL}
 
-    status = status_of(world.leader)
+    status = world.leader.status()
     assert status.level == LevelStatus(in_force=LEVEL, known=next_level, waits_for=(3,))
     levels = {member: known.level for member, known in status.members.items()}
     assert levels == {1: next_level, 2: next_level, 3: LEVEL}

@@ -9,7 +9,6 @@ from coord.raft.types import MemberId
 from coord.replica.inputs import MembersKnown
 from coord.replica.leadership.membership_changes import ALL_PATIENCE
 from coord.replica.restart import AddedAgain
-from coord.replica.status import role_of
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
     ChangeMembersRequest,
@@ -490,13 +489,13 @@ def test_every_server_knows_its_role() -> None:
     client = operator(world)
     for member in (4, 5):
         world.join(member)
-    assert role_of(world.replicas[MemberId(5)]) == "joining"
+    assert world.replicas[MemberId(5)].role == "joining"
     change(client, (4, address_of(4), True))
     world.pass_time(SECONDS)
     gone = follower(world)
     change(operator(world, world.leader.member), leaving=(gone,))
     world.pass_time(SECONDS)
-    roles = {member: role_of(replica) for member, replica in world.replicas.items()}
+    roles = {member: replica.role for member, replica in world.replicas.items()}
     assert roles[MemberId(4)] == "learner"
     assert roles[MemberId(gone)] in ("removed", "candidate"), "if the last entry that it was sent told it"
     assert sorted(roles[member] for member in world.leader.raft.configuration.voters) == ["follower", "leader"]

@@ -3,7 +3,7 @@
 import pytest
 
 from coord.raft.types import MemberId
-from coord.replica.status import MAX_SUBTREES, status_of
+from coord.replica.replica import MAX_SUBTREES
 from coord.tree.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.policies import POLICY_PATH
@@ -24,12 +24,12 @@ def test_unmerged_entries_are_counted_once_for_each_znode(type_: str) -> None:
     assert [write(alone, data), write(alone, data), write(alone, data, "/m/a")] == [Code.OK] * 3
 
     policy = f"kind=crdt type={type_}"
-    status = status_of(world.replicas[alone.member])
+    status = world.replicas[alone.member].status()
     assert status.subtrees == (SubtreeStatus(path="/m", policy=policy, unmerged=3),)
     assert status.unmerged == 3
 
     reconnected(world)
-    statuses = [status_of(replica) for replica in world.replicas.values()]
+    statuses = [replica.status() for replica in world.replicas.values()]
     assert {each.subtrees for each in statuses} == {(SubtreeStatus(path="/m", policy=policy),)}
     assert {each.unmerged for each in statuses} == {0}
 
@@ -42,7 +42,7 @@ def test_status_lists_some_of_many_subtrees() -> None:
         policy = CreateRequest(f"{POLICY_PATH}/a{number:02}", b"reads=session", OPEN, 0)
         assert client.ask(OpCode.CREATE, policy)[0] == Code.OK
 
-    status = status_of(world.replicas[client.member])
+    status = world.replicas[client.member].status()
 
     assert len(status.subtrees) == MAX_SUBTREES
     assert status.subtrees[-1].path == "/m"
@@ -52,7 +52,7 @@ def test_status_lists_some_of_many_subtrees() -> None:
 def test_member_that_is_cut_off_does_not_serve_the_chain() -> None:
     world = chained_world()
     order = tuple(process.member for process in world.leader.machine.chain.order)
-    parts = [status_of(replica).chain for replica in world.replicas.values()]
+    parts = [replica.status().chain for replica in world.replicas.values()]
     assert [(part.members, part.phase, part.is_serving, part.dirty) for part in parts if part] == [
         (order, ChainPhase.SERVING, True, 0)
     ] * 3
@@ -63,12 +63,12 @@ def test_member_that_is_cut_off_does_not_serve_the_chain() -> None:
     world.cut_off.add(alone.member)
     writer.request(OpCode.CREATE, CreateRequest("/c/a", b"", OPEN, 0))
     world.pass_time(0.5)
-    part = status_of(head).chain
+    part = head.status().chain
     assert part is not None
     assert part.dirty == 1, "the chain waits for the member that is lost"
     world.pass_time(3.0)
 
-    lost, part = status_of(alone).chain, status_of(head).chain
+    lost, part = alone.status().chain, head.status().chain
     assert lost is not None
     assert not lost.is_serving
     assert part is not None
@@ -76,6 +76,6 @@ def test_member_that_is_cut_off_does_not_serve_the_chain() -> None:
 
 
 def test_cluster_without_policies_has_no_subtrees_and_no_chain() -> None:
-    status = status_of(World().leader)
+    status = World().leader.status()
 
     assert (status.subtrees, status.more_subtrees, status.unmerged, status.chain) == ((), 0, 0, None)

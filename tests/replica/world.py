@@ -29,7 +29,6 @@ from coord.replica.inputs import (
 )
 from coord.replica.readers.member import ReplicaWithReaders
 from coord.replica.replica import Replica
-from coord.replica.short_turn import end_short_turn
 from coord.tree.levels import LEVEL
 from coord.tree.watches import MAX_WATCH_BYTES
 from coord_protocol.frames import REPLY_HEADER, REQUEST_HEADER, FrameSplitter, frame
@@ -323,7 +322,7 @@ class World:
         batch = self._inbox.pop(member, [])
         for item in batch:
             replica.handle(item)
-        if batch and self.now < until and (frames := end_short_turn(replica, batch)) is not None:
+        if batch and self.now < until and (frames := replica.end_short_turn(batch)) is not None:
             for to, messages in frames:
                 self._deliver(member, to, list(messages))
             return

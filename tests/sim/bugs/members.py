@@ -113,7 +113,7 @@ def restart_from_a_snapshot_falls_back_to_the_founders(patch: pytest.MonkeyPatch
 @hiding_bug
 def member_that_was_added_again_continues_as_before(patch: pytest.MonkeyPatch) -> None:
     """Its commands are never accepted, because the other members expect them to start at 1."""
-    patch.setattr("coord.replica.replica.check_not_added_again", lambda machine, queue: None)
+    patch.setattr("coord.replica.replica.Replica._check_not_added_again", lambda self: None)
 
 
 @bug
