@@ -2,8 +2,9 @@
 
 import gc
 import os
-import shutil
+import signal
 import subprocess
+import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -23,34 +24,30 @@ from tests.bench.kinds import ZOOKEEPER_JAR
 from tests.e2e.clusters import PATIENCE
 from tests.java import SHORT_LIVED
 
-LONGEST = ("tests/suites/", "tests/e2e/", "tests/docs/", "tests/sim/")
-"""Directories with the slowest tests. They run first, because otherwise one of several processes would still run them
-alone at the end."""
-
+SERVER_KINDS = ["coord", pytest.param("zookeeper", marks=pytest.mark.needs("zookeeper"))]
+"""Parameters of a test that runs against both servers, with the fixture `coord_address` or `zookeeper_address`."""
 
 settings.register_profile("busy machine", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("busy machine")  # other tests run at the same time
 
 
-def pytest_configure(config: pytest.Config) -> None:
-    config.addinivalue_line("markers", "slow: takes minutes, or searches many seeds; runs only with -m slow")
+def pytest_configure() -> None:
+    # A shell that starts pytest in the background ignores SIGINT, and all programs that the tests interrupt would
+    # inherit that.
+    if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+    # The tests start a thousand processes. Without the bytecode cache, which many images disable, each would compile
+    # all modules.
+    os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+    sys.dont_write_bytecode = False
+    gc.set_threshold(20_000, 10, 10)  # the collection creates a million objects, and frees few of them
     for name in (*VARIABLES, "COORD_SERVERS", "COORD_AUTH", "COORD_PROFILE"):
         os.environ.pop(name, None)  # servers and commands of the tests must not use the developer's cluster or data
-
-
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    items.sort(key=lambda item: not item.nodeid.startswith(LONGEST))
-    if "slow" in config.getoption("markexpr"):
-        return
-    for item in items:
-        if item.get_closest_marker("slow"):
-            item.add_marker(pytest.mark.skip(reason="takes long: -m slow"))
 
 
 def pytest_collection_finish() -> None:
     """Keep the garbage collector away from the modules and the thousands of tests, which live until the end."""
     gc.freeze()
-    gc.set_threshold(20_000, 10, 10)
 
 
 @pytest.fixture
@@ -72,16 +69,10 @@ def next_level(monkeypatch: pytest.MonkeyPatch) -> int:
 @pytest.fixture(scope="session")
 def zookeeper_address(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     """`host:port` of a standalone Debian ZooKeeper. Each test uses its own paths."""
-    require_zookeeper()
     address = f"127.0.0.1:{free_ports(1)[0]}"
     directory = tmp_path_factory.mktemp("zookeeper")
     with serving(zookeeper_command(directory, address), address, directory):
         yield address
-
-
-def has_zookeeper() -> bool:
-    """Whether Debian's ZooKeeper and a Java runtime are installed."""
-    return shutil.which("java") is not None and Path(ZOOKEEPER_JAR).exists()
 
 
 def zookeeper_command(
@@ -117,17 +108,6 @@ def zookeeper_command(
         *("-cp", f"/etc/zookeeper/conf:{jars}"),
         *("org.apache.zookeeper.server.quorum.QuorumPeerMain", str(configuration)),
     ]
-
-
-def require_zookeeper() -> None:
-    require(has_zookeeper(), "zookeeper")
-
-
-def require(is_installed: bool, package: str) -> None:
-    """Skip the test if a requirement is not installed. `package`: the Debian package that provides it."""
-    if not is_installed:
-        assert "COORD_REQUIRE_ALL_TESTS" not in os.environ, f"the gate installs {package}, and must not go on without"
-        pytest.skip(f"not installed: apt-get install {package}")
 
 
 @contextmanager

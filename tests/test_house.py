@@ -1,7 +1,7 @@
 """Project rules that no linter checks."""
 
 import ast
-import subprocess
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -12,9 +12,13 @@ ROOT = Path(__file__).resolve().parent.parent
 MAX_FUNCTION_LINES = 80
 
 
-def sources() -> Iterator[Path]:
-    listed = subprocess.run(["git", "ls-files", "-z", "*.py"], cwd=ROOT, capture_output=True, text=True, check=True)
-    yield from (ROOT / name for name in listed.stdout.split("\0") if name and (ROOT / name).exists())
+def files(pattern: str) -> Iterator[Path]:
+    """Yield the project's files whose names match the pattern."""
+    yield from filter(Path.is_file, ROOT.glob(pattern))
+    for directory in ("client", "coord", "examples", "tests"):
+        for path in (ROOT / directory).rglob(pattern):
+            if path.is_file() and "__pycache__" not in path.parts:
+                yield path
 
 
 def name_of(path: Path) -> str:
@@ -23,9 +27,7 @@ def name_of(path: Path) -> str:
 
 @pytest.fixture(scope="module")
 def trees() -> dict[str, ast.Module]:
-    if not (ROOT / ".git").exists():
-        pytest.skip("not a checkout")
-    return {name_of(path): ast.parse(path.read_text(encoding="utf-8")) for path in sources()}
+    return {name_of(path): ast.parse(path.read_text(encoding="utf-8")) for path in files("*.py")}
 
 
 def test_no_function_is_too_long(trees: dict[str, ast.Module]) -> None:
@@ -46,7 +48,7 @@ def test_every_module_has_a_docstring(trees: dict[str, ast.Module]) -> None:
 
 def test_every_dependency_has_a_comment() -> None:
     text = (ROOT / "pyproject.toml").read_text()
-    block = text[text.index("dependencies = [") : text.index("[project.scripts]")]
+    block = text[text.index("dependencies = [") : text.index("[build-system]")]
     lines = [line for line in block.splitlines() if line.strip().startswith('"')]
     assert lines
     assert all("#" in line for line in lines)
@@ -54,7 +56,7 @@ def test_every_dependency_has_a_comment() -> None:
 
 def test_texts_name_the_actor() -> None:
     """Docstrings and messages name the client, the leader or the operator. The licence is not ours."""
-    vague = "nobody|somebody|anybody|whoever|whom"
-    command = ["git", "grep", "-niwE", vague, "--", ".", ":!LICENSE", ":!tests/sim/histories", ":!tests/test_house.py"]
-    found = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False).stdout
-    assert found == ""
+    vague = re.compile(rb"\b(nobody|somebody|anybody|whoever|whom)\b")
+    exempt = ("LICENSE", "tests/sim/histories/", "tests/test_house.py")
+    names = [name_of(path) for path in files("[!.]*") if vague.search(path.read_bytes().lower())]
+    assert [name for name in names if not name.startswith(exempt)] == []

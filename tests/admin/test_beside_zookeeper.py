@@ -18,9 +18,9 @@ from kazoo.client import KazooClient
 
 from coord.local.ports import free_ports
 from coord_client.four_letter_words import ask
-from tests.conftest import require_zookeeper, serving, zookeeper_command
+from tests.conftest import serving, zookeeper_command
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.needs("zookeeper")]
 
 SERVLET_JAR = "/usr/share/java/servlet-api.jar"
 """Debian's zookeeper.jar does not find it by itself, and reports no error."""
@@ -75,7 +75,6 @@ class Pair:
 
 @pytest.fixture(scope="module")
 def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pair]:
-    require_zookeeper()
     first, second, third, fourth = (f"127.0.0.1:{port}" for port in free_ports(4))
     theirs, ours = Served(first, second), Served(third, fourth)
     directory = tmp_path_factory.mktemp("zookeeper")

@@ -2,7 +2,6 @@
 
 import json
 import re
-import shutil
 import subprocess
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -24,7 +23,6 @@ from coord_protocol.requests import DeleteRequest, OpCode
 from tests import statuses
 from tests.admin.example import LEADER
 from tests.admin.test_http import get
-from tests.conftest import require
 from tests.docs.reader import ROOT, examples_in
 from tests.e2e.clusters import PATIENCE
 from tests.replica.test_members import operator
@@ -101,7 +99,6 @@ def seen() -> Seen:
 
 
 def promtool(*arguments: str | Path, text: str = "") -> tuple[int, str]:
-    require(shutil.which("promtool") is not None, "prometheus")
     made = subprocess.run(["promtool", *arguments], input=text, capture_output=True, text=True, check=False)
     return made.returncode, made.stdout + made.stderr
 
@@ -171,6 +168,7 @@ def test_alerts_and_dashboard_use_only_metrics_that_exist(seen: Seen) -> None:
     assert used - exported == {"up"}  # from Prometheus itself
 
 
+@pytest.mark.needs("prometheus")
 def test_promtool_objects_only_to_the_names_of_zookeeper(seen: Seen) -> None:
     for text in seen.healthy, seen.alone, with_reader():
         _, output = promtool("check", "metrics", text=text)
@@ -179,6 +177,7 @@ def test_promtool_objects_only_to_the_names_of_zookeeper(seen: Seen) -> None:
         assert [line for line in output.splitlines() if not re.match(r"(?!coord_|process_).* suffix$", line)] == []
 
 
+@pytest.mark.needs("prometheus")
 def test_promtool_accepts_the_documented_configuration_and_the_dashboard(tmp_path: Path) -> None:
     (example,) = [example for example in examples_in("coord/MONITORING.md") if example.language == "yaml"]
     rules = [{"record": f"query{number}", "expr": query} for number, query in enumerate(queries_of_dashboard())]
@@ -190,6 +189,7 @@ def test_promtool_accepts_the_documented_configuration_and_the_dashboard(tmp_pat
     assert code == 0, output
 
 
+@pytest.mark.needs("prometheus")
 def test_each_alert_fires_for_its_fault_only() -> None:
     code, output = promtool("test", "rules", CASES)
 

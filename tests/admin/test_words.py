@@ -381,6 +381,7 @@ def test_learner_is_reported_as_observer() -> None:
     assert monitored(LEADER)["zk_synced_observers"] == "3"
 
 
+@pytest.mark.needs("zookeeper")
 @pytest.mark.e2e
 def test_word_that_is_not_allowed_is_refused_as_in_zookeeper(zookeeper_address: str, coord_address: str) -> None:
     for word in ("stat", "dump", "wchp"):

@@ -22,7 +22,7 @@ from tests.apps.hosts import log
 from tests.apps.table import HEAD, row
 from tests.bench.ensembles import Kind
 from tests.bench.kinds import Coord
-from tests.conftest import has_zookeeper
+from tests.requirements import has_zookeeper
 
 APPLICATIONS: Final[dict[str, Application]] = {
     module.APPLICATION.name: module.APPLICATION

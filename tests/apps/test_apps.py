@@ -13,6 +13,7 @@ from tests.docs.reader import ROOT
 CELERY = APPLICATIONS["celery"]
 
 
+@pytest.mark.needs("ci group")
 @pytest.mark.e2e
 def test_one_celery_beat_runs_through_all_faults(tmp_path: Path) -> None:
     effects = run(CELERY, coord_for(CELERY), Path(sys.executable), tmp_path, observation=1.0)

@@ -8,7 +8,6 @@ import sys
 import time
 from collections import Counter
 from pathlib import Path
-from shutil import which
 
 import pytest
 from click.testing import CliRunner
@@ -119,6 +118,7 @@ def test_impossible_trace_is_refused(arguments: str, remedy: str) -> None:
     assert remedy in result.output
 
 
+@pytest.mark.needs("ps")
 @pytest.mark.slow
 @pytest.mark.e2e
 def test_terminated_trace_leaves_no_server_and_no_file(tmp_path: Path) -> None:
@@ -135,7 +135,7 @@ def test_terminated_trace_leaves_no_server_and_no_file(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.e2e
-@pytest.mark.skipif(which("strace") is None, reason="needs strace")
+@pytest.mark.needs("strace")
 def test_counted_system_calls_agree_with_strace(tmp_path: Path) -> None:
     """The two differ by the calls of the tracing, of the memory allocator, and of the server's stop."""
     kind, marks, log = Coord(), tmp_path / "marks", tmp_path / "strace"

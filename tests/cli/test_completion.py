@@ -1,7 +1,6 @@
 """Shell completion of commands, options and paths. Names of znodes are never interpreted by the shell."""
 
 import os
-import shutil
 import sys
 from pathlib import Path
 from typing import Final
@@ -11,7 +10,6 @@ import pytest
 from coord.local.ports import free_ports
 from coord_client.sync import connect
 from tests.cli.commands import ON_A_TERMINAL, Shell, Terminal, until
-from tests.conftest import require
 
 pytestmark = pytest.mark.e2e
 
@@ -104,11 +102,15 @@ def test_completion_script_of_older_release_gets_no_names(shell: Shell) -> None:
 
 
 @pytest.mark.parametrize(
-    ("name", "quotes"), [("bash", ""), ("bash", "'"), ("bash", '"'), ("zsh", ""), ("zsh", '"'), ("fish", "")]
+    ("name", "quotes"),
+    [
+        *(("bash", quotes) for quotes in ("", "'", '"')),
+        *(pytest.param("zsh", quotes, marks=pytest.mark.needs("zsh")) for quotes in ("", '"')),
+        pytest.param("fish", "", marks=pytest.mark.needs("fish")),
+    ],
 )
 def test_hostile_name_is_completed_literally(name: str, quotes: str, shell: Shell, tmp_path: Path) -> None:
     """Press Tab and Enter in a real shell: it must call `coord` with the path, and run nothing else."""
-    require(shutil.which(name) is not None, name)
     program = tmp_path / "coord"
     program.write_text(PROGRAM.format(python=sys.executable))
     program.chmod(0o755)

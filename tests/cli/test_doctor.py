@@ -244,6 +244,7 @@ def test_doctor_checks_real_server(coord_address: str) -> None:
     assert any(line.strip().startswith("→ run three") for line in printed.lines)
 
 
+@pytest.mark.needs("zookeeper")
 @pytest.mark.e2e
 def test_doctor_names_checks_impossible_with_zookeeper(zookeeper_address: str) -> None:
     told = Shell(zookeeper_address).ask("doctor", "--json")

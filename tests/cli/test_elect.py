@@ -12,6 +12,7 @@ import pytest
 from coord import Cluster
 from tests.cli.commands import PATIENCE, Shell, is_alive, numbers_in, until
 from tests.cli.holders import Holder, holding, violations
+from tests.conftest import SERVER_KINDS
 
 pytestmark = pytest.mark.e2e
 
@@ -42,7 +43,7 @@ def assert_succession(first: Holder, second: Holder, directory: Path) -> None:
     assert tokens == sorted(set(tokens))
 
 
-@pytest.mark.parametrize("server", ["coord", "zookeeper"])
+@pytest.mark.parametrize("server", SERVER_KINDS)
 def test_next_candidate_takes_over_when_leader_is_killed(
     server: str, request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:

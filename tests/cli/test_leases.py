@@ -108,6 +108,7 @@ def test_lease_list_without_server_exits_with_3() -> None:
     assert nowhere.coord("lease", "list", "--timeout", "0.3").code == 3
 
 
+@pytest.mark.needs("zookeeper")
 def test_lease_list_of_zookeeper_exits_with_5(zookeeper_address: str) -> None:
     told = Shell(zookeeper_address).coord("lease", "list")
 

@@ -12,11 +12,12 @@ from coord.local.ports import free_ports
 from coord_client.sync import connect
 from tests.cli.commands import PATIENCE, Shell, is_alive, numbers_in, until
 from tests.cli.holders import holding
+from tests.conftest import SERVER_KINDS
 
 pytestmark = pytest.mark.e2e
 
 
-@pytest.fixture(params=["coord", "zookeeper"])
+@pytest.fixture(params=SERVER_KINDS)
 def shell(request: pytest.FixtureRequest) -> Shell:
     server = request.getfixturevalue(f"{request.param}_address")
     root = f"/cli-{os.urandom(8).hex()}"

@@ -89,6 +89,7 @@ def test_servers_with_a_root_are_refused(coord_address: str) -> None:
     assert "use --servers without a ROOT" in refused.stderr
 
 
+@pytest.mark.needs("zookeeper")
 def test_zookeeper_has_no_policies(zookeeper_address: str) -> None:
     refused = Shell(zookeeper_address).ask("policy", "set", "/a", "reads=linearizable")
     assert refused.code == ExitCode.CANNOT

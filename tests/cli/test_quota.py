@@ -3,6 +3,7 @@
 import pytest
 
 from tests.cli.commands import Shell
+from tests.conftest import SERVER_KINDS
 
 pytestmark = pytest.mark.e2e
 
@@ -21,7 +22,7 @@ def test_maximum_holds_until_it_is_replaced_or_cleared(coord_address: str) -> No
     assert ask("quota", "list").text.split()[-7:] == ["/a/b", "1", "7", "-", "4", "-", "-"]
 
 
-@pytest.mark.parametrize("server", ["coord", "zookeeper"])
+@pytest.mark.parametrize("server", SERVER_KINDS)
 def test_quota_is_counted_and_leaves_no_znodes(server: str, request: pytest.FixtureRequest) -> None:
     ask = Shell(request.getfixturevalue(f"{server}_address")).ask
     ask("create", "-p", "/limited/a/b", "four")

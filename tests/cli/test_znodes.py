@@ -16,11 +16,12 @@ from coord.local.cluster import running
 from coord.local.embedded import embedded
 from coord.local.ports import free_ports
 from tests.cli.commands import PATIENCE, Shell
+from tests.conftest import SERVER_KINDS
 
 pytestmark = pytest.mark.e2e
 
 
-@pytest.fixture(params=["coord", "zookeeper"])
+@pytest.fixture(params=SERVER_KINDS)
 def shell(request: pytest.FixtureRequest) -> Shell:
     """A shell whose root is a new znode."""
     server = request.getfixturevalue(f"{request.param}_address")

@@ -1,6 +1,5 @@
 """Tests of our locks with Curator's layout and Curator's own locks in one queue, on coord and on ZooKeeper."""
 
-import shutil
 import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -11,11 +10,11 @@ from anyio.abc import Process
 from anyio.streams.text import TextReceiveStream
 
 from coord_protocol.errors import LockTimeout
-from tests.client.curator import JARS
 from tests.client.test_rights import standing
 from tests.client.ways import World, in_every_way
-from tests.conftest import require
 from tests.e2e.clusters import PATIENCE
+
+pytestmark = pytest.mark.needs("java", "curator", "ci group")
 
 PATH = "/right"
 
@@ -48,7 +47,6 @@ class Curators:
 
 @asynccontextmanager
 async def curators(world: World, kind: str) -> AsyncIterator[Curators]:
-    require(shutil.which("java") is not None and all(jar.exists() for jar in JARS), "libcurator-recipes-java")
     command = [sys.executable, "-m", "tests.client.curator", world.server + world.root, PATH, kind]
     async with await anyio.open_process(command) as process:
         try:

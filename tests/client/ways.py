@@ -7,7 +7,7 @@
                 ...
 
 Each such test runs with coord on trio, on asyncio and on plain threads (`coord_client.sync`, see `in_threads`), and
-with ZooKeeper on trio (if it is installed; the gate installs it). All clients of a test have the same new path as their
+with ZooKeeper on trio (in the tier of `.ci/run`). All clients of a test have the same new path as their
 root. Tests that need an extension are marked `@in_every_way(extensions=True)` and run only with coord. Tests that need
 the body of a scope to be cancelled outside of client calls are marked `@in_every_way(cancels_body=True)` and do not run
 on threads, where this is impossible.
@@ -88,7 +88,7 @@ def in_every_way(
             ("way", "server_kind"),
             [
                 *((way, "coord") for way in ways if way != "threads" or not cancels_body),
-                *([] if extensions else [("trio", "zookeeper")]),
+                *([] if extensions else [pytest.param("trio", "zookeeper", marks=pytest.mark.needs("zookeeper"))]),
             ],
         )
         def run(way: str, server_kind: str, request: pytest.FixtureRequest) -> None:

@@ -16,10 +16,10 @@ from collections import Counter
 from pathlib import Path
 
 from tests.bench.kinds import ZOOKEEPER_JAR
-from tests.conftest import has_zookeeper
 from tests.differential import servers
 from tests.differential.arena import Arena
 from tests.differential.steps import read
+from tests.requirements import has_zookeeper
 
 
 def main() -> int:

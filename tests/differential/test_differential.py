@@ -1,11 +1,10 @@
-"""Some seeds of the differential tests for the gate, and unit tests of its parts."""
+"""Some seeds of the differential tests for `.ci/run`, and unit tests of its parts."""
 
 from collections.abc import Iterator, Sequence
 
 import pytest
 
 from coord_protocol.requests import DeleteRequest, OpCode
-from tests.conftest import require_zookeeper
 from tests.differential import servers
 from tests.differential.arena import Arena
 from tests.differential.compare import compare
@@ -21,12 +20,12 @@ STEPS = 100
 
 @pytest.fixture(scope="module")
 def arena(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Arena]:
-    require_zookeeper()
     directory = tmp_path_factory.mktemp("differential")
     with servers.zookeeper(directory) as zookeeper, servers.coord(directory) as coord:
         yield Arena(zookeeper, coord)
 
 
+@pytest.mark.needs("zookeeper")
 @pytest.mark.e2e
 @pytest.mark.parametrize("seed", SEEDS)
 def test_zookeeper_and_coord_answer_the_same(arena: Arena, seed: int) -> None:

@@ -48,6 +48,7 @@ until [ "$(coord get /kept --servers 127.0.0.1:6021)" = before ]; do sleep 0.1; 
 BEFORE = {"Recover": "for server in $(jobs -p); do kill -9 $server; done; wait || true\n"}
 
 
+@pytest.mark.needs("uv")
 def test_cluster_of_three_machines(install: Callable[[str], Environment], network: str, tmp_path: Path) -> None:
     """Each machine is a loopback address."""
     (_, once), (_, each) = blocks(PAGE, "A cluster of three")
@@ -62,6 +63,7 @@ def test_cluster_of_three_machines(install: Callable[[str], Environment], networ
     run_script(script.replace("10.0.0", network), install(command), tmp_path)
 
 
+@pytest.mark.needs("uv")
 def test_operations(install: Callable[[str], Environment], network: str, tmp_path: Path) -> None:
     found = blocks(PAGE, "Operations")
     assert [title for title, _ in found] == list(CHECKS)
@@ -71,6 +73,7 @@ def test_operations(install: Callable[[str], Environment], network: str, tmp_pat
     run_script(script.replace("127.0.0.1", f"{network}.1"), install(installations(PAGE)[0]), tmp_path)
 
 
+@pytest.mark.needs("uv")
 def test_import_from_zookeeper(install: Callable[[str], Environment], network: str, tmp_path: Path) -> None:
     ((_, command),) = blocks(PAGE, "Moving from ZooKeeper")
     snapshot = SnapshotFile(acls={1: OPEN}).znode("/", acl=1).znode("/kept", b"before", acl=1)
@@ -85,7 +88,7 @@ def test_import_from_zookeeper(install: Callable[[str], Environment], network: s
 
 
 def test_no_other_shell_block_is_left_out() -> None:
-    """Commands with `uv run` are for developers: the gate, what the gate runs in parts, and what takes minutes."""
+    """Commands with `uv run` are for developers: the tiers of tests, and what takes minutes."""
     sections = ("A cluster of three", "Operations", "Moving from ZooKeeper")
     tested = {text for section in sections for _, text in blocks(PAGE, section)}
     tested |= {example.text for example in examples_in("coord/PRODUCTION.md")}  # see `test_production.py`

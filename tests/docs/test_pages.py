@@ -79,6 +79,7 @@ def run_console(text: str, environment: Environment, directory: Path) -> list[st
 RUNNERS = {"python": run_python, "console": run_console}
 
 
+@pytest.mark.needs("uv")
 @pytest.mark.e2e
 @pytest.mark.parametrize("page", PAGES)
 def test_examples_run_twice(page: str, server: str, install: Callable[[str], Environment], tmp_path: Path) -> None:
@@ -94,6 +95,7 @@ def test_examples_run_twice(page: str, server: str, install: Callable[[str], Env
     assert not complaints, "\n".join(complaints)
 
 
+@pytest.mark.needs("uv")
 def test_failures_are_reported(install: Callable[[str], Environment], tmp_path: Path) -> None:
     """Ensures that the test above can fail."""
     environment = install("pip install pytest") | {"COORD_SERVERS": ADDRESS}

@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 
 from coord.version import __version__
-from tests.conftest import require
 from tests.docs.conftest import uv
 from tests.docs.reader import ROOT, blocks, examples_in, run_script
 from tests.packaging.processes import new_network
@@ -101,10 +100,9 @@ def test_each_block_is_part_of_the_script() -> None:
 
 @pytest.mark.slow
 @pytest.mark.e2e
+@pytest.mark.needs("uv", "prometheus", "openssl", "curl")
 @pytest.mark.timeout(PATIENCE + 60)
 def test_no_write_is_lost_from_installation_to_replacement(tmp_path: Path) -> None:
-    for program in ("prometheus", "openssl", "curl"):
-        require(shutil.which(program) is not None, program)
     check_out(tmp_path / "old", __version__)
     check_out(tmp_path / "new", NEXT_RELEASE)
     uv("export", "--frozen", "--no-hashes", "--no-emit-workspace", "--output-file", tmp_path / "versions")

@@ -51,6 +51,7 @@ def printed(terminals: Path) -> str:
     return "".join(terminal.read_text() for terminal in sorted(terminals.iterdir()))
 
 
+@pytest.mark.needs("uv")
 @pytest.mark.e2e
 async def test_programs_run_twice(server: str, install: Callable[[str], Environment], tmp_path: Path) -> None:
     environment = install(installations("client/README.md")[0])

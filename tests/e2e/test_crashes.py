@@ -68,7 +68,7 @@ async def test_killed_leader_is_replaced_within_a_second(tmp_path: Path) -> None
             await until(lambda: len(writer.acknowledged) > before + 50)
             assert client.session_id == session
             nursery.cancel_scope.cancel()
-        assert writer.longest_gap < 2.0, "0.1 s on an idle machine; a gate shares it"
+        assert writer.longest_gap < 2.0, "0.1 s on an idle machine; other tests share it"
 
 
 async def test_leader_transfers_leadership_on_sigterm(tmp_path: Path) -> None:

@@ -19,7 +19,7 @@ from coord_client.sync import Client, connect
 from tests.conftest import wait_until
 from tests.e2e.clusters import PATIENCE
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.needs("ci group")]
 
 EXAMPLES = Path(__file__).parents[2] / "examples" / "frameworks"
 

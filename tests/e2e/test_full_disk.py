@@ -12,7 +12,7 @@ from coord.local.cluster import running
 from coord_client import Client, connect
 from coord_protocol.errors import QuotaExceeded
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120)]
+pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120), pytest.mark.needs("mount")]
 
 
 @pytest.fixture

@@ -13,7 +13,6 @@ from kazoo.exceptions import NotReadOnlyCallError
 from coord.local.cluster import LocalCluster, running
 from coord_client.four_letter_words import ask
 from tests.bench.kinds import ZOOKEEPER_JAR
-from tests.conftest import require_zookeeper
 from tests.e2e.clusters import PATIENCE, until
 from tests.java import SHORT_LIVED
 
@@ -71,9 +70,9 @@ async def test_kazoo_reads_without_quorum_and_reconnects(tmp_path: Path) -> None
     assert states == [KazooState.CONNECTED, KazooState.SUSPENDED, KazooState.CONNECTED, KazooState.LOST]
 
 
+@pytest.mark.needs("zookeeper")
 async def test_zkcli_reads_without_quorum_and_reconnects(tmp_path: Path) -> None:
     """This is Java's client, as packaged by Debian. It reconnects without its read-only session."""
-    require_zookeeper()
     async with last_of_three(tmp_path) as cluster:
         command = ["java", *SHORT_LIVED, "-cp", ZOOKEEPER_JAR, "org.apache.zookeeper.ZooKeeperMain"]
         command += ["-r", "-server", cluster.servers]

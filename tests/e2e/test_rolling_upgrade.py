@@ -169,6 +169,7 @@ async def test_upgrade_to_next_level(tmp_path: Path) -> None:
     await upgrade_one_by_one(tmp_path / "data", {}, next_release(tmp_path / "next"), (LEVEL, NEXT_LEVEL))
 
 
+@pytest.mark.needs("git")
 @pytest.mark.slow
 async def test_upgrade_from_earlier_commit(tmp_path: Path) -> None:
     earlier = unpacked(commit_before(), tmp_path / "earlier")

@@ -18,7 +18,7 @@ from coord.local.ports import LOOPBACK, free_ports
 from coord_protocol.address import Address
 from tests.bench.kinds import ZOOKEEPER_JAR
 from tests.certificates import Authority, Papers
-from tests.conftest import require_zookeeper, serving, zookeeper_command
+from tests.conftest import serving, zookeeper_command
 from tests.e2e.clusters import PATIENCE, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120)]
@@ -65,9 +65,9 @@ def as_alice(servers: str, authority: Authority, alice: Papers) -> object:
         return kazoo.get_acls("/hers")[0]
 
 
+@pytest.mark.needs("zookeeper")
 async def test_certificate_gives_same_id_as_zookeeper(authority: Authority, tmp_path: Path) -> None:
     """ACLs compare ids as text: a differently formatted id would lock users out of their own data."""
-    require_zookeeper()
     server, alice = authority.issue(LOOPBACK), authority.issue("alice@example.org", SUBJECT)
     (tmp_path / "zookeeper").mkdir()
     address = f"{LOOPBACK}:{free_ports(1)[0]}"
@@ -86,9 +86,9 @@ async def test_certificate_gives_same_id_as_zookeeper(authority: Authority, tmp_
         assert await trio.to_thread.run_sync(as_alice, cluster.servers, authority, alice) == expected
 
 
+@pytest.mark.needs("zookeeper")
 async def test_java_client_connects_with_tls(authority: Authority, tmp_path: Path) -> None:
     """It does not use OpenSSL, and it checks the server's name."""
-    require_zookeeper()
     alice = authority.issue("alice@example.org", "alice")
     command = [
         *("java", "-Dzookeeper.client.secure=true", *java_options(authority, alice)),

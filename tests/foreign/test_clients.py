@@ -10,13 +10,12 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.conftest import require, require_zookeeper
 from tests.e2e.clusters import PATIENCE
 from tests.foreign import clients, servers
 from tests.foreign.known import KNOWN
 from tests.foreign.masks import masked
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.needs("zookeeper")]
 
 HERE = Path(__file__).parent
 
@@ -33,7 +32,6 @@ def scenarios(pattern: str) -> pytest.MarkDecorator:
 @pytest.fixture(scope="module")
 def addresses(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, str]]:
     """Addresses of a ZooKeeper and a coord server."""
-    require_zookeeper()
     with (
         servers.zookeeper(tmp_path_factory.mktemp("zookeeper")) as zookeeper,
         servers.coord(tmp_path_factory.mktemp("coord")) as coord,
@@ -44,7 +42,6 @@ def addresses(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, s
 @pytest.fixture(scope="module")
 def classes(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Directory with the compiled Java programs."""
-    require(shutil.which("ecj") is not None, "ecj")
     directory = tmp_path_factory.mktemp("classes")
     clients.compile_java(sorted(HERE.glob("java/*.java")), directory)
     return directory
@@ -53,7 +50,6 @@ def classes(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.fixture(scope="module")
 def modules(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Directory with the node modules, installed as in the lock file."""
-    require(shutil.which("npm") is not None, "npm")
     directory = tmp_path_factory.mktemp("node")
     for name in ("package.json", "package-lock.json"):
         shutil.copy(HERE / "node" / name, directory)
@@ -85,15 +81,15 @@ async def test_zkcli_prints_the_same(scenario: Path, addresses: tuple[str, str])
     assert told == "", told
 
 
+@pytest.mark.needs("zookeeper-bin")
 @scenarios("c/*.txt")
 async def test_c_client_prints_the_same(scenario: Path, addresses: tuple[str, str]) -> None:
-    require(Path(clients.CLI_MT).exists(), "zookeeper-bin")
-
     told = await difference(f"c/{scenario.stem}", partial(clients.c_client, scenario), addresses)
 
     assert told == "", told
 
 
+@pytest.mark.needs("ecj")
 @scenarios("java/*.java")
 async def test_java_program_prints_the_same(scenario: Path, classes: Path, addresses: tuple[str, str]) -> None:
     """Uses ZooKeeper's own jars: the client, and the recipes for locks, elections and queues."""
@@ -102,6 +98,7 @@ async def test_java_program_prints_the_same(scenario: Path, classes: Path, addre
     assert told == "", told
 
 
+@pytest.mark.needs("node")
 @scenarios("node/*.js")
 async def test_node_program_prints_the_same(scenario: Path, modules: Path, addresses: tuple[str, str]) -> None:
     told = await difference(f"node/{scenario.stem}", partial(clients.node, scenario, modules), addresses)

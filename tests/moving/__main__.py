@@ -15,8 +15,8 @@ import tempfile
 import time
 from pathlib import Path
 
-from tests.conftest import has_zookeeper
 from tests.moving.crashes import crash, crash_ensemble
+from tests.requirements import has_zookeeper
 
 SHOWN = 5
 

@@ -15,7 +15,7 @@ from kazoo.security import OPEN_ACL_UNSAFE, make_digest_acl
 
 from coord.local.ports import LOOPBACK, free_ports
 from tests.bench.kinds import ZOOKEEPER_JAR
-from tests.conftest import require_zookeeper, serving
+from tests.conftest import serving
 from tests.java import SHORT_LIVED
 
 PATIENCE = 60.0  # seconds; a JVM on a busy machine
@@ -72,7 +72,6 @@ def zookeeper(
     directory: Path, properties: Mapping[str, str] | None = None, settings: Mapping[str, str] | None = None
 ) -> Iterator[Keeper]:
     """Run a server with its data in `directory`. It is killed at the end. `settings`: for its zoo.cfg."""
-    require_zookeeper()
     directory.mkdir(exist_ok=True)
     (port,) = free_ports(1)
     lines = SETTINGS | dict(settings or {}) | {"dataDir": str(directory), "clientPort": str(port)}

@@ -17,7 +17,7 @@ from tests.cli.commands import Ended, Shell, until
 from tests.moving.damage import damaged, is_refused
 from tests.moving.keeper import Tree, client_of, tree_of, write_everything, zookeeper
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.needs("zookeeper")]
 
 BOB = ("digest", "bob:secret")
 

@@ -1,4 +1,4 @@
-"""Two rounds of `python -m tests.moving` for the gate, and files with which ZooKeeper itself does not start."""
+"""Two rounds of `python -m tests.moving` for `.ci/run`, and files with which ZooKeeper itself does not start."""
 
 import struct
 from pathlib import Path
@@ -6,12 +6,11 @@ from pathlib import Path
 import pytest
 
 from coord.zookeeper_import.files import ServerFiles
-from tests.conftest import require_zookeeper
 from tests.moving.crashes import crash
 from tests.moving.keeper import zookeeper
 from tests.moving.writing import SnapshotFile, create, entry, log_file, set_data, text
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.needs("zookeeper")]
 
 CREATE, SET_DATA, CHECK = 1, 5, 13
 BOB = [(31, "digest", "bob:hash")]
@@ -23,8 +22,6 @@ def snapshot() -> SnapshotFile:
 
 @pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.slow)])
 def test_import_after_kill_under_load_equals_zookeepers_tree(tmp_path: Path, seed: int) -> None:
-    require_zookeeper()
-
     done = crash(tmp_path, seed)
 
     assert done.differences == ()
@@ -44,7 +41,6 @@ def test_import_after_kill_under_load_equals_zookeepers_tree(tmp_path: Path, see
     ids=["check", "ACL"],
 )
 def test_files_that_stop_zookeeper_from_starting_are_imported(tmp_path: Path, base: bytes, last: bytes) -> None:
-    require_zookeeper()
     made = entry(3, CREATE, create("/a", b"", 1, entries=BOB))
     (tmp_path / "version-2").mkdir()
     (tmp_path / "version-2" / "snapshot.2").write_bytes(base)

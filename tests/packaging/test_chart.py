@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import yaml
 
 from coord.cli.client_tls import client_context
 from coord.version import __version__
@@ -18,7 +17,7 @@ from tests.certificates import Authority
 from tests.e2e.clusters import PATIENCE
 from tests.packaging.processes import PACKAGING, Server, finished, new_network, started, without_init
 
-pytestmark = pytest.mark.skipif(not shutil.which("helm"), reason="not installed: helm (conda-forge: kubernetes-helm)")
+pytestmark = pytest.mark.needs("helm", "ci group")
 
 CHART = PACKAGING / "helm"
 TLS = "peerSecret=,peerTlsSecret=members,tlsSecret=clients,tlsClientAuth=true"
@@ -31,6 +30,8 @@ def helm(values: str, *command: str) -> subprocess.CompletedProcess[str]:
 
 def render(values: str) -> list[Any]:
     """Return the disruption budget, the service for clients, the headless service, and the StatefulSet."""
+    import yaml  # the default tier collects this module without the group `ci`
+
     done = helm(values, "template")
     assert done.returncode == 0, done.stderr
     return sorted(yaml.safe_load_all(done.stdout), key=lambda each: (each["kind"], each["metadata"]["name"]))
@@ -61,7 +62,7 @@ def test_resources_are_valid_and_fit_together(values: str, kubernetes: str) -> N
 
 
 def test_chart_has_the_version_of_the_server() -> None:
-    assert yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"] == __version__
+    assert f"appVersion: {__version__}" in (CHART / "Chart.yaml").read_text().replace('"', "").splitlines()
 
 
 def test_replicas_change_no_pod_and_founders_are_immutable() -> None:

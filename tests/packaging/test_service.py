@@ -2,7 +2,6 @@
 
 import os
 import re
-import shutil
 import signal
 import socket
 import sys
@@ -11,7 +10,6 @@ from pathlib import Path
 import pytest
 
 from tests.certificates import Authority
-from tests.conftest import require
 from tests.e2e.clusters import PATIENCE
 from tests.e2e.test_tls import serial_of
 from tests.packaging.processes import PACKAGING, finished, new_network, started
@@ -35,8 +33,8 @@ def command_of(key: str) -> str:
     return str(re.findall(rf"^{key}=(.*)", UNIT, re.MULTILINE)[0])
 
 
+@pytest.mark.needs("systemd")
 def test_unit_is_valid_and_hardened(tmp_path: Path) -> None:
-    require(shutil.which("systemd-analyze") is not None, "systemd")
     unit = tmp_path / "coord.service"
     unit.write_text(UNIT)
 

@@ -12,6 +12,8 @@ from tests.docs.conftest import uv
 from tests.e2e.clusters import PATIENCE
 from tests.packaging.processes import new_network, started
 
+pytestmark = pytest.mark.needs("uv")
+
 
 @pytest.fixture(scope="module")
 def dist(tmp_path_factory: pytest.TempPathFactory) -> Path:

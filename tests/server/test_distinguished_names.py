@@ -2,7 +2,6 @@
 
 import datetime
 import random
-import shutil
 import subprocess
 import sys
 
@@ -80,9 +79,8 @@ def random_name(chance: random.Random) -> bytes:
     return name(*([pair() for _ in range(chance.choice([1, 1, 1, 2]))] for _ in range(chance.randrange(5))))
 
 
+@pytest.mark.needs("java", "ci group")
 def test_random_names_equal_java_output() -> None:
-    if shutil.which("java") is None:
-        pytest.skip("there is no Java here")
     chance = random.Random(1)
     subjects = [random_name(chance) for _ in range(2000)]
 

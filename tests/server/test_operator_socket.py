@@ -29,6 +29,7 @@ for path in sys.argv[1:]:
 """
 
 
+@pytest.mark.ci  # the default tier has the same result for every user
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can start a process of another user")
 def test_process_of_another_user_is_refused(caplog: pytest.LogCaptureFixture) -> None:
     """Linux refuses the connection. If the process was given access to the socket, the server refuses it."""

@@ -252,6 +252,7 @@ async def test_tls_client_that_does_not_read_is_disconnected(
             assert "left more unread than limits.max_output_bytes = 100000" in caplog.text
 
 
+@pytest.mark.needs("openssl")
 async def test_key_update_does_not_disturb_the_connection(certificates: Certificates) -> None:
     """Python's clients cannot request new keys. Java's do so after some gigabytes."""
 

@@ -1,6 +1,5 @@
-"""Part of both suites for the gate, with tests of each area that clients rely on."""
+"""Part of both suites for `.ci/run`, with tests of each area that clients rely on."""
 
-import shutil
 from pathlib import Path
 
 import pytest
@@ -15,7 +14,7 @@ SLICES = {
 
 
 @pytest.mark.e2e
-@pytest.mark.skipif(shutil.which("uv") is None, reason="uv is not installed: pip install uv")
+@pytest.mark.needs("uv")
 @pytest.mark.parametrize("suite", SUITES)
 def test_tests_of_other_clients_pass(suite: str) -> None:
     """They must pass at the first attempt."""

@@ -16,7 +16,7 @@ from coord.tui.model import OWN_NAME
 from coord_client import connect
 from tests.tui.tmux import PROMPT, Terminal, terminal
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.needs("tmux", "ps")]
 
 LOCK = "/reports/nightly"
 

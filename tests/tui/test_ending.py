@@ -65,6 +65,7 @@ async def test_missing_rights_give_the_remedy_unless_another_client_has_them(rem
         assert await end([client, other], right, cluster_id) == f"revoked lease {right.lease_id:#x}"
 
 
+@pytest.mark.needs("tmux", "ps")
 @pytest.mark.e2e
 async def test_confirmed_session_is_closed_although_the_lock_has_moved(remote_address: str) -> None:
     """The terminal has 40 × 10 cells, and the operator follows the remedy for missing rights."""

@@ -131,6 +131,7 @@ async def test_unreachable_server_is_reported_quickly() -> None:
     assert "127.0.0.1:1" in cluster.problems[0]
 
 
+@pytest.mark.needs("zookeeper")
 async def test_plain_zookeeper_is_reported(zookeeper_address: str) -> None:
     async with asking(zookeeper_address) as cluster:
         sample = await cluster.sample(())

@@ -1,6 +1,5 @@
 """Tests that the screen recognizes the real recipes of coord, kazoo and Curator, and that its reads are bounded."""
 
-import shutil
 import subprocess
 import sys
 from collections.abc import AsyncIterator, Iterator
@@ -20,8 +19,6 @@ from coord.tui.screen import Screen
 from coord.tui.view import ScreenSize, view
 from coord_client import Client, connect
 from coord_client.recipes import DoubleBarrier, Election, Party, Semaphore
-from tests.client.curator import JARS
-from tests.conftest import require
 from tests.e2e.clusters import PATIENCE
 
 
@@ -105,7 +102,6 @@ async def test_first_in_the_queue_of_a_semaphore_waits(coord_address: str, kazoo
 
 @asynccontextmanager
 async def curator(servers: str, kind: str) -> AsyncIterator[None]:
-    require(shutil.which("java") is not None and all(jar.exists() for jar in JARS), "libcurator-recipes-java")
     command = [sys.executable, "-m", "tests.client.curator", servers, "/c", kind]
     process = await trio.lowlevel.open_process(command, stdin=subprocess.PIPE)
     assert process.stdin is not None
@@ -118,6 +114,7 @@ async def curator(servers: str, kind: str) -> AsyncIterator[None]:
         await process.wait()
 
 
+@pytest.mark.needs("java", "curator", "ci group")
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("recipe", "kind", "znodes"), [("mutex", "lock", 2), ("latch", "election", 2), ("semaphore", "semaphore", 3)]

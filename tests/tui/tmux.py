@@ -1,13 +1,11 @@
 """Real terminal for tests: a detached tmux session. Tests send keys to it and read its screen."""
 
 import os
-import shutil
 import subprocess
 import uuid
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 
-import pytest
 import trio
 
 PATIENCE = 30.0  # seconds; only a failing test waits that long
@@ -77,9 +75,6 @@ class Terminal:
 
 @asynccontextmanager
 async def terminal(width: int = 100, height: int = 30, **environment: str) -> AsyncIterator[Terminal]:
-    if shutil.which("tmux") is None:
-        assert "COORD_REQUIRE_ALL_TESTS" not in os.environ, "the gate installs tmux, and must not go on without"
-        pytest.skip("tmux is not installed: apt-get install tmux")
     socket = f"coord-{uuid.uuid4().hex}"
     # Disable line editing, because it changes the terminal settings temporarily.
     shell = f"PS1='{PROMPT}' exec bash --norc --noprofile --noediting -i"

@@ -1,0 +1,56 @@
+"""Requirements of tests that `uv run pytest` does not install. A test names them: `@pytest.mark.needs("zookeeper")`."""
+
+import shutil
+from dataclasses import dataclass
+from importlib.util import find_spec
+from pathlib import Path
+from typing import Final
+
+JARS: Final = Path("/usr/share/java")
+
+
+@dataclass(frozen=True, slots=True)
+class Requirement:
+    """Software that some tests need, and the command that installs it."""
+
+    remedy: str
+    programs: tuple[str, ...] = ()
+    files: tuple[Path, ...] = ()
+    modules: tuple[str, ...] = ()
+
+    def is_installed(self) -> bool:
+        return (
+            all(map(shutil.which, self.programs))
+            and all(file.exists() for file in self.files)
+            and all(map(find_spec, self.modules))
+        )
+
+
+REQUIREMENTS: Final = {
+    # The dependency group of that name in `pyproject.toml`: web frameworks, Celery, Jupyter, JPype.
+    "ci group": Requirement("uv sync --group ci", modules=("celery", "fastapi", "jpype", "kubernetes_validate")),
+    "curator": Requirement("apt-get install libcurator-recipes-java", files=(JARS / "curator-recipes.jar",)),
+    "curl": Requirement("apt-get install curl", ("curl",)),
+    "ecj": Requirement("apt-get install ecj", ("ecj",)),
+    "fish": Requirement("apt-get install fish", ("fish",)),
+    "git": Requirement("apt-get install git", ("git",)),
+    "helm": Requirement("micromamba install -c conda-forge kubernetes-helm", ("helm",)),
+    "java": Requirement("apt-get install default-jre-headless", ("java",)),
+    "mount": Requirement("apt-get install mount", ("mount",)),
+    "node": Requirement("apt-get install npm", ("node", "npm")),
+    "openssl": Requirement("apt-get install openssl", ("openssl",)),
+    "prometheus": Requirement("apt-get install prometheus", ("prometheus", "promtool")),
+    "ps": Requirement("apt-get install procps", ("ps",)),
+    "strace": Requirement("apt-get install strace", ("strace",)),
+    "systemd": Requirement("apt-get install systemd", ("systemd-analyze",)),
+    "tmux": Requirement("apt-get install tmux", ("tmux",)),
+    "uv": Requirement("pip install uv", ("uv",)),  # these tests install packages, so they also need a package index
+    "zookeeper": Requirement("apt-get install zookeeper", ("java",), (JARS / "zookeeper.jar",)),
+    "zookeeper-bin": Requirement("apt-get install zookeeper-bin", files=(Path("/usr/lib/zookeeper/bin/cli_mt"),)),
+    "zsh": Requirement("apt-get install zsh", ("zsh",)),
+}
+
+
+def has_zookeeper() -> bool:
+    """Whether Debian's ZooKeeper and a Java runtime are installed."""
+    return REQUIREMENTS["zookeeper"].is_installed()

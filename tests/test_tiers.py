@@ -1,0 +1,103 @@
+"""The tiers of tests: each test is in one, and the default tier cannot use the system's programs."""
+
+import re
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.tiers import WITHOUT_IO
+
+pytest_plugins = ["pytester"]
+
+ROOT = Path(__file__).parents[1]
+
+TESTS = """
+import pytest
+
+def test_plain(): pass
+
+@pytest.mark.e2e
+def test_process(): pass
+
+@pytest.mark.ci
+def test_long(): pass
+
+@pytest.mark.needs("tmux")
+def test_terminal(): pass
+
+@pytest.mark.slow
+@pytest.mark.needs("tmux")
+def test_slow(): pass
+"""
+FILE = "tests/raft/test_example.py"
+
+
+@pytest.fixture
+def project(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> pytest.Pytester:
+    """An empty project whose pytest loads only the plugin of the tiers and xdist."""
+    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
+    pytester.makeini("[pytest]\naddopts = -p xdist.plugin -p tests.tiers --import-mode=importlib\nmarkers = e2e")
+    return pytester
+
+
+@pytest.fixture
+def tmux(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Put a program with the name `tmux` on the PATH."""
+    (tmp_path / "tmux").symlink_to(sys.executable)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
+
+
+@pytest.mark.parametrize(
+    ("argument", "expected"),
+    [
+        ("--tier=quick", "plain"),
+        (FILE, "plain process"),
+        ("--tier=ci", "long terminal"),
+        ("--tier=slow", "slow"),
+        ("--tier=all", "plain process long terminal slow"),
+        (f"{FILE}::test_slow", "slow"),
+    ],
+)
+def test_tier_selects_its_tests(project: pytest.Pytester, argument: str, expected: str) -> None:
+    project.makepyfile(**{FILE: TESTS})
+
+    result = project.runpytest("--collect-only", "-q", argument)
+
+    assert re.findall(r"::test_(\w+)", result.stdout.str()) == expected.split()
+
+
+def test_empty_selection_names_the_other_tiers(project: pytest.Pytester) -> None:
+    project.makepyfile(TESTS)
+
+    assert "try --tier=all" in project.runpytest("-k", "test_slow").stdout.str()
+
+
+@pytest.mark.usefixtures("tmux")
+def test_installed_program_is_found_only_with_the_mark(project: pytest.Pytester) -> None:
+    project.makepyfile("""
+        import subprocess, pytest
+
+        def test_without(): subprocess.run(["tmux", "-V"])
+
+        @pytest.mark.needs("tmux")
+        def test_with(): subprocess.run(["tmux", "-V"])
+    """)
+
+    result = project.runpytest("--tier=all")
+
+    result.assert_outcomes(passed=1, failed=1)
+    result.stdout.fnmatch_lines(["*must have the mark `needs`*", "FAILED *::test_without*"])
+
+
+def test_missing_requirement_is_an_error_with_the_remedy(project: pytest.Pytester) -> None:
+    project.makepyfile(TESTS)
+
+    result = project.runpytest("--tier=ci")
+
+    result.assert_outcomes(passed=1, errors=1)
+    assert "apt-get install tmux" in result.stdout.str()
+
+
+def test_directories_of_the_quick_tier_exist() -> None:
+    assert [name for name in WITHOUT_IO if not (ROOT / name).is_dir()] == []

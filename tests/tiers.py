@@ -1,0 +1,140 @@
+"""A pytest plugin that divides the tests into tiers, and runs the tier that `--tier` names.
+
+    quick     tests of the packages without I/O
+    default   the quick tier, and all other tests without one of the marks below
+    ci        tests with the mark `needs` or `ci`; `.ci/run` runs them
+    slow      tests with the mark `slow`; `.ci/long` runs them
+
+A test that is named on the command line (`file.py::test_name`) runs in any tier.
+
+A test without the mark `needs` finds only Python's scripts and `BASIC_PROGRAMS` on its PATH. If it starts another
+program, it fails on every machine, and not only on those that lack the program.
+"""
+
+import os
+import shutil
+import sysconfig
+from collections.abc import Generator
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Final, Literal
+
+import pytest
+
+from tests.requirements import REQUIREMENTS
+
+Tier = Literal["quick", "default", "ci", "slow"]
+
+SELECTIONS: Final[dict[str, set[Tier]]] = {
+    "quick": {"quick"},
+    "default": {"quick", "default"},
+    "ci": {"ci"},
+    "slow": {"slow"},
+    "all": {"quick", "default", "ci", "slow"},
+}
+"""The tests that each value of `--tier` runs."""
+
+WITHOUT_IO: Final = (
+    *(f"tests/{package}/" for package in ("chain", "crdt", "protocol", "raft", "replica", "tree")),
+    *(f"coord/{package}/" for package in ("chain", "crdt", "raft", "replica", "tree")),
+    "client/coord_protocol/",
+)
+"""Directories of the quick tier: the tests of the packages without I/O, and the doctests of these packages."""
+
+LONGEST: Final = ("tests/suites/", "tests/e2e/", "tests/docs/", "tests/sim/", "tests/cli/")
+"""Directories with the slowest tests. They run first, because otherwise one of several processes would still run them
+alone at the end."""
+
+BASIC_PROGRAMS: Final = (
+    "bash",
+    "cat",
+    "echo",
+    "env",
+    "false",
+    "mkdir",
+    "mv",
+    "rm",
+    "rmdir",
+    "sh",
+    "sleep",
+    "touch",
+    "true",
+)
+"""Programs that every installation of Linux and macOS has."""
+
+BASIC_PATH: Final = pytest.StashKey[str]()
+
+
+def tier_of(test: pytest.Item) -> Tier:
+    """Return the first tier that runs the test."""
+    marks = {mark.name for mark in test.iter_markers()}
+    if "slow" in marks:
+        return "slow"
+    if marks & {"needs", "ci"}:
+        return "ci"
+    return "quick" if test.nodeid.startswith(WITHOUT_IO) and "e2e" not in marks else "default"
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--tier", choices=SELECTIONS, default="default", help="tests to run: see tests/README.md")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "needs(*names): uses software of tests/requirements.py; runs with --tier=ci")
+    config.addinivalue_line("markers", "ci: matters for a merge, but not in the default tier; runs with --tier=ci")
+    config.addinivalue_line("markers", "slow: takes long, or searches many seeds; runs with --tier=slow")
+    directory = TemporaryDirectory(prefix="basic-programs-")
+    config.add_cleanup(directory.cleanup)
+    for name in BASIC_PROGRAMS:
+        program = shutil.which(name)
+        assert program is not None, f"{name} is not on the PATH"
+        Path(directory.name, name).symlink_to(program)
+    config.stash[BASIC_PATH] = os.pathsep.join([sysconfig.get_path("scripts"), directory.name])
+
+
+@pytest.hookimpl(tryfirst=True)  # before xdist's own answer
+def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
+    """Use no worker for single files and tests: workers need seconds to start, and they hide the output of `-s`."""
+    if all(Path(argument.partition("::")[0]).is_file() for argument in config.args):
+        return 0
+    return min((os.cpu_count() or 1) + 1, 8)  # one more than cores, because many tests wait for a process or a clock
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    tiers = SELECTIONS[config.getoption("tier")]
+    named = {Path(argument.partition("::")[0]).resolve() for argument in config.args if "::" in argument}
+    selected: list[pytest.Item] = []
+    others: list[pytest.Item] = []
+    for test in items:
+        (selected if tier_of(test) in tiers or test.path in named else others).append(test)
+    config.hook.pytest_deselected(items=others)
+    items[:] = sorted(selected, key=lambda test: not test.nodeid.startswith(LONGEST))
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, exitstatus: int, config: pytest.Config) -> None:
+    if exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED and config.getoption("tier") != "all":
+        terminalreporter.write_line(f"no test of the {config.getoption('tier')} tier matches: try --tier=all")
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
+    """Hide the system's programs from a test that names no requirement, and from its fixtures."""
+    with pytest.MonkeyPatch.context() as patch:
+        if not item.get_closest_marker("needs"):
+            patch.setenv("PATH", item.config.stash[BASIC_PATH])
+        return (yield)
+
+
+@pytest.hookimpl(tryfirst=True)  # before the fixtures
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    for name in (name for mark in item.iter_markers("needs") for name in mark.args):
+        if not REQUIREMENTS[name].is_installed():
+            pytest.fail(f"{name} is not installed: use .ci/run, or `{REQUIREMENTS[name].remedy}`", pytrace=False)
+
+
+@pytest.hookimpl(tryfirst=True)  # before the report is made
+def pytest_runtest_makereport(call: pytest.CallInfo[None]) -> None:
+    """Name the remedy if a test did not find a program."""
+    error = call.excinfo.value if call.excinfo else None
+    if isinstance(error, FileNotFoundError) and any(error.filename in each.programs for each in REQUIREMENTS.values()):
+        error.add_note("a test that starts this program must have the mark `needs`: see tests/requirements.py")
