@@ -92,7 +92,7 @@ class Monitor:
     def look(self) -> Statistics:
         replica, hub = self._replica, self._hub()
         machine = replica.machine
-        status = self.recent.get("status", self._replica.status)
+        status = self.recent.get("status", self._status)
         return Statistics(
             status=status,
             configuration=self._configuration,
@@ -134,7 +134,7 @@ class Monitor:
 
     def restart_statistics(self) -> None:
         """Reset the statistics. Counters from which `coord status` and `coord top` compute rates are not reset."""
-        status = self._replica.status()
+        status = self._status()
         self._requests_before, self._writes_before = status.requests, status.latency
         self._replica.requests.replies.latency.forget_extremes()
         self.recent.clear()
@@ -142,6 +142,9 @@ class Monitor:
     def restart_connections(self) -> None:
         self._replica.connections.restart_counts()
         self.recent.clear()
+
+    def _status(self) -> ServerStatus:
+        return self._replica.status()
 
     def _directories(self) -> Directories:
         told = self._configuration
