@@ -504,6 +504,7 @@ class Raft:
         return Persist(self._token, hard_state, truncate_from, batches, restart_at, integrity, values)
 
     def _take_committed(self) -> list[EntryBatch]:
+        assert self._commit_taken >= self.log.start.index, "the log contains all entries that were not applied"
         batches = self.log.between(self._commit_taken, self.commit_index, self.config.max_committed_entries)
         self._commit_taken = batches[-1].last
         return batches

@@ -45,6 +45,7 @@ from coord.sim.server import Server
 from coord.sim.swarm import Profile
 from coord.sim.turns import TurnLoop
 from coord.sim.verdict import Violation
+from coord.storage.errors import DamagedDirectory
 from coord.storage.store import Store
 from coord.tree.levels import MERGES
 from coord.tree.machine import Machine, OnOutcome, Origin
@@ -175,8 +176,18 @@ class Invariants:
         else:
             known.check_recovery(found)
         copy = VirtualFiles(server.image.copy_safe(), "/copy")
-        check_safe(member, found, Store.open(copy, member, server.world.machinery.segment_bytes).stored)
+        try:
+            safe = Store.open(copy, member, server.world.machinery.segment_bytes).stored
+        except DamagedDirectory as error:
+            raise Violation("recovered data is durable", f"member {member} after a power failure: {error}") from error
+        check_safe(member, found, safe)
         self._durable[member] = known.recovered(found)
+        self._check_incarnation(member, store.incarnation)
+
+    def _check_incarnation(self, member: MemberId, incarnation: int) -> None:
+        """Check that the other members can tell a new process from all earlier ones, also if its disk is new."""
+        if member in self._rafts and incarnation <= (last := self._rafts[member].config.incarnation):
+            raise Violation("each start has a higher incarnation", f"member {member}: {incarnation} after {last}")
 
     def on_replica(self, server: Server, replica: Replica) -> None:
         machine, raft = replica.machine, replica.raft

@@ -3,8 +3,8 @@
 import pytest
 
 from coord.raft import MemberId, Raft, Stored
-from coord.raft.messages import AppendReply, OfferSnapshot, RequestVote, VoteReply
-from coord.raft.types import BEFORE_FIRST, Index, Round, Term
+from coord.raft.messages import AppendReply, OfferSnapshot, RecoveringReply, RequestVote, VoteReply
+from coord.raft.types import BEFORE_FIRST, Index, Integrity, Round, Term
 from coord.sim.consensus import InvariantChecker
 
 from .texts import disk, elect, follower, leader, member, place, run, runs, save
@@ -239,3 +239,13 @@ def test_offer_of_missing_snapshot() -> None:
     with pytest.raises(AssertionError, match="member 1 offers a snapshot that it does not have"):
         witness.sent(ONE, TWO, offer, disk("1/1"))
     witness.sent(ONE, TWO, offer, disk(start="1/1"))
+
+
+def test_member_that_learns_of_its_lost_data_may_vote_again_in_a_term() -> None:
+    """A wiped member learns of the loss only after its start. Its second vote is marked, and counts for no majority."""
+    witness = watching(member(me=2))
+    witness.sent(TWO, ONE, VoteReply(Term(1), granted=True), disk(term=1, vote=1))
+    witness.started(member(me=2))
+    vote = VoteReply(Term(1), granted=True)
+
+    witness.sent(TWO, THREE, RecoveringReply(Integrity.LOST, 2, vote), disk(term=1, vote=3))

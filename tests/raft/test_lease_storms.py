@@ -35,8 +35,8 @@ LEASES = replace(
 """The drift is so large that a slow, isolated leader considers itself the leader for longer than an election takes.
 With a smaller one it would step down in time (check-quorum), and a bug in leases would have no effect."""
 
-SEEDS_FOR_A_BUG = 200
-"""Number of seeds tried for each bug. The rarest bug needs a third of that."""
+SEEDS_FOR_A_BUG = 3000
+"""Number of seeds tried for each bug. The rarest bugs need one or two hundred."""
 
 
 def weather(rng: Random) -> NetworkProfile:
@@ -118,9 +118,9 @@ def storm(seed: int, *, drift: float = DRIFT, config: Config = LEASES) -> Storm:
     return LeaseStorm(seed, size, weather(rng), config, {MemberId(number): 1 - drift for number in slow})
 
 
-def is_found(*, first: int = 1, seconds: float = 4.0, **how: Any) -> bool:
-    """Return whether any seed from `first` on yields a stale read. Other failures are not allowed."""
-    for seed in (*range(first, SEEDS_FOR_A_BUG + 1), *range(1, first)):
+def is_found(*, seconds: float = 4.0, **how: Any) -> bool:
+    """Return whether any seed yields a stale read. Other failures are not allowed."""
+    for seed in range(1, SEEDS_FOR_A_BUG + 1):
         try:
             storm(seed, **how).run(seconds)
         except AssertionError as violation:
@@ -250,22 +250,27 @@ def clock_is_read_before_the_inputs_come(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Storm, "_turn", take)
 
 
+RARE_BUGS = (
+    promise_ends_with_the_process,
+    promise_binds_others_only,
+    promise_binds_nobody,
+    lease_counts_from_the_answer,
+    lease_of_any_one_peer_will_do,
+    lease_outlives_a_handover,
+)
+
+
 @pytest.mark.parametrize(
-    ("bug", "first"),
+    "bug",
     [
-        (promise_ends_with_the_connection, 1),
-        (promise_ends_with_the_process, 8),
-        (promise_binds_others_only, 16),
-        (promise_binds_nobody, 153),
-        (lease_counts_from_the_answer, 53),
-        (lease_of_any_one_peer_will_do, 106),
-        (lease_outlives_a_handover, 15),
-        (lease_before_anything_of_the_term_is_committed, 1),
-        (clock_is_read_before_the_inputs_come, 5),
+        promise_ends_with_the_connection,
+        lease_before_anything_of_the_term_is_committed,
+        clock_is_read_before_the_inputs_come,
+        *[pytest.param(bug, marks=[pytest.mark.slow, pytest.mark.timeout(900)]) for bug in RARE_BUGS],
     ],
 )
-def test_missing_safety_rule_causes_stale_read(bug: Bug, first: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each rule prevents stale reads that no other rule prevents. `first` is a seed that finds the bug at present."""
+def test_missing_safety_rule_causes_stale_read(bug: Bug, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each rule prevents stale reads that no other rule prevents."""
     bug(monkeypatch)
 
-    assert is_found(first=first)
+    assert is_found()

@@ -11,10 +11,8 @@ from coord.sim.moves import Move
 from coord.sim.reader_checks import REPLACED_WITHIN
 from coord.sim.run import run_seed
 from coord.sim.swarm import CHAINED, MERGED, draw, has_readers
+from tests.sim.scenarios import READERS, READERS_OF_FOLLOWERS, Scenario
 from tests.sim.test_seeds import assert_all_well
-
-SMALL, SMALL_AUDITED = 63, 388
-"""Seeds with one member and few clients."""
 
 CRASHED = "reader replaced: it crashed"
 HUNG = "reader replaced: it hung or lagged for 5 s"
@@ -35,7 +33,7 @@ def test_seeds_with_readers_include_all_other_kinds() -> None:
 def test_sessions_survive_a_crash_at_each_point_of_a_turn() -> None:
     faults = [CrashReader(1 + number / 2, 1, point) for number, point in enumerate(READER_POINTS)]
 
-    outcome = run_seed(SMALL, 4.0, keep=lambda drawn: faults)
+    outcome = Scenario(READERS.profile, faults).but(duration=4.0, session_timeout=(3.0, 3.0)).run(0)
 
     assert outcome.failure is None
     assert outcome.reached[CRASHED] >= 3
@@ -48,8 +46,9 @@ def test_only_the_reader_that_does_not_continue_is_replaced() -> None:
         HangReader(2.0, 1, 0.5, is_final=False),
         HangReader(3.0, 1, REPLACED_WITHIN, is_final=True),
     ]
+    hanging = Scenario(READERS.profile, faults).but(duration=4.0, think=0.2, audit=True)
 
-    outcome, again = (run_seed(SMALL_AUDITED, 4.0, keep=lambda drawn: faults) for _ in range(2))
+    outcome, again = hanging.run(0), hanging.run(0)
 
     assert outcome.failure is None
     assert outcome.reached[HUNG] == 1
@@ -57,15 +56,15 @@ def test_only_the_reader_that_does_not_continue_is_replaced() -> None:
     assert outcome == again
 
 
-@pytest.mark.timeout(900)
-@pytest.mark.parametrize("seeds", [range(62, 64), pytest.param(range(600, 1000), marks=pytest.mark.slow)], ids=str)
+@pytest.mark.parametrize("seeds", [range(1), pytest.param(range(1, 40), marks=pytest.mark.slow)], ids=str)
 def test_guarantees_hold_while_members_wait_for_readers(seeds: range, monkeypatch: pytest.MonkeyPatch) -> None:
-    """With the real window, the simulator's small writes never fill a link. With 256 bytes per round trip, a link is
-    slower than the clients of seed 629, and they time out."""
+    """With the real window, the simulator's small writes never fill a link."""
     monkeypatch.setattr(link, "PROBE_BYTES", 256)
     monkeypatch.setattr(link, "WINDOW_BYTES", 1024)
+    faults: list[Fault] = [LagReader(0.5 + member / 4, member, 0.5, 0.1) for member in (1, 2, 3)]
+    lagging = Scenario(READERS_OF_FOLLOWERS.profile, faults).but(workloads=("queue", "delegated") * 3, duration=2.0)
 
-    assert_all_well([run_seed(seed, 4.0) for seed in seeds if has_readers(seed)])
+    assert [lagging.run(seed).failure for seed in seeds] == [None] * len(seeds)
 
 
 @pytest.mark.slow

@@ -2,7 +2,6 @@
 
 import json
 import re
-from itertools import count
 from random import Random
 
 import pytest
@@ -36,14 +35,11 @@ from coord.sim.moves import (
     SwapPart,
     Wipe,
 )
-from coord.sim.run import RunResult, run_seed
+from coord.sim.run import run_seed
 from coord.sim.shrink import rule_of, shrink
 from coord.sim.swarm import MAKERS, READER_MAKERS, draw
 from tests.sim.bugs import BUGS
-from tests.sim.bugs.search import FOUND_BY, SECONDS
-
-SEED_OF_THREE = 0
-"""Seed with a cluster of three and a network without spikes."""
+from tests.sim.scenarios import LONG_SESSIONS, SNAPSHOTS, TRIES, UPGRADE, Scenario, scenario, times
 
 EVERYTHING_FAILS: list[Fault] = [
     Kill(1.0, 0, 0.5, True, None, None),
@@ -69,24 +65,16 @@ def test_swarm_draws_all_kinds_of_seeds() -> None:
     )
 
 
-def test_disk_continues_with_queued_writes_after_slow_phase() -> None:
-    """Regression test: the simulated disk once stopped, and its member with it, if a snapshot start was queued."""
-    assert run_seed(1797519507).failure is None
-
-
 def test_cluster_survives_all_kinds_of_faults() -> None:
-    assert run_seed(1, keep=lambda drawn: EVERYTHING_FAILS).failure is None
+    assert scenario("queue register watch lock", 8.0, *EVERYTHING_FAILS, think=0.3, **SNAPSHOTS).run(0).failure is None
 
 
 def test_level_rises_when_last_member_is_upgraded() -> None:
     """The level must not rise before that, however long the upgrade takes."""
-    seed = next(seed for seed in count() if draw(seed, 3.0, Random(seed))[0].early)
+    upgraded, incomplete = UPGRADE.run(0), Scenario(UPGRADE.profile, UPGRADE.faults[:-1]).run(0)
 
-    upgraded = run_seed(seed, 3.0, keep=lambda drawn: [fault for fault in drawn if isinstance(fault, Upgrade)])
-    left = run_seed(seed, 3.0, keep=lambda drawn: [])
-
-    assert (upgraded.failure, left.failure) == (None, None)
-    assert "LevelRaised" not in left.reached
+    assert (upgraded.failure, incomplete.failure) == (None, None)
+    assert "LevelRaised" not in incomplete.reached
     assert upgraded.reached["LevelRaised"] == upgraded.profile.members
 
 
@@ -109,40 +97,30 @@ MOVES_AND_WHAT_COMES_OF_THEM: list[tuple[list[Fault], str]] = [
 
 @pytest.mark.parametrize(("moves", "mark"), MOVES_AND_WHAT_COMES_OF_THEM)
 def test_operator_completes_moves(moves: list[Fault], mark: str) -> None:
-    outcome = run_seed(SEED_OF_THREE, keep=lambda drawn: moves)
-
-    assert outcome.profile.members == 3
-    assert outcome.failure is None
-    assert mark in outcome.reached
+    scenario("queue", 7.0, *moves, think=0.4, change_patience=1.0, **LONG_SESSIONS).reach(mark)
 
 
 def test_torn_writes_are_truncated_at_restart() -> None:
     """The power fails in the middle of writes. Torn entries were never acknowledged."""
-    failures = [Kill(0.5 + 0.4 * number, LEADER, 0.3, True, "writing", None) for number in range(15)]
-    outcomes = [run_seed(seed, keep=lambda drawn: failures) for seed in range(5)]
+    failures = [Kill(at, LEADER, 0.1, True, "writing", None) for at in times(0.5, 0.3, 15)]
 
-    assert [outcome.failure for outcome in outcomes] == [None] * 5
-    assert sum(outcome.reached.get("torn write cut off", 0) for outcome in outcomes) > 1
+    scenario("queue queue", 5.0, *failures, members=1).reach("torn write cut off")
 
 
 @pytest.mark.slow  # `test_command_prints_how_to_reproduce_a_failure` reduces a simpler one
 def test_failing_seed_is_reduced(monkeypatch: pytest.MonkeyPatch) -> None:
-    """For this bug, only faults matter that let a member fall behind, and then cause an election."""
-    bug = "vote_for_a_log_that_is_behind"
-    BUGS[bug](monkeypatch)
-    outcome = next(filter(_has_failed, (run_seed(seed, SECONDS) for seed in range(FOUND_BY[bug], 100))))
-    assert len(outcome.faults) > 1
+    """For this bug, only the first restart of a member that has voted matters."""
+    bug = BUGS["vote_is_not_written"]
+    bug.put_in(monkeypatch)
+    outcomes = (run_seed(seed, 5.0) for seed in range(TRIES))
+    outcome = next(one for one in outcomes if bug.rule_broken_in(one) and len(one.faults) > 5)
 
     kept, smaller = shrink(outcome, outcome.profile.duration, tell=lambda line: None)
 
     assert rule_of(smaller) == rule_of(outcome)
     assert len(kept) == len(smaller.faults) < len(outcome.faults)
-    again = run_seed(outcome.seed, SECONDS, keep=lambda faults: [faults[position] for position in sorted(kept)])
+    again = run_seed(outcome.seed, 5.0, keep=lambda faults: [faults[position] for position in sorted(kept)])
     assert again == smaller
-
-
-def _has_failed(outcome: RunResult) -> bool:
-    return outcome.failure is not None
 
 
 # -- the command `coord sim`
@@ -190,10 +168,12 @@ def test_command_summarizes_many_seeds() -> None:
 
 
 def test_command_prints_how_to_reproduce_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:
-    bug = "ephemerals_outlive_their_session"
-    BUGS[bug](monkeypatch)
+    bug = BUGS["lease_clock_jumps_with_a_new_leader"]
+    bug.put_in(monkeypatch)
+    failing = (run_seed(seed, 3.0) for seed in range(TRIES))
+    seed = next(one.seed for one in failing if bug.rule_broken_in(one) and one.faults)
 
-    code, output = invoke("--seed", str(FOUND_BY[bug]), "--seeds", "2", "--time", str(SECONDS))
+    code, output = invoke("--seed", str(seed), "--seeds", "2", "--time", "3")
 
     assert code == 1
     assert "FAILED" in output

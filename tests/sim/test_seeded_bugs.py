@@ -1,21 +1,52 @@
-"""Tests that the simulator finds known bugs. Each test puts one bug into the real classes."""
+"""Tests that the simulator finds known bugs. `python -m tests.sim.bugs` also searches for the slow ones."""
+
+from pathlib import Path
 
 import pytest
 
-from tests.sim.bugs import BUGS, HIDING
-from tests.sim.bugs.search import SEEDS, search
+import coord.sim
+from coord.sim.invariants import Invariants
+from coord.tree.watches import Watches
+from tests.sim.bugs import BUGS
+from tests.sim.bugs.registry import Patch
+from tests.sim.bugs.search import SearchFailed, search
 
-OTHER_SEEDS = 4
-"""Seeds to try if the recorded one is out of date. Few, so that the result never depends on a timeout."""
+EXAMPLE = BUGS["one_shot_watch_stays"]
 
 
-@pytest.mark.parametrize("name", [name for name in BUGS if name not in HIDING])
+@pytest.mark.parametrize("name", [name for name, bug in BUGS.items() if not bug.is_slow])
 def test_simulator_finds_bug(name: str) -> None:
-    assert search(name, OTHER_SEEDS) is not None, "its seed is out of date: run `python -m tests.sim.bugs`"
+    search(BUGS[name])
 
 
-@pytest.mark.slow
-@pytest.mark.timeout(900)
-@pytest.mark.parametrize("name", HIDING)
-def test_simulator_finds_rare_bug(name: str) -> None:
-    assert search(name, SEEDS) is not None, f"{name} hides from {SEEDS} seeds"
+def test_bugs_name_rules_of_the_simulator() -> None:
+    source = "".join(path.read_text(encoding="utf-8") for path in Path(coord.sim.__file__).parent.rglob("*.py"))
+    rules = {rule for bug in BUGS.values() for rule in bug.rules if isinstance(rule, str)}
+
+    assert {rule for rule in rules if f'"{rule}"' not in source} == set()
+
+
+def test_another_rule_is_no_finding() -> None:
+    with pytest.raises(SearchFailed, match=r"not reported by .*Log Matching.*events only for watches"):
+        search(EXAMPLE._replace(rules=("Log Matching",)), tries=8)
+
+
+def test_failure_without_the_bug_is_no_finding(monkeypatch: pytest.MonkeyPatch) -> None:
+    EXAMPLE.put_in(monkeypatch)
+
+    with pytest.raises(SearchFailed, match="also fails without the bug"):
+        search(EXAMPLE._replace(put_in=lambda patch: None, scenario=EXAMPLE.scenario.but()), tries=8)
+
+
+def checker_crashes(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(Invariants, "on_disk", lambda self, server: None)
+
+
+def patch_is_stale(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(Watches, "fire_data_changed", lambda self: None)
+
+
+@pytest.mark.parametrize("put_in", [checker_crashes, patch_is_stale])
+def test_crash_of_the_test_is_an_error(put_in: Patch) -> None:
+    with pytest.raises(SearchFailed, match="repair the checker or the patch"):
+        search(EXAMPLE._replace(put_in=put_in))

@@ -17,18 +17,6 @@ def test_seeds_break_no_rule() -> None:
     assert_all_well([run_seed(seed) for seed in SEEDS])
 
 
-@pytest.mark.parametrize(
-    ("seed", "situation"),
-    [(736, "cluster made of what was left"), (760, "policy refused"), (779, "read without a quorum")],
-)
-def test_seeds_with_all_kinds_of_subtrees_break_no_rule(seed: int, situation: str) -> None:
-    """One seed for each part of `coord.sim.swarm.MIXED`."""
-    outcome = run_seed(seed, 5.0)
-
-    assert outcome.failure is None
-    assert situation in outcome.reached
-
-
 def test_recipes_break_no_rule() -> None:
     outcomes = [run_seed(seed, 4.0, recipes_only=True) for seed in range(len(RECIPES))]
 
@@ -77,13 +65,3 @@ def test_seeds_reach_all_rare_situations() -> None:
         "cluster made of what was left", "power lost while a directory was made",
         "watches set again", "session expired", "client left a silent server", "read-only server left",
     }  # fmt: skip
-
-
-def test_clients_get_time_to_clean_up_after_a_reconnect() -> None:
-    """Seed 102614: the run switched off two clients that were about to delete the `ready` of a double barrier."""
-    assert_all_well([run_seed(102614, recipes_only=True)])
-
-
-def test_member_that_learns_of_its_lost_data_may_vote_again_in_a_term() -> None:
-    """A wiped candidate later votes for another one. That vote is marked, and does not count for a majority."""
-    assert run_seed(1200846, 5.0).failure is None

@@ -15,11 +15,10 @@ from tests.sim.bugs import (
     storage,
     tree,
 )
-from tests.sim.bugs.registry import BUGS, HIDING, Bug
+from tests.sim.bugs.registry import BUGS, Bug
 
 __all__ = [
     "BUGS",
-    "HIDING",
     "Bug",
     "chains",
     "client",

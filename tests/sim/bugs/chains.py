@@ -11,16 +11,17 @@ from coord.chain.member import ChainMember, Phase
 from coord.chain.messages import Chain, Down, Process, Renew, Report, Update
 from coord.replica.chained.chained import Chained
 from coord.replica.chained.data import ChainData
-from tests.sim.bugs.registry import bug, hiding_bug
+from tests.sim import scenarios
+from tests.sim.bugs.registry import bug
 
 
-@bug
+@bug(scenarios.CHAIN_LOSES_LEADER, "linearizability", is_slow=True)
 def chain_reads_need_no_lease(patch: pytest.MonkeyPatch) -> None:
     """A member that was removed from the chain, and does not know it, answers reads."""
     patch.setattr(ChainMember, "may_serve", lambda self, now: self.phase is Phase.SERVING)
 
 
-@bug
+@bug(scenarios.CHAIN_LOSES_MEMBER, "linearizability", is_slow=True)
 def chain_goes_on_before_the_lease_has_ended(patch: pytest.MonkeyPatch) -> None:
     """The leader removes a member from the chain as soon as it misses two requests."""
     remains = Arrangement._remains
@@ -29,7 +30,7 @@ def chain_goes_on_before_the_lease_has_ended(patch: pytest.MonkeyPatch) -> None:
     )
 
 
-@hiding_bug
+@bug(scenarios.CHAIN_LOSES_LEADER, "linearizability", is_slow=True)
 def new_leader_forgets_earlier_leases(patch: pytest.MonkeyPatch) -> None:
     """A new leader removes members from the chain that its predecessor has given a lease."""
     begin = Arrangement.__init__
@@ -41,7 +42,7 @@ def new_leader_forgets_earlier_leases(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Arrangement, "__init__", at_once)
 
 
-@bug
+@bug(scenarios.CHAIN, "in-process requests")
 def head_commits_before_the_tail(patch: pytest.MonkeyPatch) -> None:
     """The head applies and answers a write as soon as its own disk has it."""
     take_committed = ChainMember.take_committed
@@ -54,13 +55,13 @@ def head_commits_before_the_tail(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ChainMember, "take_committed", hasty)
 
 
-@bug
+@bug(scenarios.CHAIN, "linearizability", is_slow=True)
 def dirty_znode_is_read_without_the_tail(patch: pytest.MonkeyPatch) -> None:
     """A member answers a read from what it has applied, although it knows a newer write."""
     patch.setattr(Chained, "is_clean", lambda self, path: True)
 
 
-@bug
+@bug(scenarios.SLOW_CHAIN_RESTARTS, "linearizability", "a session never sees a znode older", is_slow=True)
 def new_tail_answers_before_it_has_committed(patch: pytest.MonkeyPatch) -> None:
     """A new tail tells what is committed before it has committed what the previous tail had."""
     serve = ChainMember._serve
@@ -72,7 +73,7 @@ def new_tail_answers_before_it_has_committed(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ChainMember, "_serve", settled)
 
 
-@bug
+@bug(scenarios.CHAIN, "in-process requests")
 def new_member_serves_before_it_has_all_data(patch: pytest.MonkeyPatch) -> None:
     """A member does not wait for what its predecessor has."""
     configure = ChainMember.configure
@@ -85,7 +86,7 @@ def new_member_serves_before_it_has_all_data(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ChainMember, "configure", eager)
 
 
-@bug
+@bug(scenarios.CHAIN_LOSES_MEMBER, "every wait ends", is_slow=True)
 def successor_does_not_get_old_updates_again(patch: pytest.MonkeyPatch) -> None:
     """After a change of the chain, a member sends its new successor only new updates."""
     answer = ChainMember._answer
@@ -99,7 +100,7 @@ def successor_does_not_get_old_updates_again(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ChainMember, "_answer", only_new)
 
 
-@bug
+@bug(scenarios.CHAIN_RESTARTS, "update propagation", "linearizability", is_slow=True)
 def new_version_drops_uncommitted_updates(patch: pytest.MonkeyPatch) -> None:
     """A member keeps only committed updates when the chain changes. The tail that is lost had committed the others."""
     configure = ChainMember.configure
@@ -112,7 +113,7 @@ def new_version_drops_uncommitted_updates(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ChainMember, "configure", tidy)
 
 
-@hiding_bug
+@bug(scenarios.CHAIN_LOSES_POWER, "linearizability", "a session never sees a znode older", is_slow=True)
 def chain_begins_with_the_first_member(patch: pytest.MonkeyPatch) -> None:
     """If all processes of the chain have ended, the leader continues with any member, not with the newest data."""
 
@@ -122,7 +123,7 @@ def chain_begins_with_the_first_member(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Arrangement, "_newest", first)
 
 
-@bug
+@bug(scenarios.CHAIN_RESTARTS, "every wait ends", is_slow=True)
 def restarted_process_keeps_its_place(patch: pytest.MonkeyPatch) -> None:
     """The leader does not notice that a member of the chain has started again."""
 
@@ -132,7 +133,7 @@ def restarted_process_keeps_its_place(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Arrangement, "_remains", same)
 
 
-@bug
+@bug(scenarios.CHAIN_LOSES_MEMBER, "every wait ends", is_slow=True)
 def write_sent_again_is_applied_twice(patch: pytest.MonkeyPatch) -> None:
     """The chain does not remember which writes of a member it has applied."""
     apply = ChainData.apply

@@ -17,22 +17,23 @@ from coord_client.sync.portal import Portal
 from coord_client.transaction import Op
 from coord_client.watches import Watches
 from coord_protocol.errors import CoordError
-from tests.sim.bugs.registry import recipe_bug
+from tests.sim import scenarios
+from tests.sim.bugs.registry import bug
 
 
-@recipe_bug("lock")
+@bug(scenarios.LOCK_EXPIRES, "no lease ends while its holder believes in it")
 def client_relies_on_its_session_until_it_is_told(patch: pytest.MonkeyPatch) -> None:
     """A client that reaches no server keeps its locks."""
     patch.setattr(Session, "deadline", property(lambda self: self._confirmed_at + 1000))
 
 
-@recipe_bug("election")
+@bug(scenarios.ELECTION_EXPIRES, "a body runs only while its right holds", is_slow=True)
 def body_is_not_cancelled(patch: pytest.MonkeyPatch) -> None:
     """A leader works on after its session may have expired."""
     patch.setattr(TaskBody, "within", lambda self, scope: nullcontext())
 
 
-@recipe_bug("lock")
+@bug(scenarios.LOCK_RECONNECTS, "every wait ends")
 def lost_create_is_not_searched(patch: pytest.MonkeyPatch) -> None:
     """A contender creates a second znode after a lost reply, and waits for its own first one."""
 
@@ -42,7 +43,7 @@ def lost_create_is_not_searched(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ContenderNode, "find", nothing)
 
 
-@recipe_bug("party")
+@bug(scenarios.PARTY, "a member is in its party once, and knows the others", is_slow=True)
 def znode_is_deleted_with_one_attempt(patch: pytest.MonkeyPatch) -> None:
     """A member that leaves while it is cancelled or disconnected stays until its session ends."""
 
@@ -53,7 +54,7 @@ def znode_is_deleted_with_one_attempt(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(contenders, "clean_up", once)
 
 
-@recipe_bug("lock")
+@bug(scenarios.LOCK, "recipes leave nothing behind")
 def parents_are_persistent(patch: pytest.MonkeyPatch) -> None:
     """Each lock that was ever used leaves a znode."""
     request = ContenderNode._request
@@ -65,25 +66,25 @@ def parents_are_persistent(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ContenderNode, "_request", with_parents)
 
 
-@recipe_bug("mail")
+@bug(scenarios.RECONNECTS, "event before the reply that reveals it", "a persistent watch fires once per change")
 def watches_are_not_set_after_a_reconnect(patch: pytest.MonkeyPatch) -> None:
     """Consumers sleep although there are items."""
     patch.setattr(Watches, "rearm", lambda *_: [])
 
 
-@recipe_bug("tree_cache")
+@bug(scenarios.CACHE_MISSES_CHANGES, "a cache equals the tree")
 def cache_is_not_told_of_a_gap(patch: pytest.MonkeyPatch) -> None:
     """A cache lacks the changes from the time without a connection."""
     patch.setattr(Watches, "tell_gap", lambda self: None)
 
 
-@recipe_bug("settings")
+@bug(scenarios.SETTINGS_EXPIRE, "a cache equals the tree", is_slow=True)
 def watches_do_not_end_with_the_session(patch: pytest.MonkeyPatch) -> None:
     """A cache waits for the events of a session that has expired."""
     patch.setattr(Watches, "fail", lambda self, failure: self.__init__(""))
 
 
-@recipe_bug("counter")
+@bug(scenarios.COUNTER, "a counter has each addition once", is_slow=True)
 def transaction_is_repeated_without_a_receipt(patch: pytest.MonkeyPatch) -> None:
     """An addition whose reply is lost counts twice."""
 
@@ -93,13 +94,13 @@ def transaction_is_repeated_without_a_receipt(patch: pytest.MonkeyPatch) -> None
     patch.setattr(IdempotentCommits, "commit", commit)
 
 
-@recipe_bug("read_write_lock")
+@bug(scenarios.SHARED_LOCK, "never too many believers of one lock")
 def writer_ignores_readers(patch: pytest.MonkeyPatch) -> None:
     """A writer waits only for other writers."""
     patch.setitem(queueing.WRITE_RULES, "kazoo", queueing.LOCK_RULES["kazoo"])
 
 
-@recipe_bug("semaphore")
+@bug(scenarios.SEMAPHORE, "never too many believers of one lock")
 def first_in_the_queue_always_gets_a_permit(patch: pytest.MonkeyPatch) -> None:
     """The permits in use are not counted."""
 
@@ -110,7 +111,7 @@ def first_in_the_queue_always_gets_a_permit(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Semaphore, "_wait_for_permit", at_once)
 
 
-@recipe_bug("lease")
+@bug(scenarios.LEASE_EXPIRES, "no lease ends while its holder believes in it", is_slow=True)
 def keep_alive_extends_the_old_deadline(patch: pytest.MonkeyPatch) -> None:
     """The holder adds the ttl to its deadline, and not to the time of the keep-alive."""
 
@@ -121,7 +122,7 @@ def keep_alive_extends_the_old_deadline(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Lease, "_on_keep_alive", added)
 
 
-@recipe_bug("party")
+@bug(scenarios.PARTY_EXPIRES, "a member is in its party once, and knows the others", is_slow=True)
 def member_does_not_join_again(patch: pytest.MonkeyPatch) -> None:
     """A member is gone for good when its session has expired."""
 
@@ -131,7 +132,11 @@ def member_does_not_join_again(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(party, "forever", never)
 
 
-@recipe_bug("threads")
+@bug(
+    scenarios.THREADS_EXPIRE,
+    "calls of a thread fail when its lock is lost",
+    "cancellations stay inside of their scopes",
+)
 def thread_is_not_told_of_a_lost_lock(patch: pytest.MonkeyPatch) -> None:
     """The calls in the body of a lost lock succeed."""
     patch.setattr(Portal, "ended_scope_around", lambda self, call: None)

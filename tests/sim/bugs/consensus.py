@@ -16,12 +16,13 @@ from coord.raft.reads import ForwardedReads, ReadRounds
 from coord.raft.types import Round
 from coord.replica.read_index import ReadIndexWaiters
 from coord.tree.policies import Policies
-from tests.sim.bugs.registry import bug, hiding_bug
+from tests.sim import scenarios
+from tests.sim.bugs.registry import Stop, bug
 
 # -- promises
 
 
-@bug
+@bug(scenarios.HEALTHY, "durable promises")
 def vote_before_the_disk(patch: pytest.MonkeyPatch) -> None:
     """A member sends its vote before it is durable, so after a restart it can vote twice in a term."""
 
@@ -32,7 +33,7 @@ def vote_before_the_disk(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Follower, "grant_vote", grant_vote)
 
 
-@bug
+@bug(scenarios.HEALTHY, "durable promises")
 def ack_before_the_disk(patch: pytest.MonkeyPatch) -> None:
     """Entries count as durable as soon as they are in memory. Acknowledged writes are lost in a power failure."""
     append = Log.append
@@ -44,13 +45,13 @@ def ack_before_the_disk(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Log, "append", forward)
 
 
-@bug
+@bug(scenarios.HEALTHY, "durable promises")
 def candidate_asks_before_its_own_vote_is_durable(patch: pytest.MonkeyPatch) -> None:
     """After a restart, the candidate can vote for another member in the same term."""
     patch.setattr(Candidate, "start", lambda self, raft, now: self._ask(raft, now))
 
 
-@bug
+@bug(scenarios.HEALTHY, "a leader is elected")
 def vote_is_remembered_only_in_memory(patch: pytest.MonkeyPatch) -> None:
     """The vote is not written to disk, so a restarted member can vote twice in a term."""
 
@@ -61,7 +62,7 @@ def vote_is_remembered_only_in_memory(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Raft, "_set_hard_state", set_hard_state)
 
 
-@bug
+@bug(scenarios.SPLIT_VOTES, "Election Safety")
 def refusal_counts_as_a_vote(patch: pytest.MonkeyPatch) -> None:
     """A candidate becomes leader although a majority has refused. Two leaders in a term are possible."""
 
@@ -72,7 +73,7 @@ def refusal_counts_as_a_vote(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Candidate, "on_vote_reply", on_vote_reply)
 
 
-@hiding_bug
+@bug(scenarios.SPLIT_VOTES, "Election Safety", is_slow=True)
 def vote_of_an_earlier_term_counts(patch: pytest.MonkeyPatch) -> None:
     """A late answer to an earlier election counts in the current one."""
     settle = Raft._settle_term
@@ -86,7 +87,7 @@ def vote_of_an_earlier_term_counts(patch: pytest.MonkeyPatch) -> None:
 # -- the log
 
 
-@bug
+@bug(scenarios.SLOW_REPLICATION, "current-term commits")
 def old_term_is_committed_by_counting(patch: pytest.MonkeyPatch) -> None:
     """Figure 8 of the Raft paper: entries of earlier terms must not be committed by counting replicas."""
 
@@ -96,31 +97,31 @@ def old_term_is_committed_by_counting(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Leader, "_advance_commit", advance)
 
 
-@bug
+@bug(scenarios.LEADER_CUTS, "Leader Completeness")
 def vote_for_a_log_that_is_behind(patch: pytest.MonkeyPatch) -> None:
     """Raft paper, section 5.4.1: the new leader lacks committed entries and deletes them on the others."""
     patch.setattr(Log, "is_up_to_date", lambda self, last_index, last_term: True)
 
 
-@hiding_bug
+@bug(scenarios.SHORT_TERMS, "Leader Completeness", is_slow=True)
 def longer_log_wins_against_later_term(patch: pytest.MonkeyPatch) -> None:
     """Its last entries may be from a term whose leader never committed them."""
     patch.setattr(Log, "is_up_to_date", lambda self, last_index, last_term: last_index >= self.last_index)
 
 
-@bug
+@bug(scenarios.SLOW_REPLICATION, "members send only valid messages")
 def logs_match_if_they_are_long_enough(patch: pytest.MonkeyPatch) -> None:
     """Raft paper, section 5.3: the term of the previous entry is not compared, so logs with other entries match."""
     patch.setattr(Log, "has", lambda self, index, term: self.start.index <= index <= self.last_index)
 
 
-@bug
+@bug(scenarios.REORDERED, Stop("AssertionError", "the leader contradicts itself"))
 def append_truncates_without_conflict(patch: pytest.MonkeyPatch) -> None:
     """A late Append deletes newer entries that the follower has already acknowledged."""
     patch.setattr(Log, "missing", lambda self, runs: runs)
 
 
-@bug
+@bug(scenarios.LEADER_CUTS, "State Machine Safety")
 def follower_commits_what_it_did_not_compare(patch: pytest.MonkeyPatch) -> None:
     """Entries of an earlier leader, which were never committed, are applied."""
     on_append = Follower.on_append
@@ -132,7 +133,7 @@ def follower_commits_what_it_did_not_compare(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Follower, "on_append", on_append_and_commit)
 
 
-@bug
+@bug(scenarios.HEALTHY, "durable commits")
 def leader_commits_alone(patch: pytest.MonkeyPatch) -> None:
     """The leader does not wait for a majority. Acknowledged writes are lost with it."""
 
@@ -143,7 +144,7 @@ def leader_commits_alone(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Leader, "_advance_commit", advance)
 
 
-@bug
+@bug(scenarios.UNEVEN_DISKS, "durable commits")
 def leader_counts_itself_before_its_disk(patch: pytest.MonkeyPatch) -> None:
     """The leader counts entries that its own disk has not confirmed. This affects clusters of any size."""
 
@@ -155,7 +156,7 @@ def leader_counts_itself_before_its_disk(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Leader, "_advance_commit", advance)
 
 
-@bug
+@bug(scenarios.HEALTHY, "durable commits")
 def reply_before_the_commit(patch: pytest.MonkeyPatch) -> None:
     """Writes are applied and answered when they are proposed."""
     propose = Leader.propose
@@ -168,7 +169,7 @@ def reply_before_the_commit(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Leader, "propose", propose_and_commit)
 
 
-@bug
+@bug(scenarios.LEADER_CUTS, "State Machine Safety", "members send only valid messages")
 def follower_acknowledges_entries_that_the_leader_lacks(patch: pytest.MonkeyPatch) -> None:
     """The acknowledgement includes entries that differ from those of the leader."""
     on_append = Follower.on_append
@@ -181,7 +182,7 @@ def follower_acknowledges_entries_that_the_leader_lacks(patch: pytest.MonkeyPatc
     patch.setattr(Follower, "on_append", on_append_and_boast)
 
 
-@hiding_bug
+@bug(scenarios.SLOW_LEADER_IS_CUT, "durable promises", is_slow=True)
 def answer_of_the_disk_confirms_truncated_entries(patch: pytest.MonkeyPatch) -> None:
     """A pending write is confirmed after the log was truncated and has grown again."""
     truncate = Log.truncate
@@ -197,14 +198,14 @@ def answer_of_the_disk_confirms_truncated_entries(patch: pytest.MonkeyPatch) -> 
 # -- reads
 
 
-@hiding_bug
+@bug(scenarios.FIVE_MEMBERS, "a majority confirms the leader after a read begins")
 def read_needs_no_round(patch: pytest.MonkeyPatch) -> None:
     """etcd #741: a leader answers reads without checking that it is still the leader."""
     take = ReadRounds.take_confirmed
     patch.setattr(ReadRounds, "take_confirmed", lambda self, round_: take(self, Round(1 << 60)))
 
 
-@bug
+@bug(scenarios.LEADER_CUTS, "a leader answers reads only from its own term on")
 def read_does_not_wait_for_the_no_op(patch: pytest.MonkeyPatch) -> None:
     """etcd #7331: a new leader's commit index is behind entries that were already acknowledged."""
     finish = Leader.finish_turn
@@ -218,14 +219,14 @@ def read_does_not_wait_for_the_no_op(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Leader, "finish_turn", finish_turn)
 
 
-@bug
+@bug(scenarios.HEALTHY, "a sync shows everything known before it")
 def every_member_answers_linearizable_reads(patch: pytest.MonkeyPatch) -> None:
     """Followers and former leaders answer linearizable reads with their own commit index."""
     for role in (Follower, Leader):
         patch.setattr(role, "on_read_request", lambda self, raft, request: raft.answer_read(request, raft.commit_index))
 
 
-@hiding_bug
+@bug(scenarios.FIVE_MEMBERS, "a majority confirms the leader after a read begins")
 def read_reuses_the_round_under_way(patch: pytest.MonkeyPatch) -> None:
     """etcd #20418: a heartbeat round that started before the request does not confirm leadership for it."""
     finish = Leader.finish_turn
@@ -240,7 +241,7 @@ def read_reuses_the_round_under_way(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Leader, "finish_turn", finish_turn)
 
 
-@hiding_bug
+@bug(scenarios.HEALTHY, "a sync shows everything known before it")
 def answer_to_an_earlier_batch_serves_all_reads(patch: pytest.MonkeyPatch) -> None:
     """A read is answered with a commit index from before it was requested."""
 
@@ -252,7 +253,7 @@ def answer_to_an_earlier_batch_serves_all_reads(patch: pytest.MonkeyPatch) -> No
     patch.setattr(ForwardedReads, "take_answered", take_answered)
 
 
-@bug
+@bug(scenarios.POWER_FAILURE, "no batch of reads has the number of an older one")
 def batch_numbers_of_reads_start_again_with_the_process(patch: pytest.MonkeyPatch) -> None:
     """A late answer to the previous process serves a read of the current one."""
 
@@ -263,14 +264,14 @@ def batch_numbers_of_reads_start_again_with_the_process(patch: pytest.MonkeyPatc
     patch.setattr(Raft, "new_read_batch", new_read_batch)
 
 
-@bug
+@bug(scenarios.HEALTHY, "a sync shows everything known before it")
 def sync_does_not_wait_until_the_index_is_applied(patch: pytest.MonkeyPatch) -> None:
     """The answer may then be missing writes that the leader had already committed."""
     release = ReadIndexWaiters.release
     patch.setattr(ReadIndexWaiters, "release", lambda self, applied, budget: release(self, 1 << 62, budget))
 
 
-@bug
+@bug(scenarios.HEALTHY, "a sync shows everything known before it")
 def synced_read_joins_the_round_under_way(patch: pytest.MonkeyPatch) -> None:
     """A member answers a linearizable read with the commit index of an earlier request."""
     add = ReadIndexWaiters.add
@@ -284,14 +285,14 @@ def synced_read_joins_the_round_under_way(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ReadIndexWaiters, "add", join)
 
 
-@bug
+@bug(scenarios.LEADER_WITH_LEASE_IS_CUT, "a sync shows everything known before it")
 def isolated_leader_answers_reads(patch: pytest.MonkeyPatch) -> None:
     """Its lease never ends, and it does not step down, so its clients do not see the writes of the next leader."""
     patch.setattr(Leader, "_holds_lease", lambda self, raft: True)
     patch.setattr("coord.raft.leader._contact", lambda peer: float("inf"))
 
 
-@bug
+@bug(scenarios.DISTANT_REGISTERS, "linearizability", is_slow=True)
 def policy_of_a_subtree_has_no_effect(patch: pytest.MonkeyPatch) -> None:
     """Members answer reads from their own state, although clients rely on linearizable reads."""
     patch.setattr(Policies, "need_quorum", lambda self, paths: False)

@@ -8,17 +8,18 @@ import pytest
 from coord.replica.leadership.upgrades import Upgrades
 from coord.replica.replica import Replica
 from coord.tree.levels import Levels
-from tests.sim.bugs.registry import bug, hiding_bug
+from tests.sim import scenarios
+from tests.sim.bugs.registry import bug
 from tests.sim.bugs.snapshots import forget_when_adopting
 
 
-@bug
+@bug(scenarios.UPGRADE, "a level is active only if all members support it")
 def level_rises_before_all_members_know_it(patch: pytest.MonkeyPatch) -> None:
     """Members of the earlier release cannot apply the log any more."""
     patch.setattr(Levels, "highest_for", lambda self, members: self.known)
 
 
-@bug
+@bug(scenarios.UPGRADE, "a level is active only if all members support it")
 def level_rises_when_a_majority_knows_it(patch: pytest.MonkeyPatch) -> None:
     """The other members cannot apply the log any more."""
 
@@ -29,13 +30,13 @@ def level_rises_when_a_majority_knows_it(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Levels, "highest_for", highest_for_most)
 
 
-@bug
+@bug(scenarios.RESTARTS_FROM_SNAPSHOTS, "equal state at equal index")
 def snapshot_has_no_level(patch: pytest.MonkeyPatch) -> None:
     """A member that starts from a snapshot refuses commands that the others apply."""
     forget_when_adopting(patch, lambda machine: machine.levels.put_in_force(1, ""))
 
 
-@hiding_bug
+@bug(scenarios.UPGRADE_WITH_SNAPSHOTS, "a level that all members support becomes active", is_slow=True)
 def members_announce_themselves_once(patch: pytest.MonkeyPatch) -> None:
     """A leader that starts from an older release's snapshot does not know the members that were upgraded before."""
     announce, have_announced = Replica._announce, WeakSet[Replica]()
@@ -48,7 +49,7 @@ def members_announce_themselves_once(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Replica, "_announce", announce_once)
 
 
-@bug
+@bug(scenarios.UPGRADE, "a level that all members support becomes active")
 def level_never_rises(patch: pytest.MonkeyPatch) -> None:
     """After an upgrade, the features of the new release stay disabled."""
     patch.setattr(Upgrades, "tick", lambda self: None)

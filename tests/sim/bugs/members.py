@@ -12,13 +12,14 @@ from coord.raft.log import Log
 from coord.raft.types import Index
 from coord.replica.leadership.membership_changes import MembershipChanges
 from coord.tree.members import Members
-from tests.sim.bugs.registry import bug, hiding_bug
+from tests.sim import scenarios
+from tests.sim.bugs.registry import bug
 from tests.sim.bugs.snapshots import forget_when_adopting
 
 # -- quorums
 
 
-@bug
+@bug(scenarios.VOTERS_JOIN, "one change at a time")
 def voters_change_in_one_step(patch: pytest.MonkeyPatch) -> None:
     """The old and the new configuration can then have majorities without a common member."""
 
@@ -28,13 +29,13 @@ def voters_change_in_one_step(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Leader, "change", change)
 
 
-@bug
+@bug(scenarios.SLOW_VOTER_IS_REPLACED, "durable commits")
 def new_voters_alone_decide_while_members_change(patch: pytest.MonkeyPatch) -> None:
     """The outgoing voters are not asked (see etcd raft, commit 027bdb5)."""
     patch.setattr(Configuration, "majorities", property(lambda self: (self.voters,)))
 
 
-@bug
+@bug(scenarios.LEARNERS_JOIN, "durable commits")
 def learners_count(patch: pytest.MonkeyPatch) -> None:
     """Learners count for the quorum, so voters without a committed entry can elect a leader."""
 
@@ -44,7 +45,7 @@ def learners_count(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Configuration, "majorities", property(all_members))
 
 
-@bug
+@bug(scenarios.VOTERS_JOIN, "one change at a time")
 def change_ends_before_half_of_it_is_committed(patch: pytest.MonkeyPatch) -> None:
     """The joint configuration is left before it is committed, as if there was none."""
     finish = Leader.finish_turn
@@ -58,13 +59,13 @@ def change_ends_before_half_of_it_is_committed(patch: pytest.MonkeyPatch) -> Non
     patch.setattr(Leader, "finish_turn", finish_turn)
 
 
-@bug
+@bug(scenarios.VOTERS_JOIN, "every wait ends", is_slow=True)
 def change_does_not_end(patch: pytest.MonkeyPatch) -> None:
     """All later changes are then refused."""
     patch.setattr(Leader, "_end_change", lambda self, raft: None)
 
 
-@hiding_bug
+@bug(scenarios.INTERRUPTED_CHANGES, "one change at a time")
 def configuration_outlives_its_entry(patch: pytest.MonkeyPatch) -> None:
     """Raft paper, section 6: a member must return to the previous configuration when it truncates the latest one."""
     truncate = Log.truncate
@@ -80,13 +81,13 @@ def configuration_outlives_its_entry(patch: pytest.MonkeyPatch) -> None:
 # -- new voters
 
 
-@bug
+@bug(scenarios.WRONG_ADDRESS, "a new voter has answered the leader")
 def vote_for_a_member_that_has_never_answered(patch: pytest.MonkeyPatch) -> None:
     """A wrong address can then cost the cluster its quorum."""
     patch.setattr(MembershipChanges, "_are_ready", lambda self, newcomers, now: True)
 
 
-@bug
+@bug(scenarios.WRONG_ADDRESS, "every wait ends", is_slow=True)
 def change_is_never_given_up(patch: pytest.MonkeyPatch) -> None:
     """A change to a member with a wrong address never ends, and blocks all later changes."""
     patch.setattr(MembershipChanges, "_lose_patience", lambda self, desired, now: None)
@@ -95,13 +96,13 @@ def change_is_never_given_up(patch: pytest.MonkeyPatch) -> None:
 # -- snapshots
 
 
-@bug
+@bug(scenarios.RESTARTS_FROM_SNAPSHOTS, "equal state at equal index")
 def snapshot_has_no_members(patch: pytest.MonkeyPatch) -> None:
     """A member that starts from a snapshot does not know the configuration."""
     forget_when_adopting(patch, lambda machine: setattr(machine, "members", Members()))
 
 
-@hiding_bug
+@bug(scenarios.RESTART_AFTER_JOIN, "a leader is elected", "all members reach the same state", is_slow=True)
 def restart_from_a_snapshot_falls_back_to_the_founders(patch: pytest.MonkeyPatch) -> None:
     """The member then uses an outdated configuration after a restart."""
     patch.setattr("coord.replica.replica.replace", lambda stored, membership: stored)
@@ -110,31 +111,31 @@ def restart_from_a_snapshot_falls_back_to_the_founders(patch: pytest.MonkeyPatch
 # -- removed members
 
 
-@hiding_bug
+@bug(scenarios.MEMBER_RETURNS, "a member numbers its commands as the state expects")
 def member_that_was_added_again_continues_as_before(patch: pytest.MonkeyPatch) -> None:
     """Its commands are never accepted, because the other members expect them to start at 1."""
     patch.setattr("coord.replica.replica.Replica._check_not_added_again", lambda self: None)
 
 
-@bug
+@bug(scenarios.NEW_MEMBER_WAITS, "Election Safety")
 def removed_member_starts_elections(patch: pytest.MonkeyPatch) -> None:
     """A removed member disturbs the others, because it hears no leader."""
     patch.setattr(Log, "may_have_vote", lambda self, member, commit_index: True)
 
 
-@bug
+@bug(scenarios.WRONG_ADDRESS, "every wait ends", is_slow=True)
 def change_that_was_given_up_stays(patch: pytest.MonkeyPatch) -> None:
     """The cluster waits for a member that never comes, and refuses all later changes."""
     patch.setattr(Members, "give_up", lambda self, index, reason: None)
 
 
-@bug
+@bug(scenarios.VOTERS_JOIN, "durable commits")
 def outgoing_voters_alone_decide(patch: pytest.MonkeyPatch) -> None:
     """During a change, the new voters are not asked, so both sets can elect a leader."""
     patch.setattr(Configuration, "majorities", property(lambda self: (self.outgoing or self.voters,)))
 
 
-@bug
+@bug(scenarios.RESTART_AFTER_JOIN, "every wait ends", "members follow the log", is_slow=True)
 def configuration_is_deleted_with_the_log(patch: pytest.MonkeyPatch) -> None:
     """After a compaction, the member uses the configuration before the newest one."""
     compact = Log.compact

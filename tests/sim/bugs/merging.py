@@ -16,10 +16,11 @@ from coord.tree import merging
 from coord.tree.machine import Machine
 from coord.tree.merging import Merging
 from coord.tree.watches import Watches
-from tests.sim.bugs.registry import bug, hiding_bug
+from tests.sim import scenarios
+from tests.sim.bugs.registry import bug
 
 
-@bug
+@bug(scenarios.MINORITY_RESTARTS, "an addition counts once", is_slow=True)
 def received_totals_are_added(patch: pytest.MonkeyPatch) -> None:
     """A member adds the totals of another one to those that it already has, as if they were changes."""
     receive = Pending.receive
@@ -35,19 +36,19 @@ def received_totals_are_added(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Pending, "receive", added)
 
 
-@bug
+@bug(scenarios.MINORITY_ADDS, "an addition counts once", is_slow=True)
 def addition_sent_again_counts_twice(patch: pytest.MonkeyPatch) -> None:
     """A member does not look for an addition among those that it has accepted."""
     patch.setattr(Pending, "_is_known", lambda self, addition: False)
 
 
-@bug
+@bug(scenarios.MERGES, "an addition is remembered while the client may send it again")
 def addition_sent_to_two_members_counts_twice(patch: pytest.MonkeyPatch) -> None:
     """Members look for repeated additions among their own, and not again when they merge."""
     patch.setattr(merging, "without_duplicates", lambda contribution, known: dict(contribution.entries))
 
 
-@hiding_bug
+@bug(scenarios.MINORITY_ADDS, "an addition is remembered while the client may send it again", is_slow=True)
 def answered_additions_are_forgotten_early(patch: pytest.MonkeyPatch) -> None:
     """The log remembers a client's additions only until the next contribution with additions of that client."""
 
@@ -59,7 +60,7 @@ def answered_additions_are_forgotten_early(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Known, "add", add)
 
 
-@bug
+@bug(scenarios.MINORITY_RESTARTS, "every contribution is merged", is_slow=True)
 def process_continues_the_name_of_its_predecessor(patch: pytest.MonkeyPatch) -> None:
     """A restarted member numbers its contributions from 1 again, under the same name. The disk may have been wiped."""
     begin = Pending.__init__
@@ -70,7 +71,7 @@ def process_continues_the_name_of_its_predecessor(patch: pytest.MonkeyPatch) -> 
     patch.setattr(Pending, "__init__", same)
 
 
-@hiding_bug
+@bug(scenarios.TORN_ADDITIONS, "no answered addition is lost")
 def addition_is_answered_before_the_disk_has_it(patch: pytest.MonkeyPatch) -> None:
     """A client's write to merged data is answered at once."""
 
@@ -82,7 +83,7 @@ def addition_is_answered_before_the_disk_has_it(patch: pytest.MonkeyPatch) -> No
     patch.setattr(MergedWrites, "release", at_once)
 
 
-@bug
+@bug(scenarios.LOST_PROPOSALS, "no answered addition is lost", is_slow=True)
 def contribution_is_deleted_when_it_is_proposed(patch: pytest.MonkeyPatch) -> None:
     """The member forgets its writes before the log contains them."""
     take_command = Pending.take_command
@@ -96,7 +97,7 @@ def contribution_is_deleted_when_it_is_proposed(patch: pytest.MonkeyPatch) -> No
     patch.setattr(Pending, "take_command", forget)
 
 
-@bug
+@bug(scenarios.LATE_CONTRIBUTIONS, "every contribution is merged", is_slow=True)
 def last_contribution_is_merged_again(patch: pytest.MonkeyPatch) -> None:
     """A member does not recognise the last contribution of another process as merged, but only earlier ones."""
 
@@ -107,7 +108,7 @@ def last_contribution_is_merged_again(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Merging, "has", has)
 
 
-@hiding_bug
+@bug(scenarios.LATE_CONTRIBUTIONS, "all members agree on the version of a merged contribution", is_slow=True)
 def old_version_of_a_contribution_is_merged(patch: pytest.MonkeyPatch) -> None:
     """The leader proposes the contribution of an ended process without asking who knows a newer version."""
     proposals = Exchange._proposals
@@ -120,19 +121,19 @@ def old_version_of_a_contribution_is_merged(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Exchange, "_proposals", hasty)
 
 
-@bug
+@bug(scenarios.MINORITY_RESTARTS, "every contribution is merged", is_slow=True)
 def contributions_of_ended_processes_stay_where_they_are(patch: pytest.MonkeyPatch) -> None:
     """Writes that a member has accepted before its restart are never merged."""
     patch.setattr(Exchange, "_proposals", lambda self: [])
 
 
-@bug
+@bug(scenarios.MINORITY_RESTARTS, "no answered addition is lost", is_slow=True)
 def restart_drops_contributions(patch: pytest.MonkeyPatch) -> None:
     """A member does not read from its disk what the log does not contain yet."""
     patch.setattr(Pending, "restore", lambda self, values: None)
 
 
-@bug
+@bug(scenarios.TORN_ADDITIONS, "equal state at equal index")
 def snapshot_lacks_the_numbers_of_contributions(patch: pytest.MonkeyPatch) -> None:
     """A member that has loaded a snapshot merges contributions that the snapshot contains."""
     restore = Merging.restore
@@ -144,13 +145,13 @@ def snapshot_lacks_the_numbers_of_contributions(patch: pytest.MonkeyPatch) -> No
     patch.setattr(Merging, "restore", forgetful)
 
 
-@bug
+@bug(scenarios.MERGES, "a register keeps texts that no writer has seen")
 def register_drops_texts_that_the_writer_has_not_seen(patch: pytest.MonkeyPatch) -> None:
     """A write replaces everything that its server knows, not only what its client has seen."""
     patch.setattr(MergedWrites, "_seen", lambda self, path, encoded: None)
 
 
-@bug
+@bug(scenarios.MINORITY_REPLACES_TEXTS, "a register drops replaced texts", is_slow=True)
 def replaced_text_returns(patch: pytest.MonkeyPatch) -> None:
     """A register forgets that a text was replaced, before the contribution with that text is merged."""
     merge = Text.merge

@@ -12,10 +12,11 @@ from coord.replica.readers.messages import Apply, Fire, IndexKnown
 from coord.replica.readers.reader import Reader
 from coord.replica.readers.requests import ReaderRequests
 from coord.replica.replica import Replica
-from tests.sim.bugs.registry import bug
+from tests.sim import scenarios
+from tests.sim.bugs.registry import Stop, bug
 
 
-@bug
+@bug(scenarios.READERS, "a client sees all that another client of its server has seen")
 def reader_has_no_barrier(patch: pytest.MonkeyPatch) -> None:
     """A reader answers without the entries that its member has already shown to other clients."""
     begin = Reader.__init__
@@ -27,7 +28,7 @@ def reader_has_no_barrier(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Reader, "__init__", without_barrier)
 
 
-@bug
+@bug(scenarios.READERS_OF_A_COUNTER, "event before the reply that reveals it")
 def changes_outside_the_log_fire_no_watch_of_a_reader(patch: pytest.MonkeyPatch) -> None:
     """A reader ignores the events of merged and chained znodes."""
     handle = Reader._handle_message
@@ -36,13 +37,13 @@ def changes_outside_the_log_fire_no_watch_of_a_reader(patch: pytest.MonkeyPatch)
     )
 
 
-@bug
+@bug(scenarios.READERS_OF_A_COUNTER, "event before the reply that reveals it")
 def watch_of_a_delegated_read_is_lost(patch: pytest.MonkeyPatch) -> None:
     """A reader does not add the watches that its member reports."""
     patch.setattr(Reader, "_add_watch", lambda self, watch: None)
 
 
-@bug
+@bug(scenarios.AUDITED_READERS, "a persistent watch fires once per change", "zxid of a session never falls")
 def delegated_reply_follows_its_batch(patch: pytest.MonkeyPatch) -> None:
     """A reader passes on a reply from the middle of an entry batch after the whole batch."""
     broadcast = ReplicaWithReaders._broadcast
@@ -54,14 +55,14 @@ def delegated_reply_follows_its_batch(patch: pytest.MonkeyPatch) -> None:
     )
 
 
-@bug
+@bug(scenarios.READER_CRASHES, "every command is applied")
 def restarted_reader_counts_commands_from_zero(patch: pytest.MonkeyPatch) -> None:
     """A new reader takes the outcomes of other commands for its own."""
     attach = ReplicaWithReaders.attach
     patch.setattr(ReplicaWithReaders, "attach", lambda self, link: attach(self, link)._replace(applied_commands=0))
 
 
-@bug
+@bug(scenarios.READERS_OF_FOLLOWERS, "a sync shows everything known before it")
 def reader_answers_sync_alone(patch: pytest.MonkeyPatch) -> None:
     """A reader takes its own index as the read index."""
 
@@ -71,25 +72,25 @@ def reader_answers_sync_alone(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Reader, "read_index", read_index)
 
 
-@bug
+@bug(scenarios.LAGGING_WITH_READERS, Stop("AssertionError", "entry batches are applied once"), is_slow=True)
 def readers_stay_through_an_installation(patch: pytest.MonkeyPatch) -> None:
     """A member installs a snapshot, and keeps readers with the old state."""
     patch.setattr(ReplicaWithReaders, "_adopt", Replica._adopt)
 
 
-@bug
+@bug(scenarios.READERS, "a connection ends when its session ends or moves")
 def reader_ignores_the_end_of_a_session(patch: pytest.MonkeyPatch) -> None:
     """A reader keeps the connection of a session that has ended or moved."""
     patch.setattr(Reader, "_close_departed", lambda self: None)
 
 
-@bug
+@bug(scenarios.READERS, "event before the reply that reveals it", "a persistent watch fires once per change")
 def reader_keeps_references_to_its_member(patch: pytest.MonkeyPatch) -> None:
     """The copied state of a reader fires the watches of the member."""
     patch.setattr(reader, "_detach", lambda machine, watches, origin: None)
 
 
-@bug
+@bug(scenarios.READER_HANGS, "a reader that hangs is replaced")
 def reader_that_hangs_is_not_replaced(patch: pytest.MonkeyPatch) -> None:
     """A member sends probes, and does not limit the time for the answers."""
 
@@ -100,7 +101,7 @@ def reader_that_hangs_is_not_replaced(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ReaderLink, "tick", tick)
 
 
-@bug
+@bug(scenarios.READERS, "readers leave nothing behind")
 def proxies_outlive_their_connections(patch: pytest.MonkeyPatch) -> None:
     """A reader does not tell its member that a connection is closed."""
     patch.setattr(ReaderRequests, "on_closed", lambda self, connection: self._delegations.pop(connection, None))

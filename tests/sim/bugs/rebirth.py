@@ -7,28 +7,29 @@ from coord.raft.types import Index
 from coord.sim import new_cluster as sim_rebirth
 from coord.tree import rebirth
 from coord.tree.machine import Machine
-from tests.sim.bugs.registry import bug, hiding_bug
+from tests.sim import scenarios
+from tests.sim.bugs.registry import Stop, bug
 
 
-@hiding_bug
+@bug(scenarios.LOST_CLUSTER, "a majority of disks has all that was acknowledged", is_slow=True)
 def oldest_disk_is_taken(patch: pytest.MonkeyPatch) -> None:
     """The new cluster starts from the oldest of the remaining disks."""
     patch.setattr(sim_rebirth, "most_up_to_date", lambda some: min(some, key=lambda one: (one.end.term, one.end.index)))
 
 
-@hiding_bug
+@bug(scenarios.LOST_CLUSTER, "numbers continue above all earlier ones", is_slow=True)
 def new_cluster_numbers_on_from_what_was_saved(patch: pytest.MonkeyPatch) -> None:
     """Entries that were acknowledged after the snapshot had the same indexes."""
     patch.setattr(rebirth, "first_index", lambda saved, founded_ms: Index(saved + 1))
 
 
-@bug
+@bug(scenarios.LOST_CLUSTER, "numbers continue above all earlier ones")
 def new_cluster_gives_sequence_numbers_again(patch: pytest.MonkeyPatch) -> None:
     """Sequential znodes of the new cluster get names that clients of the old one have seen."""
     patch.setattr(rebirth, "raised", lambda creates: creates)
 
 
-@bug
+@bug(scenarios.LOST_CLUSTER, "all members of a new cluster start with the same state")
 def each_new_member_makes_a_cluster_of_its_own(patch: pytest.MonkeyPatch) -> None:
     """The new members do not accept each other."""
     derived, made = rebirth._derived, iter(range(1 << 20))
@@ -39,13 +40,13 @@ def each_new_member_makes_a_cluster_of_its_own(patch: pytest.MonkeyPatch) -> Non
     patch.setattr(rebirth, "_derived", differently)
 
 
-@bug
+@bug(scenarios.LOST_CLUSTER, Stop("AssertionError", "all that was saved is applied"))
 def log_after_the_snapshot_is_left_out(patch: pytest.MonkeyPatch) -> None:
     """The new cluster contains only the snapshot of the old one."""
     patch.setattr(Survivor, "batches", lambda self: iter(()))
 
 
-@bug
+@bug(scenarios.LOST_CLUSTER, Stop("ForeignDirectory", "belongs to cluster"))
 def new_directory_forgets_its_cluster(patch: pytest.MonkeyPatch) -> None:
     """Members of the old cluster could then join the new one."""
 

@@ -19,10 +19,11 @@ from coord.storage.identity import Identity, write_identity
 from coord.storage.store import Store
 from coord.transport import codec, handshake
 from coord.transport.handshake import LostData
-from tests.sim.bugs.registry import bug, hiding_bug
+from tests.sim import scenarios
+from tests.sim.bugs.registry import bug
 
 
-@bug
+@bug(scenarios.WIPE, "no link to a member that does not know that it has lost data")
 def member_is_not_told_that_it_lost_data(patch: pytest.MonkeyPatch) -> None:
     """Its vote and its acknowledgements count as before."""
     check = handshake._check
@@ -34,19 +35,19 @@ def member_is_not_told_that_it_lost_data(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(handshake, "_check", overlook)
 
 
-@bug
+@bug(scenarios.WIPE_WITHOUT_QUORUM, "Election Safety")
 def vote_of_recovering_member_counts(patch: pytest.MonkeyPatch) -> None:
     """A member that may have forgotten its vote decides elections."""
     patch.setattr(Candidate, "on_recovering", lambda self, *_: None)
 
 
-@hiding_bug
+@bug(scenarios.WIPE, "a commit needs an intact majority or all voters")
 def acknowledgement_of_recovering_member_counts(patch: pytest.MonkeyPatch) -> None:
     """It may have followed a later leader before it lost its data."""
     patch.setattr(leader, "agreed_if_intact", lambda values, integrities: agreed(values))
 
 
-@hiding_bug
+@bug(scenarios.WIPE, "every command is applied", "all members reach the same state", is_slow=True)
 def leader_believes_acknowledgements_from_before_the_loss(patch: pytest.MonkeyPatch) -> None:
     """Entries that the member has lost still count as replicated to it."""
 
@@ -57,7 +58,7 @@ def leader_believes_acknowledgements_from_before_the_loss(patch: pytest.MonkeyPa
     patch.setattr(Leader, "_recover", recover)
 
 
-@hiding_bug
+@bug(scenarios.SLOW_RECOVERY, "a member votes again only with all committed entries")
 def member_has_its_vote_back_before_it_has_its_data_back(patch: pytest.MonkeyPatch) -> None:
     """It can then elect a leader without the entries that it had acknowledged."""
 
@@ -68,13 +69,13 @@ def member_has_its_vote_back_before_it_has_its_data_back(patch: pytest.MonkeyPat
     patch.setattr(Leader, "_go_on_with_recovery", go_on)
 
 
-@bug
+@bug(scenarios.WIPE, "all members reach the same state")
 def member_never_gets_its_vote_back(patch: pytest.MonkeyPatch) -> None:
     """The cluster tolerates one failure less for ever."""
     patch.setattr(Leader, "_go_on_with_recovery", lambda self, raft, peer, recovery, now: None)
 
 
-@bug
+@bug(scenarios.SLOW_RECOVERY, "no link to a member that does not know that it has lost data")
 def member_forgets_at_restart_that_it_lost_data(patch: pytest.MonkeyPatch) -> None:
     """It votes and acknowledges again, although its data was not restored."""
 
@@ -84,7 +85,7 @@ def member_forgets_at_restart_that_it_lost_data(patch: pytest.MonkeyPatch) -> No
     patch.setattr("coord.storage.store.write_identity", write_intact)
 
 
-@bug
+@bug(scenarios.SLOW_RECOVERY, "each start has a higher incarnation")
 def clock_is_not_part_of_the_incarnation(patch: pytest.MonkeyPatch) -> None:
     """A member with a new disk repeats incarnations, and its commands are taken for old ones."""
     open_store = Store.open.__func__  # type: ignore[attr-defined]
@@ -96,7 +97,7 @@ def clock_is_not_part_of_the_incarnation(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Store, "open", classmethod(open_without_clock))
 
 
-@hiding_bug
+@bug(scenarios.LOST_WRITES, "every command is applied", "every wait ends", is_slow=True)
 def rejection_of_acknowledged_entries_is_ignored(patch: pytest.MonkeyPatch) -> None:
     """The leader assumes that the rejection is old. It never sends the entries that the member has lost."""
     on_append_rejected = Leader.on_append_rejected
@@ -109,7 +110,7 @@ def rejection_of_acknowledged_entries_is_ignored(patch: pytest.MonkeyPatch) -> N
     patch.setattr(Leader, "on_append_rejected", ignore_old)
 
 
-@bug
+@bug(scenarios.CHANGED_FRAMES, "a changed frame is refused")
 def changed_frames_are_accepted(patch: pytest.MonkeyPatch) -> None:
     """TCP's checksum has 16 bits, and does not protect data in the memory of network devices."""
     patch.setattr(codec, "crc32", lambda data: codec._VALID)

@@ -19,14 +19,15 @@ from coord.tree.machine import Machine
 from coord_protocol.frames import PING_XID
 from coord_protocol.paths import parent_of
 from coord_protocol.requests import ConnectRequest
-from tests.sim.bugs.registry import bug, hiding_bug, recipe_bug
+from tests.sim import scenarios
+from tests.sim.bugs.registry import bug
 
 _XID_AND_OPCODE = Struct(">ii")
 
 # -- keep-alives
 
 
-@bug
+@bug(scenarios.ISOLATED_MEMBER, "no lease ends while its holder believes in it")
 def pong_before_the_keep_alive_is_committed(patch: pytest.MonkeyPatch) -> None:
     """The client believes in a session that the next leader lets expire."""
 
@@ -37,7 +38,7 @@ def pong_before_the_keep_alive_is_committed(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Requests, "_ping", ping)
 
 
-@bug
+@bug(scenarios.QUEUE, "the lease clock counts the time in which a leader is awake")
 def lease_clock_jumps_with_a_new_leader(patch: pytest.MonkeyPatch) -> None:
     """Sessions expire earlier than their clients expect."""
     start = Proposer.__init__
@@ -49,13 +50,13 @@ def lease_clock_jumps_with_a_new_leader(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Proposer, "__init__", jump)
 
 
-@bug
+@bug(scenarios.LEADER_CUTS, "a member numbers its commands as the state expects")
 def repeats_are_applied_again(patch: pytest.MonkeyPatch) -> None:
     """A command that was sent again after a leader change is applied twice."""
     patch.setattr(Machine, "_take_block", lambda self, member, incarnation, first_seq, count: 0)
 
 
-@hiding_bug
+@bug(scenarios.RECONNECTS, "a session has one connection")
 def moved_session_is_served_on_both_connections(patch: pytest.MonkeyPatch) -> None:
     """Requests of the old connection are applied after those of the new one."""
     attach, attached = Machine._attach_session, Connections._attached
@@ -75,7 +76,7 @@ def moved_session_is_served_on_both_connections(patch: pytest.MonkeyPatch) -> No
     patch.setattr(Connections, "_attached", use_old_epoch)
 
 
-@bug
+@bug(scenarios.EPHEMERALS, "every ephemeral has a living owner")
 def ephemerals_outlive_their_session(patch: pytest.MonkeyPatch) -> None:
     """The ephemeral znodes of an ended session stay for ever."""
     end = Machine._end
@@ -87,26 +88,26 @@ def ephemerals_outlive_their_session(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Machine, "_end", end_without_keys)
 
 
-@bug
+@bug(scenarios.IDLE_SESSIONS, "no lease ends while its holder believes in it")
 def keep_alive_renews_nothing(patch: pytest.MonkeyPatch) -> None:
     """Keep-alives are confirmed, but do not extend the session."""
     keep_alive = commands.keep_alive
     patch.setattr(commands, "keep_alive", lambda alive: keep_alive([]))
 
 
-@bug
+@bug(scenarios.BUSY_SESSIONS, "an undisturbed cluster keeps its clients")
 def signs_of_life_are_forgotten(patch: pytest.MonkeyPatch) -> None:
     """Requests do not extend the session, so those of busy clients expire."""
     patch.setattr(Connections, "flush_touches", lambda self: self._touched.clear())
 
 
-@bug
+@bug(scenarios.ISOLATED_MEMBER, "a session does not expire soon after a reply", is_slow=True)
 def replies_are_never_held_back(patch: pytest.MonkeyPatch) -> None:
     """An isolated member continues to answer reads, so its clients continue to treat their sessions as alive."""
     patch.setattr(Connection, "is_covered", lambda self, now: True)
 
 
-@bug
+@bug(scenarios.NO_QUORUM, "re-attach gives the same session")
 def read_only_server_takes_up_sessions(patch: pytest.MonkeyPatch) -> None:
     """As in ZOOKEEPER-3863: clients treat the read-only server's answer as proof that their session is alive."""
 
@@ -122,7 +123,7 @@ def read_only_server_takes_up_sessions(patch: pytest.MonkeyPatch) -> None:
 # -- the lease clock
 
 
-@bug
+@bug(scenarios.PAUSED_SERVER, "the lease clock counts the time in which a leader is awake")
 def lease_clock_jumps_after_a_pause(patch: pytest.MonkeyPatch) -> None:
     """A leader that was suspended lets sessions expire whose clients could not reach it."""
 
@@ -133,7 +134,7 @@ def lease_clock_jumps_after_a_pause(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Proposer, "advance_time", advance_time)
 
 
-@bug
+@bug(scenarios.LATE_RESTART, "sessions and leases expire in time")
 def lease_clock_starts_again_with_each_leader(patch: pytest.MonkeyPatch) -> None:
     """Leases last longer after each election."""
     start = Proposer.__init__
@@ -145,13 +146,13 @@ def lease_clock_starts_again_with_each_leader(patch: pytest.MonkeyPatch) -> None
     patch.setattr(Proposer, "__init__", start_at_zero)
 
 
-@bug
+@bug(scenarios.QUEUE, "sessions and leases expire in time")
 def leases_expire_only_with_other_writes(patch: pytest.MonkeyPatch) -> None:
     """Without other writes, no lease expires."""
     patch.setattr(Proposer, "_lease_deadline", lambda self, now: float("inf"))
 
 
-@bug
+@bug(scenarios.IDLE_SESSIONS, "no lease ends while its holder believes in it")
 def leases_end_early(patch: pytest.MonkeyPatch) -> None:
     """A client still believes in its lock when another one gets it."""
     renew = Leases.renew
@@ -163,7 +164,7 @@ def leases_end_early(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Leases, "renew", renew_for_less)
 
 
-@bug
+@bug(scenarios.QUEUE, "sessions and leases expire in time")
 def leases_end_a_second_late(patch: pytest.MonkeyPatch) -> None:
     """Ephemeral znodes of an expired session must be deleted at most 1 s after its timeout."""
     renew = Leases.renew
@@ -178,14 +179,14 @@ def leases_end_a_second_late(patch: pytest.MonkeyPatch) -> None:
 # -- commands and replies
 
 
-@bug
+@bug(scenarios.LEADER_DIES, "every wait ends", "every command is applied", is_slow=True)
 def commands_are_never_sent_again(patch: pytest.MonkeyPatch) -> None:
     """Commands that were forwarded to a failed leader are never answered."""
     never = property(lambda self: False, lambda self, value: None)
     patch.setattr(Replica, "_must_resend", never, raising=False)
 
 
-@bug
+@bug(scenarios.LOST_COMMANDS, "every command is applied", is_slow=True)
 def gap_in_a_members_commands_is_passed_over(patch: pytest.MonkeyPatch) -> None:
     """Commands are applied without those that were sent before them."""
     take_block = Machine._take_block
@@ -203,7 +204,7 @@ def gap_in_a_members_commands_is_passed_over(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Proposer, "accept", take_without_looking)
 
 
-@bug
+@bug(scenarios.PIPELINES, "zxid of a session never falls")
 def read_looks_before_its_own_write_is_applied(patch: pytest.MonkeyPatch) -> None:
     """A client does not see its own writes."""
     serve = Requests._serve
@@ -220,7 +221,7 @@ def read_looks_before_its_own_write_is_applied(patch: pytest.MonkeyPatch) -> Non
     patch.setattr(Requests, "_serve", serve_early)
 
 
-@bug
+@bug(scenarios.PIPELINES, "servers keep to the protocol")
 def read_overtakes_a_write(patch: pytest.MonkeyPatch) -> None:
     """A read is answered before an earlier write of the same connection."""
     serve = Requests._serve
@@ -234,7 +235,7 @@ def read_overtakes_a_write(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Requests, "_serve", serve_first)
 
 
-@bug
+@bug(scenarios.IDLE_SESSIONS, "one pong per ping")
 def ping_is_answered_twice(patch: pytest.MonkeyPatch) -> None:
     """The client takes the second answer for that of its next ping."""
     ping = Requests._ping
@@ -246,7 +247,7 @@ def ping_is_answered_twice(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Requests, "_ping", ping_twice)
 
 
-@bug
+@bug(scenarios.PIPELINES, "zxid of a session never falls")
 def replies_carry_the_zxid_of_the_commit(patch: pytest.MonkeyPatch) -> None:
     """A client that moves to another server is told to know changes that it has not seen."""
     patch.setattr(ReplyQueue, "_zxid", property(lambda self: self._machine.applied_index + 1))
@@ -255,7 +256,7 @@ def replies_carry_the_zxid_of_the_commit(patch: pytest.MonkeyPatch) -> None:
 # -- plain leases, and the ends of sessions
 
 
-@recipe_bug("lease")
+@bug(scenarios.LEASE, "no lease ends while its holder believes in it")
 def keep_alive_of_a_lease_renews_nothing(patch: pytest.MonkeyPatch) -> None:
     """Keep-alives of plain leases are confirmed, and the lease expires nevertheless."""
 
@@ -266,7 +267,7 @@ def keep_alive_of_a_lease_renews_nothing(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Machine, "_lease_keep_alive", keep_alive)
 
 
-@bug
+@bug(scenarios.IDLE_RECONNECTS, "no lease ends while its holder believes in it")
 def reconnecting_does_not_renew_the_session(patch: pytest.MonkeyPatch) -> None:
     """The session of a client that has just been accepted again expires."""
     renew = Leases.renew
@@ -278,7 +279,7 @@ def reconnecting_does_not_renew_the_session(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Leases, "renew", renew_once)
 
 
-@recipe_bug("lock")
+@bug(scenarios.LOCK_EXPIRES, "every wait ends")
 def expiry_is_not_reported(patch: pytest.MonkeyPatch) -> None:
     """Clients that wait for a lock are not notified when its holder's session expires."""
 
@@ -289,7 +290,7 @@ def expiry_is_not_reported(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Machine, "_remove", remove)
 
 
-@bug
+@bug(scenarios.LEASE, "every ephemeral has a living owner")
 def znodes_outlive_their_lease(patch: pytest.MonkeyPatch) -> None:
     """A client that revokes its lease keeps the lock for ever."""
 

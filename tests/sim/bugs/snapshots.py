@@ -19,7 +19,8 @@ from coord.storage import snapshot_files
 from coord.storage.store import Store
 from coord.tree.machine import Machine
 from coord.tree.snapshots import Frozen
-from tests.sim.bugs.registry import bug, hiding_bug
+from tests.sim import scenarios
+from tests.sim.bugs.registry import Stop, bug
 
 # -- contents
 
@@ -34,19 +35,19 @@ def forget_when_adopting(patch: pytest.MonkeyPatch, forget: Any) -> None:
     patch.setattr(Machine, "adopt", adopt_and_forget)
 
 
-@bug
+@bug(scenarios.RESTARTS_FROM_SNAPSHOTS, "equal state at equal index")
 def snapshot_has_no_leases(patch: pytest.MonkeyPatch) -> None:
     """As in ZOOKEEPER-1208: ephemeral znodes exist without their session."""
     forget_when_adopting(patch, lambda machine: machine.leases.table.clear())
 
 
-@bug
+@bug(scenarios.RESTARTS_FROM_SNAPSHOTS, "equal state at equal index")
 def snapshot_does_not_know_what_was_applied_before(patch: pytest.MonkeyPatch) -> None:
     """A command that is sent again is then applied again."""
     forget_when_adopting(patch, lambda machine: machine.origins.clear())
 
 
-@bug
+@bug(scenarios.RESTARTS_FROM_SNAPSHOTS, "equal state at equal index")
 def snapshot_has_no_clock(patch: pytest.MonkeyPatch) -> None:
     """The lease clock starts again at 0, so members end leases at different entries."""
     forget_when_adopting(patch, lambda machine: setattr(machine, "clock_ms", 0))
@@ -55,7 +56,7 @@ def snapshot_has_no_clock(patch: pytest.MonkeyPatch) -> None:
 # -- validity
 
 
-@bug
+@bug(scenarios.RESTARTS_FROM_SNAPSHOTS, Stop("AssertionError", "what is cut is contained in every kept snapshot"))
 def log_is_cut_before_the_snapshot_is_durable(patch: pytest.MonkeyPatch) -> None:
     """As in ZOOKEEPER-2325: data is missing after a crash."""
     go_on = SnapshotWriter._go_on
@@ -68,7 +69,7 @@ def log_is_cut_before_the_snapshot_is_durable(patch: pytest.MonkeyPatch) -> None
     patch.setattr(SnapshotWriter, "_go_on", go_on_and_cut)
 
 
-@bug
+@bug(scenarios.RESTARTS_FROM_SNAPSHOTS, "a snapshot is replaced only by a newer one", "recovery loses nothing durable")
 def name_of_a_snapshot_is_not_synced(patch: pytest.MonkeyPatch) -> None:
     """The snapshot can disappear in a power failure after the log was compacted."""
     sync_directory = VirtualFiles.sync_directory
@@ -80,7 +81,7 @@ def name_of_a_snapshot_is_not_synced(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(VirtualFiles, "sync_directory", sync_only_the_log)
 
 
-@bug
+@bug(scenarios.RESTARTS_FROM_SNAPSHOTS, "a snapshot is replaced only by a newer one", "recovery loses nothing durable")
 def bytes_of_a_snapshot_are_not_synced(patch: pytest.MonkeyPatch) -> None:
     """The snapshot is damaged after a power failure, and the log before it is deleted."""
     sync = VirtualFiles.sync
@@ -95,7 +96,7 @@ def bytes_of_a_snapshot_are_not_synced(patch: pytest.MonkeyPatch) -> None:
 # -- recovery and installation
 
 
-@bug
+@bug(scenarios.LAGGING, Stop("AssertionError", "does not follow index"), is_slow=True)
 def restart_of_the_log_is_not_written(patch: pytest.MonkeyPatch) -> None:
     """After an installed snapshot, the log on the disk has a gap."""
     write = Store.write
@@ -106,13 +107,13 @@ def restart_of_the_log_is_not_written(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Store, "write", write_without)
 
 
-@bug
+@bug(scenarios.LAGGING, "every command is applied", "every wait ends", is_slow=True)
 def member_that_is_behind_is_offered_nothing(patch: pytest.MonkeyPatch) -> None:
     """A member whose missing entries are deleted never catches up."""
     patch.setattr(SnapshotInstaller, "tick", lambda self, now: None)
 
 
-@bug
+@bug(scenarios.LAGGING, Stop("AssertionError", "the log contains all entries that were not applied"), is_slow=True)
 def installation_does_not_pass_over_what_it_covers(patch: pytest.MonkeyPatch) -> None:
     """Entries that the snapshot contains are applied again."""
     install = Raft.install
@@ -126,13 +127,18 @@ def installation_does_not_pass_over_what_it_covers(patch: pytest.MonkeyPatch) ->
     patch.setattr(Raft, "install", install_and_repeat)
 
 
-@bug
+@bug(scenarios.LAGGING_WITH_CLIENTS, "every command is applied", "every wait ends", is_slow=True)
 def commands_that_a_snapshot_covers_still_wait(patch: pytest.MonkeyPatch) -> None:
     """The results of later commands are then assigned to them."""
     patch.setattr(CommandQueue, "skip", lambda self, last_seq: None)
 
 
-@hiding_bug
+@bug(
+    scenarios.LAGGING_WITH_CLIENTS,
+    "a persistent watch fires once per change",
+    "event before the reply that reveals it",
+    is_slow=True,
+)
 def clients_stay_through_an_installation(patch: pytest.MonkeyPatch) -> None:
     """Their watches then miss the events in between."""
     adopt, close = Replica._adopt, Connections.close
@@ -145,7 +151,7 @@ def clients_stay_through_an_installation(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Replica, "_adopt", adopt_and_keep)
 
 
-@bug
+@bug(scenarios.LAGGING_WITH_CLIENTS, Stop("AssertionError", "no entry"), is_slow=True)
 def leader_forgets_what_a_slow_member_needs(patch: pytest.MonkeyPatch) -> None:
     """The leader compacts its log, and does not notice that a follower still needs the removed entries."""
     patch.setattr(Leader, "on_compacted", lambda self, raft: None)
@@ -154,19 +160,19 @@ def leader_forgets_what_a_slow_member_needs(patch: pytest.MonkeyPatch) -> None:
 # -- compaction
 
 
-@bug
+@bug(scenarios.LONG_LOG, "obsolete data is deleted", is_slow=True)
 def log_in_memory_is_never_cut(patch: pytest.MonkeyPatch) -> None:
     """The memory of a member grows with every write."""
     patch.setattr(Raft, "compact", lambda self, index: None)
 
 
-@bug
+@bug(scenarios.LONG_LOG, "obsolete data is deleted", is_slow=True)
 def log_on_disk_is_never_cut(patch: pytest.MonkeyPatch) -> None:
     """The disk fills up."""
     patch.setattr(Store, "cut_log", lambda self, before: None)
 
 
-@bug
+@bug(scenarios.RESTARTS_FROM_SNAPSHOTS, Stop("DamagedState", "children"))
 def snapshot_contains_later_changes(patch: pytest.MonkeyPatch) -> None:
     """The state is copied while the log is being applied, so the changes in between are applied again."""
     next_piece = Frozen.next_piece
@@ -186,7 +192,7 @@ def snapshot_contains_later_changes(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Frozen, "next_piece", refresh)
 
 
-@bug
+@bug(scenarios.DAMAGED_SNAPSHOTS, "equal state at equal index", Stop("DamagedState", "is not what a server writes"))
 def damaged_snapshot_is_loaded(patch: pytest.MonkeyPatch) -> None:
     """As in ZOOKEEPER-1644: recovery does not check the newest snapshot, and the member cannot start."""
     sound = snapshot_files.sound_head
@@ -195,7 +201,7 @@ def damaged_snapshot_is_loaded(patch: pytest.MonkeyPatch) -> None:
     )
 
 
-@bug
+@bug(scenarios.RESTARTS_FROM_SNAPSHOTS, "equal state at equal index")
 def snapshot_has_no_deadlines(patch: pytest.MonkeyPatch) -> None:
     """Sessions expire as soon as a member that started from a snapshot has applied the next entry."""
 
@@ -206,7 +212,7 @@ def snapshot_has_no_deadlines(patch: pytest.MonkeyPatch) -> None:
     forget_when_adopting(patch, forget)
 
 
-@bug
+@bug(scenarios.RESTARTS_FROM_SNAPSHOTS, "equal state at equal index")
 def snapshot_has_no_sequence_numbers(patch: pytest.MonkeyPatch) -> None:
     """Members give different names to the next sequential znode."""
 

@@ -11,22 +11,23 @@ from coord.storage.errors import DiskFailed
 from coord.storage.recovery import cut_off
 from coord.storage.store import Store
 from coord.storage.wal import Wal
-from tests.sim.bugs.registry import bug
+from tests.sim import scenarios
+from tests.sim.bugs.registry import Stop, bug
 
 
-@bug
+@bug(scenarios.RESTARTS, "recovered data is durable")
 def sync_of_a_file_does_nothing(patch: pytest.MonkeyPatch) -> None:
     """Acknowledged writes are lost in a power failure."""
     patch.setattr(VirtualFiles, "sync", lambda self, name: None)
 
 
-@bug
+@bug(scenarios.RESTARTS_FROM_SNAPSHOTS, "recovery loses nothing durable", "a snapshot is replaced only by a newer one")
 def sync_of_the_directory_does_nothing(patch: pytest.MonkeyPatch) -> None:
     """New files disappear in a power failure."""
     patch.setattr(VirtualFiles, "sync_directory", lambda self: None)
 
 
-@bug
+@bug(scenarios.FAILED_SYNCS, "recovery loses nothing durable")
 def failed_sync_is_ignored(patch: pytest.MonkeyPatch) -> None:
     """The server continues after a sync error, although the data may not be on the disk."""
     write = Store.write
@@ -41,7 +42,7 @@ def failed_sync_is_ignored(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Store, "write", write_anyway)
 
 
-@bug
+@bug(scenarios.FAILED_SYNCS, "recovered data is durable")
 def recovery_trusts_the_page_cache(patch: pytest.MonkeyPatch) -> None:
     """As with Linux and "fsyncgate": data that can be read may not be on the disk."""
 
@@ -53,7 +54,7 @@ def recovery_trusts_the_page_cache(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Wal, "start", start)
 
 
-@bug
+@bug(scenarios.LEADER_CUTS, Stop("AssertionError", "does not follow index"))
 def truncation_is_not_written(patch: pytest.MonkeyPatch) -> None:
     """After a restart, the member has entries again that the leader had replaced."""
     write = Store.write
@@ -64,7 +65,7 @@ def truncation_is_not_written(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Store, "write", write_without)
 
 
-@bug
+@bug(scenarios.RESTARTS, "term and vote survive")
 def vote_is_not_written(patch: pytest.MonkeyPatch) -> None:
     """A restarted member can then vote twice in a term."""
     write = Store.write
@@ -81,13 +82,13 @@ def vote_is_not_written(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Store, "write", write_without)
 
 
-@bug
+@bug(scenarios.RESTARTS, "each start has a higher incarnation")
 def boots_are_not_counted(patch: pytest.MonkeyPatch) -> None:
     """Commands of the restarted member then look like repetitions of its earlier ones."""
     patch.setattr(Store, "incarnation", property(lambda self: 1))
 
 
-@bug
+@bug(scenarios.RESTARTS, "term and vote survive")
 def term_is_not_written(patch: pytest.MonkeyPatch) -> None:
     """A restarted member continues in an earlier term, in which it has already voted."""
     write = Store.write
@@ -98,7 +99,7 @@ def term_is_not_written(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Store, "write", write_without)
 
 
-@bug
+@bug(scenarios.RESTARTS_FROM_SNAPSHOTS, "recovery loses nothing durable")
 def log_is_cut_up_to_the_newest_entry(patch: pytest.MonkeyPatch) -> None:
     """Entries after the oldest kept snapshot are deleted with those before it."""
     cut = Wal.cut

@@ -18,12 +18,13 @@ from coord.tree.watches import Watches
 from coord.tree.znode import Znode
 from coord_protocol.jute import encode_texts
 from coord_protocol.requests import WatcherType
+from tests.sim import scenarios
 from tests.sim.bugs.registry import bug
 
 # -- operations
 
 
-@bug
+@bug(scenarios.PAIRS, "all or nothing")
 def failed_multi_leaves_traces(patch: pytest.MonkeyPatch) -> None:
     """The operations before the refused one are not reverted."""
 
@@ -35,13 +36,13 @@ def failed_multi_leaves_traces(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(machine, "Multi", Leaky)
 
 
-@bug
+@bug(scenarios.REGISTERS, "a replay of the writes explains every answer")
 def deletion_has_no_effect(patch: pytest.MonkeyPatch) -> None:
     """It is acknowledged, and the znode stays."""
     patch.setattr(machine, "delete", lambda tree, leases, session, path, *rest: tree.znodes.get(path, NO_NODE))
 
 
-@bug
+@bug(scenarios.REGISTERS, "one value per zxid")
 def data_of_a_new_znode_is_lost(patch: pytest.MonkeyPatch) -> None:
     """Each znode is created without data."""
 
@@ -51,7 +52,7 @@ def data_of_a_new_znode_is_lost(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(machine, "create", create_empty)
 
 
-@bug
+@bug(scenarios.REGISTERS, "a replay of the writes explains every answer")
 def version_does_not_rise(patch: pytest.MonkeyPatch) -> None:
     """Conditional writes cannot detect that the data has changed."""
 
@@ -64,31 +65,31 @@ def version_does_not_rise(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(machine, "set_data", keep_version)
 
 
-@bug
+@bug(scenarios.WATCHES, "event before the reply that reveals it")
 def creations_are_not_reported(patch: pytest.MonkeyPatch) -> None:
     """Clients that wait for a znode are not notified."""
     patch.setattr(Watches, "fire_created", lambda self, *_: None)
 
 
-@bug
+@bug(scenarios.WATCHES, "event before the reply that reveals it")
 def deletions_are_not_reported(patch: pytest.MonkeyPatch) -> None:
     """Clients that wait for a lock are not notified."""
     patch.setattr(Watches, "fire_deleted", lambda self, *_: None)
 
 
-@bug
+@bug(scenarios.WATCHES, "event before the reply that reveals it", "a persistent watch fires once per change")
 def data_changes_are_not_reported(patch: pytest.MonkeyPatch) -> None:
     """Clients keep an outdated configuration."""
     patch.setattr(Watches, "fire_data_changed", lambda self, path, zxid, acl: None)
 
 
-@bug
+@bug(scenarios.WATCHES, "events only for watches")
 def one_shot_watch_stays(patch: pytest.MonkeyPatch) -> None:
     """A one-shot watch fires more than once."""
     patch.setattr(Watches, "_take", lambda self, table, path: dict(self._tables[table].get(path, {})))
 
 
-@bug
+@bug(scenarios.WATCHES, "a persistent watch fires once per change")
 def persistent_watch_is_used_up(patch: pytest.MonkeyPatch) -> None:
     """A persistent watch fires only once."""
     take = Watches._take_watchers
@@ -102,7 +103,7 @@ def persistent_watch_is_used_up(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Watches, "_take_watchers", take_all)
 
 
-@bug
+@bug(scenarios.RECONNECTS, "event before the reply that reveals it")
 def watches_of_a_broken_connection_miss_what_happened(patch: pytest.MonkeyPatch) -> None:
     """As in ZOOKEEPER-3145 and etcd #18089: the event between disconnect and setWatches is lost."""
     set_watches = Watches.set_watches
@@ -113,7 +114,7 @@ def watches_of_a_broken_connection_miss_what_happened(patch: pytest.MonkeyPatch)
     patch.setattr(Watches, "set_watches", set_without_looking)
 
 
-@bug
+@bug(scenarios.WATCHES, "a persistent watch fires once per change")
 def recursive_watch_stops_at_the_parent(patch: pytest.MonkeyPatch) -> None:
     """A recursive watch does not report changes of deeper znodes."""
     take = Watches._take_watchers
@@ -132,7 +133,7 @@ def _is_event(data: bytes) -> bool:
     return data.startswith((len(data) - 4).to_bytes(4, "big") + b"\xff\xff\xff\xff")
 
 
-@bug
+@bug(scenarios.WATCHES, "event before the reply that reveals it", "a persistent watch fires once per change")
 def events_come_after_the_replies_that_reveal_them(patch: pytest.MonkeyPatch) -> None:
     """A client sees the new data before the event that announces it."""
     take_replies = Connections.take_replies
@@ -145,7 +146,7 @@ def events_come_after_the_replies_that_reveal_them(patch: pytest.MonkeyPatch) ->
     patch.setattr(Connections, "take_replies", take_sorted)
 
 
-@bug
+@bug(scenarios.REGISTERS, "linearizability")
 def version_is_not_compared(patch: pytest.MonkeyPatch) -> None:
     """A conditional write succeeds with any version, so updates of other clients are lost."""
 
@@ -155,7 +156,7 @@ def version_is_not_compared(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(machine, "set_data", set_anyway)
 
 
-@bug
+@bug(scenarios.LOCK, "fencing tokens strictly increase", "never too many believers of one lock")
 def sequence_numbers_are_given_again_after_a_delete(patch: pytest.MonkeyPatch) -> None:
     """Two clients get the same sequential name."""
     remove = Tree.remove
@@ -167,7 +168,7 @@ def sequence_numbers_are_given_again_after_a_delete(patch: pytest.MonkeyPatch) -
     patch.setattr(Tree, "remove", remove_and_count_down)
 
 
-@bug
+@bug(scenarios.HEALTHY, "equal state at equal index")
 def state_depends_on_the_server(patch: pytest.MonkeyPatch) -> None:
     """Member 2 computes another state than the others."""
     steps = Machine.steps
@@ -181,7 +182,7 @@ def state_depends_on_the_server(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Machine, "steps", apply_and_differ)
 
 
-@bug
+@bug(scenarios.REGISTERS, "one value per zxid", "a replay of the writes explains every answer")
 def create_succeeds_if_the_znode_exists(patch: pytest.MonkeyPatch) -> None:
     """Two clients that create the same lock both believe that they hold it."""
 
@@ -192,7 +193,7 @@ def create_succeeds_if_the_znode_exists(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(machine, "create", create_anyway)
 
 
-@bug
+@bug(scenarios.REGISTERS, "one value per zxid")
 def write_keeps_the_old_mzxid(patch: pytest.MonkeyPatch) -> None:
     """Clients that reconnect are not told about the change, because their watches compare the mzxid."""
 
@@ -205,13 +206,13 @@ def write_keeps_the_old_mzxid(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(machine, "set_data", keep_mzxid)
 
 
-@bug
+@bug(scenarios.PAIRS, "a multi fails at the expected operation")
 def check_in_a_multi_always_succeeds(patch: pytest.MonkeyPatch) -> None:
     """The other operations are applied although their condition is not met."""
     patch.setattr(transactions, "check", lambda *_: None)
 
 
-@bug
+@bug(scenarios.PAIRS, "all or nothing")
 def multi_applies_only_its_first_write(patch: pytest.MonkeyPatch) -> None:
     """The other writes are acknowledged, and have no effect."""
     write = Multi._set_data
@@ -224,7 +225,7 @@ def multi_applies_only_its_first_write(patch: pytest.MonkeyPatch) -> None:
     patch.setitem(multi._OPERATIONS, commands.CommandKind.SET_DATA, write_once)
 
 
-@bug
+@bug(scenarios.QUEUE, "acknowledged writes survive")
 def listing_lacks_the_newest_child(patch: pytest.MonkeyPatch) -> None:
     """A client that waits for a lock does not see the one before it."""
 
@@ -235,7 +236,7 @@ def listing_lacks_the_newest_child(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(reads, "encode_names", encode_some)
 
 
-@bug
+@bug(scenarios.RECONNECTS, "event before the reply that reveals it")
 def child_watches_are_not_set_again(patch: pytest.MonkeyPatch) -> None:
     """After a reconnect, changes of the children are not reported."""
     set_watches = Watches.set_watches
@@ -246,7 +247,7 @@ def child_watches_are_not_set_again(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Watches, "set_watches", set_without)
 
 
-@bug
+@bug(scenarios.EPHEMERALS, "all members reach the same state")
 def znodes_with_a_ttl_never_expire(patch: pytest.MonkeyPatch) -> None:
     """The tree grows with every znode whose client relies on the TTL."""
     patch.setattr(Znode, "is_over", lambda self, clock_ms: False)

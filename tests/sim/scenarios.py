@@ -1,0 +1,360 @@
+"""Directed scenarios: a small cluster, a few clients, and faults at fixed times.
+
+A seed determines only the schedule of a scenario: delays, timeouts, and what the clients do next. A scenario repeats
+its faults, or makes them last, so that most schedules reach the situation that it is about.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from typing import Any, TypeAlias
+
+from coord.sim.faults import (
+    LEADER,
+    BreakClient,
+    CrashReader,
+    CutClient,
+    DamageSnapshot,
+    FailSync,
+    Fault,
+    FlipByte,
+    Freeze,
+    HangReader,
+    Isolate,
+    Kill,
+    KillAll,
+    LoseWrites,
+    SlowDisk,
+    Upgrade,
+)
+from coord.sim.links import NetworkProfile
+from coord.sim.moves import Add, Mistype, Remove, ReplaceAll, Return, Wipe
+from coord.sim.reader_checks import REPLACED_WITHIN
+from coord.sim.run import RunResult, run
+from coord.sim.server import Machinery
+from coord.sim.swarm import Profile, healthy_profile
+
+TRIES = 100
+"""Number of seeds to try. They miss a situation that every fifth seed reaches with a probability of 2e-10."""
+
+_SMALL = replace(
+    healthy_profile(seed=0, members=3),
+    heartbeat=0.1,
+    election_timeout=0.4,
+    session_timeout=(1.0, 1.4),
+    think=0.1,
+    keys=1,
+    change_patience=0.5,
+)
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Scenario:
+    profile: Profile
+    faults: Sequence[Fault]
+
+    def run(self, seed: int) -> RunResult:
+        return run(replace(self.profile, seed=seed), self.faults)
+
+    def reach(self, situation: str) -> RunResult:
+        """Return the first run that reaches a situation of `RunResult.reached`. No run until then may fail."""
+        for seed in range(TRIES):
+            result = self.run(seed)
+            assert result.failure is None, f"seed {seed}: {result.failure}"
+            if situation in result.reached:
+                return result
+        raise AssertionError(f"none of {TRIES} seeds has reached {situation!r}: change the scenario")
+
+    def but(self, **fields: Any) -> "Scenario":
+        """Return this scenario with other values for some fields of its profile."""
+        return Scenario(replace(self.profile, **fields), self.faults)
+
+
+def scenario(workloads: str, duration: float, *faults: Fault, **fields: Any) -> Scenario:
+    """Return a scenario with one client for each word of `workloads`. `fields` are those of `Profile`.
+
+    By default, the cluster has three members. It has a leader after about half a second.
+    """
+    return Scenario(replace(_SMALL, workloads=tuple(workloads.split()), duration=duration, **fields), faults)
+
+
+def times(first: float, gap: float, count: int) -> list[float]:
+    return [first + gap * number for number in range(count)]
+
+
+def cut(at: float, member: int, lasts: float) -> Isolate:
+    """Return a fault that breaks all links of a member."""
+    return Isolate(at, member, lasts, deaf=True, mute=True, holds=False)
+
+
+def kill(at: float, member: int, lasts: float) -> Kill:
+    """Return a power failure of one member."""
+    return Kill(at, member, lasts, loses_power=True, point=None, doom=None)
+
+
+def breaks(clients: int, moments: Sequence[float]) -> list[Fault]:
+    """Return faults that break the connections of the first `clients` clients at each of these moments."""
+    return [BreakClient(at, client, True, True) for at in moments for client in range(1, clients + 1)]
+
+
+Fields: TypeAlias = dict[str, Any]
+
+SNAPSHOTS: Fields = {"snapshot_log_bytes": 300, "retained_log_bytes": 0, "machinery": Machinery(segment_bytes=2048)}
+FAST_ELECTIONS: Fields = {"heartbeat": 0.05, "election_timeout": 0.2}
+SMALL_APPENDS: Fields = {"append_bytes": 200, "appends_in_flight": 1}
+LONG_SESSIONS: Fields = {"session_timeout": (3.0, 3.0)}
+
+SLOW_NETWORK = NetworkProfile(delay=0.002, slowest=0.02)
+PACKETS = NetworkProfile(delay=0.002, slowest=0.01, loss=0.05, duplicate=0.3, overtake=0.5)
+SLOW_DISKS = Machinery(disk=0.02)
+
+# -- one server
+
+REGISTERS = scenario("register " * 3, 1.5, members=1, think=0.04)
+PAIRS = scenario("pair pair", 1.0, members=1, think=0.04)
+WATCHES = scenario("watch " * 3, 1.5, members=1, think=0.04)
+QUEUE = scenario("queue", 1.0, members=1)
+EPHEMERALS = scenario("ephemeral ephemeral", 1.5, members=1)
+PIPELINES = scenario("delegated delegated", 1.0, members=1, think=0.04)
+IDLE_SESSIONS = scenario("register register", 3.0, members=1, think=1.0)
+BUSY_SESSIONS = scenario("watch watch", 5.0, members=1, think=0.2, **FAST_ELECTIONS)
+LONG_LOG = scenario("pair pair", 3.0, members=1, think=0.01, **SNAPSHOTS).but(
+    machinery=Machinery(turn=0.005, segment_bytes=2048)  # a server that cannot compact its log never sleeps
+)
+RECONNECTS = scenario(
+    "watch " * 3,
+    3.0,
+    *[BreakClient(at, number % 3 + 1, True, True) for number, at in enumerate(times(0.5, 0.1, 24))],
+    members=1,
+    think=0.03,
+)
+IDLE_RECONNECTS = scenario("register register", 3.0, *breaks(2, times(0.5, 0.25, 10)), members=1, think=3.0)
+PAUSED_SERVER = scenario("register", 2.0, Freeze(0.8, 1, 0.8), members=1)
+RESTARTS = scenario("queue ephemeral", 2.0, *[kill(at, 1, 0.1) for at in times(0.8, 0.4, 3)], members=1)
+RESTARTS_FROM_SNAPSHOTS = RESTARTS.but(**SNAPSHOTS)
+LATE_RESTART = scenario("register", 4.0, kill(3.5, 1, 0.1), members=1, think=0.3)
+DAMAGED_SNAPSHOTS = scenario(
+    "queue", 2.5, *[DamageSnapshot(at, 1, 0.1) for at in times(1.0, 0.5, 3)], members=1, **SNAPSHOTS
+)
+FAILED_SYNCS = scenario(
+    "queue",
+    3.0,
+    *[fault for at in times(0.6, 0.8, 3) for fault in (FailSync(at, 1, 0.3), kill(at + 0.5, 1, 0.1))],
+    members=1,
+    think=0.04,
+)
+
+# -- recipes
+
+
+def recipe(name: str, *faults: Fault) -> Scenario:
+    """Return a scenario with three clients of a recipe. Such clients also break their own connections."""
+    return scenario(f"{name} " * 3, 4.0, *faults, members=1, client_delay=0.005)
+
+
+_EXPIRIES = [CutClient(0.5 + client / 2, client, 0, 2.0) for client in (1, 2, 3)]
+
+LOCK = recipe("lock")
+LEASE = recipe("lease").but(duration=12.0)
+PARTY = recipe("party")
+COUNTER = recipe("counter")
+SHARED_LOCK = recipe("read_write_lock")
+SEMAPHORE = recipe("semaphore")
+LOCK_EXPIRES = recipe("lock", CutClient(1.0, 1, 0, 2.0), CutClient(3.0, 2, 0, 2.0)).but(
+    think=0.02, duration=5.0, session_timeout=(1.0, 1.0)
+)
+LOCK_RECONNECTS = recipe("lock", *breaks(3, times(0.5, 0.15, 20))).but(client_delay=0.02, **LONG_SESSIONS)
+LEASE_EXPIRES = recipe(
+    "lease", *[CutClient(at, client, 0, 2.0) for at in times(2.0, 4.0, 3) for client in (1, 2, 3)]
+).but(duration=12.0)
+ELECTION_EXPIRES = recipe("election", *_EXPIRIES)
+PARTY_EXPIRES = recipe("party", *_EXPIRIES)
+SETTINGS_EXPIRE = recipe("settings", *_EXPIRIES)
+THREADS_EXPIRE = recipe("threads", *_EXPIRIES)
+CACHE_MISSES_CHANGES = scenario(
+    "tree_cache " * 3, 3.0, CutClient(2.0, 1, 0, 9.0), *breaks(1, [2.0]), members=1, session_timeout=(4.0, 4.0)
+)
+
+# -- consensus
+
+HEALTHY = scenario("queue queue probe probe probe", 1.5, weather=SLOW_NETWORK)
+FIVE_MEMBERS = scenario("probe " * 3, 1.5, members=5, weather=SLOW_NETWORK)
+UNEVEN_DISKS = scenario("queue", 1.5, machinery=SLOW_DISKS)
+DISTANT_REGISTERS = scenario("register " * 4, 1.5, weather=SLOW_NETWORK, think=0.02)
+REORDERED = scenario("queue queue", 1.5, weather=PACKETS, think=0.04)
+LOST_COMMANDS = scenario("pair " * 3, 1.5, weather=replace(PACKETS, loss=0.1), think=0.04)
+CHANGED_FRAMES = scenario("queue", 1.5, FlipByte(1.0, 1, 2), FlipByte(1.0, 2, 3), FlipByte(1.0, 3, 1))
+POWER_FAILURE = scenario("probe " * 3, 2.5, KillAll(1.2, 0.1))
+LEADER_DIES = scenario(
+    "queue queue", 1.5, Freeze(1.0, LEADER, 0.3), kill(1.2, LEADER, 0.1), think=0.04, machinery=Machinery(turn=0.01)
+)
+LEADER_WITH_LEASE_IS_CUT = scenario(
+    "probe probe probe register", 2.5, cut(1.0, LEADER, 1.5), lease_reads=True, **LONG_SESSIONS
+)
+LEADER_CUTS = scenario(
+    "queue queue probe probe probe",
+    4.0,
+    *[cut(at, LEADER, 0.6) for at in times(1.0, 0.7, 4)],
+    weather=SLOW_NETWORK,
+    **LONG_SESSIONS,
+)
+SHORT_TERMS = scenario(
+    "queue " * 3,
+    4.0,
+    *[cut(at, LEADER, 0.3) for at in times(0.8, 0.3, 10)],
+    think=0.03,
+    **LONG_SESSIONS,
+    **FAST_ELECTIONS,
+)
+SLOW_REPLICATION = scenario(
+    "queue queue",
+    3.0,
+    *[cut(at, LEADER, 0.3) for at in times(0.8, 0.4, 5)],
+    think=0.03,
+    weather=SLOW_NETWORK,
+    **LONG_SESSIONS,
+    **FAST_ELECTIONS,
+    **SMALL_APPENDS,
+)
+SLOW_LEADER_IS_CUT = scenario(
+    "queue " * 3,
+    3.0,
+    *[fault for at in times(0.8, 0.7, 3) for fault in (SlowDisk(at, LEADER, 0.6, 0.5), cut(at + 0.01, LEADER, 0.3))],
+    think=0.03,
+    **LONG_SESSIONS,
+    **FAST_ELECTIONS,
+)
+SPLIT_VOTES = scenario(
+    "",
+    5.0,
+    *[cut(at, LEADER, 0.3) for at in times(0.6, 0.4, 10)],
+    members=5,
+    weather=replace(PACKETS, spike=0.1),
+    machinery=SLOW_DISKS,
+    **FAST_ELECTIONS,
+)
+ISOLATED_MEMBER = scenario("watch " * 6, 3.5, Isolate(1.0, 1, 2.5, deaf=True, mute=True, holds=True), think=0.4)
+NO_QUORUM = scenario(
+    "register " * 3, 3.5, kill(1.0, 1, 9.0), kill(1.0, 2, 9.0), think=0.3, **LONG_SESSIONS, **FAST_ELECTIONS
+)
+LAGGING = scenario("queue " * 3, 4.0, *[cut(0.3 + member, member, 0.8) for member in (1, 2, 3)], **SNAPSHOTS)
+LAGGING_WITH_CLIENTS = scenario(
+    "watch " * 5,
+    3.0,
+    *[Isolate(0.5 + 0.6 * member, member, 0.35, deaf=True, mute=False, holds=True) for member in (1, 2, 3)],
+    think=0.03,
+    appends_in_flight=1,
+    **LONG_SESSIONS,
+    **SNAPSHOTS,
+)
+
+# -- changes of members and releases
+
+VOTERS_JOIN = scenario("queue", 1.5, Add(0.6, 2, False, 0.0), members=1, weather=SLOW_NETWORK)
+LEARNERS_JOIN = scenario("queue", 1.5, SlowDisk(0.5, 1, 9.0, 0.05), Add(0.6, 2, True, 0.0), members=1)
+SLOW_VOTER_IS_REPLACED = scenario("", 2.0, SlowDisk(0.5, 1, 9.0, 0.05), ReplaceAll(0.6), members=1)
+NEW_MEMBER_WAITS = scenario("", 2.5, Add(0.6, 1, False, 0.0), Freeze(0.6, 1, 1.2), members=1)
+RESTART_AFTER_JOIN = scenario(
+    "pair pair", 2.5, Add(0.5, 1, False, 0.0), KillAll(2.0, 0.1), members=1, think=0.03, **SNAPSHOTS
+)
+WRONG_ADDRESS = scenario("", 2.0, Mistype(1.0))
+MEMBER_RETURNS = scenario("register", 3.0, Remove(1.0, 2, False), Return(2.0, False))
+INTERRUPTED_CHANGES = scenario(
+    "", 4.0, *[fault for at in times(1.0, 1.0, 3) for fault in (Add(at, 1, True, 0.0), cut(at + 0.05, LEADER, 0.7))]
+)
+UPGRADE = scenario("register", 2.5, *[Upgrade(0.5 + member / 2, member, 0.1) for member in (1, 2, 3)], early=(1, 2, 3))
+UPGRADE_WITH_SNAPSHOTS = scenario(
+    "pair",
+    2.8,
+    Upgrade(0.7, 3, 0.1),
+    Upgrade(1.1, 2, 0.1),
+    Upgrade(2.3, 1, 0.001),
+    early=(1, 2, 3),
+    think=0.03,
+    **SNAPSHOTS,
+)
+
+# -- lost data
+
+WIPE = scenario("queue", 2.5, Wipe(1.5, 2, 0.1))
+WIPE_WITHOUT_QUORUM = scenario("queue", 3.0, cut(1.4, 3, 1.2), Wipe(1.5, 2, 0.05), kill(2.0, 2, 0.1))
+SLOW_RECOVERY = scenario(
+    "queue",
+    2.5,
+    Wipe(1.5, 2, 0.05),
+    *[kill(at, 2, 0.02) for at in times(1.7, 0.2, 3)],
+    weather=SLOW_NETWORK,
+    **SMALL_APPENDS,
+)
+LOST_WRITES = scenario("queue", 2.5, LoseWrites(1.5, 2, 0.1))
+LOST_CLUSTER = scenario("queue", 2.0, cut(1.2, 1, 9.0), is_lost=True, snapshot_log_bytes=1000)
+
+# -- reader processes
+
+_TWO_READERS = Machinery(readers=2, reader_delay=0.005)
+
+READERS = scenario("delegated " * 3, 1.5, members=1, think=0.04, machinery=_TWO_READERS)
+READERS_OF_A_COUNTER = READERS.but(workloads=("tally", "delegated", "delegated"))
+AUDITED_READERS = READERS.but(audit=True, machinery=Machinery(readers=2, reader_delay=0.001, disk=0.01))
+READERS_OF_FOLLOWERS = HEALTHY.but(machinery=_TWO_READERS)
+LAGGING_WITH_READERS = LAGGING.but(machinery=_TWO_READERS)
+READER_CRASHES = scenario(
+    "queue queue",
+    2.0,
+    CrashReader(1.0, 1, "wake"),
+    CrashReader(1.5, 1, "wake"),
+    members=1,
+    machinery=Machinery(readers=1, reader_delay=0.001),
+)
+READER_HANGS = scenario(
+    "register", 1.0, HangReader(0.8, 1, REPLACED_WITHIN, is_final=True), members=1, machinery=_TWO_READERS
+)
+
+# -- chained subtrees
+
+
+def chain(duration: float, *faults: Fault) -> Scenario:
+    """Return a scenario with chained registers. Sessions outlast the leases of the chain."""
+    return scenario(
+        "register " * 6, duration, *faults, is_chained=True, think=0.06, session_timeout=(6.0, 6.0), **FAST_ELECTIONS
+    )
+
+
+CHAIN = scenario("register " * 4, 2.0, is_chained=True, think=0.04, weather=SLOW_NETWORK, session_timeout=(6.0, 6.0))
+CHAIN_LOSES_MEMBER = chain(2.8, cut(1.0, 2, 9.0))
+CHAIN_LOSES_LEADER = chain(2.5, cut(1.0, LEADER, 9.0))
+CHAIN_LOSES_POWER = chain(3.5, cut(1.0, 1, 1.8), KillAll(2.7, 0.05))
+CHAIN_RESTARTS = chain(3.0, kill(1.0, 2, 0.05), kill(1.7, 3, 0.05), kill(2.4, 1, 0.05)).but(weather=SLOW_NETWORK)
+SLOW_CHAIN_RESTARTS = chain(
+    3.0, *[kill(1.0 + 0.3 * number, member, 0.05) for number, member in enumerate((1, 2, 3, 3, 2, 1))]
+).but(machinery=SLOW_DISKS, think=0.02)
+
+# -- merged subtrees
+
+
+def minority(workloads: str, *faults: Fault) -> Scenario:
+    """Return a scenario in which two of five members accept writes to merged subtrees while the others are down."""
+    down = [kill(1.0, member, 9.0) for member in (3, 4, 5)]
+    return scenario(workloads, 3.5, *down, *faults, members=5, session_timeout=(0.6, 0.6), think=0.05, **FAST_ELECTIONS)
+
+
+MERGES = scenario("tally tally texts texts", 2.0, think=0.05)
+MINORITY_ADDS = minority("tally " * 3)
+MINORITY_RESTARTS = minority("tally " * 4, kill(3.2, 1, 0.1), kill(3.3, 2, 0.1))
+MINORITY_REPLACES_TEXTS = minority("texts " * 3, kill(3.0, 1, 0.1))
+TORN_ADDITIONS = scenario(
+    "tally tally",
+    2.0,
+    *[Kill(at, 1, 0.1, True, "writing", None) for at in times(0.8, 0.3, 4)],
+    members=1,
+    think=0.02,
+    machinery=SLOW_DISKS,
+    snapshot_log_bytes=300,
+)
+LOST_PROPOSALS = scenario(
+    "tally " * 3,
+    2.5,
+    *[fault for at in times(1.0, 0.7, 2) for fault in (Freeze(at, LEADER, 0.3), KillAll(at + 0.2, 0.05))],
+    think=0.04,
+    **FAST_ELECTIONS,
+)
+LATE_CONTRIBUTIONS = MINORITY_RESTARTS.but(weather=replace(PACKETS, spike=0.05))
