@@ -30,6 +30,7 @@ def trees() -> dict[str, ast.Module]:
     return {name_of(path): ast.parse(path.read_text(encoding="utf-8")) for path in files("*.py")}
 
 
+@pytest.mark.ci
 def test_no_function_is_too_long(trees: dict[str, ast.Module]) -> None:
     long = [
         f"{name}:{node.lineno} {node.name}"
@@ -41,6 +42,7 @@ def test_no_function_is_too_long(trees: dict[str, ast.Module]) -> None:
     assert long == []
 
 
+@pytest.mark.ci
 def test_every_module_has_a_docstring(trees: dict[str, ast.Module]) -> None:
     silent = [name for name, tree in trees.items() if tree.body and ast.get_docstring(tree) is None]
     assert silent == []

@@ -75,6 +75,12 @@ def tier_of(test: pytest.Item) -> Tier:
     return "quick" if test.nodeid.startswith(WITHOUT_IO) and "e2e" not in marks else "default"
 
 
+def seeds(numbers: range, *, default: int) -> list[object]:
+    """Return the seeds as parameters of a test. The first `default` of them run in the default tier, the others in the
+    slow tier."""
+    return [*numbers[:default], *(pytest.param(seed, marks=pytest.mark.slow) for seed in numbers[default:])]
+
+
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--tier", choices=SELECTIONS, default="default", help="tests to run: see tests/README.md")
 

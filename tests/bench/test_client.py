@@ -56,6 +56,7 @@ def ensemble() -> Iterator[Ensemble]:
         yield servers
 
 
+@pytest.mark.slow
 @pytest.mark.e2e
 @pytest.mark.parametrize(
     ("who", "what"), [*((who, HAND_OFF) for who in COLUMNS), *(("trio", operation) for operation in OPERATIONS)]

@@ -54,13 +54,14 @@ def test_documentation_shows_the_recorded_results() -> None:
     assert plot(results) == RESULTS.with_suffix(".svg").read_text()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("axis", "size", "missing"),
     [
         ("watches", 30, {"expiry"}),
-        pytest.param("clients", 300, set(), marks=pytest.mark.slow),
-        pytest.param("znodes", 2500, {"expiry", "reconnect"}, marks=pytest.mark.slow),
-        pytest.param("members", 5, {"expiry", "reconnect", "each"}, marks=pytest.mark.slow),
+        ("clients", 300, set()),
+        ("znodes", 2500, {"expiry", "reconnect"}),
+        ("members", 5, {"expiry", "reconnect", "each"}),
     ],
 )
 def test_round_measures_all_figures(tmp_path: Path, axis: str, size: int, missing: set[str]) -> None:

@@ -7,6 +7,7 @@ from tests.bench.hostile import ATTACKS, run
 LONGEST_MS = 100.0  # ms of processor time; 20 are usual here. An election begins after a second without heartbeats
 
 
+@pytest.mark.ci
 @pytest.mark.e2e
 @pytest.mark.timeout(120)
 def test_attacks_cause_no_election_and_no_long_turn() -> None:

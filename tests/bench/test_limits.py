@@ -2,6 +2,8 @@
 
 import socket
 
+import pytest
+
 from coord.cli.bench.scenario import Scenario
 from coord_protocol.frames import REQUEST_HEADER, frame
 from coord_protocol.requests import OpCode, SetDataRequest, SetDataResponse
@@ -9,6 +11,7 @@ from tests.bench.ensembles import SIZE, Ensemble
 from tests.bench.limits import Bare, measure
 
 
+@pytest.mark.slow
 def test_bare_servers_answer_all_writes_and_store_them_on_a_majority() -> None:
     with Ensemble(Bare(has_tree=False)) as ensemble:
         ensemble.start()
@@ -20,6 +23,7 @@ def test_bare_servers_answer_all_writes_and_store_them_on_a_majority() -> None:
         assert sum(b"/coord-bench-" in log for log in logs) >= 2
 
 
+@pytest.mark.slow
 def test_bare_servers_with_the_tree_apply_the_writes_of_each_other() -> None:
     request = frame(REQUEST_HEADER.pack(1, OpCode.SET_DATA) + SetDataRequest("/", b"x", -1).encode())
     versions = []

@@ -28,6 +28,7 @@ def load(server: TinyServer, mix: str, sessions: int = 3, outstanding: int = 1) 
     return run_scenario([server.address], scenario, warmup=0.02, duration=SECONDS)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("mix", ["set", "get", "sync+get", "50/50", "create"])
 @pytest.mark.parametrize("outstanding", [1, 16])
 def test_load_runs_and_leaves_nothing_behind(server: TinyServer, mix: str, outstanding: int) -> None:

@@ -4,7 +4,7 @@ import pytest
 
 from tests.bench.readers import LOADS, measure, server_with
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 
 def test_readers_share_the_work() -> None:

@@ -32,6 +32,7 @@ def test_turns_include_all_servers_and_only_given_spans(tmp_path: Path) -> None:
     assert turns == Turns([4.0, 5.0], [1.0, 3.0])
 
 
+@pytest.mark.slow
 @pytest.mark.e2e
 def test_server_records_its_turns() -> None:
     with Ensemble(TurnCoord(NEVER), 1) as ensemble:
@@ -57,6 +58,7 @@ def test_phases_are_measured_with_and_without_snapshots() -> None:
     assert phases.snapshot_seconds
 
 
+@pytest.mark.slow
 @pytest.mark.e2e
 def test_server_restarts_from_snapshot() -> None:
     with Ensemble(TurnCoord(NEVER), 1) as ensemble:
@@ -69,6 +71,7 @@ def test_server_restarts_from_snapshot() -> None:
         assert len(list(data_of(ensemble.layout, 0).glob("snapshots/*.snap"))) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.e2e
 def test_sizes_of_log_and_snapshots_are_measured() -> None:
     sizes = measure_log(64 * 1024, ZNODES, seconds=1.0)

@@ -76,6 +76,7 @@ def test_profile_is_mean_of_servers_within_span() -> None:
     assert (profile.per_commit["turns"], profile.per_commit["system_calls"]) == (0.5, 1)
 
 
+@pytest.mark.ci
 @pytest.mark.e2e
 def test_every_step_of_a_write_is_seen(capsys: pytest.CaptureFixture[str]) -> None:
     traces = convert(json.loads(traced("write")), dict[str, WriteTrace])
@@ -89,6 +90,7 @@ def test_every_step_of_a_write_is_seen(capsys: pytest.CaptureFixture[str]) -> No
         assert "follower: fsync" in capsys.readouterr().out
 
 
+@pytest.mark.ci
 @pytest.mark.e2e
 def test_every_phase_and_system_call_is_seen(capsys: pytest.CaptureFixture[str]) -> None:
     trace = convert(json.loads(traced("turns")), TurnTrace)

@@ -90,6 +90,7 @@ def test_new_cluster_counts_each_addition_once_and_has_an_empty_chain(command: s
     assert "has unmerged writes" not in done.stderr
 
 
+@pytest.mark.ci
 def test_recover_names_directory_with_unmerged_writes(coord_cluster: Cluster, tmp_path: Path) -> None:
     shell, left = Shell(coord_cluster.address(1)), next(tmp_path.rglob("member-1"))
     set_policy(shell, "/visits", "kind=crdt", "type=counter")

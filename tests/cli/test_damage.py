@@ -9,7 +9,7 @@ from tests.cli.commands import Shell
 from tests.cli.test_snapshot import command
 from tests.conftest import serving
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.ci]
 
 
 def test_single_server_goes_on_without_damaged_data(tmp_path: Path) -> None:

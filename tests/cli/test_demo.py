@@ -23,6 +23,7 @@ async def test_demo_survives_three_leader_failures(tmp_path: Path) -> None:
         assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.ci
 @pytest.mark.e2e
 async def test_interrupted_demo_leaves_nothing_behind(tmp_path: Path) -> None:
     async with coord("demo", directory=tmp_path) as demo:

@@ -41,6 +41,7 @@ async def test_dev_runs_three_members_until_ctrl_c(tmp_path: Path) -> None:
         assert dev.processes_left() == []
 
 
+@pytest.mark.ci
 async def test_dev_keeps_data_between_runs(tmp_path: Path) -> None:
     port = first_port(1)
     arguments = ("dev", "--first-port", str(port), "--members", "1", "--data", str(tmp_path / "dev"))

@@ -109,6 +109,7 @@ def test_certificate_for_members_is_checked(tmp_path: Path) -> None:
     assert "other members refuse it" in found.says
 
 
+@pytest.mark.needs("openssl")
 @pytest.mark.parametrize(
     ("usage", "is_trusted", "verdict", "words"),
     [
@@ -269,6 +270,7 @@ def test_doctor_exits_with_1_for_unreachable_server_or_bad_file(tmp_path: Path) 
     assert address not in ended.text, "no server was to be asked"
 
 
+@pytest.mark.ci
 @pytest.mark.e2e
 async def test_doctor_finds_paused_member(tmp_path: Path) -> None:
     """The doctor is given one server, learns of the other members from it, and asks them, too."""

@@ -54,6 +54,7 @@ def test_next_candidate_takes_over_when_leader_is_killed(
         assert_succession(first, second, tmp_path)
 
 
+@pytest.mark.ci
 def test_sigterm_stops_command_and_resigns(shell: Shell, tmp_path: Path) -> None:
     with two_candidates(shell, tmp_path) as (first, second):
         first.process.terminate()
@@ -64,6 +65,7 @@ def test_sigterm_stops_command_and_resigns(shell: Shell, tmp_path: Path) -> None
         assert len(shell.ask("ls", "/e").lines) == 1
 
 
+@pytest.mark.ci
 def test_waiting_candidate_leaves_on_sigterm(shell: Shell, tmp_path: Path) -> None:
     with two_candidates(shell, tmp_path) as (_, second):
         second.process.terminate()
@@ -96,6 +98,7 @@ def test_once_exits_with_exit_code_of_command(shell: Shell) -> None:
     assert shell.ask("ls", "/e").lines == []
 
 
+@pytest.mark.ci
 def test_isolated_leader_stops_command_and_becomes_candidate_again(coord_cluster: Cluster, tmp_path: Path) -> None:
     leader = coord_cluster.leader()
     cut_off = next(member for member in coord_cluster.members if member != leader)

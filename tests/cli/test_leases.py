@@ -91,6 +91,7 @@ async def test_client_of_closed_session_gets_session_expired(shell: Shell) -> No
         assert (await run(shell, "session", "close", session)).code == 1
 
 
+@pytest.mark.ci
 def test_missing_and_invalid_ids_are_refused(shell: Shell) -> None:
     for arguments in (("lease", "show"), ("lease", "revoke"), ("session", "close")):
         missing = shell.coord(*arguments, "2147483647")

@@ -42,6 +42,7 @@ def test_commands_run_one_at_a_time_with_growing_tokens(shell: Shell, tmp_path: 
     assert tokens == sorted(tokens)
 
 
+@pytest.mark.ci
 def test_shared_holders_run_together_and_writer_alone(shell: Shell, tmp_path: Path) -> None:
     """The queue is fair: a shared holder that comes after a waiting writer runs after it."""
     waiting = f"touch {tmp_path}/$0; while ! test -e {tmp_path}/go; do sleep 0.01; done"
@@ -98,6 +99,7 @@ def test_command_uses_stdin_and_stdout(coord_shell: Shell) -> None:
     assert coord_shell.coord("lock", "/l", "--", "cat", stdin=b"\x00through\xff").stdout == b"\x00through\xff"
 
 
+@pytest.mark.ci
 def test_lock_timeout_sets_exit_code(shell: Shell, tmp_path: Path) -> None:
     with holding(shell, tmp_path, "first", "lock", "/l", "--name", "first") as first:
         first.wait_started()
@@ -128,6 +130,7 @@ def test_signals_are_passed_to_command(coord_shell: Shell, tmp_path: Path) -> No
         assert process.wait(PATIENCE) == 5
 
 
+@pytest.mark.ci
 def test_sigterm_while_waiting_leaves_queue(coord_shell: Shell, tmp_path: Path) -> None:
     with holding(coord_shell, tmp_path, "first", "lock", "/l") as first:
         first.wait_started()

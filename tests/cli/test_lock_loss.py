@@ -50,6 +50,7 @@ def assert_no_overlap(first: Holder, second: Holder, directory: Path) -> None:
     assert violations(directory) == []
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("is_deaf", [False, True], ids=["heeds SIGTERM", "ignores SIGTERM"])
 def test_guard_stops_command_when_coord_lock_is_frozen(shell: Shell, tmp_path: Path, is_deaf: bool) -> None:
     with holder_and_waiter(shell, tmp_path, is_deaf=is_deaf) as (first, second):
@@ -73,6 +74,7 @@ def test_killed_coord_lock_stops_its_command(shell: Shell, tmp_path: Path, is_de
         assert_no_overlap(first, second, tmp_path)
 
 
+@pytest.mark.ci
 def test_command_is_killed_with_its_guard(shell: Shell, tmp_path: Path) -> None:
     with holder_and_waiter(shell, tmp_path, is_deaf=True) as (first, second):
         (guard,) = children_of(first.process.pid)
@@ -98,6 +100,7 @@ def test_command_dies_when_coord_lock_and_guard_are_killed(shell: Shell, tmp_pat
         os.kill(child, signal.SIGKILL)
 
 
+@pytest.mark.ci
 def test_coord_lock_kills_command_when_guard_is_frozen(shell: Shell, tmp_path: Path) -> None:
     """Here the lock is lost because its znode is deleted."""
     with holding(shell, tmp_path, "first", "lock", "/l", *SHORT, is_deaf=True) as first:
@@ -112,6 +115,7 @@ def test_coord_lock_kills_command_when_guard_is_frozen(shell: Shell, tmp_path: P
         assert first.process.wait(PATIENCE) == 75
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("is_leader", [True, pytest.param(False, marks=pytest.mark.slow)], ids=["leader", "follower"])
 def test_command_is_stopped_when_its_server_freezes(coord_cluster: Cluster, tmp_path: Path, is_leader: bool) -> None:
     """The holder knows only one server, which freezes. The other servers give the lock to the next contender when the
@@ -133,6 +137,7 @@ def test_command_is_stopped_when_its_server_freezes(coord_cluster: Cluster, tmp_
         assert first.process.wait(PATIENCE) == 75
 
 
+@pytest.mark.ci
 def test_lock_survives_election_of_servers(coord_cluster: Cluster, tmp_path: Path) -> None:
     cluster = coord_cluster
     with holding(Shell(cluster.servers), tmp_path, "first", "lock", "/l") as first:

@@ -60,6 +60,7 @@ async def test_members_are_added_moved_replaced_and_removed(tmp_path: Path) -> N
         assert await leader(cluster) != leads
 
 
+@pytest.mark.ci
 async def test_leadership_is_transferred(tmp_path: Path) -> None:
     async with running(tmp_path) as cluster:
         leads = await leader(cluster)
@@ -94,6 +95,7 @@ async def test_change_with_wrong_address_is_given_up(tmp_path: Path) -> None:
         assert await members(cluster) == dict.fromkeys("123", "voter")
 
 
+@pytest.mark.ci
 async def test_addition_names_the_reason_for_a_refused_link(tmp_path: Path) -> None:
     async with running(tmp_path, options=("--change-patience", "3")) as cluster:
         fourth = await cluster.add()

@@ -119,6 +119,7 @@ def test_one_read_has_its_own_level(coord_address: str) -> None:
     assert "is not of this cluster" in newer.stderr
 
 
+@pytest.mark.ci
 def test_member_without_a_quorum_counts_and_is_removed_only_by_force(coord_cluster: Cluster) -> None:
     leader = coord_cluster.leader()
     alone = leader % 3 + 1
@@ -136,6 +137,7 @@ def test_member_without_a_quorum_counts_and_is_removed_only_by_force(coord_clust
     assert majority.ask("member", "remove", str(alone), "--force").code == 0
 
 
+@pytest.mark.ci
 def test_backup_names_the_chained_subtrees_that_it_lacks(coord_cluster: Cluster, tmp_path: Path) -> None:
     shell = Shell(coord_cluster.address(1))
     shell.ask("create", "/fast")

@@ -14,7 +14,7 @@ from tests.cli.commands import Shell
 from tests.cli.test_snapshot import command
 from tests.conftest import serving
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.ci]
 
 ONE = MemberId(1)
 POISON = commands.prune(["/x"]).replace(b"/x", b"/\xff")  # not UTF-8, so no server would create it

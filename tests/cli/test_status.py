@@ -111,6 +111,7 @@ def test_status_refuses_invalid_address() -> None:
     assert "'a:b': expected HOST:PORT" in result.output
 
 
+@pytest.mark.ci
 @pytest.mark.e2e
 async def test_status_of_cluster_that_loses_members(tmp_path: Path) -> None:
     async with running(tmp_path) as cluster:

@@ -91,6 +91,7 @@ def commands_of(group: click.Group) -> Iterator[tuple[str, click.Command]]:
             yield name, command
 
 
+@pytest.mark.ci
 def test_every_command_opens_its_sessions_with_tls(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

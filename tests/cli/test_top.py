@@ -12,6 +12,7 @@ from coord_client import connect
 from tests.cli.processes import coord
 
 
+@pytest.mark.ci
 @pytest.mark.e2e
 async def test_top_prints_one_frame_and_saves_image(tmp_path: Path) -> None:
     image = tmp_path / "top.svg"

@@ -42,6 +42,7 @@ def test_examples_show_what_they_are_named_for() -> None:
     assert any(answer and answer[3] and int(answer[2]) >= 200 for answer in answers)
 
 
+@pytest.mark.ci
 async def test_partition_shows_what_each_choice_gives_up(tmp_path: Path) -> None:
     picture = tmp_path / "tour.svg"
     async with coord("tour", "--quick", "--svg", str(picture), directory=tmp_path) as tour:

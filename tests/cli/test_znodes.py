@@ -278,6 +278,7 @@ def test_watch_prints_changes_until_interrupted(shell: Shell, watching: subproce
     assert watching.wait(PATIENCE) == 130
 
 
+@pytest.mark.ci
 async def test_watch_reports_gap_after_reconnect(tmp_path: Path) -> None:
     async with running(tmp_path, size=1) as cluster:
         shell = Shell(cluster.servers)

@@ -121,6 +121,7 @@ async def test_client_notices_that_operator_ended_its_session(world: World) -> N
             await change.wait()
 
 
+@pytest.mark.ci
 @in_every_way(extensions=True)
 async def test_path_never_has_two_holders(world: World) -> None:
     """The first client's keep-alives are blocked. Its body ends before the second client gets the path."""

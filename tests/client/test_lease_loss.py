@@ -22,6 +22,7 @@ from tests.client.backends import backend_of, block, on_both_backends
 from tests.client.keeper import Keeper
 from tests.client.opening import client_of
 from tests.client.trouble import OF_LEASES, trouble
+from tests.tiers import seeds
 
 
 async def hold_until_lost(client: Client, lose: Callable[[Lease], Awaitable[None]], ttl: float = 9.0) -> float:
@@ -95,7 +96,7 @@ async def test_next_holder_starts_after_first_body_has_ended() -> None:
     assert begun_at - ended_at == pytest.approx(9.0 * 0.05)
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", seeds(range(6), default=2))
 def test_lease_never_has_two_holders_at_once(seed: int) -> None:
     """Four workers compete for one path, with random partitions, broken connections and lost replies."""
 

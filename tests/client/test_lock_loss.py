@@ -19,6 +19,7 @@ from tests.client.backends import backend_of, block, on_both_backends
 from tests.client.keeper import Keeper
 from tests.client.opening import client_of, cut
 from tests.client.trouble import trouble
+from tests.tiers import seeds
 
 PATH = "/locks/x"
 
@@ -184,7 +185,7 @@ async def test_lock_is_lost_when_client_is_closed() -> None:
     assert ended == ["lost"]
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", seeds(range(6), default=2))
 def test_lock_never_has_two_holders_at_once(seed: int) -> None:
     """Four workers, with random faults. The server expires sessions by its clock."""
 

@@ -25,6 +25,7 @@ from tests.client.lost_answers import at_every_write
 from tests.client.opening import client_of, cut
 from tests.client.strangers import in_thread, kazoo_of
 from tests.client.ways import World, in_every_way
+from tests.tiers import seeds
 
 PATH = "/a/jobs"
 ENTRIES, TAKEN, WAITING = f"{PATH}/entries", f"{PATH}/taken", f"{PATH}/waiting"
@@ -291,6 +292,7 @@ async def test_item_is_processed_once_when_any_reply_is_lost(keeper: Keeper) -> 
         assert is_empty(keeper)
 
 
+@pytest.mark.ci
 @at_every_write
 async def test_waiting_consumer_processes_item_once_when_any_reply_is_lost(keeper: Keeper) -> None:
     done: list[bytes] = []
@@ -492,7 +494,7 @@ async def test_consume_reports_unknown_outcome() -> None:
         assert not lost.value.definite
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", seeds(range(6), default=2))
 def test_no_item_is_lost_or_held_twice_under_faults(seed: int) -> None:
     """Consumers and producers, with random faults. The server expires sessions by its clock."""
 

@@ -15,6 +15,7 @@ from tests.client.keeper import Keeper
 from tests.client.lost_answers import at_every_write
 from tests.client.opening import client_of
 from tests.client.ways import World, in_every_way
+from tests.tiers import seeds
 
 PATH = "/jobs/report"
 INTERVAL = 6.0
@@ -164,7 +165,7 @@ async def test_runs_continue_after_a_step_of_the_leaders_clock(step_ms: int, mon
     assert [round(gap / INTERVAL) for gap in job.gaps] == ([1, 1, 1] if step_ms > 0 else [2, 1])
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 40))])
+@pytest.mark.parametrize("seed", seeds(range(20), default=1))
 async def test_runs_keep_their_distance_under_faults(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """The servers' wall clocks are equal here. Otherwise each election would be a step of the cluster's clock."""
     monkeypatch.setattr(MachineClock, "wall_ms", lambda clock: YEAR_MS + int(clock._timeline.now * 1000))

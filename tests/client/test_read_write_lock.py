@@ -15,6 +15,7 @@ from tests.client.backends import backend_of, on_both_backends
 from tests.client.keeper import Keeper
 from tests.client.opening import client_of
 from tests.client.trouble import trouble
+from tests.tiers import seeds
 
 PATH = "/locks/files"
 
@@ -159,7 +160,7 @@ def test_layouts_are_those_of_kazoo_and_curator(layout: Layout, reader: str, wri
         story(backend)
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", seeds(range(6), default=2))
 def test_writer_never_overlaps_with_another_holder(seed: int) -> None:
     """Random partitions, broken connections and lost replies. The server expires sessions by its clock."""
 

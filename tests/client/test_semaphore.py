@@ -20,6 +20,7 @@ from tests.client.backends import backend_of, on_both_backends
 from tests.client.keeper import Action, Keeper, Once
 from tests.client.opening import client_of
 from tests.client.trouble import trouble
+from tests.tiers import seeds
 
 PATH = "/downloads"
 QUEUE = "/downloads-__lock__"
@@ -224,7 +225,7 @@ async def test_waiting_client_handles_deletion_of_the_path() -> None:
     assert keeper.znodes[PATH].data == b"2"
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", seeds(range(6), default=2))
 def test_holders_never_exceed_permits_under_faults(seed: int) -> None:
     """Random partitions, broken connections and lost replies. The server expires sessions by its clock."""
 

@@ -31,6 +31,7 @@ async def slow_client(world: SimulatedWorld) -> Client:
     return client
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     "right",
     [

@@ -4,12 +4,15 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager
 from typing import assert_type
 
+import pytest
+
 import coord_client.sync
 from coord_client.sync import Change, Client, Stat, Transaction, WatchStream, Znode
 from coord_client.sync.recipes import Contender, Held, Lock
 from tests.client.sync_stubs import Stubs
 
 
+@pytest.mark.needs("ci group")
 def test_stubs_are_up_to_date() -> None:
     stale = [path.name for path, text in Stubs().written().items() if not path.exists() or path.read_text() != text]
 

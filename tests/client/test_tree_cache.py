@@ -129,6 +129,7 @@ async def test_several_caches_of_one_path_do_not_interfere(world: World) -> None
                 assert brief(await anext(changes)) == (CHANGED, "/app/a", b"", b"1")
 
 
+@pytest.mark.ci
 @in_every_way
 async def test_large_tree_is_loaded_and_kept_up_to_date(world: World) -> None:
     async with world.connect() as client, world.connect() as other:
@@ -148,6 +149,7 @@ async def test_large_tree_is_loaded_and_kept_up_to_date(world: World) -> None:
             assert len(cache) == 901
 
 
+@pytest.mark.ci
 @in_every_way(ways=["trio"])
 async def test_ten_thousand_znodes_are_loaded_in_seconds(world: World) -> None:
     """Pipelined reads take, on an idle core, 0.2 s from coord, 0.6 s from ZooKeeper (1.8 s with one read at a time)."""

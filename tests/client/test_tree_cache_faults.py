@@ -19,6 +19,7 @@ from tests.client.backends import backend_of, on_both_backends
 from tests.client.keeper import Action, Keeper, Once
 from tests.client.opening import client_of, cut
 from tests.client.ways import World, in_every_way
+from tests.tiers import seeds
 
 ADDED, CHANGED, REMOVED = ChangeKind.ADDED, ChangeKind.CHANGED, ChangeKind.REMOVED
 LIVE, STALE = ChangeKind.LIVE, ChangeKind.STALE
@@ -212,6 +213,7 @@ async def test_waiting_refresh_raises_when_cache_is_closed() -> None:
         await cache.__aexit__(None, None, None)
 
 
+@pytest.mark.ci
 @on_both_backends
 async def test_watch_overflow_causes_new_load() -> None:
     """This happens when the event loop is blocked while other clients write."""
@@ -372,7 +374,7 @@ class History:
             assert not any(parent_of(path) == change.path for path in self.shown)
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", seeds(range(12), default=2))
 def test_cache_is_correct_after_random_writes_and_interruptions(seed: int) -> None:
     """Other clients write, connections break, sessions expire. The cache is correct at each pause and at the end."""
 
@@ -402,6 +404,7 @@ def test_cache_is_correct_after_random_writes_and_interruptions(seed: int) -> No
     run(backend_of(seed))
 
 
+@pytest.mark.ci
 @in_every_way
 async def test_cache_agrees_with_two_writers(world: World) -> None:
     async def write(writer: Client, seed: int) -> None:

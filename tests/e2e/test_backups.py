@@ -142,6 +142,7 @@ def on_each_read(monkeypatch: pytest.MonkeyPatch, act: Callable[[int], None]) ->
     monkeypatch.setattr(download, "_read_snapshot", read)
 
 
+@pytest.mark.ci
 async def test_backup_continues_after_restart_of_server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with running(tmp_path / "old", size=1) as old, connect(old.servers) as client:
         await fill(client, 5000)
@@ -193,6 +194,7 @@ async def test_backup_restarts_on_another_server(tmp_path: Path, monkeypatch: py
                 assert await tree_of(restored) == await tree_of(client)
 
 
+@pytest.mark.ci
 async def test_whole_state_is_saved_when_log_does_not_reach_back(tmp_path: Path) -> None:
     """A restarted server with a small log keeps in memory the entries after its snapshot, and 16 MiB before it."""
     backup = tmp_path / "backup"
@@ -211,6 +213,7 @@ async def test_whole_state_is_saved_when_log_does_not_reach_back(tmp_path: Path)
         assert "intact" in (await coord(old, "verify", backup)).text
 
 
+@pytest.mark.ci
 async def test_backup_is_consistent_while_clients_write(tmp_path: Path) -> None:
     """Every transaction sets two counters to the same value: in each backup they are equal."""
     backup = tmp_path / "backup"
@@ -274,6 +277,7 @@ async def test_recovery_from_one_of_three_members_refuses_old_ones(tmp_path: Pat
     assert all(after > before for after, before in zip(fresh, shown, strict=True)), (fresh, shown)
 
 
+@pytest.mark.ci
 async def test_sessions_of_old_cluster_expire_in_restored_one(tmp_path: Path) -> None:
     backup = tmp_path / "backup"
     new = NewCluster(tmp_path / "new", size=1)

@@ -71,6 +71,7 @@ async def test_killed_leader_is_replaced_within_a_second(tmp_path: Path) -> None
         assert writer.longest_gap < 2.0, "0.1 s on an idle machine; other tests share it"
 
 
+@pytest.mark.ci
 async def test_leader_transfers_leadership_on_sigterm(tmp_path: Path) -> None:
     async with running(tmp_path) as cluster:
         async with connect(cluster.servers) as client, trio.open_nursery() as nursery:
@@ -92,6 +93,7 @@ async def test_leader_transfers_leadership_on_sigterm(tmp_path: Path) -> None:
         assert "cut off" not in cluster.log(leader).read_text(), "the log was marked as complete"
 
 
+@pytest.mark.ci
 async def test_suspended_leader_becomes_follower_and_catches_up(tmp_path: Path) -> None:
     async with running(tmp_path) as cluster:
         old = await cluster.leader()

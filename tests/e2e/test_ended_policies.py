@@ -11,7 +11,7 @@ from coord_client import connect
 from coord_protocol.errors import ExtensionError
 from tests.cli.commands import Ended, Shell
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120)]
+pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120), pytest.mark.ci]
 
 
 async def coord(shell: Shell, *arguments: str) -> Ended:

@@ -37,6 +37,7 @@ async def check_all(cluster: LocalCluster, heads: list[HistoryHead], zxid: int) 
                 assert HistoryHead.parse(str(newer)) == newer
 
 
+@pytest.mark.ci
 async def test_each_member_proves_all_heads(tmp_path: Path) -> None:
     async with running(tmp_path, options=("--snapshot-log-bytes", "1000000")) as cluster:
         async with connect(cluster.servers) as client:

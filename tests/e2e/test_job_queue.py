@@ -50,6 +50,7 @@ async def results(client: Client) -> dict[str, str]:
     return {name: (await client.get(f"{RESULTS}/{name}")).data.decode() for name in names}
 
 
+@pytest.mark.ci
 @pytest.mark.e2e
 async def test_job_of_killed_worker_is_done_by_another(tmp_path: Path) -> None:
     printed: list[str] = []

@@ -227,6 +227,7 @@ def test_kazoo_counter_loses_no_acknowledged_increment(coord_cluster: Cluster) -
     assert added <= value <= added + unsure + 2 * KILLS
 
 
+@pytest.mark.ci
 def test_kazoo_data_watch_sees_last_value_of_each_term(coord_cluster: Cluster) -> None:
     seen: list[bytes] = []
 
@@ -243,6 +244,7 @@ def test_kazoo_data_watch_sees_last_value_of_each_term(coord_cluster: Cluster) -
     assert numbers == sorted(numbers), "never back"
 
 
+@pytest.mark.ci
 def test_client_with_many_large_replies_gets_all(coord_server: EmbeddedServer) -> None:
     """ZooKeeper buffers replies to a slow reader without a limit. Here the reader's next requests wait instead."""
     client = KazooClient(coord_server.address)

@@ -149,6 +149,7 @@ async def test_kazoo_and_coord_locks_have_one_holder_through_kills(tmp_path: Pat
             await contest.through_kills("kazoo 1", "kazoo 2", "ours 1", "ours 2")
 
 
+@pytest.mark.ci
 async def test_kazoo_and_coord_read_write_locks_exclude_through_kills(tmp_path: Path) -> None:
     async with running(tmp_path) as cluster, trio.open_nursery() as nursery:
         contest = Contest(cluster)

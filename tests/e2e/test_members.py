@@ -96,6 +96,7 @@ async def test_member_with_wrong_address_connects_to_the_others(tmp_path: Path) 
         assert count(cluster, 2, "no link to member 3 at 127.0.0.1:1: ") == 1
 
 
+@pytest.mark.ci
 async def test_removed_member_logs_it_and_refuses_clients(tmp_path: Path) -> None:
     """One member learns of its removal from the log, the other from the members when it comes back. Neither uses
     processor time."""
@@ -128,6 +129,7 @@ async def test_removed_member_logs_it_and_refuses_clients(tmp_path: Path) -> Non
             await operator.create("/a")
 
 
+@pytest.mark.ci
 async def test_members_find_each_other_after_all_have_moved(tmp_path: Path) -> None:
     """Each was stopped, and starts again with new addresses in [members], while its log has the old ones."""
     async with running(tmp_path) as cluster:

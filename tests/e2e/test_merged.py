@@ -14,6 +14,7 @@ from coord_protocol.policies import POLICY_PATH, policy_path
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120)]
 
 
+@pytest.mark.ci
 async def test_minority_counts_through_a_crash(tmp_path: Path) -> None:
     async with running(tmp_path) as cluster:
         async with connect(cluster.servers) as client:

@@ -65,6 +65,7 @@ async def test_isolated_leader_acknowledges_nothing_and_majority_continues(coord
     assert await agree_on(cluster, "/inside") in {b"before", b"after"}
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("is_busy", [False, True], ids=["idle", "busy"])
 async def test_isolated_holder_is_told_before_its_znodes_are_deleted(coord_cluster: Cluster, is_busy: bool) -> None:
     """Otherwise two clients could believe to hold the same lock. So an isolated server must stop answering in time.
@@ -122,6 +123,7 @@ async def test_isolated_holder_is_told_before_its_znodes_are_deleted(coord_clust
     assert set(happened[2:4]) == {"/ours is deleted", "/kazoos is deleted"}
 
 
+@pytest.mark.ci
 async def test_follower_with_one_way_link_rejoins_after_heal(coord_cluster: Cluster) -> None:
     """The follower hears its leader but is not heard. The others continue, and it catches up when it is heard again."""
     cluster = coord_cluster

@@ -48,6 +48,7 @@ def claims_to_be_a_member(address: str, sender: int, receiver: int) -> bytes:
         return stranger.recv(4096)
 
 
+@pytest.mark.ci
 async def test_strangers_are_refused_and_keep_no_member_out(tmp_path: Path) -> None:
     async with directly_linked(tmp_path, [], {}) as cluster:
         leader = await cluster.leader()

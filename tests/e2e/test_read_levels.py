@@ -9,7 +9,7 @@ from coord.local.cluster import running
 from coord_client import connect
 from coord_protocol.errors import LocalProtocolError, NoNode, StaleState
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120)]
+pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120), pytest.mark.ci]
 
 
 async def test_read_levels(tmp_path: Path) -> None:

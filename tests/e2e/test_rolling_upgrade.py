@@ -165,6 +165,7 @@ async def upgrade_one_by_one(
         assert {path[1:] for path in load.acknowledged} <= there
 
 
+@pytest.mark.ci
 async def test_upgrade_to_next_level(tmp_path: Path) -> None:
     await upgrade_one_by_one(tmp_path / "data", {}, next_release(tmp_path / "next"), (LEVEL, NEXT_LEVEL))
 
@@ -180,6 +181,7 @@ async def test_upgrade_from_earlier_commit(tmp_path: Path) -> None:
     await upgrade_one_by_one(tmp_path / "data", earlier, {}, (level, LEVEL))
 
 
+@pytest.mark.ci
 async def test_release_with_lower_level_refuses_log(tmp_path: Path) -> None:
     ports = free_ports(2)
     async with LocalCluster(tmp_path / "data", ports[:1], ports[1:]) as cluster:

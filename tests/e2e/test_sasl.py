@@ -12,7 +12,7 @@ from kazoo.security import make_acl
 from coord.local.cluster import running
 from tests.e2e.clusters import PATIENCE
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120)]
+pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120), pytest.mark.ci]
 
 
 def client_of(servers: str, password: str = "") -> KazooClient:

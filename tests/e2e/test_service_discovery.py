@@ -12,7 +12,7 @@ import trio
 
 from tests.e2e.clusters import PATIENCE
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.ci]
 
 EXAMPLE = Path(__file__).parents[2] / "examples" / "service_discovery.py"
 

@@ -41,6 +41,7 @@ def snapshots_of(cluster: LocalCluster, member: int) -> list[Path]:
     return sorted((cluster.directory / f"member-{member}" / "snapshots").glob("*.snap"))
 
 
+@pytest.mark.ci
 async def test_members_restart_from_snapshots_after_kill(tmp_path: Path) -> None:
     async with running(tmp_path, options=OPTIONS) as cluster, connect(cluster.servers) as client:
         await client.create("/fill")
@@ -58,6 +59,7 @@ async def test_members_restart_from_snapshots_after_kill(tmp_path: Path) -> None
             assert [info.name for info in await client.leases("lease")] == ["kept"]
 
 
+@pytest.mark.ci
 async def test_lagging_member_receives_snapshot_while_others_serve(tmp_path: Path) -> None:
     async with running(tmp_path, options=OPTIONS) as cluster, connect(cluster.servers) as client:
         await client.create("/fill")
@@ -76,6 +78,7 @@ async def test_lagging_member_receives_snapshot_while_others_serve(tmp_path: Pat
             await expect(reader, 600)
 
 
+@pytest.mark.ci
 async def test_damaged_newest_snapshot_loses_nothing(tmp_path: Path) -> None:
     async with running(tmp_path, size=1, options=OPTIONS) as cluster, connect(cluster.servers) as client:
         await client.create("/fill")
@@ -93,6 +96,7 @@ async def test_damaged_newest_snapshot_loses_nothing(tmp_path: Path) -> None:
         await expect(client, 500)
 
 
+@pytest.mark.ci
 async def test_log_on_disk_stays_bounded(tmp_path: Path) -> None:
     async with running(tmp_path, size=1, options=OPTIONS) as cluster, connect(cluster.servers) as client:
         await overwrite(client, 10_000)

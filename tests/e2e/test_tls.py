@@ -119,6 +119,7 @@ def use(servers: str, authority: Authority, kill_hers: Callable[[str], None]) ->
         assert his.retry(his.exists, "/here").ephemeralOwner == session
 
 
+@pytest.mark.ci
 async def test_session_with_certificate_moves_to_another_server(authority: Authority, tmp_path: Path) -> None:
     async with running(tmp_path, 3, options(authority, authority.issue(LOOPBACK))) as cluster:
 
@@ -141,6 +142,7 @@ def use_much(servers: str, authority: Authority, papers: Papers) -> None:
         assert len(kazoo.get_children("/many")) == 1000
 
 
+@pytest.mark.ci
 async def test_tls_transfers_large_values_and_many_requests(authority: Authority, tmp_path: Path) -> None:
     async with running(tmp_path, 1, options(authority, authority.issue(LOOPBACK))) as cluster:
         papers = authority.issue("alice@example.org")
@@ -159,6 +161,7 @@ def serial_of(address: str, context: ssl.SSLContext) -> object:
         return certificate["serialNumber"]
 
 
+@pytest.mark.ci
 async def test_renewed_certificate_is_used_without_restart(authority: Authority, tmp_path: Path) -> None:
     """Existing connections stay open."""
     port = free_ports(1)[0]

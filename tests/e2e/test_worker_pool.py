@@ -84,6 +84,7 @@ async def test_next_worker_leads_when_leader_is_killed(tmp_path: Path) -> None:
         await scene.all_done_once()
 
 
+@pytest.mark.ci
 async def test_restarted_worker_waits_for_end_of_its_last_session(tmp_path: Path) -> None:
     """Until then its old znode exists, and may get a job, which is only done after the znode is deleted."""
     async with pool_at_work(tmp_path) as scene:
@@ -97,6 +98,7 @@ async def test_restarted_worker_waits_for_end_of_its_last_session(tmp_path: Path
         await scene.all_done_once()
 
 
+@pytest.mark.ci
 async def test_suspended_leader_is_refused_by_fencing_token(tmp_path: Path) -> None:
     """It resumes when another worker leads, and repeats its last write, which must have no effect."""
     async with pool_at_work(tmp_path) as scene:

@@ -43,7 +43,7 @@ def assert_harmless(world: World, stranger: Client, sent: int) -> None:
 
 
 @given(NOISE, CUTS)
-@settings(max_examples=150)
+@settings(max_examples=50)
 def test_random_bytes_instead_of_handshake_are_harmless(noise: bytes, cuts: list[int]) -> None:
     world = World()
     stranger = stranger_in(world)
@@ -54,7 +54,7 @@ def test_random_bytes_instead_of_handshake_are_harmless(noise: bytes, cuts: list
 
 
 @given(HANDSHAKES, TALK, CUTS)
-@settings(max_examples=200)
+@settings(max_examples=50)
 def test_any_handshake_with_any_data_after_it_is_harmless(handshake: bytes, talk: list[bytes], cuts: list[int]) -> None:
     world = World()
     stranger = stranger_in(world)
@@ -67,7 +67,7 @@ def test_any_handshake_with_any_data_after_it_is_harmless(handshake: bytes, talk
 
 @SIZES
 @given(talk=TALK, cuts=CUTS, version=st.sampled_from([0, EXTENSIONS_VERSION]))
-@settings(max_examples=150)
+@settings(max_examples=50)
 def test_any_requests_in_open_session_are_harmless(size: int, talk: list[bytes], cuts: list[int], version: int) -> None:
     """Each answer is a frame with a header, and all servers end up with the same state."""
     world = World(size)

@@ -73,6 +73,7 @@ def test_invalid_command_is_replaced_and_rest_of_block_is_served(command: bytes)
     assert block == commands.block(3, 1, 7, [before, commands.refused(session, epoch), after])
 
 
+@pytest.mark.ci
 def test_hostile_requests_do_not_disturb_other_clients_of_a_reader(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(World, "has_readers", True)
 

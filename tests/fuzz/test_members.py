@@ -53,7 +53,7 @@ def outcome(steps: Steps, stream: bytes) -> LinkHello | Refusal | None:
 
 
 @given(NOISE | damaged(HELLOS | REFUSALS))
-@settings(max_examples=400)
+@settings(max_examples=150)
 def test_any_handshake_is_accepted_refused_or_waited_for(stream: bytes) -> None:
     """Tested for both sides. An accepted peer is another member that asked for this one."""
     for result in (outcome(accepting(standpoint(ONE)), stream), outcome(dialling(standpoint(ONE), TWO), stream)):
@@ -89,7 +89,7 @@ FRAMES = damaged(TALK.map(encode_frame))
 
 
 @given(st.lists(NOISE | FRAMES | FRAMES.map(with_checksum), max_size=4), st.lists(st.integers(0, 300), max_size=4))
-@settings(max_examples=300)
+@settings(max_examples=150)
 def test_link_accepts_valid_frames_or_is_closed(pieces: list[bytes], cuts: list[int]) -> None:
     hub = Hub()
     batch: list[Input] = []

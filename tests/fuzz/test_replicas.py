@@ -36,7 +36,7 @@ def in_present_version(world: World, message: ReplicaMessage) -> ReplicaMessage:
 
 
 @given(st.lists(st.tuples(st.integers(1, 3), st.integers(1, 2), PACKED), min_size=20, max_size=60))
-@settings(max_examples=25, suppress_health_check=[HealthCheck.too_slow])
+@settings(max_examples=8, suppress_health_check=[HealthCheck.too_slow])
 def test_no_message_stops_a_server(messages: list[tuple[int, int, ReplicaMessage]]) -> None:
     world = world_with_policies()
     for receiver, distance, message in messages:

@@ -85,6 +85,7 @@ def test_cluster_survives_faults_made_by_tests(pytester: pytest.Pytester) -> Non
     run(pytester).assert_outcomes(passed=1)
 
 
+@pytest.mark.ci
 @pytest.mark.e2e
 def test_failed_test_shows_member_logs_and_leaves_no_process(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
@@ -109,6 +110,7 @@ def test_failed_test_shows_member_logs_and_leaves_no_process(pytester: pytest.Py
         assert not Path("/proc", pid).exists()
 
 
+@pytest.mark.ci
 @pytest.mark.e2e
 def test_member_that_ends_by_itself_fails_the_test(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(

@@ -102,6 +102,7 @@ def test_only_a_joining_server_starts_empty_in_a_directory_of_zookeeper(tmp_path
     require_import(Settings(data=tmp_path, join=Address("a", 1)), [tmp_path])
 
 
+@pytest.mark.ci
 @pytest.mark.e2e
 def test_volume_of_zookeeper_is_served_only_after_the_printed_import(tmp_path: Path) -> None:
     host = f"{new_network()}.1"

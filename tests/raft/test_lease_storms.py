@@ -17,6 +17,7 @@ from coord.raft import Config, MemberId, Raft
 from coord.raft.follower import Follower
 from coord.raft.leader import Leader, Transfer
 from coord.raft.lease import Promise
+from tests.tiers import seeds
 
 from .cluster import Cluster
 from .storm import Storm
@@ -130,7 +131,7 @@ def is_found(*, seconds: float = 4.0, **how: Any) -> bool:
     return False
 
 
-@pytest.mark.parametrize("seed", range(1, STORMS + 1))
+@pytest.mark.parametrize("seed", seeds(range(1, STORMS + 1), default=4))
 def test_reads_are_linearizable_within_clock_drift(seed: int) -> None:
     """After the faults end, the cluster has a leader and answers reads."""
     bad = storm(seed)

@@ -19,6 +19,7 @@ from coord.raft.messages import (
 from coord.raft.ready import IntegrityChanged
 from coord.raft.recovery import FORGOTTEN_VOTES
 from coord.raft.types import Index, Integrity, Round, Term
+from tests.tiers import seeds
 
 from .storm import Storm, weather_the_storm
 from .texts import append, disk, follower, half, leader, member, save, save_and_say, say, sent_in
@@ -56,7 +57,7 @@ def beat(raft: Raft, until: float) -> list[str]:
     return lines
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", seeds(range(12), default=3))
 def test_no_committed_entry_is_lost_with_data_of_minority(seed: int) -> None:
     """Members crash and come back with old copies of their disks. `python -m tests.raft.soak` runs more seeds."""
     storm = Storm(seed, 5 if seed % 3 == 0 else 3, AMNESIA)

@@ -6,6 +6,7 @@ from coord.raft import UNTOLD, MemberId, Raft
 from coord.raft.follower import Follower
 from coord.raft.messages import AppendRejected, AppendReply, OfferSnapshot, PreVoteReply, VoteReply
 from coord.raft.types import Index, LogId, Round, Term
+from tests.tiers import seeds
 
 from .storm import Storm
 from .test_storms import USUAL
@@ -446,7 +447,8 @@ def test_peer_behind_counts_for_reads_and_quorum() -> None:
     assert len(storm.cluster.answers) > answered + 50
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.ci
+@pytest.mark.parametrize("seed", seeds(range(3), default=1))
 def test_member_catches_up_during_compaction(seed: int) -> None:
     """Each member takes ten snapshots per second, and logs are compacted up to the newest one. An installed snapshot is
     often too old already, and another one is offered. The member catches up as soon as the log is kept for the duration
@@ -467,7 +469,8 @@ def test_member_catches_up_during_compaction(seed: int) -> None:
     assert raft.commit_index > leader_now.commit_index - 30
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.ci
+@pytest.mark.parametrize("seed", seeds(range(3), default=1))
 def test_member_catches_up_after_leader_fails_during_transfer(seed: int) -> None:
     """The next leader, whose log is compacted as well, offers its own snapshot; no member waits for the old one (NuRaft
     #118, #119, #121)."""

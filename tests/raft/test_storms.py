@@ -1,27 +1,27 @@
-"""Random fault schedules: a few here, more with the environment variable COORD_STORMS, or with `python -m
-tests.raft.soak`."""
+"""Random fault schedules: a few here, more in the slow tier and with `python -m tests.raft.soak`."""
 
-import os
 from dataclasses import replace
 
 import pytest
 
 from coord.raft import Config, MemberId, Raft
+from tests.tiers import seeds
 
 from .storm import Storm, weather_the_storm
 from .weather import CLEAR, NetworkProfile
 
 USUAL = Config(member=MemberId(1), voters=(MemberId(1),), incarnation=0)
-STORMS = int(os.environ.get("COORD_STORMS", "12"))
+STORMS = 12
 
 
-@pytest.mark.parametrize("seed", range(1, STORMS + 1))
+@pytest.mark.parametrize("seed", seeds(range(1, STORMS + 1), default=4))
 def test_cluster_recovers_from_random_faults(seed: int) -> None:
     """Checks the invariants after every turn. After the faults end: a leader soon, progress, and no further
     elections."""
     weather_the_storm(seed, seconds=3.0)
 
 
+@pytest.mark.ci
 def test_same_seed_gives_same_schedule() -> None:
     """A failure is reproducible: nothing depends on hashes, object ids or the real clock."""
     storms = [weather_the_storm(4, seconds=2.0) for _ in range(2)]
@@ -52,6 +52,7 @@ def seconds_until_progress(storm: Storm, *, at_most: float) -> float:
     return storm.now - began
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("size", [3, 5])
 def test_cluster_replaces_killed_leader_fast(size: int) -> None:
     """Its peers see their connections break: a new leader usually takes less than 100 ms, with a split vote more."""
@@ -75,6 +76,7 @@ def test_starting_cluster_elects_leader_fast(size: int) -> None:
     assert all(storm.cluster.committed > 0 for storm in storms)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("is_deaf", [True, False], ids=["deaf", "mute"])
 def test_cluster_replaces_leader_with_one_way_partition(is_deaf: bool) -> None:
     """A leader without answers steps down, although its heartbeats still arrive (check-quorum; Ongaro's thesis, section

@@ -1,4 +1,4 @@
-"""Tests with the mark `also_at_readers` run a second time, with all clients at reader processes."""
+"""Tests with the mark `also_at_readers` run a second time, with all clients at reader processes, in the ci tier."""
 
 import pytest
 
@@ -8,7 +8,7 @@ from tests.replica.world import World
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     mark = metafunc.definition.get_closest_marker
     if mark("also_at_readers") and not mark("only_at_members"):
-        metafunc.parametrize("process", ["member", "reader"], indirect=True)
+        metafunc.parametrize("process", ["member", pytest.param("reader", marks=pytest.mark.ci)], indirect=True)
 
 
 @pytest.fixture(autouse=True)

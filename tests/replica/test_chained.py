@@ -223,6 +223,7 @@ def test_creates_that_the_chain_cannot_keep_are_refused(opcode: OpCode, request_
     assert client.ask(OpCode.MULTI, encode_multi_request([(opcode, request_)]))[0] == Code.BAD_ARGUMENTS
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("data", "name"), [(bytes(500_000), "a"), (b"", "a" * 200)], ids=["data", "paths"])
 def test_chained_subtrees_stay_small(data: bytes, name: str) -> None:
     """Also if a client does not wait for the replies: a new member gets all of it in one message."""

@@ -18,6 +18,7 @@ from coord.replica.frontend.listings import (
 from coord.tree.acl import OPEN
 from coord.tree.znode import Znode
 from coord_protocol.requests import GetChildrenResponse
+from tests.tiers import seeds
 
 
 def parent(children: dict[str, None], zxid: int = 1) -> Znode:
@@ -71,7 +72,7 @@ def test_recreated_child_changes_one_chunk() -> None:
     assert listed(listing) == [path[3:] for path in children]
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", seeds(range(5), default=2))
 def test_listing_is_correct_after_every_change(seed: int) -> None:
     random = Random(seed)
     children = children_of("/a", [f"{number}" for number in range(3 * CHUNK)])

@@ -394,6 +394,7 @@ def test_contribution_is_never_too_long_for_the_log() -> None:
     assert joined(world, alone.member).ask(OpCode.CREATE, CreateRequest("/x", b"", OPEN, 0))[0] == Code.OK
 
 
+@pytest.mark.ci
 def test_a_client_cannot_make_the_replicated_state_grow_with_its_additions() -> None:
     world = merged_world("counter", size=1)
     client = joined(world, 1)

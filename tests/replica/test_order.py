@@ -22,6 +22,7 @@ from coord_protocol.requests import (
     SyncResponse,
 )
 from tests.replica.world import Client, World
+from tests.tiers import seeds
 
 pytestmark = pytest.mark.also_at_readers
 
@@ -95,7 +96,7 @@ class Pipeline:
 
 
 @pytest.mark.parametrize("size", [1, 3])
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", seeds(range(8), default=3))
 def test_pipelined_requests_see_only_earlier_writes(seed: int, size: int) -> None:
     chance = Random(seed)
     world = World(size, stopwatch=random_stopwatch(seed))

@@ -214,6 +214,7 @@ def test_installing_a_snapshot_disconnects_clients() -> None:
     assert laggard.machine.digest() == world.leader.machine.digest()
 
 
+@pytest.mark.ci
 def test_transfer_continues_after_lost_frames() -> None:
     world, _ = behind()
     world.cut_off.clear()

@@ -210,12 +210,12 @@ async def test_silent_connection_is_closed_after_the_deadline(monkeypatch: pytes
     monkeypatch.setattr(hub, "PATIENCE", 0.2)
     async with stage() as one:
         with one.client() as silent, one.client() as talker:
+            talker.sendall(FIRST_REQUEST)  # before the hub accepts it, so that a slow test cannot miss the deadline
             await one.gather()
-            talker.sendall(FIRST_REQUEST)
             begin = monotonic()
-            seen = [type(item) for item in await one.gather(0.5)]
+            await one.gather(0.5)
             assert monotonic() - begin < 5, "it waits for 0.5 s at most; the rest is a busy machine"
-            assert seen == [Opened, Received]
+            assert [type(item) for item in one.seen] == [Opened, Received]
             assert is_closed(silent)
             assert one.hub.connections == 1
 

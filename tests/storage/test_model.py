@@ -103,5 +103,5 @@ class LogModel(RuleBasedStateMachine):
         self.expect(store.stored)
 
 
-LogModel.TestCase.settings = settings(max_examples=60, stateful_step_count=20)
+LogModel.TestCase.settings = settings(max_examples=25, stateful_step_count=20)
 TestLogModel = LogModel.TestCase

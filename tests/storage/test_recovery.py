@@ -42,6 +42,7 @@ def damaged(files: SimulatedFiles, name: str, offset: int, data: bytes) -> Simul
     return copy
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("how", ["zeros", "shorter"])
 def test_truncated_log_keeps_complete_batches(how: str) -> None:
     """The end of the log was never written to disk. All batches before the cut are kept."""

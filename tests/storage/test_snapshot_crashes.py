@@ -22,6 +22,7 @@ from tests.storage.lives import (
     state,
 )
 from tests.storage.simulated import Crashed, SimulatedFiles, everything, nothing, some
+from tests.tiers import seeds
 
 LEADERS = leaders_file()
 
@@ -111,7 +112,7 @@ def crashes() -> list[tuple[SimulatedFiles, Promises]]:
     pytest.fail("the life never ends")
 
 
-@pytest.mark.parametrize("choice", ["everything", "nothing", 1, 2, 3, 4, 5, 6])
+@pytest.mark.parametrize("choice", ["everything", "nothing", *seeds(range(1, 7), default=1)])
 def test_no_data_is_lost_after_crash_at_any_operation(
     crashes: list[tuple[SimulatedFiles, Promises]], choice: str | int
 ) -> None:
@@ -125,6 +126,7 @@ def test_no_data_is_lost_after_crash_at_any_operation(
         assert first == second, "what it told then it does not take back either"
 
 
+@pytest.mark.ci
 def test_no_data_is_lost_after_crash_during_recovery(
     crashes: list[tuple[SimulatedFiles, Promises]],
 ) -> None:

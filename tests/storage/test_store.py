@@ -245,6 +245,7 @@ def test_no_data_is_lost_after_crash_at_any_operation(choice: str | int) -> None
         promises.check(after)  # the second start must find the same as the first
 
 
+@pytest.mark.ci
 def test_no_data_is_lost_after_crash_during_recovery() -> None:
     for seed, files, promises in crashes():
         after = files.after_crash(some(seed))
