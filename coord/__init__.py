@@ -10,6 +10,7 @@ The client library is `coord_client`.
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
+from coord.platform import forget_removed_socket_names
 from coord.version import __version__
 
 if TYPE_CHECKING:
@@ -29,6 +30,8 @@ _MODULES = {
 }
 """Modules that are imported on first use: a server takes a quarter of a second to load, which `import coord` must not
 cost."""
+
+forget_removed_socket_names()
 
 
 def __getattr__(name: str) -> Any:

@@ -74,7 +74,7 @@ def run(servers: str, directory: str, *, is_fenced: bool) -> int:
     command = [sys.executable, __file__, "--servers", servers, "--database", database, "--path", path]
     command += ["--fenced"] if is_fenced else []
     first = subprocess.Popen([*command, "--teller", "first"])
-    os.waitid(os.P_PID, first.pid, os.WSTOPPED | os.WNOWAIT)  # it is the leader, has read the balance, and is suspended
+    os.waitpid(first.pid, os.WUNTRACED)  # it is the leader, has read the balance, and is suspended
     print("  the first teller is stopped between its read and its write", flush=True)
     subprocess.run([*command, "--teller", "second"], check=True)
     first.send_signal(signal.SIGCONT)

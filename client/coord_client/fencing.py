@@ -19,12 +19,12 @@ transaction. Use one fence per lock: tokens of different locks cannot be compare
 its data, its tokens start at 1 again, and the fences must be reset. Nothing here needs a connection.
 """
 
-import fcntl
 import os
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from typing import Any, Final, Protocol
 
+from coord_client.platform import lock_file, sync_file
 from coord_protocol.errors import LocalProtocolError, StaleToken
 
 HEADER: Final = "Fencing-Token"
@@ -38,7 +38,7 @@ class FileFence:
     """Newest token that a resource has seen, stored in a file, so that it survives restarts.
 
     It works for all processes and threads of one machine. `path` is created if it does not exist. Do not use it on
-    network file systems whose flock is local.
+    network file systems whose flock is local. Windows has no flock.
     """
 
     def __init__(self, path: str | os.PathLike[str]) -> None:
@@ -52,15 +52,17 @@ class FileFence:
         """
         file = os.open(self.path, os.O_RDWR | os.O_CREAT, 0o644)
         try:
-            fcntl.flock(file, fcntl.LOCK_EX)
-            newest = int(os.pread(file, _TOKEN_BYTES, 0) or b"0")
+            if not lock_file(file):
+                raise NotImplementedError("this system has no flock for FileFence: use admit_in_sql with SQLite")
+            newest = int(os.read(file, _TOKEN_BYTES) or b"0")
             if token < newest:
                 raise StaleToken(self.path, token, newest)
             if token > newest:
                 # Before the body: if the holder crashes in it, the previous holder must still be refused. Padded, so
                 # that one write replaces the whole old number.
-                os.pwrite(file, b"%0*d" % (_TOKEN_BYTES, token), 0)
-                os.fsync(file)
+                os.lseek(file, 0, os.SEEK_SET)
+                os.write(file, b"%0*d" % (_TOKEN_BYTES, token))
+                sync_file(file)
             yield
         finally:
             os.close(file)

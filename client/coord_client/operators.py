@@ -11,8 +11,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, TypeVar
 
-import anyio
-
+from coord_client.platform import connect_unix
 from coord_protocol.errors import CoordError, NotOperator
 
 if TYPE_CHECKING:
@@ -77,7 +76,7 @@ async def _dial_socket_of(client: Client) -> ByteStream:
         raise ConnectionError(f"cannot read the server's socket for operators from its status: {error}") from error
     if named is None:
         raise ConnectionError("the server has no socket for operators")
-    stream = await anyio.connect_unix(named.path)
+    stream = await connect_unix(named.path)
     # Another name means that the socket belongs to a server in another container.
     if stream.extra(SocketAttribute.remote_address) != named.name:
         await stream.aclose()

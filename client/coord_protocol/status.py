@@ -311,7 +311,7 @@ class OperatorSocketAddress:
     """Path to connect to."""
 
     name: str
-    """Path that the socket was bound to, which does not exist any more. It is random, so that clients can tell this
+    """Path that the socket was bound to, which may not exist any more. It is random, so that clients can tell this
     socket from that of a server in another container, which may have the same `path`."""
 
 

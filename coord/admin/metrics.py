@@ -8,14 +8,13 @@ No label contains text that a client has chosen, so the number of series is boun
 does not fit: it appends `_total` to ZooKeeper's counters.
 """
 
-import resource
 import time
 from collections.abc import Callable, Iterator, Mapping
-from pathlib import Path
 from typing import Final
 
 from coord.admin.facts import Statistics
 from coord.admin.four_letter_words import monitored
+from coord.platform.process import resident_bytes
 from coord_protocol.status import ReaderState, ReaderStatus, Role
 
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
@@ -134,7 +133,7 @@ def _readers(now: Statistics) -> Iterator[str]:
     yield family("restarts_total", "Processes of a reader that failed or did not start.", lambda each: each.restarts)
     yield family("cpu_seconds_total", "Processor time of a reader.", lambda each: each.cpu_s)
     text = "Resident memory of a reader, including the pages that it shares with its member."
-    yield family("resident_memory_bytes", text, lambda each: each.pid and _resident_bytes(each.pid))
+    yield family("resident_memory_bytes", text, lambda each: each.pid and resident_bytes(each.pid))
 
 
 def _process(now: Statistics) -> Iterator[str]:
@@ -142,14 +141,7 @@ def _process(now: Statistics) -> Iterator[str]:
     yield _gauge("process_open_fds", "Open files.", now.open_file_descriptors())
     yield _gauge("process_max_fds", "Limit of open files.", now.max_file_descriptors)
     yield _gauge("process_start_time_seconds", "Start of the server in seconds since 1970.", now.started_ms / 1000)
-    yield _family("process_resident_memory_bytes", "gauge", "Resident memory.", {"": _resident_bytes("self")})
-
-
-def _resident_bytes(process: int | str) -> int | None:
-    try:
-        return int(Path(f"/proc/{process}/statm").read_bytes().split()[1]) * resource.getpagesize()
-    except OSError:  # no file descriptor is left, or the process has ended
-        return None
+    yield _family("process_resident_memory_bytes", "gauge", "Resident memory.", {"": resident_bytes()})
 
 
 def _gauge(name: str, text: str, value: float) -> str:

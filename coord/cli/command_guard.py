@@ -4,8 +4,7 @@
 
 The guard has its own copy of the deadline until which the command may run. So the group is stopped in time even if
 `coord lock` is frozen (SIGSTOP, swapped out), and at once if `coord lock` dies (kill -9), because the socket closes. If
-the guard dies first, the kernel kills the command (Linux: PR_SET_PDEATHSIG), and `coord lock` kills the rest of the
-group.
+the guard dies first, `coord lock` kills the group. On Linux, the kernel also kills the command then.
 
 To stop the group, the guard sends SIGTERM, and SIGKILL `kill_after` seconds later, but no later than SLACK before the
 deadline. A command has ended when its whole process group has: background processes that it leaves are stopped too,
@@ -20,13 +19,11 @@ Lines over the socket. To the guard: `run {json}`, `deadline SECONDS`, `signal N
 `ended EXITCODE ISLATE`. Times are those of `time.monotonic()`, which all processes of a machine share.
 """
 
-import ctypes
 import json
 import os
 import select
 import signal
 import socket
-import sys
 import time
 from collections.abc import Sequence
 from contextlib import suppress
@@ -34,12 +31,11 @@ from dataclasses import dataclass
 from typing import Final, NoReturn
 
 from coord.cli.exit_codes import ExitCode
+from coord.platform.process import adopt_orphans, die_with_parent
 
 SLACK: Final = 0.2  # seconds between SIGKILL and the deadline, to allow for a busy machine
 GRACE_POLL: Final = 0.02  # seconds between checks whether a stopped group is empty
 RECEIVE_BYTES: Final = 1 << 16
-_PR_SET_PDEATHSIG: Final = 1
-_PR_SET_CHILD_SUBREAPER: Final = 36
 # These signals are for the command or for `coord lock`, which pass them on.
 _IGNORED: Final = (
     *(signal.SIGINT, signal.SIGQUIT, signal.SIGHUP, signal.SIGTERM, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU),
@@ -86,7 +82,7 @@ class CommandGuard:
     def serve(self) -> None:
         """Run until `coord lock` has ended and no process of the command is left."""
         os.setpgid(0, 0)  # a signal to the group of `coord lock` must not stop the guard
-        _prctl(_PR_SET_CHILD_SUBREAPER, 1)  # become the parent of orphans of the command, to see them end
+        adopt_orphans()  # to see the command's processes end
         self._was_ignored = {each for each in _IGNORED if signal.signal(each, signal.SIG_IGN) is signal.SIG_IGN}
         wake_receiver, wake_sender = socket.socketpair()
         wake_sender.setblocking(False)
@@ -155,8 +151,8 @@ class CommandGuard:
     def _become_command(self, environment: dict[str, str], guard: int) -> NoReturn:
         try:
             os.setpgid(0, 0)
-            _prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
-            if os.getppid() != guard:  # the guard died before PR_SET_PDEATHSIG took effect
+            die_with_parent()
+            if os.getppid() != guard:  # the guard died before that call
                 os._exit(ExitCode.CANNOT_RUN)
             if self._is_interactive:
                 self._hand_over_terminal(os.getpid())
@@ -264,8 +260,3 @@ def has_members(group: int) -> bool:
     except PermissionError:
         return True
     return True
-
-
-def _prctl(option: int, value: int) -> None:
-    if sys.platform == "linux":  # elsewhere only `coord lock` stops the command if the guard is killed
-        ctypes.CDLL(None, use_errno=True).prctl(option, value, 0, 0, 0)

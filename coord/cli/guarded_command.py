@@ -143,7 +143,7 @@ class GuardedCommand:
             await trio.sleep(min(left - OUR_SLACK, max(left * RENEWAL_SHARE, OUR_SLACK)))
 
     async def _kill_orphans(self, pid: int) -> None:
-        """Kill the rest of the group after the guard died. The kernel has already killed the command."""
+        """Kill the group after the guard died."""
         with trio.move_on_after(ORPHANS_PATIENCE):
             while has_members(pid):
                 self._kill(pid)

@@ -10,6 +10,7 @@ import sys
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
+from types import ModuleType
 from typing import IO, Final
 
 import click
@@ -19,6 +20,7 @@ from coord.cli import COMMANDS, SECTIONS, LazyGroup
 from coord.cli.cluster import ClusterOptions, SharedSession, cluster_options
 from coord.cli.completion import answer
 from coord.cli.exit_codes import ExitCode, Failure, errors_as_exit_codes
+from coord.platform.process import load_readline
 
 PROMPT: Final = "coord> "
 HISTORY_LINES: Final = 1000
@@ -82,9 +84,8 @@ def _run_script(commands: click.Group, script: IO[bytes]) -> int:
     return ExitCode.DONE
 
 
-def _run_prompt(commands: click.Group) -> None:
-    import readline  # noqa: PLC0415  (the import may write to the terminal, and scripts do not need it)
-
+def _set_up_editing(readline: ModuleType, commands: click.Group, history: Path) -> None:
+    """Set up completion, and load the lines of earlier shells."""
     candidates: list[str] = []
 
     def complete(word: str, index: int) -> str | None:
@@ -99,16 +100,22 @@ def _run_prompt(commands: click.Group) -> None:
     readline.parse_and_bind("bind ^I rl_complete" if "libedit" in (readline.__doc__ or "") else "tab: complete")
     readline.set_auto_history(False)
     readline.set_history_length(HISTORY_LINES)
-    history = Path(os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state"), "coord", "history")
     with suppress(OSError):  # the shell also works without a home directory
         history.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         readline.read_history_file(history)
+
+
+def _run_prompt(commands: click.Group) -> None:
+    readline = load_readline()  # only here: the import may write to the terminal, and scripts do not need it
+    history = Path(os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state"), "coord", "history")
+    if readline is not None:
+        _set_up_editing(readline, commands, history)
     while True:
         try:
             line = input(PROMPT)
             if line.strip() in ENDINGS:
                 return
-            if line[:1].strip():
+            if readline is not None and line[:1].strip():
                 readline.add_history(line)
                 with suppress(OSError):
                     readline.write_history_file(history)

@@ -12,9 +12,10 @@ import os
 import signal
 import sys
 from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from pathlib import Path
 from secrets import token_hex
+from tempfile import TemporaryDirectory
 from types import TracebackType
 from typing import Final, Self
 
@@ -96,14 +97,18 @@ class LocalCluster:
         self._paused: set[int] = set()
         self._joined: set[int] = set()
         """Members that were added later, not founders."""
+        self._temporary: TemporaryDirectory[str] | None = None
+        """The members' TMPDIR within the scope, because a killed member may leave a directory there."""
 
     async def __aenter__(self) -> Self:
+        self._temporary = TemporaryDirectory(prefix="")  # short: it is part of the path of a Unix socket
         return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        await end(self.processes.values())
+        with self._temporary or nullcontext():
+            await end(self.processes.values())
 
     @property
     def members(self) -> list[int]:
@@ -153,6 +158,8 @@ class LocalCluster:
         if self._secret is None:
             self._secret = "" if self.environments else os.environ.get("COORD_PEER_SECRET") or token_hex(32)
         environment = {**NOT_INHERITED, "COORD_PEER_SECRET": self._secret, **self.environments.get(member, {})}
+        if self._temporary is not None:
+            environment["TMPDIR"] = self._temporary.name
         if output is None:
             with open(self.log(member), "ab") as log:
                 process = await open_process(self._command(member), log.fileno(), environment)

@@ -1,7 +1,7 @@
 """All sockets of a server in one task. The hub waits on its own selectors and then handles all sockets that are ready.
 
 One task per connection would be slower: 9.5 k echoes/s with a trio stream and task each, 108 k/s with the hub (measured
-on one core with 64 connections). A selector's descriptor is itself pollable, so the hub can wait for it in trio;
+on one core with 64 connections). The hub can wait for a whole selector in trio (`coord.platform.poll`), so
 nurseries, cancellation and timers work as usual.
 
 There are two selectors. `_links` contains the peers, the wake-up pipe and, as one descriptor, `_gate`, which contains
@@ -14,7 +14,6 @@ within a fraction of a millisecond, so the hub first waits in its own selector, 
 
 import logging
 import math
-import os
 import socket
 from collections import OrderedDict, deque
 from collections.abc import Iterable, Sequence
@@ -22,8 +21,11 @@ from functools import partial
 
 import trio
 
-from coord.admin.descriptors import is_among_last, max_file_descriptors
 from coord.admin.four_letter_words import WORDS, Words
+from coord.platform.clock import monotonic
+from coord.platform.descriptors import is_among_last, max_file_descriptors
+from coord.platform.poll import Wakeup
+from coord.platform.sockets import accept, limit_unsent, send_without_delay, user_of_peer
 from coord.raft.types import MemberId
 from coord.replica.inputs import (
     Closed,
@@ -38,8 +40,7 @@ from coord.replica.inputs import (
 )
 from coord.server.admission import Admission
 from coord.server.certificates import Certificates
-from coord.server.clock import monotonic
-from coord.server.operator_socket import PEER_ADDRESS, may_operate, user_of_peer
+from coord.server.operator_socket import PEER_ADDRESS, may_operate
 from coord.server.poll import Poll
 from coord.server.settings import Limits
 from coord.server.sockets import CONNECTION_BYTES, ClientSocket, PeerSocket, work_since
@@ -92,7 +93,7 @@ class SocketHub:
         self.certificates = certificates
         self._links: Poll[list[Input]] = Poll()
         self._gate = _Gate()
-        self._links.add(self._gate, self._gate)
+        self._links.add(self._gate.clients.poller, self._gate)
         self._clients: dict[ConnectionId, ClientSocket] = {}
         self._admission = Admission(limits, self.drop)
         self._unread = Unread(limits.max_total_output_bytes)
@@ -100,7 +101,7 @@ class SocketHub:
         self._peer_gone: dict[MemberId, trio.Event] = {}
         self._posted: deque[Input] = deque()
         self._wake = _Wake()
-        self._links.add(self._wake, self._wake)
+        self._links.add(self._wake.signal, self._wake)
         self._is_waiting = False
         self._expiring: OrderedDict[ConnectionId, tuple[float, ClientSocket]] = OrderedDict()
         """Clients that must send their first request, or read their last replies, with their deadlines; earliest
@@ -177,7 +178,7 @@ class SocketHub:
         """Add an input to the next turn's batch. May be called from other tasks and threads."""
         self._posted.append(item)
         if self._is_waiting:
-            self._wake.wake()
+            self._wake.signal.set()
 
     # -- open and close connections
 
@@ -282,9 +283,9 @@ class SocketHub:
             self.drop(client)
         for peer in list(self._peers.values()):
             self.lose_peer(peer)
-        self._gate.close()
+        self._gate.clients.close()
         self._links.close()
-        self._wake.close()
+        self._wake.signal.close()
 
     # -- called by the sockets
 
@@ -465,17 +466,17 @@ class SocketHub:
     async def _sleep(self, until: float) -> None:
         """Wait in trio until a socket is ready, an input is posted, or the clock reads `until`."""
         if not self._gate.is_open:
-            self._links.remove(self._gate)
+            self._links.remove(self._gate.clients.poller)
         self._is_waiting = True
         try:
             if not self._posted:
                 with trio.move_on_after(max(0.0, until - monotonic())):
-                    await trio.lowlevel.wait_readable(self._links.fileno())
+                    await self._links.wait()
         finally:
             self._is_waiting = False
             self._shared_at = monotonic()
             if not self._gate.is_open:
-                self._links.add(self._gate, self._gate)
+                self._links.add(self._gate.clients.poller, self._gate)
 
 
 class _Gate:
@@ -484,8 +485,6 @@ class _Gate:
     def __init__(self) -> None:
         self.is_open = True
         self.clients: Poll[list[Input]] = Poll()
-        self.fileno = self.clients.fileno
-        self.close = self.clients.close
 
     def on_readable(self, batch: list[Input]) -> int:
         return self.clients.dispatch(batch, 0.0, MAX_TURN_BYTES) if self.is_open else 0
@@ -507,7 +506,9 @@ class _Listener:
         begin = monotonic()
         for _ in range(MAX_ACCEPTED):
             try:
-                sock, address = self.socket.accept()
+                sock, address = accept(self.socket)
+            except ConnectionAbortedError:
+                continue
             except (BlockingIOError, InterruptedError):
                 break
             except OSError as error:
@@ -516,12 +517,11 @@ class _Listener:
                 log.warning("cannot accept a client: %s; raise the limit of open files (ulimit -n)", error)
                 self._hub.rest(self)
                 break
-            sock.setblocking(False)
             if sock.family == socket.AF_UNIX:
                 self._accept_operator(sock)
                 continue
-            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, MAX_UNSENT_BYTES)
+            send_without_delay(sock)
+            limit_unsent(sock, MAX_UNSENT_BYTES)
             self._hub.accept(sock, address[0], self._tls_setting)
         return work_since(begin)
 
@@ -531,7 +531,7 @@ class _Listener:
             self._hub.accept(sock, PEER_ADDRESS, self._tls_setting)
         else:
             sock.close()
-            log.warning("refused user %d on the socket for operators: only root and the server's user may", user)
+            log.warning("refused user %s on the socket for operators: only root and the server's user may", user)
 
     def on_writable(self) -> int:
         raise AssertionError("never registered for writing")
@@ -541,21 +541,11 @@ class _Wake:
     """Wakes the hub from another task or thread."""
 
     def __init__(self) -> None:
-        self._file = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)  # faster than a socket pair
-
-    def fileno(self) -> int:
-        return self._file
-
-    def wake(self) -> None:
-        os.eventfd_write(self._file, 1)
+        self.signal = Wakeup()
 
     def on_readable(self, batch: list[Input]) -> int:
-        os.eventfd_read(self._file)
+        self.signal.clear()
         return 0
 
     def on_writable(self) -> int:
         raise AssertionError("never registered for writing")
-
-    def close(self) -> None:
-        os.close(self._file)
-        self._file = -1  # or a late call of `wake` could write to another file

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 import trio
 
-from coord.admin.descriptors import is_among_last
+from coord.platform.descriptors import is_among_last
 from coord.server.operator_socket import OperatorSocket, open_operator_socket
 from coord.server.settings import BACKLOG, Settings
 from coord_protocol.address import Address

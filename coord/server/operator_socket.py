@@ -1,21 +1,23 @@
 """The server's operator socket (`coord.replica.frontend.operators`), to which only its own user and root can connect.
 
-It is a Unix socket that speaks the protocol of the client port. The server binds it in a temporary directory, keeps a
-descriptor of it and deletes the directory. So a server that is killed leaves no file behind, copies of a data directory
-contain no socket, and servers in memory have one, too. Clients learn from the server's status that they reach it as
-`/proc/PID/fd/N`, which Linux allows only to processes that may read the server's memory as well (proc(5)). The server
-also checks the user of each peer, since a process can pass on its descriptors.
+It is a Unix socket that speaks the protocol of the client port. The server binds it in a temporary directory that only
+its own user and root can enter. Clients learn the path from the server's status.
+
+If the system allows it, the server keeps a descriptor of the socket and deletes the directory (`lasting_path`). A
+server that is killed then leaves no file behind. A process can pass on such a descriptor, so this is done only if the
+server can also check the user of each peer. Otherwise the directory stays until the server stops, and keeps other users
+out.
 """
 
 import logging
 import os
 import socket
-import struct
 import tempfile
 from contextlib import ExitStack
 from dataclasses import dataclass
 from typing import Final
 
+from coord.platform.sockets import can_identify_peers, lasting_path
 from coord.server.settings import BACKLOG
 from coord_protocol.status import OperatorSocketAddress
 
@@ -25,8 +27,6 @@ PEER_ADDRESS: Final = "127.0.0.1"
 """Address of its clients in lists of sessions and for ACLs of the scheme `ip`: they run on this machine."""
 
 _ROOT: Final = 0
-_CREDENTIALS: Final = struct.Struct("3i")
-"""Process, user and group (unix(7), SO_PEERCRED)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,10 +39,12 @@ def open_operator_socket(resources: ExitStack) -> OperatorSocket | None:
     """Return the listening, non-blocking socket, which `resources` closes. Without one, log why and return None."""
     listener = resources.enter_context(socket.socket(socket.AF_UNIX))
     try:
-        with tempfile.TemporaryDirectory(prefix="coord-") as directory:
-            name = f"{directory}/operators"
-            listener.bind(name)
-            descriptor = os.open(name, os.O_PATH)
+        directory = tempfile.TemporaryDirectory(prefix="coord-")
+        name = f"{resources.enter_context(directory)}/operators"
+        listener.bind(name)
+        path = lasting_path(name, resources) if can_identify_peers() else None
+        if path is not None:
+            directory.cleanup()
     except OSError as error:
         log.warning(
             "no socket for operators: %s; they need the super digest until the server is started with a short, writable"
@@ -50,18 +52,13 @@ def open_operator_socket(resources: ExitStack) -> OperatorSocket | None:
             error,
         )
         return None
-    resources.callback(os.close, descriptor)
     listener.listen(BACKLOG)
     listener.setblocking(False)
-    return OperatorSocket(listener, OperatorSocketAddress(path=f"/proc/{os.getpid()}/fd/{descriptor}", name=name))
+    return OperatorSocket(listener, OperatorSocketAddress(path=path or name, name=name))
 
 
-def user_of_peer(connection: socket.socket) -> int:
-    """Return the user id of the process that opened the connection."""
-    credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
-    return int(_CREDENTIALS.unpack(credentials)[1])
-
-
-def may_operate(user: int) -> bool:
-    """Return whether processes of this user may use the socket."""
+def may_operate(user: int | None) -> bool:
+    """Return whether a peer of this user may use the socket. `user`: None if it is unknown."""
+    if user is None:
+        return not can_identify_peers()  # then the peer has entered the directory
     return user in (_ROOT, os.geteuid())

@@ -1,23 +1,20 @@
 """Run a server in its own process: tune the process, handle signals, and report to systemd."""
 
-import contextlib
-import ctypes
 import gc
 import linecache
 import logging
 import os
-import resource
 import signal
 import socket
 
 import trio
 
+from coord.platform.descriptors import raise_limit_of_files
+from coord.platform.process import return_freed_memory
 from coord.server.server import serve
 from coord.server.settings import Settings
 from coord_protocol.address import Address
 
-MMAP_THRESHOLD = -3  # parameters of mallopt(3)
-TRIM_THRESHOLD = -1
 LARGE_BYTES = 512 * 1024
 """Allocations of this size or more are returned to the system when they are freed."""
 TRIMMED_BYTES = 16 * 1024 * 1024
@@ -30,7 +27,7 @@ log = logging.getLogger("coord.server")
 
 async def serve_until_signal(settings: Settings) -> None:
     """Run one member until SIGTERM or SIGINT. Must run in the main thread. Raises the same exceptions as `serve`."""
-    _raise_limit_of_files()
+    raise_limit_of_files()  # the usual soft limit of 1,024 is far below `limits.max_connections`
     with trio.open_signal_receiver(signal.SIGHUP) as hangups:
         await serve(settings, _until_signal, hangups=hangups)
 
@@ -60,28 +57,12 @@ def _notify(state: bytes) -> None:
         log.warning("cannot notify systemd at NOTIFY_SOCKET = %r: %s; outside of systemd, unset it", address, error)
 
 
-def _raise_limit_of_files() -> None:
-    """Raise the limit of open files to the hard limit. The usual soft limit of 1,024 is far below
-    `limits.max_connections`."""
-    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    with contextlib.suppress(ValueError, OSError):  # some systems do not allow their own hard limit
-        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-
-
 def tune_process() -> None:
     """Set up the garbage collector and the allocator, after the state is loaded."""
     _tune_collector()
-    _return_large_memory()
-
-
-def _return_large_memory() -> None:
-    """Make glibc return large freed allocations to the system. By default it keeps them: after clients that requested
-    much data and did not read it, the server would keep three times as much memory as it uses (measured)."""
-    with contextlib.suppress(AttributeError, OSError):  # another C library
-        library = ctypes.CDLL(None)
-        library.mallopt(MMAP_THRESHOLD, LARGE_BYTES)
-        library.mallopt(TRIM_THRESHOLD, TRIMMED_BYTES)
-        library.malloc_trim(0)  # what the imports and the recovery have freed
+    # After clients that requested much data and did not read it, the server would keep three times as much memory as it
+    # uses (measured).
+    return_freed_memory(LARGE_BYTES, TRIMMED_BYTES)
 
 
 def _tune_collector() -> None:

@@ -20,8 +20,9 @@ from dataclasses import replace
 
 import trio
 
-from coord.admin.descriptors import max_file_descriptors, room_for_clients
 from coord.admin.four_letter_words import Words
+from coord.platform.clock import monotonic
+from coord.platform.descriptors import max_file_descriptors, room_for_clients
 from coord.raft.ready import (
     BecameFollower,
     BecameLeader,
@@ -44,7 +45,6 @@ from coord.replica.restart import RestartNeeded, StateDiverged
 from coord.replica.stored_starts import StoredStarts
 from coord.server.audit_log import AuditLog
 from coord.server.certificates import Certificates, Renewed
-from coord.server.clock import monotonic
 from coord.server.driver import drive
 from coord.server.event_lines import LOSS, tell
 from coord.server.handshake_state import handshake_state_of

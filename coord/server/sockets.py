@@ -3,10 +3,7 @@
 They read available data and write as much as possible, and buffer a limited amount of output. No method blocks.
 """
 
-import fcntl
 import socket
-import struct
-import termios
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
@@ -14,10 +11,11 @@ from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Protocol
 
+from coord.platform.clock import monotonic
+from coord.platform.sockets import queued_bytes
 from coord.raft.codec import MalformedMessage
 from coord.raft.types import MemberId
 from coord.replica.inputs import Closed, ConnectionId, FromPeer, Input, Received
-from coord.server.clock import monotonic
 from coord.server.tls import TlsConnection
 from coord.transport.authentication import LinkGuard
 from coord.transport.codec import MAX_FRAME_BYTES, decode_frame
@@ -77,8 +75,7 @@ class Output:
     def progress(self) -> tuple[int, int]:
         """Value that changes whenever the receiver has read something, including data in the kernel's buffer. That
         buffer alone may hold megabytes, for which a slow receiver needs minutes."""
-        unread = fcntl.ioctl(self._socket.fileno(), termios.TIOCOUTQ, bytes(4))
-        return self.sent, struct.unpack("i", unread)[0]
+        return self.sent, queued_bytes(self._socket)
 
     def send(self, data: bytes) -> bool:
         """Send data. Return False if the connection must be closed: it is broken, or the receiver lags too far."""

@@ -9,7 +9,6 @@ import time
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 
-from coord.admin.descriptors import max_file_descriptors, open_file_descriptors
 from coord.admin.directories import measure
 from coord.admin.facts import (
     ConnectionStatistics,
@@ -21,6 +20,7 @@ from coord.admin.facts import (
     Statistics,
     ZooKeeperSettings,
 )
+from coord.platform.descriptors import max_file_descriptors, open_file_descriptors
 from coord.raft.leader import Leader
 from coord.raft.ready import BecameFollower, BecameLeader, ElectionStarted, QuorumLost
 from coord.replica.durations import Durations

@@ -19,25 +19,18 @@ not be changed. The interface defines what a crash (of the machine, not only of 
 All methods block. Two threads must not call them at the same time, but a subdirectory may have its own thread.
 """
 
-import ctypes
 import errno
 import fcntl
 import os
 import time
-from contextlib import suppress
 from typing import Protocol, TypeVar
 
+from coord.platform.files import lock_holder, reserve, start_sync, sync_data, sync_directory
 from coord.storage.errors import DirectoryInUse
 
 LOCK_NAME = "lock"
 
 FULL_PAUSE = 0.5  # seconds between attempts to write to a full disk
-
-# Linux's sync_file_range(2), which `os` lacks. Its offset and length are 0 for the whole file.
-_sync_file_range = getattr(ctypes.CDLL(None, use_errno=True), "sync_file_range", None)
-_WHOLE_FILE = ctypes.c_int64(0)
-_SYNC_FILE_RANGE_WRITE = 2
-_UNSUPPORTED = (errno.ENOSYS, errno.EPERM, errno.EACCES, errno.EINVAL, errno.EOPNOTSUPP)  # by a sandbox or file system
 
 T = TypeVar("T")
 
@@ -150,7 +143,7 @@ class RealFiles:
             try:
                 self._keep(name, os.open(self._path(name), os.O_RDWR | os.O_CREAT | os.O_TRUNC, 0o640))
                 if size:
-                    os.posix_fallocate(self._kept, 0, size)
+                    reserve(self._kept, size)
             except OSError as error:
                 self._wait_for_room(error)
             else:
@@ -162,7 +155,7 @@ class RealFiles:
     def subdirectory(self, name: str) -> "RealFiles":
         if not os.path.isdir(self._path(name)):
             os.mkdir(self._path(name), 0o750)
-        _sync_directory(self.directory)  # always: the process that created it may have been killed before the sync
+        sync_directory(self.directory)  # always: the process that created it may have been killed before the sync
         return RealFiles(self._path(name))
 
     def write(self, name: str, offset: int, data: bytes) -> None:
@@ -175,14 +168,10 @@ class RealFiles:
                 self._wait_for_room(error)
 
     def start_sync(self, name: str) -> None:
-        file = self._descriptor(name)
-        if _sync_file_range is not None and _sync_file_range(file, _WHOLE_FILE, _WHOLE_FILE, _SYNC_FILE_RANGE_WRITE):
-            code = ctypes.get_errno()
-            if code not in _UNSUPPORTED:
-                raise OSError(code, os.strerror(code))
+        start_sync(self._descriptor(name))
 
     def sync(self, name: str) -> None:
-        os.fdatasync(self._descriptor(name))
+        sync_data(self._descriptor(name))
 
     def rename(self, old: str, new: str) -> None:
         self._keep("", -1)
@@ -193,7 +182,7 @@ class RealFiles:
         os.unlink(self._path(name))
 
     def sync_directory(self) -> None:
-        _sync_directory(self.directory)
+        sync_directory(self.directory)
 
     def free_bytes(self) -> int:
         disk = os.statvfs(self.directory)
@@ -279,19 +268,9 @@ def _take_lock(lock: int, directory: str) -> None:
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
-        holder = _holder_of(lock)
+        holder = lock_holder(lock)
         os.close(lock)
         raise DirectoryInUse(directory, holder) from None
-
-
-def _holder_of(lock: int) -> int | None:
-    """Return the id of the process that has locked the file; None if the kernel does not tell."""
-    with suppress(OSError), open("/proc/locks") as locks:
-        for line in locks:  # 1: FLOCK ADVISORY WRITE <process> <device>:<inode> 0 EOF
-            fields = line.split()
-            if fields[1] == "FLOCK" and fields[5].endswith(f":{os.fstat(lock).st_ino}"):
-                return int(fields[4])
-    return None
 
 
 def _number_of(lock: int) -> int:
@@ -311,12 +290,4 @@ def _make_directory(path: str) -> None:
     parent = os.path.dirname(path)
     _make_directory(parent)
     os.mkdir(path, 0o750)
-    _sync_directory(parent)
-
-
-def _sync_directory(path: str) -> None:
-    directory = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(directory)
-    finally:
-        os.close(directory)
+    sync_directory(parent)

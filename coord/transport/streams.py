@@ -6,18 +6,15 @@ from typing import Protocol, TypeVar
 
 import trio
 
+from coord.platform.sockets import detect_dead_peer, send_without_delay
+
 T = TypeVar("T")
 
 # Keep-alive probes detect a peer that has vanished (power or cable failure), even if nothing is sent to it. The user
 # timeout limits the wait for acknowledgements: with TCP's default, a connection can stay stuck for almost a minute
 # after a partition of one minute. The kernel answers the probes, so a busy or stopped process does not lose its links.
-_OPTIONS = (
-    ("TCP_NODELAY", 1),
-    ("TCP_KEEPIDLE", 2),
-    ("TCP_KEEPINTVL", 1),
-    ("TCP_KEEPCNT", 3),
-    ("TCP_USER_TIMEOUT", 5000),  # milliseconds
-)
+IDLE_SECONDS = 2
+PROBES = 3
 
 
 class HandshakeStream(Protocol):
@@ -58,11 +55,8 @@ def detach(stream: trio.SocketStream) -> socket.socket:
     """Return the connection as a plain non-blocking socket with keep-alive probes."""
     sock = socket.socket(fileno=stream.socket.detach())
     sock.setblocking(False)
-    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    for name, value in _OPTIONS:
-        option = getattr(socket, name, None)  # not every system has all of them
-        if option is not None:
-            sock.setsockopt(socket.IPPROTO_TCP, option, value)
+    send_without_delay(sock)
+    detect_dead_peer(sock, IDLE_SECONDS, PROBES)
     return sock
 
 

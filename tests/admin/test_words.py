@@ -7,9 +7,9 @@ from time import sleep
 
 import pytest
 
-from coord.admin.descriptors import max_file_descriptors, open_file_descriptors
 from coord.admin.facts import MAX_LISTED, ZOOKEEPER_VERSION, Mode, Recent, Statistics
 from coord.admin.four_letter_words import Words
+from coord.platform.descriptors import max_file_descriptors, open_file_descriptors
 from coord.version import __version__
 from coord_client.four_letter_words import ask as ask_server
 from coord_protocol.status import ChainPhase, ChainStatus

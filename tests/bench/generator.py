@@ -32,7 +32,7 @@ class BareLoad(Load):
         request = pack_xid(0).join(next(self._sessions[0].requests))
         buffer, operations = self._buffer, 0
         while (now := time.perf_counter_ns()) < deadline:
-            events = self._epoll.poll((deadline - now) / SECOND_NS)
+            events = self._poller.poll((deadline - now) / SECOND_NS)
             operations += len(events)
             for file, _ in events:
                 connection = sockets[file]

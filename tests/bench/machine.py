@@ -6,6 +6,7 @@ from importlib.util import find_spec
 from pathlib import Path
 
 from coord.cli.bench.load import LoadError
+from tests.platform.processes import PROC
 
 CLOCK_TICKS = os.sysconf("SC_CLK_TCK")
 
@@ -34,7 +35,7 @@ def environment_with_bytecode() -> dict[str, str]:
 def cpu_of(pid: int) -> float:
     """Processor time of a process with all its threads, in seconds; 0 if it has ended."""
     try:
-        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+        fields = Path(PROC, f"{pid}/stat").read_text().rpartition(")")[2].split()
     except OSError:
         return 0.0
     return (int(fields[11]) + int(fields[12])) / CLOCK_TICKS
@@ -42,14 +43,14 @@ def cpu_of(pid: int) -> float:
 
 def busy_seconds() -> float:
     """Processor time used on the whole machine, in seconds."""
-    fields = Path("/proc/stat").read_text().split("\n", 1)[0].split()[1:]
+    fields = Path(PROC, "stat").read_text().split("\n", 1)[0].split()[1:]
     user, nice, system, _idle, _iowait, irq, softirq, steal = map(int, fields[:8])
     return (user + nice + system + irq + softirq + steal) / CLOCK_TICKS
 
 
 def resident_of(pid: int) -> float:
     """Resident memory of a process in megabytes."""
-    for line in Path(f"/proc/{pid}/status").read_text().splitlines():
+    for line in Path(PROC, f"{pid}/status").read_text().splitlines():
         if line.startswith("VmRSS:"):
             return int(line.split()[1]) / 1024
     return 0.0
@@ -57,9 +58,9 @@ def resident_of(pid: int) -> float:
 
 def children_of(pid: int) -> list[int]:
     """Return the ids of the processes that the main thread of a process has started, oldest first."""
-    return list(map(int, Path(f"/proc/{pid}/task/{pid}/children").read_text().split()))
+    return list(map(int, Path(PROC, f"{pid}/task/{pid}/children").read_text().split()))
 
 
 def proportional_of(pid: int) -> float:
     """Return the memory of a process in megabytes. A page that n processes share counts 1/n."""
-    return int(Path(f"/proc/{pid}/smaps_rollup").read_text().partition("Pss:")[2].split()[0]) / 1024
+    return int(Path(PROC, f"{pid}/smaps_rollup").read_text().partition("Pss:")[2].split()[0]) / 1024

@@ -21,6 +21,7 @@ from tests.bench.ensembles import Ensemble
 from tests.bench.generator import ROOT, VALUE, BareLoad
 from tests.bench.machine import children_of, proportional_of
 from tests.bench.production import Monitored
+from tests.platform.processes import PROC
 
 READERS = 0, 1, 2, 4
 BARE = Scenario("get", 64, 1, keys=1)
@@ -91,7 +92,7 @@ def for_processes(server: Ensemble, read: Callable[[int], float]) -> list[float]
 
 def exact_cpu_of(pid: int) -> float:
     """Return the processor time of all threads in seconds. `cpu_of` counts in steps of 10 ms."""
-    return sum(int(file.read_text().split()[0]) for file in Path(f"/proc/{pid}/task").glob("*/schedstat")) / 1e9
+    return sum(int(file.read_text().split()[0]) for file in Path(PROC, f"{pid}/task").glob("*/schedstat")) / 1e9
 
 
 def measure(server: Ensemble, scenario: Scenario, duration: float) -> Figures:

@@ -92,6 +92,7 @@ def test_every_step_of_a_write_is_seen(capsys: pytest.CaptureFixture[str]) -> No
 
 @pytest.mark.ci
 @pytest.mark.e2e
+@pytest.mark.needs_linux("/proc")
 def test_every_phase_and_system_call_is_seen(capsys: pytest.CaptureFixture[str]) -> None:
     trace = convert(json.loads(traced("turns")), TurnTrace)
 

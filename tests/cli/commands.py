@@ -13,6 +13,7 @@ from typing import Any, Self
 from click.testing import CliRunner
 
 from coord.cli import main
+from tests.platform.processes import PROC
 
 PATIENCE = 60.0  # seconds; reached only by a failing test
 
@@ -125,13 +126,13 @@ def until(condition: Callable[[], bool]) -> None:
 def is_alive(pid: int) -> bool:
     """Whether the process runs. A zombie does not."""
     try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
+        return Path(PROC, f"{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
     except OSError:
         return False
 
 
 def children_of(pid: int) -> list[int]:
-    return [int(child) for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
+    return [int(child) for child in Path(PROC, f"{pid}/task/{pid}/children").read_text().split()]
 
 
 def numbers_in(file: Path) -> list[float]:

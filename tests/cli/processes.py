@@ -12,6 +12,7 @@ from pathlib import Path
 import trio
 
 from coord.local.processes import lines_of
+from tests.platform.processes import PROC
 
 PATIENCE = 60.0  # seconds; reached only by a failing test
 MARK = "COORD_TEST_MARK"
@@ -42,7 +43,7 @@ class Command:
 
     def processes_left(self) -> list[int]:
         """Process ids of its descendants that still run."""
-        return [int(each.name) for each in Path("/proc").iterdir() if each.name.isdigit() and self._is_ours(each)]
+        return [int(each.name) for each in PROC.iterdir() if each.name.isdigit() and self._is_ours(each)]
 
     def _is_ours(self, process: Path) -> bool:
         try:

@@ -125,7 +125,7 @@ async def test_minority_acknowledges_no_write(tmp_path: Path) -> None:
 async def test_data_directory_belongs_to_one_process_member_and_cluster(tmp_path: Path) -> None:
     async with running(tmp_path, size=1) as cluster:
         data = tmp_path / "member-1"
-        assert "is in use by process" in refusal("--data", str(data))
+        assert "is in use by " in refusal("--data", str(data))
         await cluster.kill(1)
         text = refusal("--data", str(data), "--id", "2")
         assert "member 1" in text

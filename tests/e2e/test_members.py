@@ -14,6 +14,7 @@ from coord_client import Client, connect
 from coord_protocol.errors import OperationTimeout
 from coord_protocol.extensions import JoiningMember
 from tests.e2e.clusters import PATIENCE, until
+from tests.platform.processes import PROC
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(180)]
 
@@ -47,7 +48,7 @@ async def start_beside(cluster: LocalCluster, member: int, client: Client, addre
 
 
 def cpu_seconds(cluster: LocalCluster, member: int) -> float:
-    fields = Path(f"/proc/{cluster.processes[member].pid}/stat").read_text().rpartition(")")[2].split()
+    fields = Path(PROC, f"{cluster.processes[member].pid}/stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 

@@ -13,9 +13,9 @@ import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from coord.admin.descriptors import room_for_clients
 from coord.local.cluster import LocalCluster, running
 from coord.local.ports import LOOPBACK
+from coord.platform.descriptors import room_for_clients
 from coord_client import Client, connect
 from coord_client.four_letter_words import ask, monitor
 from coord_protocol.address import Address
@@ -25,6 +25,7 @@ from tests.certificates import Authority
 from tests.e2e.clusters import until
 from tests.e2e.test_snapshots import OPTIONS, overwrite
 from tests.e2e.test_tls import options
+from tests.platform.processes import PROC
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120)]
 
@@ -37,14 +38,14 @@ def readers_of(cluster: LocalCluster, member: int = 1) -> list[int]:
 
 def files_of(pid: int) -> list[str]:
     files = []
-    for file in Path(f"/proc/{pid}/fd").iterdir():
+    for file in Path(PROC, f"{pid}/fd").iterdir():
         with suppress(OSError):  # it was closed meanwhile
             files.append(str(file.readlink()))
     return files
 
 
 def clients_of(pid: int) -> int:
-    tcp = {f"socket:[{line.split()[9]}]" for line in Path("/proc/net/tcp").read_text().splitlines()}
+    tcp = {f"socket:[{line.split()[9]}]" for line in Path(PROC, "net/tcp").read_text().splitlines()}
     return len(tcp.intersection(files_of(pid)))
 
 
@@ -94,7 +95,7 @@ async def test_sessions_survive_their_readers(fault: signal.Signals, tmp_path: P
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("is_killed", [False, True])
+@pytest.mark.parametrize("is_killed", [False, pytest.param(True, marks=pytest.mark.needs_linux("prctl"))])
 async def test_readers_end_with_their_member(is_killed: bool, tmp_path: Path) -> None:
     def has_ended(pid: int) -> bool:
         with suppress(OSError):
@@ -202,6 +203,7 @@ async def test_member_keeps_fewer_clients_than_each_reader(tmp_path: Path) -> No
         assert list(map(clients_of, readers_of(cluster))) == [6, 6]
 
 
+@pytest.mark.needs_linux("SCHED_BATCH")
 async def test_member_does_not_preempt_readers_on_shared_cores(tmp_path: Path) -> None:
     cores = os.sched_getaffinity(0)
     os.sched_setaffinity(0, sorted(cores)[:2])

@@ -18,6 +18,7 @@ from coord_protocol.requests import ConnectRequest
 from tests.conftest import serving
 from tests.differential.play import play
 from tests.differential.steps import Ask, Connect, Step, read
+from tests.platform.processes import PROC
 
 CONNECTIONS = 300
 LARGE = 20
@@ -39,7 +40,7 @@ class Server:
 
     @property
     def resident_kib(self) -> int:
-        lines = Path(f"/proc/{self.pid}/status").read_text().splitlines()
+        lines = Path(PROC, f"{self.pid}/status").read_text().splitlines()
         return int(next(line for line in lines if line.startswith("VmRSS")).split()[1])
 
 

@@ -38,7 +38,7 @@ def on_every_backend(test: Callable[..., Awaitable[None]]) -> Callable[[str], No
 def what_is_open() -> tuple[int, set[str]]:
     """Number of open file descriptors, and names of the server's running threads."""
     threads = {thread.name for thread in threading.enumerate() if thread.name in {"coord", "disk"}}
-    return len(os.listdir("/proc/self/fd")), threads
+    return len(os.listdir("/dev/fd")), threads
 
 
 @on_every_backend

@@ -4,6 +4,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.platform.processes import PROC
+
 pytest_plugins = ["pytester"]
 
 
@@ -107,7 +109,7 @@ def test_failed_test_shows_member_logs_and_leaves_no_process(pytester: pytest.Py
         )
     (line,) = (line for line in result.outlines if line.startswith("processes "))
     for pid in line.split()[1:]:
-        assert not Path("/proc", pid).exists()
+        assert not Path(PROC, pid).exists()
 
 
 @pytest.mark.ci
@@ -142,7 +144,7 @@ def test_plugin_imports_nothing_for_other_tests(pytester: pytest.Pytester) -> No
         def test_modules(pytestconfig):
             assert pytestconfig.pluginmanager.has_plugin("coord")
             assert sorted(name for name in sys.modules if name.split(".")[0].startswith("coord")) == [
-                "coord", "coord.local", "coord.local.pytest_plugin", "coord.version",
+                "coord", "coord.local", "coord.local.pytest_plugin", "coord.platform", "coord.version",
             ]
             assert "trio" not in sys.modules
         """

@@ -26,7 +26,7 @@ def defaults(settings: Any, prefix: str = "") -> Iterator[tuple[str, str]]:
 
 
 def test_table_of_keys_matches_the_settings() -> None:
-    text = (ROOT / PAGE).read_text()
+    text = (ROOT / PAGE).read_text().partition("## Configuration")[2].partition("\n## ")[0]
     table = re.findall(r"^\| `([a-z_.]+)` \| ([^|]+) \|", text, re.MULTILINE)
 
     assert dict(table) == dict(defaults(Settings()))

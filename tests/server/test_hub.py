@@ -235,7 +235,7 @@ async def test_closing_connection_that_does_not_read_is_closed(monkeypatch: pyte
 async def test_hub_does_not_spin_without_descriptors(caplog: pytest.LogCaptureFixture) -> None:
     async with stage() as one:
         soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-        used = max(int(name) for name in os.listdir("/proc/self/fd"))
+        used = max(int(name) for name in os.listdir("/dev/fd"))
         with socket.socket() as sock:
             resource.setrlimit(resource.RLIMIT_NOFILE, (max(used, sock.fileno()) + 1, hard))
             try:

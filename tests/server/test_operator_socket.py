@@ -4,11 +4,14 @@ import os
 import subprocess
 import sys
 import tempfile
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 import coord
+from coord.platform.sockets import can_identify_peers
+from coord.server.operator_socket import may_operate
 from coord_client import connect, sync
 from coord_client.host_provider import HostProvider, parse_hosts
 from coord_protocol.errors import NotOperator
@@ -29,8 +32,20 @@ for path in sys.argv[1:]:
 """
 
 
+needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can start a process of another user")
+
+
+@pytest.fixture
+def without_credentials(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    monkeypatch.delattr("socket.SO_PEERCRED", raising=False)
+    can_identify_peers.cache_clear()
+    yield
+    can_identify_peers.cache_clear()
+
+
 @pytest.mark.ci  # the default tier has the same result for every user
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can start a process of another user")
+@needs_root
+@pytest.mark.needs_linux("/proc")
 def test_process_of_another_user_is_refused(caplog: pytest.LogCaptureFixture) -> None:
     """Linux refuses the connection. If the process was given access to the socket, the server refuses it."""
     with coord.embedded() as server, sync.connect(server.address) as client:
@@ -45,6 +60,37 @@ def test_process_of_another_user_is_refused(caplog: pytest.LogCaptureFixture) ->
     assert f"refused user {UNPRIVILEGED_USER} on the socket for operators" in caplog.text
 
 
+@pytest.mark.ci  # the default tier has the same result for every user
+@needs_root
+@pytest.mark.usefixtures("without_credentials")
+def test_directory_keeps_another_user_out_if_peers_are_unknown() -> None:
+    with coord.embedded() as server, sync.connect(server.address) as client:
+        socket = client.status().operator_socket
+        assert socket is not None
+        os.chmod(socket.path, 0o666)
+        done = subprocess.run([sys.executable, "-c", CONNECT, socket.path], capture_output=True, text=True, check=True)
+
+    assert done.stdout == "PermissionError\n"
+
+
+@pytest.mark.usefixtures("without_credentials")
+def test_private_directory_lasts_as_long_as_the_server() -> None:
+    with coord.embedded() as server, sync.connect(server.address) as client:
+        socket = client.status().operator_socket
+        assert socket is not None
+        directory = Path(socket.path).parent
+
+        assert directory.stat().st_mode & 0o777 == 0o700
+        assert client.snapshot().zxid
+    assert not directory.exists()
+
+
+@pytest.mark.needs_linux("peer credentials")
+def test_unknown_user_is_refused_where_peers_can_be_identified() -> None:
+    assert not may_operate(None)
+
+
+@pytest.mark.needs_linux("/proc")
 def test_operator_socket_leaves_no_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """So no file is left when the server is killed, either."""
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))

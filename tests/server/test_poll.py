@@ -3,9 +3,13 @@
 import os
 import socket
 from collections.abc import Iterator
+from contextlib import closing
 
 import pytest
+import trio
+import trio.testing
 
+from coord.platform.poll import PortablePoller
 from coord.server.poll import Poll
 
 
@@ -30,8 +34,10 @@ class Reader:
         raise AssertionError("it did not ask for this")
 
 
-@pytest.fixture
-def poll() -> Iterator[Poll[list[str]]]:
+@pytest.fixture(params=["of the system", "portable"])
+def poll(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[Poll[list[str]]]:
+    if request.param == "portable":
+        monkeypatch.setattr("coord.server.poll.open_poller", PortablePoller)
     poll: Poll[list[str]] = Poll()
     yield poll
     poll.close()
@@ -94,3 +100,34 @@ def test_sources_omitted_by_the_limit_come_first_next_time(poll: Poll[list[str]]
     for pair in pairs:
         for sock in pair:
             sock.close()
+
+
+async def test_wait_ends_for_a_descriptor_that_an_inner_set_gets_meanwhile(poll: Poll[list[str]]) -> None:
+    ours, theirs = socket.socketpair()
+    with ours, theirs, closing(Poll[list[str]]()) as inner, trio.fail_after(60):
+        source = Reader(poll, "inner", ours)
+        poll.remove(ours)
+        poll.add(inner.poller, source)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(poll.wait)
+            await trio.testing.wait_all_tasks_blocked()
+            Reader(inner, "new", ours)
+            theirs.send(b"x")
+        told: list[str] = []
+
+        poll.dispatch(told, 0.0, 100)
+        inner.dispatch(told, 0.0, 100)
+
+        assert told == ["inner", "new"]
+
+
+async def test_wait_lasts_until_it_is_cancelled(poll: Poll[list[str]]) -> None:
+    """Neither an earlier change nor an earlier cancellation ends it."""
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        Reader(poll, "silent", ours)
+
+        for _ in range(2):
+            with trio.move_on_after(0.02) as scope:
+                await poll.wait()
+            assert scope.cancelled_caught

@@ -156,6 +156,7 @@ def test_memory_is_locked_and_keeps_files() -> None:
     assert names(files) == ["a"]
 
 
+@pytest.mark.needs_linux("/proc")
 def test_lock_error_names_process(tmp_path: Path) -> None:
     first, second = RealFiles(str(tmp_path)), RealFiles(str(tmp_path))
     first.lock()

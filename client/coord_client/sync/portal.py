@@ -27,6 +27,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import anyio
 
+from coord_client.platform import call_in_forked_children
 from coord_client.sync.loop import AsyncioLoop, Loop
 from coord_protocol.errors import LocalProtocolError
 
@@ -302,5 +303,4 @@ def _after_fork_in_child() -> None:
     _starting = threading.RLock()  # the old one may be held by a thread that does not exist in the child
 
 
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_after_fork_in_child)
+call_in_forked_children(_after_fork_in_child)

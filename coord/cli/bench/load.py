@@ -1,7 +1,7 @@
 """The load generator: many sessions in one thread, each with a window of outstanding requests.
 
 It is a closed loop: a session sends the next request when one is answered. It uses raw non-blocking sockets and one
-epoll, because a generator that needs more processor time than the servers measures itself. Where possible, work is done
+poller, because a generator that needs more processor time than the servers measures itself. If possible, work is done
 per received chunk, not per request: replies come in the order of the requests, so all requests of one sent chunk that
 are answered by one received chunk have the same latency and are counted together. For this it reads replies itself; the
 client library's `Connection` keeps an object for each request.
@@ -18,7 +18,6 @@ error code is counted.
 
 import errno
 import os
-import select
 import socket
 import ssl
 import time
@@ -31,6 +30,8 @@ from struct import Struct
 
 from coord.cli.bench.histogram import FINE_BELOW, FINE_SHIFT, Histogram
 from coord.cli.bench.workloads import Template, Workload
+from coord.platform.poll import READ, WRITE, open_poller
+from coord.platform.sockets import send_without_delay
 from coord_protocol.address import Address
 from coord_protocol.errors import CoordError
 from coord_protocol.frames import AUTH_XID, LENGTH, REQUEST_HEADER, frame
@@ -168,7 +169,7 @@ class Load:
         self._buffer = memoryview(bytearray(RECEIVE_BYTES))
         """Receive buffer shared by all sessions: allocating one for each recv would cost more than the recv."""
         self._by_file: dict[int, LoadSession] = {}
-        self._epoll = select.epoll()
+        self._poller = open_poller()
         self._starting = 0
         """Sessions in CONNECTING, SECURING or GREETING."""
         self._ready = 0
@@ -198,7 +199,7 @@ class Load:
             for session in self._sessions:
                 if session.connection is not None:
                     session.connection.close()
-            self._epoll.close()
+            self._poller.close()
 
     def _run(self, warmup: float, duration: float, meter: Meter, actions: Sequence[Action]) -> Measured:
         while self._ready < len(self._sessions):
@@ -244,8 +245,8 @@ class Load:
         """
         clock, by_file, buffer, measured = time.perf_counter_ns, self._by_file, self._buffer, self._measured
         fine, ready = measured.latencies.fine, SessionState.READY
-        usual_event = select.EPOLLIN if self._is_single and self._is_issuing else 0
-        for file, event in self._epoll.poll(max(0.0, (deadline - clock()) / SECOND_NS)):
+        usual_event = READ if self._is_single and self._is_issuing else 0
+        for file, event in self._poller.poll(max(0.0, (deadline - clock()) / SECOND_NS)):
             session = by_file.get(file)
             if session is None or (connection := session.connection) is None:
                 continue
@@ -283,15 +284,15 @@ class Load:
                 if sent < len(request):
                     self._send(session, request[sent:])
             except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
-                continue  # a TLS record is not complete; epoll reports the socket again
+                continue  # a TLS record is not complete; the poller reports the socket again
             except (OSError, EOFError) as error:
                 self._on_loss(session, error)
 
     def _on_event(self, session: LoadSession, event: int) -> None:
         if session.state is SessionState.READY:
-            if event & select.EPOLLOUT:
+            if event & WRITE:
                 self._send_rest(session)
-            if event != select.EPOLLOUT:
+            if event != WRITE:
                 assert session.connection is not None
                 space, size = self._buffer, len(session.rest)
                 if size:
@@ -380,14 +381,14 @@ class Load:
             sent = 0
         if sent < len(data):
             session.unsent = data[sent:]
-            self._epoll.modify(session.connection, select.EPOLLIN | select.EPOLLOUT)
+            self._poller.modify(session.connection, READ | WRITE)
 
     def _send_rest(self, session: LoadSession) -> None:
         assert session.connection is not None
         sent = session.connection.send(session.unsent)
         session.unsent = session.unsent[sent:]
         if not session.unsent:
-            self._epoll.modify(session.connection, select.EPOLLIN)
+            self._poller.modify(session.connection, READ)
 
     def _note_gap(self, now: int) -> None:
         if now - self._last_success > self._measured.longest_gap_ns:
@@ -414,13 +415,14 @@ class Load:
 
     def _connect(self, session: LoadSession, now: int) -> None:
         family = socket.AF_INET6 if ":" in self._resolved[session.target].host else socket.AF_INET
-        session.connection = socket.socket(family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
-        session.connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        session.connection = socket.socket(family, socket.SOCK_STREAM)
+        session.connection.setblocking(False)
+        send_without_delay(session.connection)
         session.state = SessionState.CONNECTING
         session.deadline = now + (IMPATIENCE_NS if self._survives_loss else PATIENCE_NS)
         self._starting += 1
         self._by_file[session.connection.fileno()] = session
-        self._epoll.register(session.connection, select.EPOLLIN | select.EPOLLOUT)
+        self._poller.register(session.connection, READ | WRITE)
         code = session.connection.connect_ex(self._resolved[session.target])
         if code not in {0, errno.EINPROGRESS}:
             raise OSError(code, os.strerror(code))
@@ -432,16 +434,18 @@ class Load:
             raise OSError(code, os.strerror(code))
         if (tls := self._access.tls) is not None:
             name = self._addresses[session.target].host
+            self._poller.unregister(session.connection)  # `wrap_socket` closes it if it fails
             session.connection = tls.wrap_socket(
                 session.connection, server_hostname=name, do_handshake_on_connect=False
             )
+            self._poller.register(session.connection, READ)
             session.state = SessionState.SECURING
         self._greet(session)
 
     def _greet(self, session: LoadSession) -> None:
         """Continue the TLS handshake, if there is one, and then request the session."""
         assert session.connection is not None
-        self._epoll.modify(session.connection, select.EPOLLIN)
+        self._poller.modify(session.connection, READ)
         if isinstance(session.connection, ssl.SSLSocket):
             session.connection.do_handshake()  # it waits only for input: its output fits into the empty send buffer
         session.state = SessionState.GREETING
@@ -482,7 +486,8 @@ class Load:
         if not self._survives_loss:
             raise LoadError(self._explain(session, error)) from None
         if session.connection is not None:
-            self._by_file.pop(session.connection.fileno(), None)  # -1 if `wrap_socket` has failed
+            if self._by_file.pop(session.connection.fileno(), None):  # -1 if `wrap_socket` has failed
+                self._poller.unregister(session.connection)
             session.connection.close()
             session.connection = None
         if session.state is SessionState.READY:

@@ -5,9 +5,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from coord.admin.descriptors import RESERVED, max_file_descriptors, room_for_clients
 from coord.cli.doctor.certificates import check_certificates
 from coord.cli.doctor.findings import Finding, bad, ok, warn
+from coord.platform.descriptors import RESERVED, max_file_descriptors, room_for_clients
 from coord.server.config import load_settings
 from coord.server.settings import WILDCARDS, ConfigError, Settings
 

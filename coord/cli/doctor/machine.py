@@ -8,8 +8,10 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from coord.admin.descriptors import max_file_descriptors
 from coord.cli.doctor.findings import Finding, bad, ok, unknown, warn
+from coord.platform.cores import usable_cores
+from coord.platform.descriptors import max_file_descriptors
+from coord.platform.files import file_system_of, reserve, sync_data
 
 FEW_DESCRIPTORS: Final = 4096  # each client takes one; the usual limit of 1024 is reached early
 LOW_SPACE: Final = 1 << 30  # bytes; room for several log segments, but not for long
@@ -31,7 +33,7 @@ def check_machine() -> Iterator[Finding]:
         yield bad("python", f"{version} with -O, which removes checks that keep data safe", "start it without -O")
     else:
         yield ok("python", f"{version}, checks are on")
-    cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
+    cores = usable_cores()
     if cores < 2:
         yield warn(
             "processors",
@@ -71,7 +73,7 @@ def check_data(directory: Path) -> Iterator[Finding]:
 
 
 def _check_filesystem(place: Path) -> Finding:
-    kind = _filesystem_of(place)
+    kind = file_system_of(place)
     if kind is None:
         return unknown("file system", "unknown on this system")
     if kind in FORGETFUL:
@@ -87,22 +89,6 @@ def _check_filesystem(place: Path) -> Finding:
             "put `data` on a local disk",
         )
     return ok("file system", kind)
-
-
-def _filesystem_of(place: Path) -> str | None:
-    try:
-        mounts = Path("/proc/self/mounts").read_text().splitlines()
-    except OSError:
-        return None
-    resolved = place.resolve()
-    found: tuple[int, str] | None = None
-    for mount in mounts:
-        _, point, kind, *_ = mount.split()
-        mounted = Path(point.replace("\\040", " "))
-        # Of several mounts at one path, the last one is visible.
-        if resolved.is_relative_to(mounted) and (found is None or len(mounted.parts) >= found[0]):
-            found = len(mounted.parts), kind
-    return found[1] if found is not None else None
 
 
 def _check_space(place: Path) -> Finding:
@@ -143,19 +129,17 @@ def judge_syncs(check: str, what: str, p50: float, p99: float) -> Finding:
 
 
 def _measure_syncs(place: Path) -> list[float]:
-    """Durations of single syncs in milliseconds. Syncs as a server's log does: fdatasync of appends into reserved
-    space."""
+    """Durations of single syncs in milliseconds. Syncs as a server's log does, after appends into reserved space."""
     taken = []
     with tempfile.NamedTemporaryFile(dir=place, prefix=".coord-doctor-") as file:
-        if hasattr(os, "posix_fallocate"):
-            os.posix_fallocate(file.fileno(), 0, WRITES * WRITE_BYTES)
-        os.fsync(file.fileno())
+        reserve(file.fileno(), WRITES * WRITE_BYTES)
+        sync_data(file.fileno())
         block = os.urandom(WRITE_BYTES)
         end = time.monotonic() + MEASURE_SECONDS
         for position in range(WRITES):
             os.pwrite(file.fileno(), block, position * WRITE_BYTES)
             begin = time.perf_counter()
-            os.fdatasync(file.fileno())
+            sync_data(file.fileno())
             taken.append((time.perf_counter() - begin) * 1000)
             if time.monotonic() > end:
                 break

@@ -7,6 +7,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from coord.platform.sockets import packet_pair
 from coord.replica.inputs import ConnectionId, Input, Woken
 from coord.replica.readers.link import MAX_LAG_BYTES
 from coord.replica.readers.messages import Message
@@ -65,7 +66,7 @@ class End(NamedTuple):
 def open_channel() -> tuple[End, End]:
     """Return the member's end and the reader's. Raises `OSError`."""
     streams = socket.socketpair(type=socket.SOCK_STREAM)
-    packets = socket.socketpair(type=socket.SOCK_SEQPACKET)
+    packets = packet_pair(MAX_PACKET_BYTES)
     for sock in (*streams, *packets):
         sock.setblocking(False)
     return End(streams[0], packets[0]), End(streams[1], packets[1])

@@ -14,7 +14,7 @@ from typing import Any, Final, NoReturn
 
 import msgspec
 
-from coord.admin.descriptors import max_file_descriptors, room_for_clients
+from coord.platform.descriptors import max_file_descriptors, room_for_clients
 from coord.replica.inputs import ConnectionId, Input
 from coord.replica.readers.link import MAX_LAG_BYTES, ReaderLink
 from coord.replica.readers.messages import ToMember
@@ -202,6 +202,8 @@ class ReaderHub(SocketHub):
                 packet, files, _, _ = socket.recv_fds(self._packets, MAX_PACKET_BYTES, 1)
             except BlockingIOError:
                 break
+            except ConnectionError:
+                raise MemberLost from None
             if not packet:
                 raise MemberLost
             passed = msgspec.msgpack.decode(packet, type=Passed)

@@ -7,7 +7,6 @@ descriptors that have been reused: the forking thread never returns, the collect
 with `os._exit`.
 """
 
-import ctypes
 import gc
 import logging
 import os
@@ -16,15 +15,14 @@ import signal
 import threading
 import time
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
-from itertools import pairwise
-from pathlib import Path
 from typing import Final, NoReturn
 
 import trio
 
+from coord.platform.clock import monotonic
+from coord.platform.descriptors import close_all_but
+from coord.platform.process import die_first_without_memory, die_with_parent, set_name, stop_preempting
 from coord.replica.readers.reader import Reader, Start
-from coord.server.clock import monotonic
 from coord.server.event_lines import tell
 from coord.server.log_lines import log_to_stderr
 from coord.server.readers.channel import End
@@ -38,13 +36,8 @@ log = logging.getLogger("coord.server")
 MAX_UNSENT_BYTES: Final = 1024 * 1024
 """Output for the member above which nothing is read from clients."""
 
-PR_SET_PDEATHSIG: Final = 1  # operations of prctl(2)
-PR_SET_NAME: Final = 15
-
 _SIGNALS: Final = {signal.SIGTERM: signal.SIG_DFL, signal.SIGINT: signal.SIG_IGN, signal.SIGHUP: signal.SIG_IGN}
 """A terminal sends the last two to the member as well, which handles them."""
-
-_prctl: Final = ctypes.CDLL(None).prctl
 
 
 def fork(settings: Settings, number: int, end: End, main: Callable[[], Awaitable[None]]) -> int:
@@ -63,16 +56,15 @@ def fork(settings: Settings, number: int, end: End, main: Callable[[], Awaitable
 def _run_child(settings: Settings, number: int, member: int, end: End, main: Callable[[], Awaitable[None]]) -> NoReturn:
     try:
         gc.freeze()
-        _prctl(PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGKILL))  # also ends a reader that hangs
+        die_with_parent()  # also ends a reader that hangs
         signal.set_wakeup_fd(-1)
-        _close_all_but({0, 1, 2, *(sock.fileno() for sock in end)})
+        close_all_but({0, 1, 2, *(sock.fileno() for sock in end)})
         for which, handler in _SIGNALS.items():
             signal.signal(which, handler)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, _SIGNALS)
-        _prctl(PR_SET_NAME, f"coord-reader-{number}".encode())
-        with suppress(OSError):  # when memory is scarce, the member matters more
-            Path("/proc/self/oom_score_adj").write_text("1000")
-        stop_preempting()
+        set_name(f"coord-reader-{number}")
+        die_first_without_memory()  # the member matters more
+        stop_preempting()  # it then finds more requests in each turn, and cannot starve its member
         logging.root.handlers.clear()
         log_to_stderr(settings.id, settings.log_level, settings.log_format, number)
         if os.getppid() == member:
@@ -81,24 +73,6 @@ def _run_child(settings: Settings, number: int, member: int, end: End, main: Cal
             thread.join()
     finally:
         os._exit(1)
-
-
-def stop_preempting() -> None:
-    """Let this thread wait for a core when it wakes up, instead of interrupting another process. It then finds more
-    requests in each turn. This also ends a real-time policy, with which a busy reader could starve its member."""
-    with suppress(OSError):
-        os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
-
-
-def _close_all_but(kept: set[int]) -> None:
-    """Close the inherited descriptors. Their limit is only the last resort: it may have been lowered, and in a
-    container it may be a billion, each of which Python closes with a system call if it lacks close_range(2)."""
-    try:
-        end = max(map(int, os.listdir("/proc/self/fd"))) + 1
-    except OSError:
-        end = os.sysconf("SC_OPEN_MAX")
-    for before, after in pairwise([*sorted(kept), end]):
-        os.closerange(before + 1, after)
 
 
 def _run_loop(main: Callable[[], Awaitable[None]]) -> None:

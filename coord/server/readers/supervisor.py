@@ -11,14 +11,15 @@ from typing import Final
 
 import trio
 
+from coord.platform.cores import usable_cores
+from coord.platform.process import has_default_scheduling, stop_preempting
 from coord.replica.readers.member import INSTALLED, ReplicaWithReaders
 from coord.replica.replica import Replica
-from coord.server.cores import usable_cores
 from coord.server.hub import SocketHub
 from coord.server.process import tune_process
 from coord.server.readers.channel import open_channel
 from coord.server.readers.hubs import MemberHub
-from coord.server.readers.process import fork, serve_clients, stop_preempting
+from coord.server.readers.process import fork, serve_clients
 from coord.server.readers.survey import ReaderRecord
 from coord.server.settings import Settings
 
@@ -39,9 +40,8 @@ async def supervise(settings: Settings, replica: Replica, hub: SocketHub, task_s
     assert isinstance(hub, MemberHub)
     if settings.readers >= (cores := usable_cores()):
         log.warning("%d readers and their member share %d cores: set fewer readers", settings.readers, cores)
-        if os.sched_getscheduler(0) == os.SCHED_OTHER:  # another policy is the operator's decision
+        if has_default_scheduling() and stop_preempting():  # another policy is the operator's decision
             log.info("the member runs with SCHED_BATCH like its readers, because they share cores")
-            stop_preempting()
     tune_process()  # before the forks: a later collection would write to the shared pages
     warnings.filterwarnings("ignore", ".*multi-threaded, use of fork", DeprecationWarning)  # see `process`
     supervisor = _Supervisor(settings, replica, hub)

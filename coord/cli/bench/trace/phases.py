@@ -2,13 +2,12 @@
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Final
 
 from coord.cli.bench.load import LoadError
 from coord.cli.bench.trace.marks import Count, Phase, Span
+from coord.platform.process import thread_statistics
 
 SYSTEM_CALLS: Final = {
     Count.EPOLL: "epoll_calls",
@@ -16,11 +15,12 @@ SYSTEM_CALLS: Final = {
     Count.WRITE: "send_calls",
     Count.DISK: "disk_calls",
 }
-SWITCHES: Final = {"voluntary_ctxt_switches": "wake_ups", "nonvoluntary_ctxt_switches": "preemptions"}
+WAKE_UPS: Final = "wake_ups"
+PREEMPTIONS: Final = "preemptions"
 OTHER_THREADS: Final = "other_threads"
 
 Totals = Counter[int | str]
-"""Nanoseconds of CPU time by `Phase` and for OTHER_THREADS; numbers by `Count` and by the values of SWITCHES."""
+"""Nanoseconds of CPU time by `Phase` and for OTHER_THREADS; numbers by `Count` and for WAKE_UPS and PREEMPTIONS."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,16 +36,10 @@ class Profile:
 
 def kernel_totals(pid: int) -> Totals:
     """Return the context switches of a process since its start, and the CPU time outside its main thread."""
-    totals = Totals()
-    for thread in Path(f"/proc/{pid}/task").glob("*"):
-        with suppress(OSError):  # the thread has ended
-            for line in (thread / "status").read_text().splitlines():
-                name, _, value = line.partition(":")
-                if name in SWITCHES:
-                    totals[SWITCHES[name]] += int(value)
-            if thread.name != str(pid):
-                totals[OTHER_THREADS] += int((thread / "schedstat").read_text().split()[0])
-    return totals
+    threads = thread_statistics(pid)
+    return Totals(
+        {WAKE_UPS: threads.wake_ups, PREEMPTIONS: threads.preemptions, OTHER_THREADS: threads.other_threads_ns}
+    )
 
 
 def marked_totals(marks: Iterable[tuple[int, int, int]], span: Span) -> Totals:
@@ -76,7 +70,7 @@ def profile_of(servers: Sequence[Totals], operations: int, commits: int) -> Prof
         "turns": totals[Count.TURN],
         "system_calls": sum(calls.values()),
         **calls,
-        **{name: totals[name] for name in SWITCHES.values()},
+        **{name: totals[name] for name in (WAKE_UPS, PREEMPTIONS)},
         "thread_hand_overs": totals[Count.HAND_OVER],
     }
     return Profile(

@@ -7,7 +7,6 @@ rejected, because they would cost time in each turn of each server. A mark takes
 """
 
 import os
-import select
 import socket
 import sys
 from collections.abc import Callable, Sequence
@@ -17,10 +16,12 @@ from typing import Any, Final
 
 from coord.cli.bench.trace.marks import MARK, Count, Event, Phase
 from coord.cli.serve import serve
+from coord.platform.poll import Poller, PortablePoller, Wakeup, open_poller
 from coord.raft.messages import Append, AppendReply
 from coord.raft.types import MemberId
 from coord.replica.inputs import Forward, FromPeer, Input, PeerMessage, Received, ReplicaReady, Replies
 from coord.replica.replica import Replica
+from coord.server import poll
 from coord.server.hub import SocketHub
 from coord.storage.disk import Disk
 from coord.storage.files import RealFiles
@@ -33,27 +34,31 @@ Write = Callable[[bytes], object]
 
 
 class Epoll:
-    """Replaces `select.epoll`, whose methods cannot be wrapped."""
+    """Stands for an epoll object, whose methods cannot be wrapped."""
 
-    _create = select.epoll
-
-    def __init__(self) -> None:
-        self._epoll = self._create()
+    def __init__(self, epoll: Poller) -> None:
+        self._epoll = epoll
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._epoll, name)
 
-    def poll(self, *arguments: Any) -> list[tuple[int, int]]:
-        return self._epoll.poll(*arguments)
+    def poll(self, seconds: float) -> list[tuple[int, int]]:
+        return self._epoll.poll(seconds)
+
+
+def open_wrappable_poller() -> Epoll | PortablePoller:
+    poller = open_poller()
+    return poller if isinstance(poller, PortablePoller) else Epoll(poller)
 
 
 PHASES: Final[Sequence[tuple[Phase, object, str]]] = (
     (Phase.SELECT, Epoll, "poll"),
+    (Phase.SELECT, PortablePoller, "poll"),
     (Phase.PROPOSE, Replica, "take_ready"),
     (Phase.SEND_TO_PEERS, SocketHub, "send"),
     (Phase.SUBMIT_TO_DISK, Disk, "submit"),
     (Phase.SUBMIT_TO_DISK, Disk, "flush"),
-    (Phase.FSYNC, os, "fdatasync"),
+    (Phase.FSYNC, RealFiles, "sync"),
     (Phase.APPLY, Replica, "apply"),
     (Phase.SEND_TO_CLIENTS, SocketHub, "reply"),
     (Phase.SNAPSHOT, Replica, "take_snapshot_work"),
@@ -62,13 +67,14 @@ PHASES: Final[Sequence[tuple[Phase, object, str]]] = (
 
 SYSTEM_CALLS: Final[Sequence[tuple[Count, object, str]]] = (
     (Count.EPOLL, Epoll, "poll"),
+    (Count.EPOLL, PortablePoller, "poll"),
     (Count.READ, socket.socket, "recv"),
-    (Count.READ, os, "eventfd_read"),
+    (Count.READ, Wakeup, "clear"),
     (Count.WRITE, socket.socket, "send"),
-    (Count.WRITE, os, "eventfd_write"),
+    (Count.WRITE, Wakeup, "set"),
     (Count.DISK, os, "pwrite"),
     (Count.DISK, RealFiles, "start_sync"),
-    (Count.DISK, os, "fdatasync"),
+    (Count.DISK, RealFiles, "sync"),
 )
 """System calls of a busy server. The kernel counts them only for privileged users."""
 
@@ -180,8 +186,9 @@ class StepRecorder:
     def record_steps(self) -> None:
         between_turns(lambda: self._mark(Event.IDLE), self._on_turn)
         after(Epoll, "poll", self._on_polled)
-        before(os, "fdatasync", lambda _: self._mark(Event.FSYNC_BEGUN))
-        after(os, "fdatasync", lambda _: self._mark(Event.FSYNC_ENDED))
+        after(PortablePoller, "poll", self._on_polled)
+        before(RealFiles, "sync", lambda *_: self._mark(Event.FSYNC_BEGUN))
+        after(RealFiles, "sync", lambda _: self._mark(Event.FSYNC_ENDED))
         before(SocketHub, "send", self._on_send)
         before(Replica, "apply", self._on_apply)
         before(SocketHub, "reply", self._on_reply)
@@ -227,7 +234,7 @@ class StepRecorder:
 
 def main(mode: str, path: str, *flags: str) -> None:
     with open(path, "wb", BUFFER_BYTES) as file:
-        setattr(select, select.epoll.__name__, Epoll)
+        setattr(poll, open_poller.__name__, open_wrappable_poller)
         phases, steps = PhaseRecorder(file.write), StepRecorder(file.write)
         {"write": steps.record_steps, "turns": phases.record_phases, "turn-times": phases.record_turns}[mode]()
         serve.main(flags)

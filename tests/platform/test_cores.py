@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from coord.cli.serve import settings_of
-from coord.server import cores
+from coord.platform import cores
 from coord.server.settings import ConfigError
 
 
@@ -24,7 +24,7 @@ from coord.server.settings import ConfigError
 def test_quota_limits_the_cores(
     files: dict[str, str], expected: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(os, "sched_getaffinity", lambda _: set(range(64)))
+    monkeypatch.setattr(os, "sched_getaffinity", lambda _: set(range(64)), raising=False)
     groups = {f"sys/fs/cgroup/{name}": text for name, text in files.items()}
     for name, text in {"proc/self/cgroup": "0::/a/b", **groups}.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)

@@ -9,7 +9,14 @@ from pathlib import Path
 def usable_cores(root: Path = Path("/")) -> int:
     """Return the number of cores within this process's affinity and CPU quotas. A container sees all cores of its host,
     also if it may use only one. `root`: directory with proc and sys."""
-    return max(1, min([len(os.sched_getaffinity(0)), *_quotas(root)]))
+    return max(1, min([_assigned_cores(), *_quotas(root)]))
+
+
+def _assigned_cores() -> int:
+    if affinity := getattr(os, "sched_getaffinity", None):
+        with suppress(OSError):
+            return len(affinity(0))
+    return os.cpu_count() or 1
 
 
 def _quotas(root: Path) -> Iterator[int]:

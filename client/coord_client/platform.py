@@ -1,0 +1,51 @@
+"""Features that some operating systems lack. All other modules of the client use only what Windows has as well."""
+
+import os
+import socket
+from collections.abc import Callable
+from importlib import import_module
+from types import ModuleType
+from typing import TYPE_CHECKING
+
+import anyio
+
+if TYPE_CHECKING:
+    from anyio.abc import UNIXSocketStream
+
+
+def call_in_forked_children(function: Callable[[], None]) -> None:
+    """Call `function` in the child after each fork, if the system can fork."""
+    if register := getattr(os, "register_at_fork", None):
+        register(after_in_child=function)
+
+
+async def connect_unix(path: str) -> "UNIXSocketStream":
+    """Connect to a Unix socket. Raises `OSError`, also if the system has no Unix sockets."""
+    if not hasattr(socket, "AF_UNIX"):
+        raise ConnectionError("this system has no Unix sockets")
+    return await anyio.connect_unix(path)
+
+
+def lock_file(file: int) -> bool:
+    """Wait for the exclusive lock of a file, which ends when the file is closed. Return False if the system has no such
+    locks."""
+    fcntl = _load_fcntl()
+    if fcntl is not None:
+        fcntl.flock(file, fcntl.LOCK_EX)
+    return fcntl is not None
+
+
+def sync_file(file: int) -> None:
+    """Make a file durable. On macOS, fsync would leave the data in the cache of the drive. Raises `OSError`."""
+    fcntl = _load_fcntl()
+    if fcntl is not None and hasattr(fcntl, "F_FULLFSYNC"):
+        fcntl.fcntl(file, fcntl.F_FULLFSYNC)
+    else:
+        os.fsync(file)
+
+
+def _load_fcntl() -> ModuleType | None:
+    try:
+        return import_module("fcntl")
+    except ImportError:
+        return None

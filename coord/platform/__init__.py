@@ -1,0 +1,25 @@
+"""Optional features of the operating system and of the Python build, each with a fallback.
+
+All other packages use only what Linux and macOS have in every build of Python. A test checks their source against a
+list of such names. coord/README.md says what is weaker without each feature.
+
+    clock         a clock that includes suspensions
+    cores         CPU affinity and quotas
+    descriptors   number and limit of open files
+    files         durable writes, reserved space, facts about file systems
+    poll          epoll and eventfd
+    process       scheduling, memory, the parent's death, line editing
+    sockets       socket options, and the users of Unix sockets
+
+Each feature is detected by itself, and never by `sys.platform`. A Python for Linux may lack a constant that its kernel
+knows, and a sandbox may refuse a call that Python has.
+"""
+
+import sys
+
+
+def forget_removed_socket_names() -> None:
+    """Let trio be imported by a program that has removed an option from `socket`, so that no code uses it. trio copies
+    each name that the module lists, and fails if one is missing."""
+    if socket := sys.modules.get("socket"):
+        socket.__all__[:] = [name for name in socket.__all__ if hasattr(socket, name)]

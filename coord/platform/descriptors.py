@@ -1,0 +1,91 @@
+"""Number of open file descriptors, and their limit.
+
+Clients must not use up the descriptors that the server itself needs, for example for the next file of its log: a server
+that cannot open this file stops.
+"""
+
+import os
+import resource
+from contextlib import suppress
+from itertools import pairwise
+
+RESERVED = 256
+"""Descriptors that `room_for_clients` reserves for files, listeners, links to members and their handshakes, and
+HTTP."""
+
+LAST = 32
+"""Number of the last descriptors, which are reserved for the server's files and outgoing connections: see
+`is_among_last`."""
+
+OPEN_MAX = 10_240
+"""Limit of open files that macOS allows each process, although it reports an infinite hard limit."""
+
+STANDARD_STREAMS = 3
+
+
+def open_file_descriptors() -> int:
+    """Return the number of open descriptors. Before Linux 6.2 this lists a directory, which takes 25 ms for 9,000
+    entries, so do not call it in every turn."""
+    with suppress(OSError):
+        if count := os.stat("/proc/self/fd").st_size:
+            return count
+    if listed := _list_descriptors():
+        return len(listed) - 1  # not counting the listing
+    try:
+        lowest_free = os.open(os.devnull, os.O_RDONLY)
+    except OSError:  # no descriptor is left
+        return max_file_descriptors()
+    os.close(lowest_free)
+    return lowest_free  # a lower bound
+
+
+def _list_descriptors() -> list[int]:
+    """Return the open descriptors, including that of the listing; an empty list if the kernel does not tell."""
+    for directory in ("/proc/self/fd", "/dev/fd"):
+        with suppress(OSError):
+            listed = [int(name) for name in os.listdir(directory)]
+            if len(listed) > STANDARD_STREAMS:  # some systems list only these
+                return listed
+    return []
+
+
+def max_file_descriptors() -> int:
+    """Return the soft limit; -1 if there is none."""
+    limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    return -1 if limit == resource.RLIM_INFINITY else limit
+
+
+def raise_limit_of_files() -> None:
+    """Raise the soft limit as far as the system allows."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    highest = OPEN_MAX if hard == resource.RLIM_INFINITY else hard
+    if soft != resource.RLIM_INFINITY and soft < highest:
+        with suppress(ValueError, OSError):  # some systems do not allow their own hard limit
+            resource.setrlimit(resource.RLIMIT_NOFILE, (highest, hard))
+
+
+def close_all_but(kept: set[int]) -> None:
+    """Close all other descriptors. Their limit is only the last resort: it may have been lowered, and in a container it
+    may be a billion, each of which Python closes with a system call if it lacks close_range(2)."""
+    listed = _list_descriptors()
+    end = max(listed) + 1 if listed else os.sysconf("SC_OPEN_MAX")
+    for before, after in pairwise([*sorted(kept), end]):
+        os.closerange(before + 1, after)
+
+
+def room_for_clients(limit: int) -> int:
+    """Return the number of clients that can connect to a process that may open `limit` files.
+
+    >>> room_for_clients(4096), room_for_clients(64)
+    (3840, 32)
+    """
+    return limit - min(RESERVED, limit // 2)
+
+
+def is_among_last(file: int) -> bool:
+    """Return whether a descriptor that was just opened is one of the last that this process may open.
+
+    The kernel assigns the lowest free number, so the number shows how many descriptors are in use.
+    """
+    limit = max_file_descriptors()
+    return 0 <= limit - min(LAST, limit // 8) <= file

@@ -1,0 +1,117 @@
+"""Durable writes, reserved space, and facts about file systems."""
+
+import ctypes
+import errno
+import fcntl
+import logging
+import os
+from contextlib import suppress
+from functools import cache
+from pathlib import Path
+from typing import Final
+
+log = logging.getLogger("coord.storage")
+
+ZEROS_BYTES: Final = 64 * 1024
+"""Length of each write that reserves space without posix_fallocate."""
+
+_UNSUPPORTED: Final = {
+    *(errno.ENOSYS, errno.EPERM, errno.EACCES),  # by a sandbox
+    *(errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY),  # by a file system
+}
+
+# Linux's sync_file_range(2), which `os` lacks. Its offset and length are 0 for the whole file.
+_sync_file_range: Final = getattr(ctypes.CDLL(None, use_errno=True), "sync_file_range", None)
+_WHOLE_FILE: Final = ctypes.c_int64(0)
+_SYNC_FILE_RANGE_WRITE: Final = 2
+
+
+def sync_data(file: int) -> None:
+    """Make the content and the length of a file durable. Raises `OSError`."""
+    if not _full_sync(file):
+        getattr(os, "fdatasync", os.fsync)(file)
+
+
+def sync_directory(path: str) -> None:
+    """Make the names in a directory durable. Raises `OSError`."""
+    directory = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        if not _full_sync(directory):
+            os.fsync(directory)
+    finally:
+        os.close(directory)
+
+
+def _full_sync(file: int) -> bool:
+    """Sync with F_FULLFSYNC, and return False if that is not possible. On macOS, fsync leaves the data in the cache of
+    the drive."""
+    command = getattr(fcntl, "F_FULLFSYNC", None)
+    if command is None:
+        return False
+    try:
+        fcntl.fcntl(file, command)
+    except OSError as error:
+        if error.errno not in _UNSUPPORTED:
+            raise  # after a failed sync, another one may report success for lost data
+        _warn_of_weak_sync(os.fstat(file).st_dev)
+        return False
+    return True
+
+
+@cache  # once for each file system
+def _warn_of_weak_sync(device: int) -> None:
+    log.warning(
+        "the file system of device %d refuses F_FULLFSYNC: a power failure can lose acknowledged writes; put the data"
+        " on a local disk",
+        device,
+    )
+
+
+def start_sync(file: int) -> None:
+    """Let the disk start on the written bytes, if the system can. Guarantees no durability. Raises `OSError`."""
+    if _sync_file_range is not None and _sync_file_range(file, _WHOLE_FILE, _WHOLE_FILE, _SYNC_FILE_RANGE_WRITE):
+        code = ctypes.get_errno()
+        if code not in _UNSUPPORTED:
+            raise OSError(code, os.strerror(code))
+
+
+def reserve(file: int, size: int) -> None:
+    """Extend an empty file to `size` zeros, and reserve their space. Raises `OSError`, also if the disk is full."""
+    if allocate := getattr(os, "posix_fallocate", None):
+        try:
+            allocate(file, 0, size)
+        except OSError as error:
+            if error.errno not in _UNSUPPORTED:
+                raise
+        else:
+            return
+    zeros, written = bytes(ZEROS_BYTES), 0
+    while written < size:
+        written += os.pwrite(file, zeros[: size - written], written)
+
+
+def lock_holder(file: int) -> int | None:
+    """Return the id of the process that has locked the file with flock; None if the kernel does not tell."""
+    with suppress(OSError), open("/proc/locks") as locks:
+        for line in locks:  # 1: FLOCK ADVISORY WRITE <process> <device>:<inode> 0 EOF
+            fields = line.split()
+            if fields[1] == "FLOCK" and fields[5].endswith(f":{os.fstat(file).st_ino}"):
+                return int(fields[4])
+    return None
+
+
+def file_system_of(place: Path) -> str | None:
+    """Return the type of the file system, such as "ext4"; None if the kernel does not tell."""
+    try:
+        mounts = Path("/proc/self/mounts").read_text().splitlines()
+    except OSError:
+        return None
+    resolved = place.resolve()
+    found: tuple[int, str] | None = None
+    for mount in mounts:
+        _, point, kind, *_ = mount.split()
+        mounted = Path(point.replace("\\040", " "))
+        # Of several mounts at one path, the last one is visible.
+        if resolved.is_relative_to(mounted) and (found is None or len(mounted.parts) >= found[0]):
+            found = len(mounted.parts), kind
+    return found[1] if found is not None else None

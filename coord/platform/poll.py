@@ -1,0 +1,180 @@
+"""Wait for many descriptors at once, and wake the waiting thread.
+
+A poller is an epoll object, or else a `PortablePoller`. One poller may be registered in another one: it is readable
+there while one of its own descriptors is ready.
+
+There is no variant for kqueue, because no test could run it. macOS runs the same portable code as the tests do.
+"""
+
+import os
+import select
+import sys
+from collections.abc import Iterator
+from typing import Final, Protocol
+
+import trio
+
+READ: Final = select.POLLIN  # epoll has the same values
+WRITE: Final = select.POLLOUT
+
+_SIGNAL: Final = (1).to_bytes(8, sys.byteorder)  # an eventfd takes a 64-bit number
+_CLEARED_BYTES: Final = 32 * len(_SIGNAL)
+
+
+class HasFileno(Protocol):
+    def fileno(self) -> int: ...
+
+
+class Poller(Protocol):
+    """The methods of `select.epoll`. A descriptor must be unregistered before it is closed."""
+
+    def register(self, what: HasFileno, events: int, /) -> None: ...
+
+    def modify(self, what: HasFileno, events: int, /) -> None: ...
+
+    def unregister(self, what: HasFileno, /) -> None: ...
+
+    def poll(self, seconds: float, /) -> list[tuple[int, int]]:
+        """Return the ready descriptors with their events. Waits up to `seconds` for the first one."""
+        ...
+
+    def fileno(self) -> int: ...
+
+    def close(self) -> None: ...
+
+
+def open_poller() -> Poller:
+    poller: Poller = getattr(select, "epoll", PortablePoller)()
+    return poller
+
+
+async def wait_until_ready(poller: Poller) -> None:
+    """Wait in trio until a descriptor of the poller is ready. May return earlier."""
+    if isinstance(poller, PortablePoller):
+        await poller.wait()
+    else:
+        await trio.lowlevel.wait_readable(poller.fileno())
+
+
+class Wakeup:
+    """A descriptor that any thread can make readable: an eventfd, or else a pipe."""
+
+    def __init__(self) -> None:
+        self._reading, self._writing = _open_eventfd() or os.pipe()
+        os.set_blocking(self._reading, False)
+        os.set_blocking(self._writing, False)
+
+    def fileno(self) -> int:
+        return self._reading
+
+    def set(self) -> None:
+        try:  # noqa: SIM105 - this runs in each turn with a slow disk
+            os.write(self._writing, _SIGNAL)
+        except BlockingIOError:
+            pass  # the pipe is full, and so it is readable
+
+    def clear(self) -> None:
+        """Take back earlier calls of `set`, of which there must be one. After many, a pipe may stay readable."""
+        os.read(self._reading, _CLEARED_BYTES)
+
+    def close(self) -> None:
+        files = {self._reading, self._writing}
+        self._reading = self._writing = -1  # or a late call of `set` could write to another file
+        for file in files:
+            os.close(file)
+
+
+def _open_eventfd() -> tuple[int, int] | None:
+    """Return the same descriptor for reading and for writing; None if the system has no eventfd, or refuses it."""
+    create = getattr(os, "eventfd", None)
+    if create is None:
+        return None
+    try:
+        file = create(0)
+    except OSError:
+        return None
+    return file, file
+
+
+class PortablePoller:
+    """A poller based on poll(2). Each call takes time in proportion to the number of descriptors."""
+
+    def __init__(self) -> None:
+        self._wanted: dict[int, int] = {}
+        """Events by descriptor, without the inner pollers."""
+        self._inner: dict[int, PortablePoller] = {}
+        self._interruption = Wakeup()
+        """Ends a `wait` for this poller or its outer one, whose list of descriptors is then out of date."""
+        self._is_interrupted = False
+
+    def register(self, what: HasFileno, events: int, /) -> None:
+        if isinstance(what, PortablePoller):
+            self._inner[what.fileno()] = what
+        else:
+            self._wanted[what.fileno()] = events
+        self._interrupt()
+
+    modify = register
+
+    def unregister(self, what: HasFileno, /) -> None:
+        del (self._inner if isinstance(what, PortablePoller) else self._wanted)[what.fileno()]
+        self._interrupt()
+
+    def poll(self, seconds: float, /) -> list[tuple[int, int]]:
+        ready = dict(self._list_descriptors().poll(seconds * 1000))
+        own = [(file, events) for file, events in ready.items() if file in self._wanted]
+        return own + [(file, READ) for file, inner in self._inner.items() if inner._has_any(ready)]
+
+    async def wait(self) -> None:
+        """Wait until a descriptor is ready, or another task changes what is registered.
+
+        poll(2) has no descriptor for which trio could wait, so it runs in a thread.
+        """
+        descriptors = self._list_descriptors()
+        for poller in self._with_inner():
+            poller._forget_interruption()
+            descriptors.register(poller._interruption, READ)
+
+        async def interrupt_when_cancelled() -> None:
+            try:
+                await trio.sleep_forever()
+            finally:
+                self._interrupt()
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(interrupt_when_cancelled)
+            # A limiter of its own: the threads of an application that embeds a server must not delay it.
+            await trio.to_thread.run_sync(descriptors.poll, limiter=trio.CapacityLimiter(1))
+            nursery.cancel_scope.cancel()
+
+    def fileno(self) -> int:
+        """Return the number by which an outer poller reports this one."""
+        return self._interruption.fileno()
+
+    def close(self) -> None:
+        self._interruption.close()
+
+    def _with_inner(self) -> Iterator["PortablePoller"]:
+        yield self
+        for inner in self._inner.values():
+            yield from inner._with_inner()
+
+    def _has_any(self, files: dict[int, int]) -> bool:
+        return any(file in poller._wanted for poller in self._with_inner() for file in files)
+
+    def _list_descriptors(self) -> "select.poll":
+        descriptors = select.poll()
+        for poller in self._with_inner():
+            for file, events in poller._wanted.items():
+                descriptors.register(file, events)
+        return descriptors
+
+    def _interrupt(self) -> None:
+        if not self._is_interrupted:
+            self._is_interrupted = True
+            self._interruption.set()
+
+    def _forget_interruption(self) -> None:
+        if self._is_interrupted:
+            self._is_interrupted = False
+            self._interruption.clear()

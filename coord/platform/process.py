@@ -1,0 +1,110 @@
+"""Settings and statistics of processes. Where the system lacks a feature, a setting has no effect."""
+
+import ctypes
+import os
+import resource
+import signal
+from contextlib import suppress
+from importlib import import_module
+from pathlib import Path
+from types import ModuleType
+from typing import Final, NamedTuple
+
+_PR_SET_PDEATHSIG: Final = 1  # operations of prctl(2)
+_PR_SET_NAME: Final = 15
+_PR_SET_CHILD_SUBREAPER: Final = 36
+
+_M_TRIM_THRESHOLD: Final = -1  # parameters of mallopt(3)
+_M_MMAP_THRESHOLD: Final = -3
+
+_library: Final = ctypes.CDLL(None)
+
+
+class ThreadStatistics(NamedTuple):
+    """Totals of the threads of a process since its start."""
+
+    wake_ups: int
+    preemptions: int
+    other_threads_ns: int
+    """CPU time outside of the main thread."""
+
+
+def die_with_parent() -> None:
+    """Let the kernel kill this process when its parent ends."""
+    _call("prctl", _PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGKILL))
+
+
+def adopt_orphans() -> None:
+    """Become the parent of descendants whose parent ends. Otherwise process 1 does."""
+    _call("prctl", _PR_SET_CHILD_SUBREAPER, ctypes.c_ulong(1))
+
+
+def set_name(name: str) -> None:
+    """Set the name that `ps -e` shows."""
+    _call("prctl", _PR_SET_NAME, name.encode())
+
+
+def die_first_without_memory() -> None:
+    """Let the kernel kill this process before others when memory is scarce."""
+    with suppress(OSError):
+        Path("/proc/self/oom_score_adj").write_text("1000")
+
+
+def return_freed_memory(large_bytes: int, kept_bytes: int) -> None:
+    """Make glibc return memory to the system: all that is free now, each later allocation of `large_bytes` or more, and
+    the end of the heap except for `kept_bytes`."""
+    _call("mallopt", _M_MMAP_THRESHOLD, large_bytes)
+    _call("mallopt", _M_TRIM_THRESHOLD, kept_bytes)
+    _call("malloc_trim", 0)
+
+
+def _call(name: str, *arguments: object) -> None:
+    """Call a function of the C library, if it has one of this name."""
+    if function := getattr(_library, name, None):
+        function(*arguments)
+
+
+def has_default_scheduling() -> bool:
+    """Return whether this thread is known to have the system's default scheduling policy."""
+    with suppress(AttributeError, OSError):
+        return bool(os.sched_getscheduler(0) == os.SCHED_OTHER)  # type: ignore[attr-defined, unused-ignore]
+    return False
+
+
+def stop_preempting() -> bool:
+    """Let this thread wait for a core when it wakes up, instead of interrupting another process. This also ends a
+    real-time policy. Return whether the system has done it."""
+    with suppress(AttributeError, OSError):
+        os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))  # type: ignore[attr-defined, unused-ignore]
+        return True
+    return False
+
+
+def resident_bytes(pid: int | None = None) -> int | None:
+    """Return the resident memory of a process, by default of this one; None if the kernel does not tell."""
+    try:
+        return int(Path(f"/proc/{pid or 'self'}/statm").read_bytes().split()[1]) * resource.getpagesize()
+    except OSError:  # also if no file descriptor is left, or the process has ended
+        return None
+
+
+def thread_statistics(pid: int) -> ThreadStatistics:
+    """Return the statistics of a process; zeros if the kernel does not tell."""
+    wake_ups = preemptions = other_threads_ns = 0
+    with suppress(OSError):
+        for thread in Path(f"/proc/{pid}/task").iterdir():
+            with suppress(OSError):  # the thread has ended
+                status = dict(line.partition(":")[::2] for line in (thread / "status").read_text().splitlines())
+                wake_ups += int(status.get("voluntary_ctxt_switches", 0))
+                preemptions += int(status.get("nonvoluntary_ctxt_switches", 0))
+                if thread.name != str(pid):
+                    other_threads_ns += int((thread / "schedstat").read_text().split()[0])
+    return ThreadStatistics(wake_ups, preemptions, other_threads_ns)
+
+
+def load_readline() -> ModuleType | None:
+    """Import `readline`, which gives `input` line editing; None if Python was built without it."""
+    try:
+        return import_module("readline")
+    except ImportError:
+        return None

@@ -1,0 +1,120 @@
+"""Socket options, and the users and paths of Unix sockets."""
+
+import errno
+import fcntl
+import os
+import socket
+import struct
+import termios
+from contextlib import ExitStack, suppress
+from functools import cache
+from typing import Any, Final
+
+_USER_OPTIONS: Final = (
+    # Level, name, and where the answer has the user.
+    (socket.SOL_SOCKET, "SO_PEERCRED", struct.Struct("4xI4x")),  # struct ucred of Linux
+    (0, "LOCAL_PEERCRED", struct.Struct("4xI68x")),  # SOL_LOCAL, and struct xucred of macOS
+)
+
+
+def accept(listener: socket.socket) -> tuple[socket.socket, Any]:
+    """Return a non-blocking connection and its address. Raises `ConnectionAbortedError` if it is reset already, and
+    other errors like `socket.accept`."""
+    sock, address = listener.accept()
+    if address is None:  # macOS may report a reset in this way
+        sock.close()
+        raise ConnectionAbortedError(errno.ECONNABORTED, os.strerror(errno.ECONNABORTED))
+    sock.setblocking(False)
+    return sock, address
+
+
+def send_without_delay(sock: socket.socket) -> None:
+    """Turn off Nagle's algorithm."""
+    _try_option(sock, socket.IPPROTO_TCP, "TCP_NODELAY", 1)
+
+
+def limit_unsent(sock: socket.socket, size: int) -> None:
+    """Limit the unsent bytes in the kernel's buffer. The fallback also counts sent bytes until they are acknowledged,
+    which slows down large replies over a long distance."""
+    if not _try_option(sock, socket.IPPROTO_TCP, "TCP_NOTSENT_LOWAT", size):
+        _try_option(sock, socket.SOL_SOCKET, "SO_SNDBUF", size)
+
+
+def detect_dead_peer(sock: socket.socket, idle: int, probes: int) -> None:
+    """Let the kernel end the connection if its peer is silent for `idle` seconds, and for `probes` more with a probe in
+    each. Where an option is missing, the system's default applies."""
+    _try_option(sock, socket.SOL_SOCKET, "SO_KEEPALIVE", 1)
+    if not _try_option(sock, socket.IPPROTO_TCP, "TCP_KEEPIDLE", idle):
+        _try_option(sock, socket.IPPROTO_TCP, "TCP_KEEPALIVE", idle)  # its name on macOS
+    _try_option(sock, socket.IPPROTO_TCP, "TCP_KEEPINTVL", 1)
+    _try_option(sock, socket.IPPROTO_TCP, "TCP_KEEPCNT", probes)
+    _try_option(sock, socket.IPPROTO_TCP, "TCP_USER_TIMEOUT", (idle + probes) * 1000)  # while sent data is waiting
+
+
+def _try_option(sock: socket.socket, level: int, name: str, value: int) -> bool:
+    """Set an option. Return False if Python lacks it, or the kernel refuses it. macOS refuses all options of a
+    connection that is reset."""
+    option = getattr(socket, name, None)
+    if option is None:
+        return False
+    try:
+        sock.setsockopt(level, option, value)
+    except OSError:
+        return False
+    return True
+
+
+def queued_bytes(sock: socket.socket) -> int:
+    """Return the bytes in the kernel's send buffer; 0 if the kernel does not tell."""
+    if request := getattr(termios, "TIOCOUTQ", None):
+        with suppress(OSError):  # macOS answers it only for terminals
+            return int(struct.unpack("i", fcntl.ioctl(sock.fileno(), request, bytes(4)))[0])
+    return 0
+
+
+def packet_pair(size: int) -> tuple[socket.socket, socket.socket]:
+    """Return two connected sockets for packets of up to `size` bytes. One of them may not notice that the other one is
+    closed. Raises `OSError`."""
+    if kind := getattr(socket, "SOCK_SEQPACKET", None):
+        with suppress(OSError):  # macOS has the constant, but not for Unix sockets
+            return socket.socketpair(type=kind)
+    pair = socket.socketpair(type=socket.SOCK_DGRAM)
+    for sock in pair:  # the default of macOS is 2 KiB
+        _try_option(sock, socket.SOL_SOCKET, "SO_SNDBUF", 2 * size)
+        _try_option(sock, socket.SOL_SOCKET, "SO_RCVBUF", 2 * size)
+    return pair
+
+
+def user_of_peer(connection: socket.socket) -> int | None:
+    """Return the user id of the process that has connected to a Unix socket; None if the kernel does not tell."""
+    for level, name, layout in _USER_OPTIONS:
+        if (option := getattr(socket, name, None)) is not None:
+            with suppress(OSError, struct.error):
+                return int(layout.unpack(connection.getsockopt(level, option, layout.size))[0])
+    return None
+
+
+@cache
+def can_identify_peers() -> bool:
+    """Return whether `user_of_peer` works on this system. Raises `OSError` if no descriptor is left."""
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        return user_of_peer(ours) == os.geteuid()
+
+
+def lasting_path(name: str, resources: ExitStack) -> str | None:
+    """Return a path that leads to the Unix socket at `name` even after it is deleted, until `resources` is closed.
+    None if the system has no such paths.
+
+    Linux lets only those processes use it that may also read the memory of this process (proc(5)).
+    """
+    flag = getattr(os, "O_PATH", None)
+    if flag is None:
+        return None
+    with suppress(OSError):
+        descriptor = os.open(name, flag)
+        resources.callback(os.close, descriptor)
+        path = f"/proc/{os.getpid()}/fd/{descriptor}"
+        if os.path.samefile(path, name):
+            return path
+    return None
