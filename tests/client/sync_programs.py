@@ -1,8 +1,10 @@
 """Programs for `test_sync_processes`. Each runs in its own process with `host:port/chroot` as its argument."""
 
+import errno
 import functools
 import multiprocessing
 import os
+import resource
 import signal
 import sys
 import threading
@@ -57,6 +59,19 @@ def reads_events_until_ctrl_c(server: str) -> None:
                     say(event.type.name, "of", event.path)
         except KeyboardInterrupt:
             say("interrupted;", client.state.value)
+
+
+def connects_without_free_descriptors(server: str) -> None:
+    """Connect while the event loop cannot open its descriptors, and again when it can."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (3, hard))
+    try:
+        connect(server)
+    except OSError as error:
+        say(errno.errorcode[error.errno or 0])
+    resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
+    with connect(server) as client:
+        say(client.state.value)
 
 
 # fork.

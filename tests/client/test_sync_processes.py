@@ -90,6 +90,13 @@ def test_ctrl_c_stops_reading_events_but_not_the_client(server: str, client: Cli
         assert end_of(process) == (0, "interrupted; connected\n", "")
 
 
+def test_connect_raises_if_event_loop_cannot_be_created_and_works_later(server: str) -> None:
+    with running(sync_programs.connects_without_free_descriptors, server) as process:
+        status, output, _ = end_of(process)  # asyncio prints a warning about its incomplete loop
+
+    assert (status, output) == (0, "EMFILE\nconnected\n")
+
+
 @pytest.mark.parametrize(
     "program",
     [

@@ -10,6 +10,7 @@ import asyncio
 import threading
 from collections import deque
 from collections.abc import Callable, Coroutine
+from concurrent.futures import Future
 from typing import Any, Protocol
 
 
@@ -50,10 +51,10 @@ class AsyncioLoop:
         """Function that runs before the loop ends; None until `stop` is called."""
         self._is_awake = False
         self._wake = asyncio.Event()
-        self._started = threading.Event()
-        self._thread = threading.Thread(target=self._run, name="coord_client.sync", daemon=True)
+        created: Future[asyncio.AbstractEventLoop] = Future()
+        self._thread = threading.Thread(target=self._run, args=(created,), name="coord_client.sync", daemon=True)
         self._thread.start()
-        self._started.wait()
+        self._loop = created.result()
 
     def post(self, function: Callable[[], object]) -> None:
         """See `Loop.post`."""
@@ -86,10 +87,15 @@ class AsyncioLoop:
         self.post(lambda: setattr(self, "_last", last))
         self._thread.join(timeout)
 
-    def _run(self) -> None:
-        with asyncio.Runner() as runner:
-            self._loop = runner.get_loop()
-            self._started.set()
+    def _run(self, created: Future[asyncio.AbstractEventLoop]) -> None:
+        # The caller does not create the loop: on Windows, a loop of the main thread takes over the wake-up by signals.
+        runner = asyncio.Runner()
+        try:
+            created.set_result(runner.get_loop())
+        except Exception as error:  # for example, the process has too many open files
+            created.set_exception(error)
+            return
+        with runner:
             runner.run(self._serve())
 
     async def _serve(self) -> None:
