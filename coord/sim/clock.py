@@ -5,7 +5,7 @@ slightly faster or slower than true time, and a wall clock that a fault may set.
 the next action, so an idle cluster only costs its heartbeats.
 """
 
-from collections.abc import Callable, Iterator, Sized
+from collections.abc import Callable, Sized
 from heapq import heappop, heappush
 from random import Random
 from typing import Any
@@ -46,17 +46,24 @@ class Timeline:
         self.now = until
 
 
-def random_stopwatch(seed: int) -> Callable[[], float]:
-    """Return a stopwatch for `coord.replica.budget` that ends turns at random points, from the first request on."""
-    chance = Random(seed)
+class RandomStopwatch:
+    """Stopwatch for `coord.replica.budget` that ends turns at random points, from the first request on."""
 
-    def times() -> Iterator[float]:
-        now = 0.0
-        while True:
-            now += chance.choice((0.0, 0.0, 0.001, 0.1))
-            yield now
+    __slots__ = ("_chance", "_now")
 
-    return times().__next__
+    def __init__(self, seed: int) -> None:
+        self._chance = Random(seed)
+        self._now = 0.0
+
+    def __call__(self) -> float:
+        self.spend()
+        return self._now
+
+    def spend(self) -> float:
+        """Let a random time pass, and return it in seconds."""
+        seconds = self._chance.choice((0.0, 0.0, 0.001, 0.1))
+        self._now += seconds
+        return seconds
 
 
 class MachineClock:

@@ -13,7 +13,7 @@ from coord.raft.config import Config as RaftConfig
 from coord.raft.configuration import Configuration, MemberInfo
 from coord.raft.quorum import is_majority
 from coord.raft.types import Index, Integrity, MemberId
-from coord.replica.config import ReplicaConfig
+from coord.replica.config import MAX_FRAME_BYTES, MAX_WAITING_BYTES, ReplicaConfig
 from coord.sim.clock import MachineClock, Timeline
 from coord.sim.disk import DiskImage
 from coord.sim.faults import (
@@ -21,8 +21,11 @@ from coord.sim.faults import (
     BreakClient,
     BreakLink,
     ChangeRate,
+    CrashAfterHeal,
+    CrashAfterPolicy,
     CrashReader,
     CutClient,
+    CutFollowers,
     DamageSnapshot,
     FailSync,
     FalseAlarm,
@@ -39,6 +42,7 @@ from coord.sim.faults import (
     PauseClient,
     ReaderFault,
     Retire,
+    RollBack,
     SetWall,
     SlowDisk,
     Split,
@@ -69,9 +73,13 @@ from coord.sim.trace import Trace
 from coord.storage.store import Store
 from coord.tree.levels import LEVEL
 from coord.tree.members import Members
+from coord.tree.watches import MAX_WATCH_BYTES
 
 LOOK_AGAIN_AFTER = 0.1
 """Seconds after which a fault tries again that was not possible yet."""
+
+POLICY_SEEN_WITHIN = 0.005
+"""Seconds after which `CrashAfterPolicy` notices a change."""
 
 RECOVERS_WITHIN = 10
 """Election timeouts after the last disturbance during which the cluster may fail its clients."""
@@ -110,6 +118,8 @@ class SimulatedCluster:
         """Machines of the clients, by number."""
         self.operator = Operator(self)
         self.is_healed = False
+        self.final_cut: list[tuple[MemberId, MemberId]] = []
+        """Both directions of a link that `heal` leaves cut, until `mend_final_cut`."""
         self.disturbed_until = 0.0
         """End of the last fault injected so far, in true time."""
 
@@ -154,6 +164,7 @@ class SimulatedCluster:
             active_period=active_period,
             max_append_bytes=profile.append_bytes,
             max_inflight_appends=profile.appends_in_flight,
+            max_inflight_bytes=profile.inflight_bytes,
             max_committed_entries=profile.entries_per_turn,
         )
         return ReplicaConfig(
@@ -170,6 +181,9 @@ class SimulatedCluster:
             audit=profile.audit,
             max_hold=0.0 if profile.seed % 5 < 2 else 0.010,  # without it, more entry batches are in flight
             burst_gap=burst_gap,
+            max_frame_bytes=MAX_FRAME_BYTES,  # not the defaults of the fields: a run has its own constants
+            max_waiting_bytes=MAX_WAITING_BYTES,
+            max_watch_bytes=MAX_WATCH_BYTES,
             max_outstanding_bytes=profile.outstanding_bytes,
             handshake_deadline=profile.handshake_deadline,
             min_session_timeout=0.1,
@@ -295,15 +309,23 @@ class SimulatedCluster:
             self.timeline.at(fault.at, self.strike, fault)
 
     def heal(self) -> None:
-        """End all faults. Cuts and freezes that still last end now."""
+        """End all faults except `final_cut`. Cuts and freezes that still last end now."""
         self.is_healed = True
         self.trace.tell(self.timeline.now, "all faults heal")
         self.links.heal_all(NetworkProfile())
+        for sender, receiver in self.final_cut:
+            self.links.cut(sender, receiver, holds=True)
         self.streams.heal_all()
         for server in self.servers.values():
             server.heal()
         for host in self.hosts.values():
             host.resume()
+
+    def mend_final_cut(self) -> None:
+        self.trace.tell(self.timeline.now, "the last link heals")
+        self.disturbed(0.0)
+        while self.final_cut:
+            self.links.heal(*self.final_cut.pop())
 
     # -- moves
 
@@ -372,6 +394,30 @@ class SimulatedCluster:
             self.trace.mark("writes lost")
         server.start()
 
+    def _snapshot_volume(self, fault: RollBack) -> None:
+        server = self._server(fault.member)
+        if server.process is not None and not self.lost([server.member]):
+            backup = server.image.copy_safe(), self._invariants.model_of(server)
+            membership = server.process.replica.raft.log.memberships[-1]
+            self.timeline.after(fault.age, self._roll_back, fault, server.process, backup, membership.index)
+
+    def _roll_back(self, fault: RollBack, process: Process, backup: Backup, membership: Index) -> None:
+        """Cut the power of all servers once the others have all entries of `process`, and roll its volume back."""
+        server, raft = process.server, process.replica.raft
+        is_same_vote = backup[1].hard_state == self._invariants.model_of(server).hard_state
+        if self.is_healed or process.is_over or not is_same_vote or raft.log.memberships[-1].index != membership:
+            return
+        if not self.may_lose(server.member) or not self._is_known_without(raft):
+            self.timeline.after(LOOK_AGAIN_AFTER, self._roll_back, fault, process, backup, membership)
+            return
+        self.disturbed(fault.down)
+        for other in self.servers.values():
+            other.kill(loses_power=True)
+            self.timeline.after(self.chance.uniform(0.0, fault.down), other.start)
+        self._invariants.on_damage(server, is_silent=True)
+        server.change_disk(server.founders, is_lost=True, backup=backup)
+        self.trace.mark("volume rolled back")
+
     def _is_known_without(self, raft: Raft) -> bool:
         """Return whether a majority of the other members has the whole log of this one."""
         others = [server for server in self.present() if server.member != raft.member and not server.is_lost]
@@ -416,6 +462,14 @@ class SimulatedCluster:
                 self._cut(cuts + [(member, other) for other in others if fault.mute], fault.lasts, fault.holds)
             case Split():
                 self._split(fault)
+            case CutFollowers():
+                self._cut_followers(fault)
+            case CrashAfterHeal():
+                self._crash_after_heal(fault)
+            case CrashAfterPolicy():
+                self._crash_after_policy(fault, self._policies())
+            case RollBack():
+                self._snapshot_volume(fault)
             case BreakLink():
                 self.links.break_connection(self._exists(fault.one), self._exists(fault.other))
             case FlipByte():
@@ -541,6 +595,59 @@ class SimulatedCluster:
             if a != b and (a in side) != (b in side) and fault.bridge not in (a, b)
         ]
         self._cut(apart, fault.lasts, fault.holds)
+
+    def _cut_followers(self, fault: CutFollowers) -> None:
+        leader = self.member_at(LEADER)
+        followers = [server.member for server in self.present() if server.member != leader]
+        if len(followers) < 2:
+            return
+        one, other = self.chance.sample(followers, 2)
+        pairs = [(one, other), (other, one)]
+        if fault.is_final:
+            self.final_cut = pairs
+            for sender, receiver in pairs:
+                self.links.cut(sender, receiver, fault.holds)
+        else:
+            self._cut(pairs, fault.lasts, fault.holds)
+
+    def _crash_after_heal(self, fault: CrashAfterHeal) -> None:
+        server = self._server(fault.member)
+        others = [other for other in self.servers if other != server.member]
+        outgoing = [(server.member, other) for other in others]
+        self._cut(outgoing + [(other, server.member) for other in others], fault.lasts, holds=True)
+        self.timeline.after(fault.lasts, self._narrow, outgoing, fault)
+        self.timeline.after(fault.lasts + fault.gap, self._crash, server, fault.down, "crash after a partition")
+
+    def _narrow(self, pairs: list[tuple[MemberId, MemberId]], fault: CrashAfterHeal) -> None:
+        for sender, receiver in pairs if not self.is_healed else ():
+            self.links.narrow(sender, receiver, fault.max_bytes)
+            self.timeline.after(fault.gap, self.links.widen, sender, receiver)
+
+    def _crash_after_policy(self, fault: CrashAfterPolicy, known: object) -> None:
+        """Wait until the policies differ from `known`."""
+        if self._policies() != known:
+            self.timeline.after(fault.gap, self._crash, self._server(fault.member), fault.down, "crash after a policy")
+        elif not self.is_healed:
+            self.timeline.after(POLICY_SEEN_WITHIN, self._crash_after_policy, fault, known)
+
+    def _policies(self) -> object:
+        """Return a copy of the newest policies, for comparisons."""
+        policies = self._invariants.policies
+        return (
+            ({}, {}, {}) if policies is None else (dict(policies.reads), dict(policies.types), dict(policies.chained))
+        )
+
+    def _crash(self, server: Server, down: float, situation: str) -> None:
+        """Cut the power of a server. The frames that it has sent and that have not arrived are lost."""
+        if self.is_healed:
+            return
+        self.disturbed(down)
+        self.trace.mark(situation)
+        server.kill(loses_power=True)
+        for other in self.servers:
+            if other != server.member:
+                self.links.break_connection(server.member, other)
+        self.timeline.after(down, server.start)
 
     def _cut(self, pairs: list[tuple[MemberId, MemberId]], lasts: float, holds: bool) -> None:
         for sender, receiver in pairs:

@@ -98,6 +98,62 @@ class Split:
 
 
 @dataclass(frozen=True, slots=True)
+class CutFollowers:
+    """Cut the link between two followers. Both still reach the leader."""
+
+    at: float
+    lasts: float
+    holds: bool
+    is_final: bool
+    """The link stays cut after all other faults have ended. The cluster must answer its clients without the link."""
+
+
+@dataclass(frozen=True, slots=True)
+class CrashAfterHeal:
+    """Isolate a member, and cut its power right after the partition has healed, while it hands over its backlog."""
+
+    at: float
+    member: int
+    lasts: float
+    """Seconds for which the member is isolated."""
+    gap: float
+    """Seconds between the healing and the crash."""
+    down: float
+    """Seconds for which the member is down."""
+    max_bytes: int
+    """Length of the longest frame that the member gets through before the crash. It hears the others in any case."""
+
+
+@dataclass(frozen=True, slots=True)
+class CrashAfterPolicy:
+    """Cut the power of a member right after the next change of a subtree's policy."""
+
+    at: float
+    member: int
+    gap: float
+    """Seconds between the change and the crash."""
+    down: float
+    """Seconds for which the member is down."""
+
+
+@dataclass(frozen=True, slots=True)
+class RollBack:
+    """Take a snapshot of a running member's volume. Later, all servers lose power, and the volume is rolled back.
+
+    Unlike a copy of the directory (`coord.sim.moves.PutBack`), the volume has the same files as before, so the member
+    cannot notice it. As with `LoseWrites`, a majority of the other members has all of the lost entries, and no vote is
+    lost.
+    """
+
+    at: float
+    member: int
+    age: float
+    """Minimum seconds between the snapshot and the power failure."""
+    down: float
+    """Maximum seconds for which a server is down."""
+
+
+@dataclass(frozen=True, slots=True)
 class BreakLink:
     at: float
     one: int
@@ -261,5 +317,5 @@ ReaderFault: TypeAlias = CrashReader | HangReader | LagReader
 Fault: TypeAlias = (
     Kill | KillAll | Retire | Freeze | Isolate | Split | BreakLink | FlipByte | FalseAlarm | SlowDisk | FailSync |
     FillDisk | LoseWrites | DamageSnapshot | Upgrade | ChangeRate | SetWall | CutClient | BreakClient | PauseClient |
-    Move | ReaderFault
+    CutFollowers | CrashAfterHeal | CrashAfterPolicy | RollBack | Move | ReaderFault
 )  # fmt: skip

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 
 from coord.raft.types import BEGINNING, EntryBatch, LogId
 from coord.sim.disk import VirtualFiles
+from coord.sim.limits import REQUEST_BYTES, value_of
 from coord.sim.server import Server
 from coord.sim.swarm import Profile
 from coord.storage.snapshot_files import SNAPSHOTS_NAME
@@ -19,7 +20,10 @@ INTERVALS = 4
 """
 
 SLACK_BYTES = 4096
-"""Larger than the largest entry batch of the simulator."""
+"""Larger than the largest entry batch of a run without long values or names."""
+
+LONG_REQUESTS = 8
+"""Number of requests of the maximum length that a run with long values or names may add to that: two bursts."""
 
 SNAPSHOT_FILES = 4
 """Two snapshots that are kept, one that is being written, one that is being received."""
@@ -37,6 +41,8 @@ def surplus(server: Server, profile: Profile, kept: Sequence[LogId]) -> str:
     # The next snapshot is taken when the log has grown by the size of the last snapshot.
     interval = max([profile.snapshot_log_bytes, *(len(inode.cached) for inode in files.values())])
     bound = INTERVALS * interval + SLACK_BYTES
+    if any(name in profile.workloads for name in ("bulk", "elements")):
+        bound += LONG_REQUESTS * value_of(profile.limits, REQUEST_BYTES)
     log = server.process.replica.raft.log
     in_memory = _size(log.batches)
     if in_memory > profile.retained_log_bytes + bound:

@@ -10,11 +10,13 @@ Those of Raft are in `coord.sim.consensus`. The others are here:
 - A level or a policy is active only if all members support it.
 - Reads are answered only by a leader that knows the commit index.
 - Decisions of a leader have a quorum (`quorums`), and merges lose and repeat nothing (`merges`).
+- Memory, disk space, messages and turns stay within their limits (`bounds`).
 
 A model of the durable data is built from the completed writes (`durability`). Whenever a server starts, the model is
 compared with the simulated disk: recovery from the *durable* data must find all of it.
 """
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 
 from coord.raft import Persist, Raft
@@ -30,6 +32,7 @@ from coord.replica.snapshots.disk_work import (
     SnapshotSaved,
     SnapshotWork,
 )
+from coord.sim.bounds import TurnMeter, check_disk, check_memory, space_for
 from coord.sim.chain_order import ChainOrder
 from coord.sim.clock import Timeline
 from coord.sim.consensus import InvariantChecker
@@ -51,6 +54,7 @@ from coord.tree.levels import MERGES
 from coord.tree.machine import Machine, OnOutcome, Origin
 from coord.tree.members import Members
 from coord.tree.outcomes import MAX_TOLD, Outcome
+from coord.tree.policies import Policies
 from coord.tree.snapshots import ReplicatedState
 from coord.tree.znode import Znode
 
@@ -84,8 +88,9 @@ class Invariants:
         self._beginning = beginning
         self.members = Members()
         self.znodes: dict[str, Znode] = {}
+        self.policies: Policies | None = None
         self.level = 0
-        """Members, znodes and feature level in the newest state."""
+        """Members, znodes, policies and feature level in the newest state."""
         self._book = book
         self._timeline = timeline
         self._lease_clock = LeaseClock(fastest)
@@ -95,6 +100,8 @@ class Invariants:
         """Highest zxid of an applied command that a server could answer. It exceeds `frontier` while a batch pauses."""
         self.checked_digests = 0
         self._durable: dict[MemberId, Durable] = {}
+        self._entry_bytes: Counter[MemberId] = Counter()
+        """Space for all entries that each member has written to its log."""
         self._relics: dict[MemberId, Durable] = {}
         """Data that members had before they lost a part of it. It was acknowledged, and counts until the member has
         restored it, or is removed."""
@@ -189,12 +196,12 @@ class Invariants:
         if member in self._rafts and incarnation <= (last := self._rafts[member].config.incarnation):
             raise Violation("each start has a higher incarnation", f"member {member}: {incarnation} after {last}")
 
-    def on_replica(self, server: Server, replica: Replica) -> None:
+    def on_replica(self, server: Server, replica: Replica, meter: TurnMeter) -> None:
         machine, raft = replica.machine, replica.raft
         self.consensus.started(raft)
         self._rafts[server.member] = raft
         self._configurations[server.member] = raft.configuration, raft.configuration
-        self._merges.observe(replica)
+        self._merges.observe(replica, server.world.trace)
         if server.world.machinery.readers:
             self._barriers[server.member] = Barrier(server.member)
         steps, adopt, take_ready = machine.steps, machine.adopt, replica.take_ready
@@ -215,7 +222,7 @@ class Invariants:
         def observed_steps(batch: EntryBatch, origin: Origin, on_outcome: OnOutcome) -> Iterator[None]:
             self.consensus.took(raft, [batch])
             level = machine.levels.in_force
-            yield from steps(batch, origin, self._observed(server, machine, on_outcome))
+            yield from meter.timed(steps(batch, origin, self._observed(server, machine, on_outcome)))
             if machine.levels.in_force != level:
                 self._on_level(server.member, machine.levels.in_force)
             self._on_applied(server.member, machine, batch)
@@ -263,12 +270,19 @@ class Invariants:
         """Return which obsolete data the server has not deleted, or ""."""
         return surplus(server, profile, self._durable[server.member].snapshots)
 
+    def check_space(self, server: Server) -> None:
+        """Check the memory and the disk space of a server, if it runs. This takes as long as many turns."""
+        if server.process is not None:
+            check_memory(server.process.replica, servers=len(self._durable))
+            check_disk(server, server.process.replica.config, self._entry_bytes[server.member])
+
     # -- promises
 
     def on_write(self, server: Server, persists: Sequence[Persist]) -> None:
         durable = self._durable[server.member]
         for persist in persists:
             durable.begin(persist)
+            self._entry_bytes[server.member] += space_for(persist)
 
     def on_durable(self, server: Server, persists: Sequence[Persist]) -> None:
         durable = self._durable[server.member]
@@ -375,7 +389,7 @@ class Invariants:
     def _on_new_state(self, machine: Machine) -> None:
         """Record the newest state that any member has reached."""
         self.members, self.znodes, self.level = machine.members, machine.znodes, machine.levels.in_force
-        policies = machine.tree.policies
+        policies = self.policies = machine.tree.policies
         if self.level < MERGES and policies and (policies.types or policies.chained or policies.stale_count):
             raise Violation(
                 "a policy is refused until all members support it", f"{sorted(policies.reads)} at level {self.level}"

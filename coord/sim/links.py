@@ -18,7 +18,7 @@ dropped.
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from math import log
+from math import inf, log
 from random import Random
 from typing import Any, Protocol
 
@@ -96,6 +96,9 @@ class Link:
 
     stalled: int = 0
     """Number of stream frames whose arrival was blocked by a cut. They are delivered later, as TCP retransmits."""
+
+    max_bytes: float = inf
+    """Length of the longest frame that passes. It is 0 after a longer frame: all later frames wait behind it."""
 
     def reset(self) -> None:
         self.life += 1
@@ -195,11 +198,23 @@ class SimulatedLinks:
             if not link.cuts:
                 self._join(link)
 
+    def narrow(self, sender: MemberId, receiver: MemberId, max_bytes: int) -> None:
+        """Let the link get stuck at the first longer frame, as a slow link seems to, until `widen`."""
+        self._link(sender, receiver).max_bytes = max_bytes
+
+    def widen(self, sender: MemberId, receiver: MemberId) -> None:
+        """End `narrow`. The connection breaks, so the frames that were stuck are lost."""
+        link = self._link(sender, receiver)
+        if link.max_bytes < inf:
+            link.max_bytes = inf
+            self.break_connection(sender, receiver)
+
     def heal_all(self, weather: NetworkProfile) -> None:
         """Remove all cuts, and use other network properties from now on."""
         self.weather = weather
         self.delays.clear()
-        for link in self._links.values():
+        for link in list(self._links.values()):
+            self.widen(link.sender, link.receiver)
             link.delay = weather.delay
             if link.cuts:
                 link.cuts = 0
@@ -234,6 +249,9 @@ class SimulatedLinks:
         if known is None:
             return
         link = self._link(sender, receiver)
+        if len(frame) > link.max_bytes:
+            link.max_bytes = 0
+            return
         if self.weather.is_stream:
             link.under_way.append(frame)
             self._schedule(link)

@@ -10,6 +10,7 @@ from coord.crdt.contribution import MAX_CLIENTS, Contribution, ContributionId
 from coord.raft.types import MemberId
 from coord.replica.inputs import Contributions, PeerMessage
 from coord.replica.replica import Replica
+from coord.sim.trace import Trace
 from coord.sim.verdict import Violation
 from coord.tree.outcomes import Steps
 from coord.tree.tree import Tree
@@ -26,7 +27,7 @@ class Merges:
         self._first: dict[bytes, int] = {}
         """Number below which each client has all replies."""
 
-    def observe(self, replica: Replica) -> None:
+    def observe(self, replica: Replica, trace: Trace) -> None:
         """Check all future proposals and merges of a replica."""
         exchange, merging = replica.background.exchange, replica.machine.merging
         tick, merge = exchange.tick, merging.merge
@@ -39,7 +40,12 @@ class Merges:
 
         def observed_merge(tree: Tree, watches: Watches, contribution: Contribution, zxid: int, wall_ms: int) -> Steps:
             is_ignored = merging.has(contribution.id)
+            last = merging.numbers.get(contribution.id.writer, 0)
+            if not is_ignored and contribution.id.number > last + 1:
+                trace.mark("contribution skipped")
             outcome = yield from merge(tree, watches, contribution, zxid, wall_ms)
+            if merging.forgotten:
+                trace.mark("writer forgotten")
             if not is_ignored and contribution.id not in self._merged:  # digests cover the other members
                 self._merged.add(contribution.id)
                 self._check_additions(contribution, merging.known.table)

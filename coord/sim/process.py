@@ -31,7 +31,8 @@ from coord.replica.restart import AddedAgain
 from coord.replica.stored_starts import StoredStarts
 from coord.server.driver import drive
 from coord.server.handshake_state import handshake_state_of
-from coord.sim.clock import random_stopwatch
+from coord.sim.bounds import TurnMeter, check_message
+from coord.sim.clock import RandomStopwatch
 from coord.sim.disk import VirtualFiles
 from coord.sim.readers import Readers
 from coord.sim.streams import Wire
@@ -71,6 +72,8 @@ class Process(TurnLoop):
         self.kill_loses_power = False
         self._frozen_at = 0.0
         chance = world.chance
+        stopwatch = RandomStopwatch(chance.getrandbits(32))
+        self.meter = TurnMeter(config, stopwatch)
         self._stored_starts = StoredStarts(store.stored.batches)
         self.replica = (ReplicaWithReaders if world.machinery.readers else Replica)(
             config,
@@ -81,11 +84,11 @@ class Process(TurnLoop):
             chance.randbytes,
             self._on_event,
             state=store.read_state(),
-            stopwatch=random_stopwatch(chance.getstate()[1][0]),  # keeps known seeds unchanged
+            stopwatch=stopwatch,
         )
         self.connections = self.replica.connections
         self.readers = Readers(self, self.replica) if isinstance(self.replica, ReplicaWithReaders) else None
-        world.observer.on_replica(server, self.replica)
+        world.observer.on_replica(server, self.replica, self.meter)
         self.disk = VirtualDisk(self, store, files)
         self._driver: Coroutine[tuple[float, bool], None, NoReturn] = drive(self.replica, self, self.disk, server.clock)
         self._run()
@@ -161,6 +164,7 @@ class Process(TurnLoop):
 
     async def gather(self, until: float, take_clients: bool) -> Sequence[Input]:
         await _suspend(until, take_clients)
+        self.meter.begin()
         if self.readers is not None:
             self.readers.receive()
         return self._take_inputs()
@@ -172,7 +176,9 @@ class Process(TurnLoop):
         for position, (receiver, content) in enumerate(messages):
             if position:
                 self.reach("send half")
-            world.links.send(self.member, receiver, encode_frame(content))
+            frame = encode_frame(content)
+            check_message(self.member, content, frame)
+            world.links.send(self.member, receiver, frame)
 
     # -- Port: events from other members
 

@@ -15,6 +15,7 @@ from coord.replica.inputs import ConnectionId
 from coord.replica.readers.link import MAX_LAG_TICKS, PROBE_INTERVAL
 from coord.replica.readers.reader import Reader
 from coord.sim.verdict import Violation
+from coord_client.connection import MAX_REPLY_BYTES
 from coord_protocol.frames import REPLY_HEADER, REQUEST_HEADER, FrameSplitter
 
 if TYPE_CHECKING:
@@ -28,7 +29,7 @@ class _Frames:
     """Frames of one direction of a connection, without the handshake."""
 
     def __init__(self) -> None:
-        self._splitter = FrameSplitter()
+        self._splitter = FrameSplitter(MAX_REPLY_BYTES)
         self._has_begun = False
 
     def feed(self, data: bytes) -> list[bytes]:

@@ -14,7 +14,7 @@ from coord.replica.readers.link import MAX_LAG_BYTES, MAX_LAG_TICKS, ReaderLink
 from coord.replica.readers.member import ReplicaWithReaders
 from coord.replica.readers.messages import ToMember, ToReader
 from coord.replica.readers.reader import Reader
-from coord.sim.clock import random_stopwatch
+from coord.sim.clock import RandomStopwatch
 from coord.sim.faults import CrashReader, HangReader, LagReader, ReaderFault
 from coord.sim.reader_checks import check_sessions
 from coord.sim.streams import Wire
@@ -124,7 +124,7 @@ class ReaderProcess(TurnLoop):
             lambda: readers.published,
             world.chance.randbytes,
             self._on_event,
-            random_stopwatch(world.chance.getrandbits(32)),
+            RandomStopwatch(world.chance.getrandbits(32)),
         )
         self.connections = self.core.connections
         world.trace.tell(world.timeline.now, f"server {self.member} forks a reader at {machine.applied_index}")

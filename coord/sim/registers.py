@@ -11,10 +11,10 @@ import trio
 
 from coord.sim.history import Pending
 from coord.sim.session import CheckedSession, SimulatedRequest
-from coord.sim.world import CHAINED, SESSION_GONE, World, create, ensure, read, sync
+from coord.sim.world import CHAINED, SESSION_GONE, World, create, ensure, ensure_policy, read, sync
 from coord_protocol.errors import Code
 from coord_protocol.jute import Record
-from coord_protocol.policies import POLICY_PATH, Policy, ReadLevel, policy_path
+from coord_protocol.policies import Policy, ReadLevel
 from coord_protocol.records import Stat
 from coord_protocol.requests import (
     Create2Response,
@@ -24,6 +24,9 @@ from coord_protocol.requests import (
     SetDataResponse,
 )
 
+CHAIN_IS_FULL = (Code.QUOTA_EXCEEDED, Code.EXTENSION_ERROR)
+"""Errors for a write that does not fit into the chained subtrees. They say nothing about the key."""
+
 
 async def register(client: CheckedSession, world: World) -> None:
     root = CHAINED if world.is_chained else "/r"
@@ -31,8 +34,7 @@ async def register(client: CheckedSession, world: World) -> None:
     has_policy = world.is_chained or world.keys % 2 == 1
     if has_policy:
         policy = Policy(is_chained=True) if world.is_chained else Policy(ReadLevel.LINEARIZABLE)
-        await ensure(client, world, POLICY_PATH)
-        await ensure(client, world, policy_path(root), str(policy).encode())
+        await ensure_policy(client, world, root, policy)
     user = RegisterUser(client, world)
     # At a member that was cut off, a client waits for its first write, and would not notice that reads are answered.
     only_reads = world.is_chained and client.number % 2 == 0
@@ -90,7 +92,7 @@ class RegisterUser:
 
     def _on_changed(self, pending: Pending, call: SimulatedRequest, data: bytes) -> None:
         path = pending.key
-        if call.error in SESSION_GONE:
+        if call.error in SESSION_GONE or (self.world.is_chained and call.error in CHAIN_IS_FULL):
             return
         if not call.is_ok:
             assert call.error is not None

@@ -61,9 +61,9 @@ READS: dict[int, type[GetDataRequest | ExistsRequest | GetChildrenRequest]] = {
     OpCode.EXISTS: ExistsRequest,
     OpCode.GET_CHILDREN2: GetChildrenRequest,
 }
-is_apart = re.compile(r"/zookeeper|/f/|/t(/|$)").match
+is_apart = re.compile(r"/zookeeper|/f(/|$)|/[st](/|$)").match
 """Tells whether the replay ignores a path. Those of the chain have an order of their own, which `coord.sim.history`
-checks. The merged counter has none."""
+checks. The merged counter and set have none."""
 
 PERMANENT = (CreateMode.PERSISTENT, CreateMode.PERSISTENT_SEQUENTIAL)
 SUFFIX_DIGITS = 10

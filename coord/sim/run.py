@@ -21,6 +21,8 @@ import trio
 
 from coord.raft.types import Integrity, MemberId
 from coord.replica.command_queue import CommandQueue
+from coord.replica.merged import exchange
+from coord.sim.backlogs import bulk, elements, policies
 from coord.sim.clock import Timeline
 from coord.sim.cluster import SimulatedCluster
 from coord.sim.delegated import delegated
@@ -28,6 +30,7 @@ from coord.sim.exclusivity import Exclusivity, LeaseBook
 from coord.sim.faults import Fault
 from coord.sim.hosts import Host
 from coord.sim.invariants import Invariants
+from coord.sim.limits import REQUEST_BYTES, applied, value_of
 from coord.sim.moves import Move
 from coord.sim.new_cluster import LIVES_ON, Beginning, Rebirth, faults_of_a_second_life
 from coord.sim.programs import following, once, rights
@@ -45,13 +48,14 @@ from coord.sim.trace import Trace
 from coord.sim.verdict import Crash, Violation
 from coord.sim.workloads import audit, ephemeral, pair, probe, queue, watch
 from coord.sim.world import World
+from coord.tree.commands import CannotApply
 from coord.tree.levels import LEVEL
-from coord.tree.machine import CannotApply
+from coord_protocol.requests import OpCode
 
 Workload = Callable[[CheckedSession, World], Awaitable[None]]
 
 WORKLOADS: dict[str, Workload] = {
-    one.__name__: one for one in (register, queue, pair, watch, probe, ephemeral, delegated)
+    one.__name__: one for one in (register, queue, pair, watch, probe, ephemeral, delegated, bulk, elements, policies)
 }
 
 PROGRAMS: dict[str, Callable[[Program], Awaitable[None]]] = {
@@ -76,6 +80,19 @@ DEFAULT_DURATION = 8.0
 LEADER_WITHIN = 20
 """Election timeouts until there must be a leader after healing. Usually two are enough, but clocks may run at half
 speed, and votes may be split."""
+
+ANSWER_WITHIN = 10.0
+"""Seconds after healing, or after its arrival, until a server answers a request or closes the connection. If electing a
+leader may take longer (`LEADER_WITHIN`), that time applies."""
+
+SERVE_WITHOUT_LINK = 0.5
+"""Seconds after healing in which clients send the requests that must be answered in spite of a final cut."""
+
+MEASURE_EVERY = 1.0
+"""Seconds between two checks of memory and disk space."""
+
+PATIENT_TIMEOUT = 5.0
+"""Session timeout of the workload `elements`, whose clients stay with a server that has lost its leader for a while."""
 
 FINISH_WITHIN = 30.0
 SETTLE_WITHIN = 10.0
@@ -145,6 +162,8 @@ class Simulation:
     parents_may_stay: bool = False
     """Whether a program has begun before the servers knew automatic parents."""
 
+    healed_at: float = inf
+
     undecided: int = 0
     replayed: int = 0
     """Number of answers that the replay of the writes has explained."""
@@ -164,6 +183,7 @@ class Simulation:
             frontier=lambda: max(self.invariants.frontier, self.invariants.answered),
             think=profile.think,
             keys=profile.keys,
+            request_bytes=value_of(profile.limits, REQUEST_BYTES),
             is_chained=profile.is_chained,
         )
         disks = self.beginning.disks
@@ -173,6 +193,7 @@ class Simulation:
         """Execute all phases. Raises `Violation`."""
         async with virtual_time(self.timeline, self.profile.seed) as self.scheduler:
             self.cluster.start(self.faults)
+            self.timeline.after(MEASURE_EVERY, self._measure)
             for number, name in enumerate(self.profile.workloads, 1):
                 self._begin(number, name, WORKLOADS.get(name))
             if self._has_moves:
@@ -186,6 +207,11 @@ class Simulation:
                 self.replayed = Replay().check(self.world.calls)
             await self._fall_silent()
         self.undecided = len(list(self.world.history.judge()))
+
+    def _measure(self) -> None:
+        for server in self.cluster.servers.values():
+            self.invariants.check_space(server)
+        self.timeline.after(MEASURE_EVERY, self._measure)
 
     def _begin_anew(self) -> None:
         """Create a new cluster from some of the disks. The clients of the old cluster are gone."""
@@ -220,7 +246,7 @@ class Simulation:
     async def _run_client(self, host: Host, members: Sequence[int], name: str, workload: Workload | None) -> None:
         """Run a workload. Its session remains after that."""
         host.tasks.add(trio.lowlevel.current_task())
-        timeout = self.chance.uniform(*self.profile.session_timeout)
+        timeout = PATIENT_TIMEOUT if name == "elements" else self.chance.uniform(*self.profile.session_timeout)
         await trio.sleep(self.chance.uniform(0, 0.3))
         if workload is not None:
             session = CheckedSession(host, members, timeout, self.world)
@@ -257,6 +283,9 @@ class Simulation:
 
     async def _heal(self) -> None:
         self.cluster.heal()
+        self.healed_at = self.timeline.now
+        if self.cluster.final_cut:
+            await self._serve_without_link()
         replaced_at = self.timeline.now + REPLACED_WITHIN / self.profile.rates[0]
         await self._wait(
             "a leader is elected",
@@ -282,6 +311,30 @@ class Simulation:
         await self._wait(
             "every wait ends", FINISH_WITHIN, lambda: not self.working, lambda: "the auditor has not finished"
         )
+
+    async def _serve_without_link(self) -> None:
+        """Wait until the servers have answered the present requests in spite of the final cut, and then end the cut."""
+        self.trace.mark("link stays cut")
+        await trio.sleep(SERVE_WITHOUT_LINK)
+        while self._check_answers() <= self.healed_at + SERVE_WITHOUT_LINK:
+            await trio.sleep(LOOK_EVERY)
+        self.cluster.mend_final_cut()
+
+    def _check_answers(self) -> float:
+        """Check that no request waits too long after healing. Return when the oldest request that waits has arrived."""
+        wires = self.cluster.streams.open_wires()
+        waiting = [(*wire.requests.oldest, wire.member, wire.client) for wire in wires if wire.requests.oldest]
+        if not waiting:
+            return inf
+        arrived_at, opcode, member, client = min(waiting)
+        waited = self.timeline.now - max(arrived_at, self.healed_at)
+        if waited > max(ANSWER_WITHIN, LEADER_WITHIN * self.profile.election_timeout):
+            link = f", while the link {self.cluster.final_cut[0]} is cut" if self.cluster.final_cut else ""
+            raise Violation(
+                "every request is answered or its connection closed",
+                f"client {client} has waited at member {member} for {OpCode(opcode).name} for {waited:.1f} s{link}",
+            )
+        return arrived_at
 
     async def _finish(self) -> None:
         """Wait until all workloads have ended, and check what the programs know and have left."""
@@ -330,7 +383,9 @@ class Simulation:
         # A new cluster has what the clients of the old one were working on.
         if remains and not self.beginning.disks and not self.parents_may_stay:
             raise Violation("recipes leave nothing behind", str(remains))
-        await self._wait("every contribution is merged", SETTLE_WITHIN, self._is_merged, lambda: "some are still held")
+        await self._wait(
+            "every contribution is merged", self._time_to_merge(), self._is_merged, lambda: "some are still held"
+        )
         await self._wait(
             "readers leave nothing behind", SETTLE_WITHIN, lambda: not self._reader_leftovers(), self._reader_leftovers
         )
@@ -362,6 +417,12 @@ class Simulation:
         present = self.cluster.present()
         others = [server for server in self.cluster.servers.values() if server not in present]
         return [server.member for server in others if server.process and server.process.replica.is_serving]
+
+    def _time_to_merge(self) -> float:
+        """Return the seconds that members may need to merge what they hold. They exchange it in small parts."""
+        replicas = [server.process.replica for server in self.cluster.present() if server.process]
+        entries = sum(replica.background.pending.count_entries() for replica in replicas)
+        return SETTLE_WITHIN + exchange.INTERVAL * entries / exchange.MAX_PARTS / self.profile.rates[0]
 
     def _is_merged(self) -> bool:
         return not any(
@@ -406,6 +467,7 @@ class Simulation:
         """Wait until `is_done`. The run breaks `rule` if that takes longer than `seconds`."""
         until = self.timeline.now + seconds
         while not is_done():
+            self._check_answers()
             if self.timeline.now >= until:
                 raise Violation(rule, f"{seconds:.1f} s after healing: {explain()}")
             await trio.sleep(LOOK_EVERY)
@@ -433,7 +495,12 @@ def run(profile: Profile, faults: Sequence[Fault], write: Callable[[str], None] 
     `write` is called with one line for each event.
     """
     trace = Trace(write)
-    simulation = Simulation(profile, faults, Random(f"run {profile.seed}"), trace)
+    with applied(profile.limits):
+        return _play(Simulation(profile, faults, Random(f"run {profile.seed}"), trace))
+
+
+def _play(simulation: Simulation) -> RunResult:
+    profile, faults, trace = simulation.profile, simulation.faults, simulation.trace
     failure = rule = crash = None
     try:
         trio.run(simulation.play)

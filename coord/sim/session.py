@@ -46,7 +46,7 @@ if TYPE_CHECKING:
 
 MANY_CALLS = 50
 """Number of requests before a ping that excuse a late answer to it. A simulated server may serve only one request in a
-turn (`coord.sim.clock.random_stopwatch`)."""
+turn (`coord.sim.clock.RandomStopwatch`)."""
 
 OnAnswer = Callable[["SimulatedRequest"], None]
 """Called as soon as an answer is read, before any later message."""

@@ -13,6 +13,7 @@ from typing import Protocol
 
 from coord.raft.types import MemberId
 from coord.replica.inputs import ConnectionId
+from coord.sim.answers import OpenRequests
 from coord.sim.clock import Timeline
 
 ClientNumber = int
@@ -59,6 +60,7 @@ class Wire:
     """The connection uses the server's operator socket."""
     listener: Listener | None = None
     is_broken: bool = False
+    requests: OpenRequests = field(default_factory=OpenRequests)
     up: Flow = field(default_factory=Flow)
     down: Flow = field(default_factory=Flow)
 
@@ -139,6 +141,11 @@ class Streams:
         wire.listener = None
         self._depart(wire, wire.down, None)
         self._drop_if_done(wire)
+
+    def open_wires(self) -> list[Wire]:
+        """Return the connections that work, and that neither end has closed."""
+        wires = self._wires.values()
+        return [wire for wire in wires if wire.client_end and wire.listener and not wire.is_broken]
 
     # Faults.
 

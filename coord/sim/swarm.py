@@ -6,9 +6,10 @@ any.
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from random import Random
 
+from coord.sim.disk import SECTOR
 from coord.sim.faults import (
     LEADER,
     READER_POINTS,
@@ -16,8 +17,11 @@ from coord.sim.faults import (
     BreakClient,
     BreakLink,
     ChangeRate,
+    CrashAfterHeal,
+    CrashAfterPolicy,
     CrashReader,
     CutClient,
+    CutFollowers,
     DamageSnapshot,
     FailSync,
     FalseAlarm,
@@ -33,11 +37,13 @@ from coord.sim.faults import (
     LoseWrites,
     PauseClient,
     Retire,
+    RollBack,
     SetWall,
     SlowDisk,
     Split,
     Upgrade,
 )
+from coord.sim.limits import REQUEST_BYTES, Limits, draw_limits, scaled, value_of
 from coord.sim.links import NetworkProfile
 from coord.sim.migration import draw_moves
 from coord.sim.moves import Move, Remove, Return
@@ -89,6 +95,17 @@ READERS = range(22, 30)
 
 AUDIT_SHARE = 0.3
 """Share of these seeds with an audit log, for which readers delegate all writes."""
+
+SCALES = (1, 16, 128, 128, 128)
+"""Divisors of the server's byte limits (`coord.sim.limits`). With 128, a request still has room for the longest path.
+"""
+
+BULK_SHARE = 0.4
+"""Share of the seeds with smaller byte limits in which clients write values of the maximum length. With the limits of
+production that is slow, and the share is a quarter of this."""
+
+MAX_SEGMENT_BYTES = 16 << 20
+"""The checks copy the log files at each start of a server, so larger segments would be slow."""
 
 CREATED_WITHIN = 1.5
 """Seconds without faults in seeds with merged or chained subtrees, so that these are created before most of the
@@ -167,6 +184,12 @@ class Profile:
     is_chained: bool = False
     """Whether the keys of the workload `register` are replicated along a chain."""
 
+    inflight_bytes: int = 8 << 20
+    """Maximum size of the entries that the leader has sent to a follower, and that are not acknowledged."""
+
+    limits: Limits = field(default_factory=dict)
+    """Other limits of the servers, as far as they differ from production."""
+
     @property
     def is_gentle(self) -> bool:
         """Whether machines and network are fast enough to serve the clients at all times, except during faults."""
@@ -175,7 +198,7 @@ class Profile:
             and self.weather.is_stream
             and not self.weather.spike
             and self.weather.slowest <= GENTLE_DELAY
-            and self.appends_in_flight * self.append_bytes >= GENTLE_WINDOW
+            and min(self.appends_in_flight * self.append_bytes, self.inflight_bytes) >= GENTLE_WINDOW
         )
 
     @property
@@ -225,7 +248,68 @@ def healthy_profile(seed: int, members: int) -> Profile:
 def draw(seed: int, duration: float, chance: Random) -> tuple[Profile, list[Fault]]:
     """Draw the parameters and faults of a run. The same seed and duration give the same run."""
     profile, faults = _draw_without_readers(seed, duration, chance)
+    profile, faults = _add_limits(profile, chance), _add_subtree_faults(profile, faults, chance)
     return _add_readers(profile, faults) if has_readers(seed) else (profile, faults)
+
+
+def _add_limits(profile: Profile, chance: Random) -> Profile:
+    """Draw the servers' limits, and add the clients that reach them."""
+    scale = chance.choice(SCALES)
+    limits = draw_limits(chance, scale)
+    if scale == max(SCALES) and chance.random() < 0.1:
+        limits[REQUEST_BYTES] = limits["replica.config.LARGEST_FRAME_BYTES"]
+    window = chance.choice((1, profile.inflight_bytes, profile.inflight_bytes))
+    profile = with_limits(replace(profile, inflight_bytes=window), limits)
+    if len(limits) > len(scaled(scale)):
+        # A turn of small steps does little. If it took long, the servers could not even keep up with idle clients.
+        profile = replace(profile, machinery=replace(profile.machinery, turn=min(profile.machinery.turn, 0.001)))
+    if "tally" in profile.workloads:
+        profile = replace(profile, workloads=(*profile.workloads, *["elements"] * 3))
+    if chance.random() < 0.2:
+        profile = replace(profile, workloads=(*profile.workloads, "policies"))
+    return with_bulk(profile) if chance.random() < BULK_SHARE / (4 if scale == 1 else 1) else profile
+
+
+def with_limits(profile: Profile, limits: Limits) -> Profile:
+    """Give the servers these limits, and lower the sizes in the profile so that they keep their proportion to them."""
+    piece_bytes = value_of(limits, "replica.snapshots.disk_work.PIECE_BYTES")
+    frame_bytes = value_of(limits, "transport.codec.MAX_FRAME_BYTES")
+    return replace(
+        profile,
+        limits=limits,
+        append_bytes=min(profile.append_bytes, frame_bytes // 64),
+        inflight_bytes=min(profile.inflight_bytes, frame_bytes // 8),
+        outstanding_bytes=min(profile.outstanding_bytes, value_of(limits, "replica.config.MAX_OUTSTANDING_BYTES")),
+        snapshot_piece_bytes=min(profile.snapshot_piece_bytes, piece_bytes),
+    )
+
+
+def with_bulk(profile: Profile) -> Profile:
+    """Add two clients that write long values. Segments and snapshot pieces get room for such values."""
+    # Each segment begins with all chained data. As in production, that must be a small part of a segment.
+    room = (64 if profile.is_chained else 2) * (value_of(profile.limits, REQUEST_BYTES) + 1)
+    segment_bytes = max(profile.machinery.segment_bytes, min(room, MAX_SEGMENT_BYTES))
+    return replace(
+        profile,
+        workloads=(*profile.workloads, "bulk", "bulk"),
+        machinery=replace(profile.machinery, segment_bytes=segment_bytes // SECTOR * SECTOR),
+        snapshot_piece_bytes=value_of(profile.limits, "replica.snapshots.disk_work.PIECE_BYTES"),
+    )
+
+
+def _add_subtree_faults(profile: Profile, faults: list[Fault], chance: Random) -> list[Fault]:
+    """Add faults that subtrees with a policy are sensitive to. Among all kinds of faults, they would be too rare."""
+    has_subtrees = profile.is_chained or "tally" in profile.workloads
+    added = []
+    if (has_subtrees or "policies" in profile.workloads) and chance.random() < 0.3:
+        added.append(_crash_after_policy(_Draw(chance, profile, chance.choice((0.0, profile.duration / 2)))))
+    if has_subtrees and profile.members > 1 and chance.random() < 0.6:
+        kinds = ("cut followers", "roll back") if profile.is_chained else ("crash after heal",)
+        at = chance.uniform(CREATED_WITHIN, max(CREATED_WITHIN, profile.duration - 2.0))
+        added.append(MAKERS[chance.choice(kinds)](_Draw(chance, profile, at)))
+        if chance.random() < 0.5 and not profile.early:  # other faults often prevent the situation that it needs
+            faults = []
+    return sorted([*faults, *added], key=lambda fault: fault.at)
 
 
 def has_readers(seed: int) -> bool:
@@ -341,7 +425,7 @@ def _draw(
         snapshot_piece_bytes=chance.choice((100, 2000, 1 << 17)),
         is_chained=kind == CHAINED or is_mixed,
         is_lost=seed % 12 == LOST and not is_calm,
-        lease_reads=keeps_drift and seed % 3 == 0,  # not drawn from `chance`, so that old seeds do not change
+        lease_reads=keeps_drift and seed % 3 == 0,
         change_patience=chance.choice((0.5, 1.0, 2.0)),
         retained_log_bytes=chance.choice((0, 0, 1000, 10_000)),
     )
@@ -450,6 +534,23 @@ def _hang_reader(draw: _Draw) -> Fault:
     return HangReader(draw.at, draw.any_member(), lasts, is_final)
 
 
+def _cut_followers(draw: _Draw) -> Fault:
+    return CutFollowers(draw.at, draw.chance.uniform(1.0, 6.0), draw.chance.random() < 0.5, draw.chance.random() < 0.5)
+
+
+def _crash_after_heal(draw: _Draw) -> Fault:
+    chance = draw.chance
+    gap = chance.choice((10 ** chance.uniform(-3, -1), chance.uniform(0.1, 1.0), chance.uniform(0.1, 1.0)))
+    max_bytes = chance.choice((0, 200, 300, 1 << 30))
+    return CrashAfterHeal(
+        draw.at, draw.any_member(), chance.uniform(0.3, 2.0), gap, chance.uniform(0.1, 1.0), max_bytes
+    )
+
+
+def _crash_after_policy(draw: _Draw) -> Fault:
+    return CrashAfterPolicy(draw.at, draw.member(), 10 ** draw.chance.uniform(-4, -1), draw.chance.uniform(0.1, 1.0))
+
+
 MAKERS: dict[str, Maker] = {
     "kill": _kill,
     "kill all": lambda draw: KillAll(draw.at, draw.lasts()),
@@ -473,8 +574,13 @@ MAKERS: dict[str, Maker] = {
     "damage snapshot": lambda draw: DamageSnapshot(draw.at, draw.any_member(), draw.lasts()),
     "flip byte": lambda draw: FlipByte(draw.at, *_two(draw)),
     "pause client": lambda draw: PauseClient(draw.at, draw.client(), draw.lasts()),
+    "cut followers": _cut_followers,
+    "crash after heal": _crash_after_heal,
+    "roll back": lambda draw: RollBack(
+        draw.at, draw.chance.choice((1, draw.member())), draw.chance.uniform(0.2, 1.5), draw.chance.uniform(0.1, 1.5)
+    ),
 }
-"""Functions that draw a fault, by kind. New kinds must be added at the end, so that old seeds do not change."""
+"""Functions that draw a fault, by kind."""
 
 READER_MAKERS: tuple[Maker, ...] = (
     lambda draw: CrashReader(draw.at, draw.any_member(), draw.chance.choice(READER_POINTS)),
@@ -482,7 +588,9 @@ READER_MAKERS: tuple[Maker, ...] = (
     lambda draw: LagReader(draw.at, draw.any_member(), draw.lasts(), 10 ** draw.chance.uniform(-2, 0)),
 )
 
-NEED_TWO = frozenset({"isolate", "split", "break link", "false alarm", "flip byte"})
+NEED_TWO = frozenset(
+    {"isolate", "split", "break link", "false alarm", "flip byte", "cut followers", "crash after heal", "roll back"}
+)
 
 
 OFTEN = {"kill": 3, "isolate": 3, "freeze": 2, "split": 2, "retire": 2, "slow disk": 2}

@@ -31,6 +31,7 @@ REFUSALS = (*EXPECTED, ExtensionError)
 LOSSES = (
     "member wiped",
     "old copy put back",
+    "volume rolled back",
     "writes lost",
     "log damaged",
     "directory repaired",
@@ -72,6 +73,9 @@ def judge(world: "World", machine: Machine, marks: Container[str]) -> None:
     world.tally.judge(count_in(machine.znodes), may_lack=may_lack)
     if REGISTER in machine.znodes and not may_lack:
         _judge_texts(world.texts, _texts_in(machine.znodes))
+    if not may_lack and (lost := world.elements - machine.znodes.keys()):
+        names = sorted(path[:20] for path in lost)
+        raise Violation("no answered element is lost", f"the set lacks {len(lost)} of {len(world.elements)}: {names}")
 
 
 def carry_over(old: "World", new: "World", recovered: Znodes) -> None:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from coord.replica.frontend.connections import Connections
 from coord.replica.inputs import Closed, ConnectionId, Input, Opened, Received, Replies
+from coord.sim.bounds import check_replies
 from coord.sim.streams import Wire
 from coord.sim.writer import Killed
 
@@ -72,12 +73,14 @@ class TurnLoop(ABC):
     def reply(self, replies: Replies) -> None:
         self.reach("reply")
         world = self.server.world
+        check_replies(self.member, replies)
         world.observer.on_replies(self, replies)
         for position, (connection, data) in enumerate(replies.chunks):
             if position:
                 self.reach("reply half")
             wire = self.wires.get(connection)
             if wire is not None and data:
+                wire.requests.on_sent(data)
                 world.streams.send_down(wire, data)
         for connection in replies.full:
             if connection in self.wires:
@@ -143,6 +146,7 @@ class TurnLoop(ABC):
         world = self.server.world
         world.trace.note(world.timeline.now, "to server", self.member, wire.id, data)
         world.observer.on_requests(self, wire.id, data)
+        wire.requests.on_received(data, world.timeline.now)
         self.deliver_from_client(Received(wire.id, data))
 
     def closed(self, wire: Wire) -> None:

@@ -17,6 +17,8 @@ from coord.sim.session_checker import Values
 from coord.sim.tally import Tally, Text
 from coord.sim.verdict import Violation
 from coord_protocol.errors import Code
+from coord_protocol.frames import MAX_FRAME_BYTES
+from coord_protocol.policies import POLICY_PATH, Policy, policy_path
 from coord_protocol.records import OPEN_ACL_UNSAFE, Stat
 from coord_protocol.requests import (
     CreateMode,
@@ -33,6 +35,9 @@ from coord_protocol.requests import (
 
 CHAINED = "/f"
 """Root of the chained subtree."""
+
+SET = "/s"
+"""Root of the merged set."""
 
 SESSION_GONE = (Code.SESSION_EXPIRED, Code.SESSION_MOVED)
 """Errors that say nothing about the znode, because the request was not executed."""
@@ -55,6 +60,9 @@ class World:
     texts: dict[str, Text] = field(default_factory=dict)
     """Writes to the merged register, by text."""
 
+    elements: set[str] = field(default_factory=set)
+    """Paths of the acknowledged elements of the merged set."""
+
     calls: list[SimulatedRequest] = field(default_factory=list)
     """All requests that clients have sent, for the replay."""
 
@@ -62,6 +70,9 @@ class World:
     """Mean time between two requests of a workload, in seconds."""
 
     keys: int = 3
+
+    request_bytes: int = MAX_FRAME_BYTES
+    """Length of the longest request that the servers accept."""
 
     is_chained: bool = False
     """Whether the registers are replicated along a chain."""
@@ -94,6 +105,12 @@ async def ensure(client: CheckedSession, world: World, path: str, data: bytes = 
         if call.error in (Code.OK, Code.NODE_EXISTS):
             return
         await trio.sleep(0.05)  # a policy may have to wait until all members know its kind
+
+
+async def ensure_policy(client: CheckedSession, world: World, root: str, policy: Policy) -> None:
+    """Give the subtree at `root` this policy, unless it has one."""
+    await ensure(client, world, POLICY_PATH)
+    await ensure(client, world, policy_path(root), str(policy).encode())
 
 
 # -- requests with checked answers

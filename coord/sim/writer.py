@@ -82,6 +82,7 @@ class VirtualDisk:
 
     def work(self, items: Sequence[SnapshotWork]) -> None:
         process = self._process
+        process.meter.on_snapshot_work(items)
         for item in items:
             process.server.world.observer.on_snapshot_work(process.server, item)
             if isinstance(item, CutLog):

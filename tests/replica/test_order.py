@@ -5,7 +5,7 @@ from random import Random
 import pytest
 
 from coord.replica.inputs import LimitReached
-from coord.sim.clock import random_stopwatch
+from coord.sim.clock import RandomStopwatch
 from coord.tree.acl import OPEN
 from coord_protocol.frames import REQUEST_HEADER, frame
 from coord_protocol.jute import Record
@@ -99,7 +99,7 @@ class Pipeline:
 @pytest.mark.parametrize("seed", seeds(range(8), default=3))
 def test_pipelined_requests_see_only_earlier_writes(seed: int, size: int) -> None:
     chance = Random(seed)
-    world = World(size, stopwatch=random_stopwatch(seed))
+    world = World(size, stopwatch=RandomStopwatch(seed))
     pipelines = []
     for number in range(3):
         client = world.client(chance.randint(1, size))

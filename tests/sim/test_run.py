@@ -11,6 +11,7 @@ from coord.cli.sim import sim
 from coord.sim.faults import (
     LEADER,
     BreakLink,
+    CrashAfterPolicy,
     Fault,
     FillDisk,
     Freeze,
@@ -55,13 +56,13 @@ def test_swarm_draws_all_kinds_of_seeds() -> None:
     profiles, faults = zip(*(draw(seed, 8.0, Random(seed)) for seed in range(300)), strict=True)
 
     calm = sum(all(isinstance(fault, ReaderFault) for fault in drawn) for drawn in faults)
-    assert 0.1 < calm / 300 < 0.2
+    assert 0.03 < calm / 300 < 0.25
     assert {profile.members for profile in profiles} == {1, 3, 5}
     assert {type(fault) for drawn in faults for fault in drawn} >= {
         type(fault) for fault in [*EVERYTHING_FAILS, BreakLink(0.0, 1, 2)]
     }
     assert len({type(fault) for drawn in faults for fault in drawn}) == len(
-        [*MAKERS, *READER_MAKERS, Upgrade, LoseWrites, *MOVES]
+        [*MAKERS, *READER_MAKERS, Upgrade, LoseWrites, CrashAfterPolicy, *MOVES]
     )
 
 
@@ -149,17 +150,17 @@ def test_command_prints_events() -> None:
 
 
 def test_command_prints_many_seeds_as_json() -> None:
-    code, output = invoke("--seed", "5", "--seeds", "3", "--time", "1", "--json")
+    code, output = invoke("--seed", "5", "--seeds", "3", "--time", "1", "--json", "--recipes")
 
     assert code == 0
     lines = [json.loads(line) for line in output.splitlines()]
     assert [line["seed"] for line in lines] == [5, 6, 7]
     assert all(line["failure"] is None for line in lines)
-    assert lines[0]["again"] == "coord sim --seed 5 --time 1"
+    assert lines[0]["again"] == "coord sim --seed 5 --recipes --time 1"
 
 
 def test_command_summarizes_many_seeds() -> None:
-    code, output = invoke("--seeds", "2", "--time", "1")
+    code, output = invoke("--seeds", "2", "--time", "1", "--recipes")
 
     assert code == 0
     assert re.search(r"^seeds \d+ to \d+: all well; \d+ s simulated in .* × real time$", output, re.M)

@@ -1,0 +1,179 @@
+"""Checks that a server stays within its limits at all times, whatever its clients and the faults do.
+
+    memory     Each part of a server holds no more data than its limit allows. The tree and the log are left out: quotas
+               limit the tree, and `coord.sim.growth` checks the log.
+    disk       The log files contain the log's entries, and a limited amount of other data.
+    messages   No message is longer than another member accepts.
+    turns      A turn stops applying entries when its time is spent. It serves a limited number of connections, and
+               encodes a limited part of a snapshot.
+
+The bounds are computed from the constants that the server documents them with, which each seed draws
+(`coord.sim.limits`). Memory and disk space are measured, because the server's own counters lack what it forgets to
+count.
+"""
+
+import gc
+from collections import deque
+from collections.abc import Iterable, Iterator, Sequence
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from coord.crdt import contribution
+from coord.raft import Persist
+from coord.raft.log import Log
+from coord.raft.types import EntryBatch, MemberId
+from coord.replica.chained import data as chain_data
+from coord.replica.config import SNAPSHOT_LOG_BYTES, ReplicaConfig
+from coord.replica.frontend.audit import MAX_UNDECIDED_BYTES
+from coord.replica.frontend.connection import MAX_OWED_BYTES
+from coord.replica.frontend.connections import MAX_CHUNKS
+from coord.replica.frontend.listings import MAX_CACHED_BYTES
+from coord.replica.inputs import PeerMessage, Replies
+from coord.replica.replica import Replica
+from coord.replica.snapshots.disk_work import SnapshotWork, WritePiece
+from coord.replica.snapshots.installer import SnapshotInstaller
+from coord.sim.clock import RandomStopwatch
+from coord.sim.verdict import Violation
+from coord.transport.codec import MAX_FRAME_BYTES
+from coord.tree.commands import MAX_BLOCK_BYTES
+from coord.tree.machine import Machine
+from coord.tree.snapshots import Frozen
+from coord.tree.znode import Znode
+from coord_protocol.frames import LENGTH
+
+if TYPE_CHECKING:
+    from coord.sim.server import Server
+
+MEMORY: Final = "memory is bounded"
+DISK: Final = "disk space is bounded"
+MESSAGES: Final = "the length of a message is bounded"
+TURNS: Final = "the work of a turn is bounded"
+
+LONG_BYTES: Final = 256
+"""Length from which a string counts as data. Shorter ones are names, numbers and events, whose sum hardly changes."""
+
+ENTRY_OVERHEAD_BYTES: Final = 200
+"""Bytes in a log file for an entry batch without its data: the heads, and the records that are written with it."""
+
+_STATE: Final = (Machine, Znode, Frozen, SnapshotInstaller, Log, EntryBatch)
+"""Objects that hold the tree, a copy of it, or the log."""
+
+_CONTAINERS: Final = (list, tuple, set, frozenset, deque)
+
+
+def check_message(sender: MemberId, content: Sequence[PeerMessage], frame: bytes) -> None:
+    """Check the frame that contains these messages for another member."""
+    if len(frame) - LENGTH.size > MAX_FRAME_BYTES:
+        kinds = ", ".join(sorted({type(message).__name__ for message in content}))
+        raise Violation(MESSAGES, f"member {sender} sends {len(frame)} bytes of {kinds}; limit: {MAX_FRAME_BYTES}")
+
+
+def check_replies(member: MemberId, replies: Replies) -> None:
+    """Check the output of one turn for clients."""
+    served, closed = len(replies.chunks), len(replies.closing)
+    if max(served, closed) > MAX_CHUNKS:
+        raise Violation(TURNS, f"member {member} writes to {served} connections, and closes {closed}")
+
+
+class TurnMeter:
+    """Measures the work of the present turn of one process."""
+
+    def __init__(self, config: ReplicaConfig, stopwatch: RandomStopwatch) -> None:
+        self._config = config
+        self._stopwatch = stopwatch
+        self._applying = 0.0
+        """Seconds of the stopwatch that this turn has spent on applying entries."""
+
+    def begin(self) -> None:
+        self._applying = 0.0
+
+    def timed(self, steps: Iterable[None]) -> Iterator[None]:
+        """Let each step of an entry batch take a random time, and check that no step begins after the turn's time."""
+        self._begin_step()
+        for _ in steps:
+            yield
+            self._begin_step()
+
+    def _begin_step(self) -> None:
+        if self._applying > 2.01 * self._config.turn_budget:  # see `Budget.is_overspent`; 0.01 for rounding
+            self._fail(f"applies more entries after {self._applying:.3f} s")
+        self._applying += self._stopwatch.spend()
+
+    def on_snapshot_work(self, items: Sequence[SnapshotWork]) -> None:
+        pieces = [item for item in items if isinstance(item, WritePiece)]
+        if len(pieces) > 1:
+            self._fail(f"encodes {len(pieces)} pieces of a snapshot")
+
+    def _fail(self, what: str) -> None:
+        raise Violation(TURNS, f"member {self._config.raft.member} {what}")
+
+
+def check_disk(server: "Server", config: ReplicaConfig, entry_bytes: int) -> None:
+    """Check a server's log files. `entry_bytes`: space for all entries that were ever written to them.
+
+    The files may contain other data up to the size that makes a snapshot due, twice, because two snapshots are kept.
+    Each segment also begins with the member's chained data and its unmerged writes.
+    Zeros do not count: they are reserved space, and the padding of each write to a whole sector.
+    """
+    files = [inode.cached for name, inode in server.image.names.items() if name.endswith(".wal")]
+    other_bytes = sum(len(content) - content.count(0) for content in files) - entry_bytes
+    segment = server.world.machinery.segment_bytes + 2 * (chain_data.MAX_BYTES + contribution.MAX_BYTES)
+    limit = 2 * (min(config.snapshot_log_bytes, SNAPSHOT_LOG_BYTES) + segment)
+    if other_bytes > limit:
+        raise Violation(DISK, f"the log of member {server.member} has {other_bytes} bytes beside its entries")
+
+
+def space_for(persist: Persist) -> int:
+    """Return the bytes that the entries of a write take in a log file, at most."""
+    return sum(len(batch.data) + ENTRY_OVERHEAD_BYTES for batch in persist.batches)
+
+
+def check_memory(replica: Replica, servers: int) -> None:
+    """Check the data that each part of a replica holds. `servers`: number of servers that have ever been members."""
+    config, background = replica.config, replica.background
+    command = 2 * config.max_frame_bytes + MAX_BLOCK_BYTES  # a limit is checked before a block is added
+    answers = len(replica.connections.table) * (MAX_OWED_BYTES + config.max_frame_bytes)
+    contributions = len(background.pending.held) * (contribution.MAX_BYTES + config.max_frame_bytes)
+    audit = MAX_UNDECIDED_BYTES + command if config.audit else 0
+    requests = [replica.connections.table, replica.command_queue]
+    parts: dict[str, tuple[Sequence[object], int]] = {
+        "requests and answers": (requests, 2 * config.max_waiting_bytes + config.max_outstanding_bytes + answers),
+        "watches": ([replica.watches], config.max_watch_bytes),
+        "chained writes": ([background.chained], (servers + 1) * (chain_data.MAX_BYTES + command)),
+        "merged writes": ([background.pending], 2 * contributions),
+        "other data": ([replica], servers * (config.max_outstanding_bytes + command) + MAX_CACHED_BYTES + audit),
+    }
+    seen = {id(root) for roots, _ in parts.values() for root in roots}
+    for name, (roots, limit) in parts.items():
+        if (size := _data_below(roots, seen)) > limit:
+            raise Violation(MEMORY, f"member {replica.member} holds {size} bytes of {name}; limit: {limit}")
+
+
+def _data_below(roots: Sequence[object], seen: set[int]) -> int:
+    """Return the length of all long strings that the roots refer to, without objects in `seen`. Adds to `seen`."""
+    size, todo = 0, list(roots)
+    while todo:
+        for child in _children_of(todo.pop()):
+            if id(child) in seen:
+                continue
+            seen.add(id(child))
+            if not isinstance(child, bytes | bytearray | str):
+                todo.append(child)
+            elif len(child) >= LONG_BYTES:
+                size += len(child)
+    return size
+
+
+def _children_of(parent: object) -> Iterable[object]:
+    """Return what a container or an object of the server refers to. Functions lead to the simulator, and end there."""
+    if isinstance(parent, dict):
+        return (*parent, *parent.values())
+    if isinstance(parent, _STATE):
+        return ()
+    if isinstance(parent, _CONTAINERS):
+        return parent
+    if isinstance(parent, msgspec.Struct):
+        return msgspec.structs.astuple(parent)
+    module = type(parent).__module__
+    return gc.get_referents(parent) if module.startswith("coord.") and not module.startswith("coord.sim") else ()

@@ -1,0 +1,88 @@
+"""Bugs that let memory, disk space, messages or turns grow beyond their limits, or that leave a request unanswered."""
+
+import pytest
+
+from coord.raft.log import Log
+from coord.replica.budget import Budget
+from coord.replica.command_queue import CommandQueue
+from coord.replica.frontend import connections
+from coord.replica.leadership.proposer import Proposer
+from coord.replica.read_index import ReadIndexWaiters
+from coord.replica.snapshots.writer import SnapshotWriter
+from coord.sim.limits import scaled
+from coord.sim.swarm import with_limits
+from coord.tree.snapshots import Frozen
+from tests.sim.bugs.registry import bug
+from tests.sim.scenarios import SNAPSHOTS, Scenario, scenario
+
+_BULK = scenario("bulk bulk", 3.0, members=1, think=0.02, outstanding_bytes=8000, **SNAPSHOTS)
+LONG_VALUES = Scenario(with_limits(_BULK.profile, scaled(128)), ())
+BUSY = scenario("queue queue probe", 1.5, members=1, think=0.02)
+
+
+@bug(LONG_VALUES, "memory is bounded")
+def leader_keeps_all_blocks(patch: pytest.MonkeyPatch) -> None:
+    """The leader keeps each block in a list that no counter of the server includes."""
+    accept = Proposer.accept
+
+    def keeping(self: Proposer, block: bytes) -> None:
+        vars(self).setdefault("kept", []).append(block)
+        accept(self, block)
+
+    patch.setattr(Proposer, "accept", keeping)
+
+
+@bug(LONG_VALUES, "disk space is bounded")
+def entries_are_also_stored_as_values(patch: pytest.MonkeyPatch) -> None:
+    """Each write of the log stores a value that is never deleted."""
+    take_values = Log.take_values
+
+    def with_copies(self: Log, *arguments: float) -> dict[bytes, bytes] | None:
+        self.keep({b"x%d" % batch.first: batch.data for batch in self.batches[-1:]}, is_urgent=False)
+        return take_values(self, *arguments)  # type: ignore[arg-type]
+
+    patch.setattr(Log, "take_values", with_copies)
+
+
+@bug(LONG_VALUES.but(members=3), "the length of a message is bounded")
+def block_is_forwarded_many_times_in_one_frame(patch: pytest.MonkeyPatch) -> None:
+    """A follower repeats each block a hundred times. The leader would drop the repetitions, but refuses the frame."""
+    seal = CommandQueue.seal
+    patch.setattr(CommandQueue, "seal", lambda self: seal(self) * 100)
+
+
+@bug(BUSY.but(limits={"tree.outcomes.STEP_BYTES": 1}), "the work of a turn is bounded")
+def batch_is_applied_without_a_pause(patch: pytest.MonkeyPatch) -> None:
+    """A turn applies a whole entry batch, however long that takes."""
+    patch.setattr(Budget, "is_overspent", False)
+
+
+@bug(BUSY.but(limits={"replica.frontend.connections.MAX_CHUNKS": 1}), "the work of a turn is bounded")
+def all_connections_are_served_in_one_turn(patch: pytest.MonkeyPatch) -> None:
+    """A turn writes to each connection that has output."""
+    take_replies = connections.Connections.take_replies
+
+    def take_all(self: connections.Connections) -> object:
+        with pytest.MonkeyPatch.context() as unlimited:
+            unlimited.setattr(connections, "MAX_CHUNKS", 1000)
+            return take_replies(self)
+
+    patch.setattr(connections.Connections, "take_replies", take_all)
+
+
+@bug(BUSY.but(**SNAPSHOTS), "the work of a turn is bounded")
+def snapshot_is_encoded_in_one_turn(patch: pytest.MonkeyPatch) -> None:
+    """A turn encodes all pieces of a snapshot."""
+    go_on = SnapshotWriter._go_on
+
+    def all_pieces(self: SnapshotWriter, frozen: Frozen) -> None:
+        while self._frozen is not None:
+            go_on(self, frozen)
+
+    patch.setattr(SnapshotWriter, "_go_on", all_pieces)
+
+
+@bug(scenario("probe", 1.0, members=1), "every request is answered or its connection closed")
+def sync_is_never_answered(patch: pytest.MonkeyPatch) -> None:
+    """A server answers pings, so that its client stays, but never releases a `sync`."""
+    patch.setattr(ReadIndexWaiters, "confirm", lambda self, request, index: None)

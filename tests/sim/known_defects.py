@@ -1,0 +1,100 @@
+"""Open defects of chained and merged subtrees that the simulator finds.
+
+A failed run is an expected failure only if it breaks one of a defect's rules, and has reached the situation that the
+defect needs. Every other failure fails the tests. When a defect is fixed, `test_known_defects.py` fails until the
+defect is removed from this list.
+"""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+
+from coord.sim import bounds
+from coord.sim.faults import CrashAfterHeal, CutFollowers, Fault, RollBack
+from coord.sim.limits import value_of
+from coord.sim.run import RunResult
+from coord.sim.swarm import Profile
+
+LOST_MERGED_WRITES = (
+    "no answered addition is lost",
+    "no answered element is lost",
+    "a register keeps texts that no writer has seen",
+    "every contribution is merged",  # members keep a dropped contribution for ever
+)
+
+
+@dataclass(frozen=True, slots=True)
+class KnownDefect:
+    name: str
+    description: str
+    rules: tuple[str, ...]
+    """Rules that the defect breaks."""
+
+    is_reached: Callable[[RunResult], bool]
+    """Tells whether a run has reached the situation in which the defect shows."""
+
+    is_likely: Callable[[Profile, Sequence[Fault]], bool]
+    """Tells whether a drawn run may find the defect. It only saves a search the time for the other seeds."""
+
+    def explains(self, result: RunResult) -> bool:
+        return result.rule in self.rules and self.is_reached(result)
+
+
+def _has(faults: Sequence[Fault], kind: type[Fault]) -> bool:
+    return any(isinstance(fault, kind) for fault in faults)
+
+
+KNOWN_DEFECTS = (
+    KnownDefect(
+        "rolled_back_head",
+        "if the volume of the chain's head is rolled back, its old data replaces the data of all other members",
+        ("linearizability", "a session never sees a znode older", "one value per zxid"),
+        lambda result: "volume rolled back" in result.reached and " /f/" in str(result.failure),
+        lambda profile, faults: profile.is_chained and _has(faults, RollBack),
+    ),
+    KnownDefect(
+        "skipped_contribution",
+        "if a later contribution of an ended process is merged first, the earlier contribution is dropped",
+        LOST_MERGED_WRITES,
+        lambda result: "contribution skipped" in result.reached,
+        lambda profile, faults: (
+            "elements" in profile.workloads
+            and _has(faults, CrashAfterHeal)
+            and value_of(profile.limits, "replica.merged.exchange.MAX_PARTS") < 5
+        ),
+    ),
+    KnownDefect(
+        "cut_chain",
+        "the chain stops while the link between two followers is cut",
+        ("every request is answered or its connection closed",),
+        lambda result: result.profile.is_chained and "while the link" in str(result.failure),
+        lambda profile, faults: profile.is_chained and _has(faults, CutFollowers),
+    ),
+    KnownDefect(
+        "repeated_chained_writes",
+        "the head appends a waiting write again twice a second, until memory and messages exceed their limits",
+        (bounds.MEMORY, bounds.MESSAGES),
+        lambda result: "chained writes" in str(result.failure) or "InChain" in str(result.failure),
+        lambda profile, faults: profile.is_chained and "bulk" in profile.workloads and _has(faults, CutFollowers),
+    ),
+    KnownDefect(
+        "forgotten_writer",
+        "when the state forgets a writer, the merged writes of all older processes are acknowledged and dropped",
+        (*LOST_MERGED_WRITES, "every wait ends", "a change of members ends"),  # a removal waits for the merge
+        lambda result: "writer forgotten" in result.reached,
+        lambda profile, faults: (
+            "elements" in profile.workloads and value_of(profile.limits, "tree.merging.MAX_WRITERS") < 10
+        ),
+    ),
+    KnownDefect(
+        "values_fill_the_disk",
+        "chained and merged writes are stored in the log files, but do not make a snapshot due",
+        (bounds.DISK,),
+        lambda result: result.profile.is_chained or "elements" in result.profile.workloads,
+        lambda profile, faults: profile.is_chained and "bulk" in profile.workloads,
+    ),
+)
+
+
+def defect_behind(result: RunResult) -> KnownDefect | None:
+    """Return the known defect that explains the failure of a run; None if the run has passed or failed otherwise."""
+    return next((defect for defect in KNOWN_DEFECTS if defect.explains(result)), None)
