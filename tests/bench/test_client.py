@@ -68,6 +68,7 @@ def test_every_client_is_measured(ensemble: Ensemble, who: str, what: str) -> No
     assert 0 < made.p50_ms <= made.p99_ms
 
 
+@pytest.mark.ci
 @pytest.mark.e2e
 def test_failed_client_is_reported_with_its_error(ensemble: Ensemble) -> None:
     with pytest.raises(LoadError, match=r"stranger failed: get on coord: [\s\S]*stranger"):

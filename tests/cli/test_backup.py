@@ -142,6 +142,7 @@ def test_recover_reports_that_majority_is_present(history: History, tmp_path: Pa
     assert "nothing that was acknowledged is missing" in done.stderr
 
 
+@pytest.mark.ci
 def test_progress_is_shown_on_terminal(coord_address: str, tmp_path: Path) -> None:
     shell, backup = Shell(coord_address), str(tmp_path / "backup")
     commands = {

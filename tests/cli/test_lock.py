@@ -82,6 +82,7 @@ def test_lock_with_acl_cannot_be_removed_by_other_clients(shell: Shell) -> None:
     assert "not permitted" in protected.stderr
 
 
+@pytest.mark.ci
 def test_lock_exits_with_exit_code_of_command(coord_shell: Shell, tmp_path: Path) -> None:
     not_executable = tmp_path / "file"
     not_executable.touch()

@@ -31,6 +31,7 @@ A dirty read asks the tail
 ANSWER = re.compile(r"    server (\d) answers (?:on|off) after (\d+) ms(: it has a write that may not be committed.*)?")
 
 
+@pytest.mark.ci
 def test_examples_show_what_they_are_named_for() -> None:
     program = [sys.executable, str(ROOT / "examples" / "consistency_tour.py")]
     printed = subprocess.run(program, capture_output=True, text=True, check=True, timeout=60).stdout

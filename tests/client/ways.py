@@ -71,6 +71,10 @@ class World:
         return coord_client.recipes
 
 
+_WITH_THREADS = pytest.param("threads", "coord", marks=pytest.mark.ci)
+"""The API for threads only wraps the asynchronous API. In the default tier, `test_sync.py` tests that."""
+
+
 @overload
 def in_every_way(test: Test) -> Callable[..., None]: ...
 @overload
@@ -87,7 +91,8 @@ def in_every_way(
         @pytest.mark.parametrize(
             ("way", "server_kind"),
             [
-                *((way, "coord") for way in ways if way != "threads" or not cancels_body),
+                *((way, "coord") for way in ways if way != "threads"),
+                *([_WITH_THREADS] if "threads" in ways and not cancels_body else []),
                 *([] if extensions else [pytest.param("trio", "zookeeper", marks=pytest.mark.needs("zookeeper"))]),
             ],
         )

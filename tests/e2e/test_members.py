@@ -82,6 +82,7 @@ async def test_fourth_member_joins_and_serves_without_two_founders(tmp_path: Pat
         assert count(cluster, new, "has joined before: --join is not needed any more") == 1
 
 
+@pytest.mark.ci
 async def test_member_with_wrong_address_connects_to_the_others(tmp_path: Path) -> None:
     """The others cannot connect to it, so it connects to them; its log has their addresses."""
     async with founded(tmp_path) as (cluster, client):

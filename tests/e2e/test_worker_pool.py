@@ -72,6 +72,7 @@ async def pool_at_work(directory: Path) -> AsyncIterator[Scene]:
         yield Scene(pool, client)
 
 
+@pytest.mark.ci
 async def test_next_worker_leads_when_leader_is_killed(tmp_path: Path) -> None:
     """The new leader finds the progress in the tree, and another worker does the unfinished job of the old leader."""
     async with pool_at_work(tmp_path) as scene:

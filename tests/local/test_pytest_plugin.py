@@ -52,6 +52,7 @@ def test_async_tests_can_use_server(pytester: pytest.Pytester) -> None:
     run(pytester, "-p", "no:trio").assert_outcomes(passed=2)
 
 
+@pytest.mark.ci
 @pytest.mark.e2e
 def test_cluster_survives_faults_made_by_tests(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(

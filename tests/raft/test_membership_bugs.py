@@ -169,6 +169,7 @@ BUGS: list[tuple[Bug, int]] = [
 """Each bug with a seed that finds it."""
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("bug", "seed"), BUGS, ids=[bug.__name__ for bug, _ in BUGS])
 def test_random_schedule_finds_bug(bug: Bug, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """The same seed passes without the bug."""

@@ -5,15 +5,20 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from coord.sim.run import run_seed
 from coord.sim.swarm import RECIPES
 
-RUNS = [(seed, False) for seed in (1, 2)] + [(seed, True) for seed in range(len(RECIPES))]
+RUNS = {
+    "few": [(1, False), (0, True), (5, True)],
+    "all": [(seed, False) for seed in (2, 22, 25)] + [(seed, True) for seed in range(len(RECIPES))],
+}
 """Seeds, and whether they have only a recipe."""
 
 
-def digests() -> list[str]:
-    return [run_seed(seed, 2.0, recipes_only=recipes_only).digest for seed, recipes_only in RUNS]
+def digests(runs: str) -> list[str]:
+    return [run_seed(seed, 2.0, recipes_only=recipes_only).digest for seed, recipes_only in RUNS[runs]]
 
 
 def test_same_seed_gives_same_run() -> None:
@@ -23,9 +28,10 @@ def test_same_seed_gives_same_run() -> None:
     assert first.figures["events"] > 100
 
 
-def test_runs_differ_by_seed_and_not_by_hash_seed() -> None:
+@pytest.mark.parametrize("runs", ["few", pytest.param("all", marks=pytest.mark.slow)])
+def test_runs_differ_by_seed_and_not_by_hash_seed(runs: str) -> None:
     result = subprocess.run(
-        [sys.executable, "-c", "from tests.sim.test_determinism import digests; print(*digests())"],
+        [sys.executable, "-c", f"from tests.sim.test_determinism import digests; print(*digests({runs!r}))"],
         cwd=Path(__file__).parents[2],
         env={**os.environ, "PYTHONHASHSEED": "1"},
         capture_output=True,
@@ -34,5 +40,5 @@ def test_runs_differ_by_seed_and_not_by_hash_seed() -> None:
         timeout=100,
     )
 
-    assert result.stdout.split() == digests()
-    assert len(set(result.stdout.split())) == len(RUNS)
+    assert result.stdout.split() == digests(runs)
+    assert len(set(result.stdout.split())) == len(RUNS[runs])

@@ -70,6 +70,7 @@ def look_for(defect: KnownDefect, results: Iterable[RunResult]) -> None:
         assert result.failure is None or defect_behind(result), f"seed {result.seed}: {result.failure}"
 
 
+@pytest.mark.ci
 @each_defect
 def test_scenario_does_not_show_defect(defect: KnownDefect) -> None:
     look_for(defect, map(SCENARIOS[defect.name].run, range(TRIES)))

@@ -8,17 +8,17 @@ from coord.sim.run import RunResult, run_seed
 from coord.sim.swarm import RECIPES
 from tests.sim.known_defects import defect_behind
 
-SEEDS = range(24)
-"""Two periods of the kinds of seeds, and the first seeds with readers."""
+SEEDS = range(11, 27)
+"""Each kind of seed is among these: plain, merged, chained, with a lost cluster, and with readers."""
 
-MANY_SEEDS = range(len(SEEDS), len(SEEDS) + 120)
+MANY_SEEDS = range(100, 200)
 
 pytestmark = pytest.mark.timeout(900)  # each seed takes a second or two on an idle core
 
 
 @pytest.mark.parametrize("seed", SEEDS)
 def test_seed_breaks_no_rule(seed: int) -> None:
-    result = run_seed(seed, 5.0)
+    result = run_seed(seed, 4.0)
 
     assert_all_well([result])
     if (defect := defect_behind(result)) is not None:

@@ -166,6 +166,7 @@ async def test_mistakes_are_explained(
         mistake(coord_world)
 
 
+@pytest.mark.ci
 def test_example_finds_the_double_execution_and_its_command_repeats_it() -> None:
     def run(arguments: str) -> str:
         command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", *shlex.split(arguments)]

@@ -112,6 +112,7 @@ def crashes() -> list[tuple[SimulatedFiles, Promises]]:
     pytest.fail("the life never ends")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("choice", ["everything", "nothing", *seeds(range(1, 7), default=1)])
 def test_no_data_is_lost_after_crash_at_any_operation(
     crashes: list[tuple[SimulatedFiles, Promises]], choice: str | int

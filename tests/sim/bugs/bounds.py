@@ -20,7 +20,7 @@ LONG_VALUES = Scenario(with_limits(_BULK.profile, scaled(128)), ())
 BUSY = scenario("queue queue probe", 1.5, members=1, think=0.02)
 
 
-@bug(LONG_VALUES, "memory is bounded")
+@bug(LONG_VALUES, "memory is bounded", is_slow=True)
 def leader_keeps_all_blocks(patch: pytest.MonkeyPatch) -> None:
     """The leader keeps each block in a list that no counter of the server includes."""
     accept = Proposer.accept
@@ -44,7 +44,7 @@ def entries_are_also_stored_as_values(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Log, "take_values", with_copies)
 
 
-@bug(LONG_VALUES.but(members=3), "the length of a message is bounded")
+@bug(LONG_VALUES.but(members=3), "the length of a message is bounded", is_slow=True)
 def block_is_forwarded_many_times_in_one_frame(patch: pytest.MonkeyPatch) -> None:
     """A follower repeats each block a hundred times. The leader would drop the repetitions, but refuses the frame."""
     seal = CommandQueue.seal

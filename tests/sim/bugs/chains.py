@@ -73,7 +73,7 @@ def new_tail_answers_before_it_has_committed(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ChainMember, "_serve", settled)
 
 
-@bug(scenarios.CHAIN, "in-process requests")
+@bug(scenarios.CHAIN, "in-process requests", is_slow=True)
 def new_member_serves_before_it_has_all_data(patch: pytest.MonkeyPatch) -> None:
     """A member does not wait for what its predecessor has."""
     configure = ChainMember.configure

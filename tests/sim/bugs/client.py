@@ -72,7 +72,7 @@ def watches_are_not_set_after_a_reconnect(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Watches, "rearm", lambda *_: [])
 
 
-@bug(scenarios.CACHE_MISSES_CHANGES, "a cache equals the tree")
+@bug(scenarios.CACHE_MISSES_CHANGES, "a cache equals the tree", is_slow=True)
 def cache_is_not_told_of_a_gap(patch: pytest.MonkeyPatch) -> None:
     """A cache lacks the changes from the time without a connection."""
     patch.setattr(Watches, "tell_gap", lambda self: None)
@@ -136,6 +136,7 @@ def member_does_not_join_again(patch: pytest.MonkeyPatch) -> None:
     scenarios.THREADS_EXPIRE,
     "calls of a thread fail when its lock is lost",
     "cancellations stay inside of their scopes",
+    is_slow=True,
 )
 def thread_is_not_told_of_a_lost_lock(patch: pytest.MonkeyPatch) -> None:
     """The calls in the body of a lost lock succeed."""

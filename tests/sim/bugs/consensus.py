@@ -87,7 +87,7 @@ def vote_of_an_earlier_term_counts(patch: pytest.MonkeyPatch) -> None:
 # -- the log
 
 
-@bug(scenarios.SLOW_REPLICATION, "current-term commits")
+@bug(scenarios.SLOW_REPLICATION, "current-term commits", is_slow=True)
 def old_term_is_committed_by_counting(patch: pytest.MonkeyPatch) -> None:
     """Figure 8 of the Raft paper: entries of earlier terms must not be committed by counting replicas."""
 
@@ -97,7 +97,7 @@ def old_term_is_committed_by_counting(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Leader, "_advance_commit", advance)
 
 
-@bug(scenarios.LEADER_CUTS, "Leader Completeness")
+@bug(scenarios.LEADER_CUTS, "Leader Completeness", is_slow=True)
 def vote_for_a_log_that_is_behind(patch: pytest.MonkeyPatch) -> None:
     """Raft paper, section 5.4.1: the new leader lacks committed entries and deletes them on the others."""
     patch.setattr(Log, "is_up_to_date", lambda self, last_index, last_term: True)
@@ -198,7 +198,7 @@ def answer_of_the_disk_confirms_truncated_entries(patch: pytest.MonkeyPatch) -> 
 # -- reads
 
 
-@bug(scenarios.FIVE_MEMBERS, "a majority confirms the leader after a read begins")
+@bug(scenarios.FIVE_MEMBERS, "a majority confirms the leader after a read begins", is_slow=True)
 def read_needs_no_round(patch: pytest.MonkeyPatch) -> None:
     """etcd #741: a leader answers reads without checking that it is still the leader."""
     take = ReadRounds.take_confirmed
@@ -241,7 +241,7 @@ def read_reuses_the_round_under_way(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Leader, "finish_turn", finish_turn)
 
 
-@bug(scenarios.HEALTHY, "a sync shows everything known before it")
+@bug(scenarios.HEALTHY, "a sync shows everything known before it", is_slow=True)
 def answer_to_an_earlier_batch_serves_all_reads(patch: pytest.MonkeyPatch) -> None:
     """A read is answered with a commit index from before it was requested."""
 
@@ -264,7 +264,7 @@ def batch_numbers_of_reads_start_again_with_the_process(patch: pytest.MonkeyPatc
     patch.setattr(Raft, "new_read_batch", new_read_batch)
 
 
-@bug(scenarios.HEALTHY, "a sync shows everything known before it")
+@bug(scenarios.HEALTHY, "a sync shows everything known before it", is_slow=True)
 def sync_does_not_wait_until_the_index_is_applied(patch: pytest.MonkeyPatch) -> None:
     """The answer may then be missing writes that the leader had already committed."""
     release = ReadIndexWaiters.release

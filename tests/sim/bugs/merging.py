@@ -42,7 +42,7 @@ def addition_sent_again_counts_twice(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Pending, "_is_known", lambda self, addition: False)
 
 
-@bug(scenarios.MERGES, "an addition is remembered while the client may send it again")
+@bug(scenarios.MERGES, "an addition is remembered while the client may send it again", is_slow=True)
 def addition_sent_to_two_members_counts_twice(patch: pytest.MonkeyPatch) -> None:
     """Members look for repeated additions among their own, and not again when they merge."""
     patch.setattr(merging, "without_duplicates", lambda contribution, known: dict(contribution.entries))

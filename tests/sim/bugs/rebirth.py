@@ -23,7 +23,7 @@ def new_cluster_numbers_on_from_what_was_saved(patch: pytest.MonkeyPatch) -> Non
     patch.setattr(rebirth, "first_index", lambda saved, founded_ms: Index(saved + 1))
 
 
-@bug(scenarios.LOST_CLUSTER, "numbers continue above all earlier ones")
+@bug(scenarios.LOST_CLUSTER, "numbers continue above all earlier ones", is_slow=True)
 def new_cluster_gives_sequence_numbers_again(patch: pytest.MonkeyPatch) -> None:
     """Sequential znodes of the new cluster get names that clients of the old one have seen."""
     patch.setattr(rebirth, "raised", lambda creates: creates)

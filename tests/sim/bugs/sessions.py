@@ -27,7 +27,7 @@ _XID_AND_OPCODE = Struct(">ii")
 # -- keep-alives
 
 
-@bug(scenarios.ISOLATED_MEMBER, "no lease ends while its holder believes in it")
+@bug(scenarios.ISOLATED_MEMBER, "no lease ends while its holder believes in it", is_slow=True)
 def pong_before_the_keep_alive_is_committed(patch: pytest.MonkeyPatch) -> None:
     """The client believes in a session that the next leader lets expire."""
 
@@ -107,7 +107,7 @@ def replies_are_never_held_back(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Connection, "is_covered", lambda self, now: True)
 
 
-@bug(scenarios.NO_QUORUM, "re-attach gives the same session")
+@bug(scenarios.NO_QUORUM, "re-attach gives the same session", is_slow=True)
 def read_only_server_takes_up_sessions(patch: pytest.MonkeyPatch) -> None:
     """As in ZOOKEEPER-3863: clients treat the read-only server's answer as proof that their session is alive."""
 
@@ -256,7 +256,7 @@ def replies_carry_the_zxid_of_the_commit(patch: pytest.MonkeyPatch) -> None:
 # -- plain leases, and the ends of sessions
 
 
-@bug(scenarios.LEASE, "no lease ends while its holder believes in it")
+@bug(scenarios.LEASE, "no lease ends while its holder believes in it", is_slow=True)
 def keep_alive_of_a_lease_renews_nothing(patch: pytest.MonkeyPatch) -> None:
     """Keep-alives of plain leases are confirmed, and the lease expires nevertheless."""
 
