@@ -39,12 +39,14 @@ def open_operator_socket(resources: ExitStack) -> OperatorSocket | None:
     """Return the listening, non-blocking socket, which `resources` closes. Without one, log why and return None."""
     listener = resources.enter_context(socket.socket(socket.AF_UNIX))
     try:
-        directory = tempfile.TemporaryDirectory(prefix="coord-")
-        name = f"{resources.enter_context(directory)}/operators"
-        listener.bind(name)
-        path = lasting_path(name, resources) if can_identify_peers() else None
-        if path is not None:
-            directory.cleanup()
+        with ExitStack() as files:
+            directory = files.enter_context(tempfile.TemporaryDirectory(prefix="coord-"))
+            name = f"{directory}/operators"
+            listener.bind(name)
+            path = lasting_path(name, resources) if can_identify_peers() else None
+            # The directory is deleted only once. Its name is public, so another user may create it again afterwards.
+            if path is None:
+                resources.enter_context(files.pop_all())
     except OSError as error:
         log.warning(
             "no socket for operators: %s; they need the super digest until the server is started with a short, writable"

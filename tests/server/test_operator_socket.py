@@ -5,13 +5,14 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
 import coord
 from coord.platform.sockets import can_identify_peers
-from coord.server.operator_socket import may_operate
+from coord.server.operator_socket import may_operate, open_operator_socket
 from coord_client import connect, sync
 from coord_client.host_provider import HostProvider, parse_hosts
 from coord_protocol.errors import NotOperator
@@ -113,3 +114,16 @@ async def test_operator_client_finds_the_local_server(tmp_path: Path, monkeypatc
             in_order = HostProvider(addresses, shuffle=lambda addresses: None, jitter=lambda: 1.0)
             async with connect(elsewhere.address, itinerary=in_order) as client:
                 assert (await client.snapshot()).zxid
+
+
+def test_server_leaves_a_new_directory_with_the_name_of_its_deleted_directory() -> None:
+    with ExitStack() as resources:
+        opened = open_operator_socket(resources)
+        assert opened is not None
+        directory = Path(opened.address.name).parent
+        if directory.exists():
+            pytest.skip("on this system, the directory stays until the server stops")
+        directory.mkdir()
+
+    assert directory.exists()
+    directory.rmdir()
