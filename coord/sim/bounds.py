@@ -7,13 +7,12 @@
     turns      A turn stops applying entries when its time is spent. It serves a limited number of connections, and
                encodes a limited part of a snapshot.
 
-The bounds are computed from the constants that the server documents them with, which each seed draws
-(`coord.sim.limits`). Memory and disk space are measured, because the server's own counters lack what it forgets to
-count.
+The bounds are computed from the server's limits, which each seed draws (`coord.sim.limits`). Memory and disk space are
+measured, because the server's own counters do not show data that the server forgets to count.
 """
 
 import gc
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 
@@ -21,7 +20,7 @@ import msgspec
 
 from coord.crdt import contribution
 from coord.raft import Persist
-from coord.raft.log import Log
+from coord.raft.log import COMMITTED, Log
 from coord.raft.types import EntryBatch, MemberId
 from coord.replica.chained import data as chain_data
 from coord.replica.config import SNAPSHOT_LOG_BYTES, ReplicaConfig
@@ -35,6 +34,7 @@ from coord.replica.snapshots.disk_work import SnapshotWork, WritePiece
 from coord.replica.snapshots.installer import SnapshotInstaller
 from coord.sim.clock import RandomStopwatch
 from coord.sim.verdict import Violation
+from coord.storage.records import RecordKind
 from coord.transport.codec import MAX_FRAME_BYTES
 from coord.tree.commands import MAX_BLOCK_BYTES
 from coord.tree.machine import Machine
@@ -112,7 +112,7 @@ class TurnMeter:
 def check_disk(server: "Server", config: ReplicaConfig, entry_bytes: int) -> None:
     """Check a server's log files. `entry_bytes`: space for all entries that were ever written to them.
 
-    The files may contain other data up to the size that makes a snapshot due, twice, because two snapshots are kept.
+    Other data may take twice the size of the log that makes a snapshot due, because two snapshots are kept.
     Each segment also begins with the member's chained data and its unmerged writes.
     Zeros do not count: they are reserved space, and the padding of each write to a whole sector.
     """
@@ -121,7 +121,16 @@ def check_disk(server: "Server", config: ReplicaConfig, entry_bytes: int) -> Non
     segment = server.world.machinery.segment_bytes + 2 * (chain_data.MAX_BYTES + contribution.MAX_BYTES)
     limit = 2 * (min(config.snapshot_log_bytes, SNAPSHOT_LOG_BYTES) + segment)
     if other_bytes > limit:
-        raise Violation(DISK, f"the log of member {server.member} has {other_bytes} bytes beside its entries")
+        values = Counter[bytes]()
+        for record in server.image.log_records():
+            if record.kind == RecordKind.VALUE and not record.data.startswith(COMMITTED):
+                values[record.data[:1]] += len(record.data)
+        most = f", most in values whose keys begin with {values.most_common(1)[0][0]!r}"
+        raise Violation(
+            DISK,
+            f"the log of member {server.member} has {other_bytes} bytes beside its entries"
+            + (most if values.total() > other_bytes / 2 else ""),
+        )
 
 
 def space_for(persist: Persist) -> int:

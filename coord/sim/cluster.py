@@ -38,6 +38,7 @@ from coord.sim.faults import (
     Kill,
     KillAll,
     LagReader,
+    LinkFault,
     LoseWrites,
     PauseClient,
     ReaderFault,
@@ -455,27 +456,14 @@ class SimulatedCluster:
                 self._retire(self._server(fault.member), fault)
             case Freeze():
                 self._freeze(self._server(fault.member), fault.lasts)
-            case Isolate():
-                member = self._server(fault.member).member
-                others = [other for other in self.servers if other != member]
-                cuts = [(other, member) for other in others if fault.deaf]
-                self._cut(cuts + [(member, other) for other in others if fault.mute], fault.lasts, fault.holds)
-            case Split():
-                self._split(fault)
-            case CutFollowers():
-                self._cut_followers(fault)
+            case Isolate() | Split() | CutFollowers() | BreakLink() | FlipByte() | FalseAlarm():
+                self._strike_links(fault)
             case CrashAfterHeal():
                 self._crash_after_heal(fault)
             case CrashAfterPolicy():
                 self._crash_after_policy(fault, self._policies())
             case RollBack():
                 self._snapshot_volume(fault)
-            case BreakLink():
-                self.links.break_connection(self._exists(fault.one), self._exists(fault.other))
-            case FlipByte():
-                self.links.flip_byte(self._exists(fault.one), self._exists(fault.other))
-            case FalseAlarm():
-                self.links.raise_false_alarm(self._exists(fault.member), self._exists(fault.about))
             case SlowDisk():
                 server = self._server(fault.member)
                 server.disk_delay = fault.seconds
@@ -521,6 +509,26 @@ class SimulatedCluster:
                 self._black_out(fault)
             case Add() | Mistype() | SwapPart() | Remove() | Replace() | ReplaceAll() | Return():
                 self.operator.take(fault, self.timeline.now)
+            case _:
+                assert_never(fault)
+
+    def _strike_links(self, fault: LinkFault) -> None:
+        match fault:
+            case Isolate():
+                member = self._server(fault.member).member
+                others = [other for other in self.servers if other != member]
+                cuts = [(other, member) for other in others if fault.deaf]
+                self._cut(cuts + [(member, other) for other in others if fault.mute], fault.lasts, fault.holds)
+            case Split():
+                self._split(fault)
+            case CutFollowers():
+                self._cut_followers(fault)
+            case BreakLink():
+                self.links.break_connection(self._exists(fault.one), self._exists(fault.other))
+            case FlipByte():
+                self.links.flip_byte(self._exists(fault.one), self._exists(fault.other))
+            case FalseAlarm():
+                self.links.raise_false_alarm(self._exists(fault.member), self._exists(fault.about))
             case _:
                 assert_never(fault)
 

@@ -12,7 +12,7 @@ the kernel keeps the page cache. A power failure also loses all data that was no
 """
 
 import errno
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from itertools import pairwise
 from random import Random
@@ -183,6 +183,14 @@ class DiskImage:
             inode.safe[at:] = inode.cached[at:] = bytes(len(inode.safe) - at)
             entries += sum(record.kind == RecordKind.ENTRY_BATCH for record in records)
         return entries > 0
+
+    def log_records(self) -> Iterator[LogRecord]:
+        """Return the records in the log files, as the running machine sees them."""
+        for content in (inode.cached for name, inode in self.names.items() if name.endswith(".wal")):
+            for at in range(0, len(content), SECTOR):
+                if content.startswith(MAGIC, at):
+                    start, length = at + BATCH_HEAD.size, BATCH_HEAD.unpack_from(content, at)[3]
+                    yield from decode_records(bytes(content[start : start + length]))[0]
 
     def copy_safe(self) -> "DiskImage":
         """Return a copy with only the durable data, for checkers."""

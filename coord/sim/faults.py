@@ -314,8 +314,10 @@ class LagReader:
 
 ReaderFault: TypeAlias = CrashReader | HangReader | LagReader
 
+LinkFault: TypeAlias = Isolate | Split | CutFollowers | BreakLink | FlipByte | FalseAlarm
+
 Fault: TypeAlias = (
-    Kill | KillAll | Retire | Freeze | Isolate | Split | BreakLink | FlipByte | FalseAlarm | SlowDisk | FailSync |
-    FillDisk | LoseWrites | DamageSnapshot | Upgrade | ChangeRate | SetWall | CutClient | BreakClient | PauseClient |
-    CutFollowers | CrashAfterHeal | CrashAfterPolicy | RollBack | Move | ReaderFault
+    Kill | KillAll | Retire | Freeze | SlowDisk | FailSync | FillDisk | LoseWrites | DamageSnapshot | Upgrade |
+    ChangeRate | SetWall | CutClient | BreakClient | PauseClient | CrashAfterHeal | CrashAfterPolicy | RollBack |
+    LinkFault | Move | ReaderFault
 )  # fmt: skip

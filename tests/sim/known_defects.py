@@ -89,7 +89,7 @@ KNOWN_DEFECTS = (
         "values_fill_the_disk",
         "chained and merged writes are stored in the log files, but do not make a snapshot due",
         (bounds.DISK,),
-        lambda result: result.profile.is_chained or "elements" in result.profile.workloads,
+        lambda result: str(result.failure).endswith(("begin with b'c'", "begin with b'm'")),
         lambda profile, faults: profile.is_chained and "bulk" in profile.workloads,
     ),
 )
