@@ -1,5 +1,6 @@
 """Features that some operating systems lack. All other modules of the client use only what Windows has as well."""
 
+import errno
 import os
 import socket
 from collections.abc import Callable
@@ -39,9 +40,14 @@ def sync_file(file: int) -> None:
     """Make a file durable. On macOS, fsync would leave the data in the cache of the drive. Raises `OSError`."""
     fcntl = _load_fcntl()
     if fcntl is not None and hasattr(fcntl, "F_FULLFSYNC"):
-        fcntl.fcntl(file, fcntl.F_FULLFSYNC)
-    else:
-        os.fsync(file)
+        try:
+            fcntl.fcntl(file, fcntl.F_FULLFSYNC)
+        except OSError as error:
+            if error.errno not in (errno.ENOTSUP, errno.EOPNOTSUPP, errno.EINVAL, errno.ENOTTY):
+                raise
+        else:
+            return
+    os.fsync(file)  # also for a file system that refuses F_FULLFSYNC, such as SMB
 
 
 def _load_fcntl() -> ModuleType | None:

@@ -159,7 +159,7 @@ class LocalCluster:
             self._secret = "" if self.environments else os.environ.get("COORD_PEER_SECRET") or token_hex(32)
         environment = {**NOT_INHERITED, "COORD_PEER_SECRET": self._secret, **self.environments.get(member, {})}
         if self._temporary is not None:
-            environment["TMPDIR"] = self._temporary.name
+            environment.setdefault("TMPDIR", self._temporary.name)
         if output is None:
             with open(self.log(member), "ab") as log:
                 process = await open_process(self._command(member), log.fileno(), environment)

@@ -19,7 +19,10 @@ import sys
 
 
 def forget_removed_socket_names() -> None:
-    """Let trio be imported by a program that has removed an option from `socket`, so that no code uses it. trio copies
-    each name that the module lists, and fails if one is missing."""
+    """Remove the names from `socket.__all__` that the module does not have.
+
+    A program may delete a constant from `socket` to imitate a Python that lacks it. trio copies each listed name, and
+    could not be imported then.
+    """
     if socket := sys.modules.get("socket"):
         socket.__all__[:] = [name for name in socket.__all__ if hasattr(socket, name)]

@@ -65,8 +65,11 @@ def raise_limit_of_files() -> None:
 
 
 def close_all_but(kept: set[int]) -> None:
-    """Close all other descriptors. Their limit is only the last resort: it may have been lowered, and in a container it
-    may be a billion, each of which Python closes with a system call if it lacks close_range(2)."""
+    """Close all other descriptors. The limit of open files is used only if they cannot be listed.
+
+    That limit may have been lowered, and in a container it may be a billion. Python closes each descriptor up to the
+    limit with a system call if it lacks close_range(2).
+    """
     listed = _list_descriptors()
     end = max(listed) + 1 if listed else os.sysconf("SC_OPEN_MAX")
     for before, after in pairwise([*sorted(kept), end]):

@@ -74,7 +74,7 @@ class Wakeup:
             pass  # the pipe is full, and so it is readable
 
     def clear(self) -> None:
-        """Take back earlier calls of `set`, of which there must be one. After many, a pipe may stay readable."""
+        """Take back earlier calls of `set`; there must be at least one. After many calls, a pipe may stay readable."""
         os.read(self._reading, _CLEARED_BYTES)
 
     def close(self) -> None:
