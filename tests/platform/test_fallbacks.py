@@ -187,3 +187,12 @@ def test_descriptors_are_estimated_without_a_listing(monkeypatch: pytest.MonkeyP
         estimate = descriptors.open_file_descriptors()
 
     assert 3 <= estimate <= exact
+
+
+def test_fence_uses_fsync_if_full_sync_is_refused(
+    syncs: list[tuple[str, int]], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(fcntl, "fcntl", failing(errno.ENOTSUP))
+
+    with FileFence(tmp_path / "fence").admit(1):
+        assert syncs == [("plain", (tmp_path / "fence").stat().st_ino)]

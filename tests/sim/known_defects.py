@@ -5,6 +5,7 @@ defect needs. Every other failure fails the tests. When a defect is fixed, `test
 defect is removed from this list.
 """
 
+import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
@@ -19,6 +20,8 @@ LOST_MERGED_WRITES = (
     "no answered element is lost",
     "a register keeps texts that no writer has seen",
     "every contribution is merged",  # members keep a dropped contribution for ever
+    "a change of members ends",  # the removal of a member waits until its contributions are merged
+    "every wait ends",  # the operator waits for that removal
 )
 
 
@@ -43,6 +46,12 @@ def _has(faults: Sequence[Fault], kind: type[Fault]) -> bool:
     return any(isinstance(fault, kind) for fault in faults)
 
 
+def _drops_contribution(result: RunResult, situation: str) -> bool:
+    """Return whether the run has reached `situation`. If a wait does not end, it must be the operator's wait alone."""
+    is_about_merging = result.rule != "every wait ends" or re.search(r"\{\d+: 'operator'\}", str(result.failure))
+    return situation in result.reached and bool(is_about_merging)
+
+
 KNOWN_DEFECTS = (
     KnownDefect(
         "rolled_back_head",
@@ -55,7 +64,7 @@ KNOWN_DEFECTS = (
         "skipped_contribution",
         "if a later contribution of an ended process is merged first, the earlier contribution is dropped",
         LOST_MERGED_WRITES,
-        lambda result: "contribution skipped" in result.reached,
+        lambda result: _drops_contribution(result, "contribution skipped"),
         lambda profile, faults: (
             "elements" in profile.workloads
             and _has(faults, CrashAfterHeal)
@@ -79,8 +88,8 @@ KNOWN_DEFECTS = (
     KnownDefect(
         "forgotten_writer",
         "when the state forgets a writer, the merged writes of all older processes are acknowledged and dropped",
-        (*LOST_MERGED_WRITES, "every wait ends", "a change of members ends"),  # a removal waits for the merge
-        lambda result: "writer forgotten" in result.reached,
+        LOST_MERGED_WRITES,
+        lambda result: _drops_contribution(result, "writer forgotten"),
         lambda profile, faults: (
             "elements" in profile.workloads and value_of(profile.limits, "tree.merging.MAX_WRITERS") < 10
         ),
