@@ -86,7 +86,7 @@ def new_member_serves_before_it_has_all_data(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ChainMember, "configure", eager)
 
 
-@bug(scenarios.CHAIN_LOSES_MEMBER, "every wait ends", is_slow=True)
+@bug(scenarios.CHAIN_LOSES_MEMBER, "every request is answered or its connection closed", is_slow=True)
 def successor_does_not_get_old_updates_again(patch: pytest.MonkeyPatch) -> None:
     """After a change of the chain, a member sends its new successor only new updates."""
     answer = ChainMember._answer
@@ -123,7 +123,7 @@ def chain_begins_with_the_first_member(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Arrangement, "_newest", first)
 
 
-@bug(scenarios.CHAIN_RESTARTS, "every wait ends", is_slow=True)
+@bug(scenarios.CHAIN_RESTARTS, "every request is answered or its connection closed", is_slow=True)
 def restarted_process_keeps_its_place(patch: pytest.MonkeyPatch) -> None:
     """The leader does not notice that a member of the chain has started again."""
 
@@ -133,7 +133,7 @@ def restarted_process_keeps_its_place(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Arrangement, "_remains", same)
 
 
-@bug(scenarios.CHAIN_LOSES_MEMBER, "every wait ends", is_slow=True)
+@bug(scenarios.CHAIN_LOSES_MEMBER, "every request is answered or its connection closed", is_slow=True)
 def write_sent_again_is_applied_twice(patch: pytest.MonkeyPatch) -> None:
     """The chain does not remember which writes of a member it has applied."""
     apply = ChainData.apply
