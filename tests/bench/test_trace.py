@@ -152,7 +152,8 @@ def test_counted_system_calls_agree_with_strace(tmp_path: Path) -> None:
 
     counts = Counter(mark[0] for mark in read_marks(marks))
     calls = [line for line in log.read_text()[start:].splitlines() if "resumed>" not in line]
-    assert sum(counts[count] for count in SYSTEM_CALLS) == pytest.approx(len(calls), rel=0.05)
+    # Connecting and stopping take about 250 calls. On a busy machine, there are few turns, and that is more than 5 %.
+    assert sum(counts[count] for count in SYSTEM_CALLS) == pytest.approx(len(calls), rel=0.05, abs=400)
 
 
 @pytest.mark.slow
