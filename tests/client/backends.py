@@ -3,7 +3,6 @@
 import asyncio
 import selectors
 from collections.abc import Awaitable, Callable
-from typing import Any
 
 import anyio
 import pytest
@@ -64,12 +63,10 @@ def on_both_backends(test: Callable[..., Awaitable[None]]) -> Callable[..., None
 
     @pytest.mark.parametrize("backend", ["trio", "asyncio"])
     def run(backend: str) -> None:
-        options: dict[str, Any] = (
-            {"clock": trio.testing.MockClock(autojump_threshold=0)}
-            if backend == "trio"
-            else {"loop_factory": JumpingLoop}
-        )
-        anyio.run(test, backend=backend, backend_options=options)
+        if backend == "trio":  # older releases of anyio do not pass options to trio
+            trio.run(test, clock=trio.testing.MockClock(autojump_threshold=0))
+        else:
+            anyio.run(test, backend=backend, backend_options={"loop_factory": JumpingLoop})
 
     run.__name__ = getattr(test, "__name__", "")
     run.__doc__ = test.__doc__
