@@ -13,8 +13,10 @@ from coord_protocol import errors
 def test_import_loads_no_event_loop() -> None:
     """anyio imports trio or asyncio only when one of them runs, and so does the client."""
     script = (
-        "import sys, coord_client, coord_client.recipes.election\n"
-        "print([name for name in ('trio', 'asyncio', 'ssl', 'msgspec', 'coord') if name in sys.modules])"
+        "import sys, anyio\n"
+        "allowed = {'ssl'} & sys.modules.keys()\n"  # anyio itself imports it before release 4.15
+        "import coord_client, coord_client.recipes.election\n"
+        "print(sorted({'trio', 'asyncio', 'ssl', 'msgspec', 'coord'} & sys.modules.keys() - allowed))"
     )
 
     result = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True)
