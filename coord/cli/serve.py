@@ -130,12 +130,7 @@ def run_server(settings: Settings, config: Path | None) -> None:
     """Set up the log, and run one member until SIGTERM. `config`: the file that the settings were read from."""
     with reporting_errors(settings.log_format), errors_as_exit_codes(*EXPECTED):
         log_to_stderr(settings.id, settings.log_level, settings.log_format)
-        digest_in = settings.super_digest_file
-        if settings.super_digest and digest_in is None and not os.environ.get("COORD_SUPER_DIGEST"):
-            digest_in = config
-        _warn_of_readable(
-            digest_in, settings.sasl_users, settings.tls.key, settings.peer_secret_file, settings.peer_tls.key
-        )
+        warn_of_readable_secrets(settings, config)
         warn_of_misspelled(os.environ)
         require_import(settings, [settings.data])
         trio.run(serve_until_signal, settings)
@@ -158,8 +153,14 @@ def reporting_errors(log_format: str | None) -> Iterator[None]:
         raise SystemExit(ExitCode.NO) from None
 
 
-def _warn_of_readable(*secrets: Path | None) -> None:
-    """Log a warning for each of these files that all users of the machine can read."""
-    for path in secrets:
+def warn_of_readable_secrets(settings: Settings, config: Path | None) -> None:
+    """Log a warning for each file with a secret that all users of the machine can read."""
+    has_digest = settings.super_digest and not (settings.super_digest_file or os.environ.get("COORD_SUPER_DIGEST"))
+    has_peer_secret = settings.peer_secret and not os.environ.get("COORD_PEER_SECRET")
+    for path in (
+        config if has_digest or has_peer_secret else None,
+        *(settings.super_digest_file, settings.sasl_users, settings.tls.key),
+        *(settings.peer_secret_file, settings.peer_tls.key),
+    ):
         if path is not None and path.is_file() and path.stat().st_mode & stat.S_IROTH:
             log.warning("%s holds a secret, and all users can read it: run `chmod o-r %s`", path, path)

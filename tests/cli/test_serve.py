@@ -1,0 +1,79 @@
+"""How `coord serve` takes its secrets."""
+
+import json
+import re
+import signal
+import sys
+from pathlib import Path
+
+import pytest
+from kazoo.client import KazooClient
+from kazoo.security import make_acl
+
+from coord.cli.serve import FLAGS, warn_of_readable_secrets
+from coord.local.ports import free_ports
+from coord.server.config import load_settings
+from coord.server.environment import VARIABLES
+from coord.tree.acl import digest_of
+from tests.cli.commands import PATIENCE, until
+from tests.conftest import serving
+
+SECRETS = {"peer_secret", "super_digest"}
+FILES_WITH_SECRETS = {"peer_secret_file", "super_digest_file", "sasl_users", "tls.key", "peer_tls.key"}
+
+
+def test_no_secret_is_a_flag() -> None:
+    """A new setting with such a name must be listed above."""
+    suspects = {key for key in VARIABLES.values() if re.search("secret|digest|password|key|user|token", key)}
+    forms = dict(usage.partition(" ")[::2] for usage in FLAGS)
+
+    assert suspects == SECRETS | FILES_WITH_SECRETS
+    assert not SECRETS & forms.keys()
+    assert {forms[key] for key in FILES_WITH_SECRETS} == {"FILE"}
+
+
+@pytest.mark.parametrize("mode", [0o644, 0o640], ids=oct)
+@pytest.mark.parametrize("key", sorted(SECRETS | FILES_WITH_SECRETS))
+def test_each_readable_file_with_a_secret_is_named(
+    key: str, mode: int, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    """The configuration file is such a file if it contains a secret itself."""
+    config, file, secret = tmp_path / "coord.toml", tmp_path / "secret", "super:0123456789abcdef"
+    file.write_text(secret)
+    needed = {"tls.key": "tls.cert = 'cert'", "peer_tls.key": "peer_tls.cert = 'cert'\npeer_tls.ca = 'ca'"}
+    config.write_text(f"{key} = '{secret if key in SECRETS else file}'\n{needed.get(key, '')}")
+    for each in config, file:
+        each.chmod(mode)
+
+    warn_of_readable_secrets(load_settings(config, {}), config)
+
+    named = [message.partition(" holds a secret")[0] for message in caplog.messages]
+    assert named == ([str(config if key in SECRETS else file)] if mode == 0o644 else [])
+
+
+@pytest.mark.e2e
+@pytest.mark.ci
+def test_passwords_are_read_only_at_the_start(tmp_path: Path) -> None:
+    def write(password: str) -> None:
+        (tmp_path / "super").write_text(digest_of(f"super:{password}".encode()))
+        (tmp_path / "users").write_text(json.dumps({"bob": password}))
+
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    files = f"--data={tmp_path}/data", f"--super-digest-file={tmp_path}/super", f"--sasl-users={tmp_path}/users"
+    write("old")
+    with serving([sys.executable, "-m", "coord", "serve", f"--client={address}", *files], address, tmp_path) as server:
+        write("new")
+        server.send_signal(signal.SIGHUP)
+        until(lambda: "other settings need a restart" in (tmp_path / "log").read_text())
+
+        bob = KazooClient(address, sasl_options={"mechanism": "DIGEST-MD5", "username": "bob", "password": "old"})
+        admin = KazooClient(address, auth_data=[("digest", "super:old")])
+        try:
+            for client in bob, admin:
+                client.start(timeout=PATIENCE)
+            bob.create("/bob", b"his", acl=[make_acl("sasl", "bob", all=True)])
+            assert bob.get("/bob")[0] == admin.get("/bob")[0] == b"his"
+        finally:
+            for client in bob, admin:
+                client.stop()
+                client.close()
