@@ -122,6 +122,24 @@ async def test_limit_of_connections_holds_for_all_processes_together(tmp_path: P
                         pass
 
 
+@pytest.mark.slow
+async def test_connections_of_a_hung_reader_count_until_it_is_replaced(tmp_path: Path) -> None:
+    async with running(tmp_path, 1, (*READERS, "--max-connections", "3")) as cluster:
+        async with one_at_each(cluster):
+            old = readers_of(cluster)
+            for pid in old:
+                os.kill(pid, signal.SIGSTOP)
+            # The clients leave, and the stopped readers do not notice it.
+        async with connect(cluster.servers):
+            with pytest.raises(OperationTimeout):
+                async with connect(cluster.servers, connect_timeout=0.3):
+                    pass
+            assert readers_of(cluster) == old
+
+            async with connect(cluster.servers, connect_timeout=30):
+                assert "hung or lagged" in cluster.log_tail(1)
+
+
 async def test_readers_serve_tls(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     tls = authority.client_context(authority.issue("alice@example.org", "alice"))

@@ -34,6 +34,12 @@ def write(file: Path, content: bytes) -> None:
     file.write_bytes(content)
 
 
+def test_image_listens_on_all_addresses(tmp_path: Path) -> None:
+    settings = translated(tmp_path)
+
+    assert (settings.client, settings.admin) == (("0.0.0.0", 2181), ("0.0.0.0", 8080))
+
+
 def test_variables_become_settings(tmp_path: Path) -> None:
     settings = translated(
         tmp_path,

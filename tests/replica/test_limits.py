@@ -301,6 +301,18 @@ def test_request_with_too_many_elements_is_refused(opcode: OpCode, request_: Rec
     assert limits_reached(world)[0].startswith(limit)
 
 
+def test_too_long_request_closes_the_connection() -> None:
+    """The announced length is enough: the server does not wait for the request."""
+    world = World()
+    longest, too_long = connected(world), connected(world)
+
+    longest.send(LENGTH.pack(MAX_FRAME_BYTES))
+    too_long.send(LENGTH.pack(MAX_FRAME_BYTES + 1))
+    world.settle()
+
+    assert (longest.is_closed, too_long.is_closed) == (False, True)
+
+
 def test_watches_of_a_connection_are_limited() -> None:
     """A watch of a missing znode stores its path, which may have a megabyte. A removed watch frees its memory."""
     world = World(max_watch_bytes=3 * WATCH_BYTES + 100)
@@ -379,6 +391,14 @@ def test_memory_of_leases_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     assert "MAX_LEASES_BYTES" in ExtensionFailure.decode(body).text
     assert client.ask(OpCode.LEASE_REVOKE, LeaseRevokeRequest(first.lease_id, first.secret))[0] == Code.OK
     assert granted(client, "a" * 200) == Code.OK
+
+
+def test_ttl_of_a_lease_is_limited() -> None:
+    client = connected(World(), version=EXTENSIONS_VERSION)
+
+    assert client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(commands.MAX_TTL_MS, "", b"", 0))[0] == Code.OK
+    _, body = client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(commands.MAX_TTL_MS + 1, "", b"", 0))
+    assert f"to {commands.MAX_TTL_MS} milliseconds" in ExtensionFailure.decode(body).text
 
 
 def test_large_metadata_leaves_memory_for_other_leases(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -13,6 +13,7 @@ from coord.replica.readers import link, member
 from coord.replica.readers.messages import ProbeReply, ToMember
 from coord.replica.replica import Replica
 from coord.tree.acl import ADMIN, CREATE, OPEN, READ
+from coord.tree.watches import WATCH_BYTES
 from coord_protocol.errors import Code
 from coord_protocol.frames import REQUEST_HEADER, frame
 from coord_protocol.policies import POLICY_PATH
@@ -22,6 +23,7 @@ from coord_protocol.requests import (
     AddWatchRequest,
     CreateRequest,
     CreateResponse,
+    ExistsRequest,
     GetDataRequest,
     GetDataResponse,
     OpCode,
@@ -200,6 +202,33 @@ def test_proxy_waits_until_its_client_has_read() -> None:
     assert MAX_LARGE_BYTES < sum(map(len, reader.stream)) < 2 * MAX_LARGE_BYTES
     world.settle()
     assert len(client.frames) == 20
+
+
+def watch(client: Client, path: str) -> int:
+    return client.ask(OpCode.EXISTS, ExistsRequest(path, True))[0]
+
+
+def test_each_process_has_its_own_limit_of_watches() -> None:
+    """In one process, the second client would get only an equal share of the memory."""
+    _, at_reader, direct = parts(World(max_watch_bytes=4 * WATCH_BYTES + 100))
+
+    for client in at_reader, direct:
+        assert [watch(client, f"/{number}") for number in range(5)] == [Code.NO_NODE] * 4 + [Code.BAD_ARGUMENTS]
+
+
+def test_reader_disconnects_a_client_with_too_many_chained_watches() -> None:
+    world = World(max_watch_bytes=WATCH_BYTES + 100)
+    _, at_reader, direct = parts(world)
+    for path, data in ("/c", b""), (POLICY_PATH, b""), (f"{POLICY_PATH}/c", b"kind=chain"):
+        assert direct.ask(*create(path, data))[0] == Code.OK
+    world.pass_time(3.0, step=0.05)
+
+    assert [watch(direct, "/c/1"), watch(direct, "/c/2")] == [Code.NO_NODE, Code.BAD_ARGUMENTS]
+    assert watch(at_reader, "/c/1") == Code.NO_NODE
+    at_reader.request(OpCode.EXISTS, ExistsRequest("/c/2", True))
+    world.settle()
+
+    assert (direct.is_closed, at_reader.is_closed) == (False, True)
 
 
 def test_large_answers_end_the_connection_and_not_the_reader(monkeypatch: pytest.MonkeyPatch) -> None:

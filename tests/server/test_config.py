@@ -89,6 +89,8 @@ def test_default_is_a_cluster_of_one() -> None:
     assert str(settings.client) == "127.0.0.1:2181"
     assert settings.data == Path("coord-data")
     assert settings.peer is None
+    assert settings.admin is None
+    assert settings.audit_log is None
     assert not settings.timing.lease_reads
 
 

@@ -103,6 +103,35 @@ async def test_members_are_linked_in_each_step_to_tls(
             await assert_linked(one, two, guard)
 
 
+async def test_only_tls_hides_what_members_send(certified: Callable[..., Credentials]) -> None:
+    frame = encode_frame(TALK)
+    for credentials, is_visible in (secret(OLD), True), (certified(), False):
+        async with member(ONE) as one, member(TWO) as two:
+            one.credentials = two.credentials = credentials
+            async with running(one, two):
+                sender, receiver = await one.next_link(), await two.next_link()
+                assert PeerSocket(sender.socket, sender.member, Hub(), sender.guard).send(frame)
+                await trio.lowlevel.wait_readable(receiver.socket)
+                on_the_wire = receiver.socket.recv(65536)
+
+        assert len(on_the_wire) > len(frame)
+        assert (frame in on_the_wire) == is_visible
+
+
+async def test_link_outlives_its_credentials(journal: Journal) -> None:
+    async with member(ONE) as one, member(TWO) as two:
+        one.credentials = two.credentials = secret(OLD)
+        async with running(one, two):
+            at_one, at_two = await one.next_link(), await two.next_link()
+
+            two.credentials = secret(NEW)
+            assert await hear(at_one, at_two) == FromPeer(ONE, TALK)
+
+            for link in at_one, at_two:
+                link.lose()
+            await journal.wait_for("WARNING", "no secret in common")
+
+
 async def assert_refused(one: Member, two: Member, journal: Journal, *parts: str) -> None:
     """Check that the links are refused, and that both logs contain the reason and the remedy."""
     journal.lines.clear()

@@ -213,6 +213,15 @@ def test_acl_of_authenticated_session_excludes_others(world: World, client: Clie
     assert isinstance(stranger.set_data("/bobs"), Znode)
 
 
+def test_closed_parent_does_not_protect_an_open_child(world: World) -> None:
+    owner, stranger = world.session(address="10.0.0.1"), world.session(address="10.0.0.2")
+    owner.create("/closed", acl=((31, "ip", "10.0.0.1"),))
+    owner.create("/closed/child")
+
+    assert stranger.set_data("/closed") == Code.NO_AUTH
+    assert isinstance(stranger.set_data("/closed/child"), Znode)
+
+
 def test_attach_resets_identities_to_address(world: World, client: Client) -> None:
     """Identities belong to the connection; the client sends its credentials again."""
     client.add_auth("digest", "bob:hash")

@@ -1,0 +1,66 @@
+"""Each statement of SECURITY.md names a test, and the numbers in its table of limits are right.
+
+A statement is an item of a bulleted list, or a row of a table. Paragraphs and numbered steps give reasons and advice.
+"""
+
+import re
+from dataclasses import asdict
+
+from coord.server.admission import MAX_HANDSHAKES
+from coord.server.settings import Limits
+from coord.tree import acl, commands, leases
+from coord_protocol import multi, paths, records
+from tests.docs.reader import BLOCK, ROOT
+
+PAGE = BLOCK.sub("", (ROOT / "coord" / "SECURITY.md").read_text())
+
+TEST = re.compile(r"`(tests/[\w/]+\.py)::(\w+)`")
+ITEM = re.compile(r"^[*-] .*(?:\n .*)*", re.MULTILINE)
+ROW = re.compile(r"^\|(?!-).*$(?!\n\|-)", re.MULTILINE)  # neither a table's head nor the line below it
+
+UNITS = {"": 1, "bytes": 1, "MiB": 1 << 20, "GiB": 1 << 30, "days": 24 * 3600 * 1000}
+
+
+def statements_without_a_test(page: str) -> list[str]:
+    return [statement for statement in (*ITEM.findall(page), *ROW.findall(page)) if not TEST.search(statement)]
+
+
+def missing_tests(page: str) -> list[str]:
+    def exists(file: str, name: str) -> bool:
+        source = (ROOT / file).read_text() if (ROOT / file).is_file() else ""
+        return name.startswith("test_") and bool(re.search(rf"^(async )?def {name}\(", source, re.MULTILINE))
+
+    return [f"{file}::{name}" for file, name in TEST.findall(page) if not exists(file, name)]
+
+
+def test_each_statement_names_a_test() -> None:
+    assert statements_without_a_test(PAGE) == []
+
+
+def test_each_named_test_exists() -> None:
+    assert missing_tests(PAGE) == []
+    assert len(TEST.findall(PAGE)) == PAGE.count("::test_"), "expected `tests/FOLDER/FILE.py::NAME` in backticks"
+
+
+def test_untested_statements_are_found() -> None:
+    """Ensures that the two tests above can fail."""
+    gone = "tests/docs/test_security.py::test_gone"
+    page = f"Advice.\n\n* One\n  claim.\n* Tested.\n  - `{gone}`\n\n| head |\n|---|\n| claim |\n| `{gone}` |\n"
+
+    assert statements_without_a_test(page) == ["* One\n  claim.", "| claim |"]
+    assert missing_tests(page) == [gone, gone]
+
+
+def test_table_of_limits_matches_the_code() -> None:
+    """The table has each setting of `[limits]`."""
+    settings = {f"limits.{name}": value for name, value in asdict(Limits()).items()}
+    limits = settings | {"MAX_HANDSHAKES": MAX_HANDSHAKES}
+    for module in acl, commands, leases, multi, paths, records:
+        limits |= vars(module)
+    table = PAGE.partition("\n## Limits\n")[2].partition("\n#")[0]
+    rows = re.findall(r"^\|[^|]+\| ([\d,]+) ?(\w*) \| `([\w.]+)` \|", table, re.MULTILINE)
+
+    assert len(rows) == len(ROW.findall(table))
+    for number, unit, name in rows:
+        assert int(number.replace(",", "")) * UNITS[unit] == limits[name], name
+    assert settings.keys() <= {name for _, _, name in rows}
