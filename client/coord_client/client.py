@@ -103,6 +103,8 @@ class Client:
         self.name = name
         self.default_acl = default_acl
         """ACL of each znode that this client or one of its recipes creates without an explicit ACL."""
+        self.may_use_operator_socket = True
+        """Whether a refused request of an operator is repeated on the server's operator socket."""
         self.receipts = IdempotentCommits(self)
         self._tasks = tasks
         self._chroot = chroot

@@ -3,21 +3,30 @@
 Processes of the server's user and of root are operators if they connect through a Unix socket, which the server names
 in its status: there the kernel tells the server which user connects. `as_operator` opens a second session through that
 socket when the client's own session is refused. It sends no credentials there.
+
+A hostile server can name the socket of another cluster on this machine. It can also copy that cluster's id, and relay
+its status or a whole session. But it cannot listen at that cluster's address. So the client asks through the socket
+where the socket's server listens, and goes on only if the client's own TCP connection ends there.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from ipaddress import ip_address
 from typing import TYPE_CHECKING, Final, TypeVar
 
+from anyio import TypedAttributeProvider
+
 from coord_client.platform import connect_unix
-from coord_protocol.errors import CoordError, NotOperator
+from coord_protocol.address import Address
+from coord_protocol.errors import CoordError, NoAuth
 
 if TYPE_CHECKING:
     from coord_client.client import Client
     from coord_client.dialing import ByteStream
-    from coord_protocol.address import Address
+    from coord_client.session import Session
+    from coord_protocol.status import OperatorSocketAddress
 
 PATIENCE: Final = 1.0  # seconds to wait for another server; most are on other machines and not needed
 
@@ -25,59 +34,102 @@ T = TypeVar("T")
 
 
 async def as_operator(client: Client, work: Callable[[Client], Awaitable[T]]) -> T:
-    """Return the result of `work(client)`. If that raises `NotOperator`, repeat it with a client that is an operator.
+    """Return the result of `work(client)`. If that raises `NoAuth`, repeat it with a client that is an operator.
 
-    That client is connected to the same server or, if that is on another machine, to one of its cluster that is on this
-    machine. If this process may not be an operator, `NotOperator` is raised.
+    That client is connected to the same server or, if that server is on another machine, to another server in the
+    client's list. If this process may not be an operator, the first error is raised.
     """
-    from coord_client.connecting import connect  # noqa: PLC0415  (it imports the client)
-
-    async def dial(_: Address | None = None) -> ByteStream:
-        return await _dial_socket(client)
-
-    try:
-        return await work(client)
-    except NotOperator:
+    async with AsyncExitStack() as stack:
         try:
-            probe = await dial()
-        except OSError:
-            probe = None
-        if probe is None:
-            raise
-        await probe.aclose()
-    async with connect(f"localhost{client.session.chroot}", dial=dial, chance=client.session.chance) as operator:
+            return await work(client)
+        except NoAuth:
+            operator = await _find_operator(client, stack) if client.may_use_operator_socket else None
+            if operator is None:
+                raise
         return await work(operator)
 
 
-async def _dial_socket(client: Client) -> ByteStream:
-    """Connect to the socket for operators of the client's server, or else of another one. Raises OSError."""
+async def _find_operator(client: Client, stack: AsyncExitStack) -> Client | None:
+    """Return a client at the operator socket of a server in the client's list, or None. `stack` closes it."""
     from coord_client.connecting import connect  # noqa: PLC0415  (it imports the client)
 
-    try:
-        return await _dial_socket_of(client)
-    except OSError:
-        session = client.session
-        for address in session.itinerary.addresses:
-            with suppress(CoordError, OSError):
-                async with connect(
+    session = client.session
+    with suppress(CoordError, OSError):
+        return await stack.enter_async_context(_operator_at_server_of(client, session))
+    for address in session.itinerary.addresses:
+        with suppress(CoordError, OSError):
+            other = await stack.enter_async_context(
+                connect(
                     str(address), connect_timeout=PATIENCE, dial=session.dial, tls=session.tls, chance=session.chance
-                ) as other:
-                    return await _dial_socket_of(other)
-        raise
+                )
+            )
+            return await stack.enter_async_context(_operator_at_server_of(other, session))
+    return None
 
 
-async def _dial_socket_of(client: Client) -> ByteStream:
-    """Connect to the socket for operators of the server that the client is connected to. Raises OSError."""
+@asynccontextmanager
+async def _operator_at_server_of(client: Client, refused: Session) -> AsyncIterator[Client]:
+    """Yield a client at the operator socket of the client's server, with the settings of the `refused` session.
+
+    Raises `OSError` or `CoordError` if this process cannot use that socket.
+    """
+    from coord_client.connecting import connect  # noqa: PLC0415  (it imports the client)
+
+    named = (await client.status()).operator_socket
+    server = _local_server_of(client.session)
+    if named is None or server is None:
+        raise ConnectionError("the server has no socket for operators on this machine")
+    unused = [await _dial_socket(named)]
+
+    async def dial_once(_: Address) -> ByteStream:
+        # A second connection would not be checked, and the path could lead to another server by then.
+        if not unused:
+            raise ConnectionError("the server has closed the connection to its socket for operators")
+        return unused.pop()
+
+    async with connect(
+        f"localhost{refused.chroot}",
+        connect_timeout=refused.connect_timeout,
+        retry_timeout=0,
+        dial=dial_once,
+        chance=refused.chance,
+    ) as operator:
+        # A server in another container reports another path, and its addresses are not those of this machine.
+        if (await operator.status()).operator_socket != named or not is_served_by(server, named.listeners):
+            raise ConnectionError("the socket for operators belongs to another server")
+        yield operator
+
+
+def _local_server_of(session: Session) -> Address | None:
+    """Return the IP address and port of the session's server, if it is on this machine and in the client's list."""
     from anyio.abc import SocketAttribute  # noqa: PLC0415  (few programs need it)
 
-    try:
-        named = (await client.status()).operator_socket
-    except CoordError as error:
-        raise ConnectionError(f"cannot read the server's socket for operators from its status: {error}") from error
-    if named is None:
-        raise ConnectionError("the server has no socket for operators")
+    if session.server is None:
+        return None
+    listed, stream = session.server
+    if listed not in session.itinerary.addresses or not isinstance(stream, TypedAttributeProvider):
+        return None
+    near, far = stream.extra(SocketAttribute.local_address, ""), stream.extra(SocketAttribute.remote_address, "")
+    if isinstance(near, str) or isinstance(far, str):
+        return None
+    return Address(*far) if near[0] == far[0] or ip_address(far[0]).is_loopback else None
+
+
+def is_served_by(server: Address, listeners: Iterable[str]) -> bool:
+    """Return whether connections to `server`, an IP address of this machine, arrive at one of the `listeners`.
+
+    >>> [is_served_by(Address("127.0.0.1", 2181), [one]) for one in ("0.0.0.0:2181", "0.0.0.0:2182", "[::]:2181")]
+    [True, False, False]
+    """
+    everywhere = server._replace(host="::" if ":" in server.host else "0.0.0.0")
+    return not {str(server), str(everywhere)}.isdisjoint(listeners)
+
+
+async def _dial_socket(named: OperatorSocketAddress) -> ByteStream:
+    from anyio.abc import SocketAttribute  # noqa: PLC0415  (few programs need it)
+
     stream = await connect_unix(named.path)
-    # Another name means that the socket belongs to a server in another container.
+    # Another name means that the path leads to another program, or to a server in another container.
     if stream.extra(SocketAttribute.remote_address) != named.name:
         await stream.aclose()
         raise ConnectionError("the server's socket for operators is not on this machine")

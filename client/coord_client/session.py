@@ -128,6 +128,8 @@ class Session:
         self._accepts_read_only = accepts_read_only
         self.connections = 0
         """Number of connections so far."""
+        self.server: tuple[Address, ByteStream] | None = None
+        """Address and stream of the connection; None without a connection."""
         self._routes = 0
         """Number of IP addresses of the host that was tried last."""
         self._name = name
@@ -388,6 +390,7 @@ class Session:
                         await _close_now(stream)
                         raise
                     log.info("connected to %s: session %#x, timeout %g s", address, self.session_id, self.timeout)
+                    self.server = address, stream
                     return stream, connection
 
     @contextmanager
@@ -558,6 +561,7 @@ class Session:
     def _on_disconnected(self, connection: Connection) -> None:
         connection.close("closed by the client")
         self._connection = None
+        self.server = None
         self._serving = None
         self._errors = {"last connection": connection.closed_because}
         if self._last_rearm is None or self._last_rearm.fate is Fate.ANSWERED:

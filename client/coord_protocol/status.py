@@ -314,6 +314,10 @@ class OperatorSocketAddress:
     """Path that the socket was bound to, which may not exist any more. It is random, so that clients can tell this
     socket from that of a server in another container, which may have the same `path`."""
 
+    listeners: tuple[str, ...] = ()
+    """`IP:PORT` of the server's client ports, as they are bound. Clients read them through this socket, to check that
+    it belongs to the server that they were talking to."""
+
 
 @dataclass(frozen=True, kw_only=True)
 class ServerStatus:

@@ -9,7 +9,8 @@ from coord.cli.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.lines import print_lines
 from coord.cli.znode_documents import stat_document
 from coord.cli.znode_paths import path_argument
-from coord_client import ACL
+from coord.tree.acl import digest_of, fix_up
+from coord_client import ACL, Client, Stat
 from coord_protocol.requests import ANY_VERSION
 
 
@@ -25,6 +26,9 @@ def acl() -> None:
         auth::cdrwa               the identity given by --auth may do everything
         ip:10.0.0.0/8:rw          by address
         digest:ann:HASH:cdrwa     by password
+
+    Operators pass every ACL, so they can repair a wrong one: the server's user and root on its machine; elsewhere, set
+    COORD_AUTH=digest:super:PASSWORD.
     """
 
 
@@ -34,7 +38,7 @@ def acl() -> None:
 @cluster_options
 def get(cluster: ClusterOptions, *, path: str, as_json: bool) -> None:
     """Print the ACL entries, one per line, in the form that `acl set` accepts."""
-    entries, stat = cluster.run(lambda client: client.get_acl(path))
+    entries, stat = cluster.run(lambda client: client.get_acl(path), or_as_operator=True)
     if as_json:
         click.echo(json.dumps({"path": path, "acl": acl_documents(entries), "aversion": stat.aversion}))
     else:
@@ -54,5 +58,12 @@ def get(cluster: ClusterOptions, *, path: str, as_json: bool) -> None:
 def set_(cluster: ClusterOptions, *, path: str, entries: tuple[ACL, ...], version: int | None, as_json: bool) -> None:
     """Replace all entries and print the ACL's new version. The ACLs of children do not change."""
     expected = ANY_VERSION if version is None else version
-    stat = cluster.run(lambda client: client.set_acl(path, entries, expected), writes=True)
+    digests = tuple((scheme, digest_of(text.encode())) for scheme, text in cluster.auth if scheme == "digest")
+
+    async def write(client: Client) -> Stat:
+        # A session on the operator socket has no credentials, so the server could not replace `auth` by them.
+        replaced = None if client.session.credentials else fix_up(entries, digests)
+        return await client.set_acl(path, replaced or entries, expected)
+
+    stat = cluster.run(write, writes=True, or_as_operator=True)
     click.echo(json.dumps({"path": path, **stat_document(stat)}) if as_json else stat.aversion)

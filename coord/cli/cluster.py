@@ -31,6 +31,7 @@ from coord.cli.suggestions import similar_path
 from coord_client import Client, connect
 from coord_client.four_letter_words import ask, monitor
 from coord_client.host_provider import parse_hosts
+from coord_client.operators import as_operator
 from coord_protocol.address import Address
 from coord_protocol.errors import LocalProtocolError, NoNode, OperationTimeout
 
@@ -150,17 +151,19 @@ class ClusterOptions:
         writes: bool = False,
         endless: bool = False,
         read_only: bool = False,
+        or_as_operator: bool = False,
     ) -> T:
         """Call `work` with a client and return its result. Raises `Failure` instead of `CoordError`.
 
         `writes`: the error message says whether the write may have happened. `endless`: only finding a server has a
-        timeout. `read_only`: also use a server without a quorum.
+        timeout. `read_only`: also use a server without a quorum. `or_as_operator`: if an ACL forbids the work, repeat
+        it on the server's operator socket.
         """
 
         async def in_session(client: Client) -> T:
             try:
                 with anyio.move_on_after(None if endless else self.timeout):
-                    return await work(client)
+                    return await (as_operator(client, work) if or_as_operator else work(client))
             except NoNode as error:
                 if similar := await similar_path(client, error.path):
                     raise Failure(f"{error}; did you mean {similar}?", ExitCode.NO) from None

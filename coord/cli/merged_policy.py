@@ -35,14 +35,18 @@ def close(cluster: ClusterOptions, path: str, policy: Policy) -> None:
     async def write(client: Client, policy: Policy) -> int:
         return (await client.set(policy_path(path), str(policy).encode())).mzxid
 
-    closed_at = cluster.run(lambda client: write(client, policy._replace(is_closed=True)), writes=True)
+    closed_at = cluster.run(
+        lambda client: write(client, policy._replace(is_closed=True)), writes=True, or_as_operator=True
+    )
     is_merged = False
     try:
         unfinished = trio.run(_wait, cluster, path, closed_at)
         is_merged = not unfinished
     finally:
         if not is_merged:
-            cluster.run(lambda client: write(client, policy._replace(is_closed=False)), writes=True)
+            cluster.run(
+                lambda client: write(client, policy._replace(is_closed=False)), writes=True, or_as_operator=True
+            )
     if unfinished:
         raise Failure(_problem(path, unfinished), ExitCode.CANNOT)
 

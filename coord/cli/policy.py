@@ -65,7 +65,7 @@ def set_(cluster: ClusterOptions, *, path: str, settings: tuple[str, ...]) -> No
                 reason = f"is merged, and servers may have accepted writes to it: run `coord policy clear {path}` first"
             raise Failure(f"{path} {reason}", ExitCode.NO) from None
 
-    cluster.run(write, writes=True)
+    cluster.run(write, writes=True, or_as_operator=True)
 
 
 @policy.command(name="list")
@@ -74,7 +74,7 @@ def set_(cluster: ClusterOptions, *, path: str, settings: tuple[str, ...]) -> No
 def list_(cluster: ClusterOptions, *, as_json: bool) -> None:
     """List the subtrees that have a policy."""
     _check_path(cluster)
-    found = cluster.run(_read_all)
+    found = cluster.run(_read_all, or_as_operator=True)
     if as_json:
         click.echo(json.dumps([{"path": path, **_settings_of(text)} for path, text in found]))
     elif found:
@@ -94,7 +94,7 @@ def clear(cluster: ClusterOptions, *, path: str) -> None:
     answer. A chained subtree must be empty.
     """
     _check_path(cluster, path)
-    old = cluster.run(partial(_read, path=path))
+    old = cluster.run(partial(_read, path=path), or_as_operator=True)
     if old is None:
         raise Failure(f"{path}: has no policy of its own", ExitCode.NO)
     if old.type is not None:
@@ -106,9 +106,9 @@ def clear(cluster: ClusterOptions, *, path: str) -> None:
         except NotEmpty:  # there are policies below it
             await client.set(policy_path(path), b"")
 
-    cluster.run(remove, writes=True)
+    cluster.run(remove, writes=True, or_as_operator=True)
     if old.type is DataType.REGISTER:
-        cluster.run(partial(merged_policy.write_texts, path=path), writes=True, endless=True)
+        cluster.run(partial(merged_policy.write_texts, path=path), writes=True, endless=True, or_as_operator=True)
 
 
 async def _read(client: Client, path: str) -> Policy | None:

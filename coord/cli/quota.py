@@ -54,7 +54,7 @@ def set_(cluster: ClusterOptions, *, path: str, **limits: int | None) -> None:
             changes.append(Create(directory + STATS, b"count=0,bytes=0"))
         await _change(client, path, changes)
 
-    cluster.run(write, writes=True)
+    cluster.run(write, writes=True, or_as_operator=True)
 
 
 @quota.command(name="list")
@@ -63,7 +63,7 @@ def set_(cluster: ClusterOptions, *, path: str, **limits: int | None) -> None:
 def list_(cluster: ClusterOptions, *, as_json: bool) -> None:
     """List the subtrees that have a quota, with their use and their limits."""
     _refuse_chroot(cluster)
-    rows = cluster.run(_read_all)
+    rows = cluster.run(_read_all, or_as_operator=True)
     if as_json:
         click.echo(json.dumps([dict(zip(COLUMNS, (path, *numbers), strict=True)) for path, numbers in rows]))
     elif rows:
@@ -91,7 +91,7 @@ def clear(cluster: ClusterOptions, *, path: str) -> None:
                 await client.delete(empty)
                 empty = parent_of(empty)
 
-    cluster.run(remove, writes=True)
+    cluster.run(remove, writes=True, or_as_operator=True)
 
 
 def _refuse_chroot(cluster: ClusterOptions) -> None:
@@ -131,6 +131,8 @@ async def _read_all(client: Client) -> list[tuple[str, list[int | None]]]:
         except NoNode:
             continue
         except NoAuth as error:
+            if directory == QUOTA_PATH:
+                raise
             click.echo(f"warning: {error}", err=True)
             continue
         znodes = (used.znodes, limits.znodes, limits.hard_znodes)

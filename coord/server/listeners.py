@@ -65,12 +65,14 @@ def listen(settings: Settings, resources: ExitStack) -> Listeners:
     def on(what: str, address: Address | None) -> socket.socket | None:
         return None if address is None else resources.enter_context(_listen(what, address))
 
+    clients = resources.enter_context(_listen("clients", settings.client))
+    tls_clients = on("clients under TLS", settings.tls.client)
     return Listeners(
-        resources.enter_context(_listen("clients", settings.client)),
-        on("clients under TLS", settings.tls.client),
+        clients,
+        tls_clients,
         on("members", settings.listens_to_members),
         on("HTTP", settings.admin),
-        open_operator_socket(resources),
+        open_operator_socket([address_of(port) for port in (clients, tls_clients) if port is not None], resources),
     )
 
 

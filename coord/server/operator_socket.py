@@ -13,12 +13,14 @@ import logging
 import os
 import socket
 import tempfile
+from collections.abc import Iterable
 from contextlib import ExitStack
 from dataclasses import dataclass
 from typing import Final
 
 from coord.platform.sockets import can_identify_peers, lasting_path
 from coord.server.settings import BACKLOG
+from coord_protocol.address import Address
 from coord_protocol.status import OperatorSocketAddress
 
 log = logging.getLogger("coord.server")
@@ -35,7 +37,7 @@ class OperatorSocket:
     address: OperatorSocketAddress
 
 
-def open_operator_socket(resources: ExitStack) -> OperatorSocket | None:
+def open_operator_socket(client_ports: Iterable[Address], resources: ExitStack) -> OperatorSocket | None:
     """Return the listening, non-blocking socket, which `resources` closes. Without one, log why and return None."""
     listener = resources.enter_context(socket.socket(socket.AF_UNIX))
     try:
@@ -56,7 +58,8 @@ def open_operator_socket(resources: ExitStack) -> OperatorSocket | None:
         return None
     listener.listen(BACKLOG)
     listener.setblocking(False)
-    return OperatorSocket(listener, OperatorSocketAddress(path=path or name, name=name))
+    address = OperatorSocketAddress(path=path or name, name=name, listeners=tuple(map(str, client_ports)))
+    return OperatorSocket(listener, address)
 
 
 def may_operate(user: int | None) -> bool:

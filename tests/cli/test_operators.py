@@ -7,7 +7,9 @@ from pathlib import Path
 
 import pytest
 
+import coord
 from coord.local.ports import free_ports
+from coord_client import CREATOR_ALL_ACL, NoAuth
 from coord_client.sync import connect
 from tests.cli.commands import Shell
 from tests.conftest import serving
@@ -52,6 +54,9 @@ def test_operator_without_socket_needs_super_password(tmp_path: Path, monkeypatc
             assert refused.code == 4
             assert "run it on the server's machine as the server's user" in refused.stderr
             assert shell.ask(*command, COORD_AUTH="digest:super:guess").code == 4
+        shell.ask("create", "/theirs", "--acl", "world:anyone:r")
+        assert shell.ask("acl", "set", "/theirs", "world:anyone:cdrwa").code == 4
+        assert "requires ADMIN permission" in shell.ask("quota", "set", "/theirs", "--max-znodes=1").stderr
         proved = {command: shell.ask(*command, COORD_AUTH="digest:super:admin").code for command in expected}
         assert proved == expected
     log = (tmp_path / "log").read_text()
@@ -69,3 +74,20 @@ def test_super_digest_is_not_accepted_on_command_line() -> None:
     assert "--super-digest-file" in gone.stderr
     assert SUPER_DIGEST not in gone.stderr
     assert in_environment.stderr == "Error: super_digest: expected super:BASE64, the digest of super:PASSWORD\n"
+
+
+@pytest.mark.ci
+def test_operator_repairs_any_acl_without_a_password() -> None:
+    with coord.embedded() as server, connect(server.address, auth=[("digest", "evil:pw")]) as evil:
+        evil.create("/tenant")
+        for path in ("/zookeeper/quota", "/zookeeper", "/tenant", "/"):
+            evil.set_acl(path, CREATOR_ALL_ACL)
+        shell = Shell(server.address)
+
+        assert shell.ask("ls", "/").code == 4
+        assert shell.ask("acl", "get", "/").text.startswith("digest:evil:")
+        assert shell.ask("quota", "set", "/tenant", "--max-znodes", "5").code == 0
+        assert shell.ask("acl", "set", "/", "auth::cdrwa", COORD_AUTH="digest:ann:pw").code == 0
+        assert shell.ask("ls", "/", COORD_AUTH="digest:ann:pw").code == 0
+        with pytest.raises(NoAuth):
+            evil.get_children("/")

@@ -34,10 +34,10 @@ def test_quota_is_counted_and_leaves_no_znodes(server: str, request: pytest.Fixt
     assert "limited" not in ask("ls", "/zookeeper/quota").lines
 
 
-def test_quota_without_effect_or_permission_is_refused(coord_address: str) -> None:
+def test_quota_without_effect_is_refused(coord_address: str) -> None:
     ask = Shell(coord_address).ask
-    ask("create", "/theirs", "--acl", "world:anyone:r")
-    codes = {"/": 2, "/zookeeper/quota": 2, "/a/zookeeper_limits": 2, "/missing": 1, "/theirs": 4}
+    ask("create", "/theirs")
+    codes = {"/": 2, "/zookeeper/quota": 2, "/a/zookeeper_limits": 2, "/missing": 1}
 
     assert {path: ask("quota", "set", path, "--max-znodes=1").code for path in codes} == codes
     assert ask("quota", "set", "/theirs").code == 2

@@ -6,7 +6,8 @@ import pytest
 
 from coord_protocol.errors import Code
 from coord_protocol.extensions import ExtensionFailure
-from coord_protocol.requests import AuthPacket, OpCode
+from coord_protocol.records import ACL
+from coord_protocol.requests import AuthPacket, GetDataRequest, OpCode, SetACLRequest
 from tests.replica.world import World
 
 pytestmark = pytest.mark.also_at_readers
@@ -49,3 +50,20 @@ def test_client_of_the_operator_socket_is_an_operator(opcode: OpCode) -> None:
     client.connect()
 
     assert client.ask(opcode)[0] != Code.NOT_OPERATOR
+
+
+def test_client_of_the_operator_socket_passes_every_acl_until_its_session_moves() -> None:
+    world = World()
+    operator = world.client(is_operator=True)
+    session = operator.connect()
+    close_root = SetACLRequest("/", [ACL(31, "sasl", "ann")], -1)
+    assert operator.ask(OpCode.SET_ACL, close_root)[0] == Code.OK
+
+    assert operator.ask(OpCode.GET_DATA, GetDataRequest("/", False))[0] == Code.OK
+    assert operator.ask(OpCode.SET_ACL, close_root)[0] == Code.OK
+
+    successor = world.client(address="127.0.0.1")
+    assert successor.connect(session.session_id, session.password).session_id == session.session_id
+    assert successor.ask(OpCode.GET_DATA, GetDataRequest("/", False))[0] == Code.NO_AUTH
+    assert successor.ask(OpCode.SET_ACL, close_root)[0] == Code.NO_AUTH
+    assert successor.ask(OpCode.SNAPSHOT)[0] == Code.NOT_OPERATOR

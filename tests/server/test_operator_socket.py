@@ -118,7 +118,7 @@ async def test_operator_client_finds_the_local_server(tmp_path: Path, monkeypatc
 
 def test_server_leaves_a_new_directory_with_the_name_of_its_deleted_directory() -> None:
     with ExitStack() as resources:
-        opened = open_operator_socket(resources)
+        opened = open_operator_socket([], resources)
         assert opened is not None
         directory = Path(opened.address.name).parent
         if directory.exists():

@@ -1,5 +1,5 @@
-"""Authentication of clients: `auth` requests and SASL add identities to a connection. A client certificate adds one
-during the handshake (`Connections`).
+"""Authentication of clients: `auth` requests and SASL add identities to a connection. A client certificate or the
+operator socket adds one during the handshake (`Connections`).
 
 Identities are replicated, because every member checks ACLs when it applies a command. Each identity therefore goes
 through the log, and the client receives the reply when it is applied. Identities belong to the connection; the client

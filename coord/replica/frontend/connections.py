@@ -16,7 +16,7 @@ from coord.replica.frontend.passwords import PASSWORD_BYTES, is_password_of, pas
 from coord.replica.inputs import ConnectionId, Event, LimitReached, Opened, Replies, RequestFailed
 from coord.replica.read_index import ReadIndexWaiters
 from coord.tree import commands
-from coord.tree.acl import MAX_ID_LENGTH, READ, Acl, permits
+from coord.tree.acl import MAX_ID_LENGTH, READ, SUPER, Acl, Identity, permits
 from coord.tree.leases import MAX_SESSIONS_BYTES, Lease, grace_ms
 from coord.tree.machine import Machine, Outcome
 from coord.tree.outcomes import QUOTA_EXCEEDED
@@ -267,14 +267,14 @@ class Connections:
             self.close_at_limit(connection, f"MAX_SESSIONS_BYTES = {MAX_SESSIONS_BYTES}")
         elif not isinstance(outcome, Lease):
             self._refuse(connection)
-        elif connection.subject:
-            self._identify(connection, outcome, slot.received_at)
+        elif (identity := _identity_of_socket(connection)) is not None:
+            self._identify(connection, outcome, identity, slot.received_at)
         else:
             self._serve(connection, outcome, slot.received_at)
 
-    def _identify(self, connection: Connection, session: Lease, heard_at: float) -> None:
-        """Add the identity of the client's certificate through the log before the handshake is answered, because the
-        client's first request, which may have arrived already, must have it."""
+    def _identify(self, connection: Connection, session: Lease, identity: Identity, heard_at: float) -> None:
+        """Add an identity through the log before the handshake is answered, because the client's first request, which
+        may have arrived already, must have it. The session's next connection starts without it."""
 
         def identified(slot: Slot, zxid: int, outcome: Outcome) -> None:
             if connection.phase is not Phase.ATTACHING:
@@ -284,7 +284,7 @@ class Connections:
             else:
                 self.close(connection)  # the session has ended since, or has another connection
 
-        command = commands.add_auth(session.id, session.epoch, "x509", connection.subject)
+        command = commands.add_auth(session.id, session.epoch, *identity)
         self._command_queue.add(command, Slot(connection, 0, self.now, finish=identified))
 
     def _serve(self, connection: Connection, session: Lease, heard_at: float) -> None:
@@ -312,8 +312,8 @@ class Connections:
         connection.phase = Phase.READ_ONLY
         connection.session = READ_ONLY_SESSIONS + connection.id
         connection.identities = (("ip", connection.address),)
-        if connection.subject:
-            connection.identities += (("x509", connection.subject),)
+        if (identity := _identity_of_socket(connection)) is not None:
+            connection.identities += (identity,)
         connection.touched_at = self.now
         self._welcome(connection)
 
@@ -486,3 +486,10 @@ class Connections:
         self.held_bytes += size
         if connection.is_touched:
             self._is_flush_urgent = True
+
+
+def _identity_of_socket(connection: Connection) -> Identity | None:
+    """Return the identity that a new connection has without a request: by the operator socket, or by a certificate."""
+    if connection.is_operator:
+        return SUPER
+    return ("x509", connection.subject) if connection.subject else None
