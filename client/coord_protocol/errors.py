@@ -329,10 +329,11 @@ class SessionRequiresSasl(ApiError):
 
 
 class QuotaExceeded(ApiError):
-    """The write would exceed a quota, or the disks of most servers are full. Deletions are still accepted."""
+    """The write would exceed a quota or the servers' `limits.max_state_bytes`, or the disks of most servers are full.
+    Deletions are still accepted."""
 
     code = Code.QUOTA_EXCEEDED
-    summary = "a quota would be exceeded, or the servers' disks are full"
+    summary = "a quota would be exceeded, or the servers' memory or disks are full"
 
 
 class ThrottledOp(ApiError):

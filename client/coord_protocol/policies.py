@@ -22,6 +22,13 @@ from coord_protocol.errors import Code, LocalProtocolError
 
 POLICY_PATH: Final = "/zookeeper/policy"
 
+MAX_SUBTREE_DEPTH: Final = 16
+"""Maximum number of components in the path of a subtree with a policy or a quota. Each write looks at so many of its
+ancestors."""
+
+MAX_SUBTREE_LENGTH: Final = 512
+"""Maximum number of characters in the path of a subtree with a policy or a quota."""
+
 
 class ReadLevel(StrEnum):
     """Guarantee for the reads of one subtree."""
@@ -100,20 +107,43 @@ def parse_policy(text: str) -> Policy:
 
 
 def reason_for(code: int, path: str) -> str:
-    """Return why servers refuse to write the policy znode `path` with this error code; "" for other znodes.
+    """Return why servers refuse to write the system znode `path` with this error code; "" for other znodes.
 
     >>> reason_for(Code.NOT_EMPTY, "/zookeeper/policy/visits")
     'the subtree /visits must be empty before it is merged or chained'
     """
-    if not path.startswith(f"{POLICY_PATH}/"):
+    if not path.startswith("/zookeeper/"):
         return ""
-    subtree = path.removeprefix(POLICY_PATH)
     reasons: dict[int, str] = {
-        Code.BAD_ARGUMENTS: f"no valid policy, or one that {subtree} cannot have inside a merged or chained subtree",
-        Code.NOT_EMPTY: f"the subtree {subtree} must be empty before it is merged or chained",
-        Code.NO_NODE: f"create {subtree} first, and the policy znode",
+        Code.BAD_ARGUMENTS: (
+            "only valid policies and quotas can be stored below /zookeeper, as persistent znodes, for paths of up to"
+            f" {MAX_SUBTREE_DEPTH} components and {MAX_SUBTREE_LENGTH} characters"
+        ),
+        Code.QUOTA_EXCEEDED: "there are too many policies or quotas; see `coord policy list` and `coord quota list`",
     }
+    if path.startswith(f"{POLICY_PATH}/"):
+        subtree = path.removeprefix(POLICY_PATH)
+        reasons[Code.BAD_ARGUMENTS] += "; some policies are not possible inside a merged or chained subtree"
+        reasons[Code.NOT_EMPTY] = f"the subtree {subtree} must be empty before it is merged or chained"
+        reasons[Code.NO_NODE] = f"create {subtree} first, and the policy znode"
     return reasons.get(code, "")
+
+
+def subtrees_containing(path: str) -> list[str]:
+    """Return the subtrees whose policy or quota can apply to `path`, from the top down. `path` may be invalid, and of
+    any length.
+
+    >>> subtrees_containing("/app/jobs")
+    ['/app', '/app/jobs']
+    """
+    subtrees: list[str] = []
+    end = 0
+    while len(subtrees) < MAX_SUBTREE_DEPTH:
+        end = path.find("/", end + 1, MAX_SUBTREE_LENGTH + 1)
+        if end < 0:
+            return [*subtrees, path] if len(path) <= MAX_SUBTREE_LENGTH else subtrees
+        subtrees.append(path[:end])
+    return subtrees
 
 
 def policy_path(subtree: str) -> str:

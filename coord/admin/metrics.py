@@ -96,6 +96,8 @@ def _own(now: Statistics) -> Iterator[str]:
     yield _gauge("coord_has_leader", "1 if a leader is known.", int(status.leader is not None))
     yield _gauge("coord_ready", "1 if /health/ready answers with 200.", int(not now.why_not_ready))
     yield _gauge("coord_disk_full", "1 if the disk has no room for new data.", int(now.is_disk_full))
+    yield _gauge("coord_state_bytes", "Counted memory of all znodes and leases.", now.state_bytes)
+    yield _gauge("coord_state_limit_bytes", "Limit of coord_state_bytes.", now.max_state_bytes)
     yield _gauge("coord_snapshot_index", "Last entry in the newest snapshot.", status.snapshot.index)
     yield _gauge("coord_level", "Feature level that is in force.", status.level.in_force)
     yield _counter("coord_leases_expired_total", "Leases that have expired in the cluster.", now.expired_leases)

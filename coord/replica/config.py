@@ -7,6 +7,7 @@ from coord.raft.config import Config as RaftConfig
 from coord.raft.types import MemberId
 from coord.replica.snapshots.disk_work import PIECE_BYTES
 from coord.tree.levels import LEVEL
+from coord.tree.tree import MAX_STATE_BYTES
 from coord.tree.watches import MAX_WATCH_BYTES
 from coord_protocol.status import OperatorSocketAddress
 
@@ -82,6 +83,9 @@ class ReplicaConfig:
 
     max_watch_bytes: int = MAX_WATCH_BYTES
     """Memory limit for all watches. Above it, connections that use more than an equal share cannot add watches."""
+
+    max_state_bytes: int = MAX_STATE_BYTES
+    """Memory limit for znodes and plain leases while this member leads (`leadership.state_limit`)."""
 
     super_digest: str = ""
     """`super:base64(sha1("super:password"))`. A client that proves to know the password passes every ACL and is an

@@ -26,7 +26,7 @@ from coord.replica.inputs import (
     SnapshotInstalled,
     SnapshotTaken,
 )
-from coord.tree.alerts import RunningOut, SoftQuotaPassed
+from coord.tree.alerts import RunningOut, SoftQuotaPassed, WritesRefused
 from coord.tree.levels import LEVELS
 
 log = logging.getLogger("coord.server")
@@ -63,6 +63,19 @@ def tell(event: Event) -> None:
             )
         case SoftQuotaPassed(path, what, used, limit):
             log.warning("%s holds %d %s, and the soft limit of its quota is %d", path, used, what, limit)
+        case WritesRefused("/", limit):
+            log.warning(
+                "refusing writes that need memory: the state has reached limits.max_state_bytes = %d; delete znodes, or"
+                " raise the limit on all members",
+                limit,
+            )
+        case WritesRefused(path, limit):
+            log.warning(
+                "refusing writes below %s: its znodes with their paths and ACLs take the %d bytes that its quota allows"
+                " besides data; raise the limit with `coord quota set --max-znodes`",
+                path,
+                limit,
+            )
         case RunningOut(path, what):
             log.warning(
                 "%s has used up half of its %s: after 2147483647 they are negative, as in ZooKeeper; have the"

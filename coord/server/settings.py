@@ -15,6 +15,7 @@ from coord.replica.config import (
     SNAPSHOT_LOG_BYTES,
     ReplicaConfig,
 )
+from coord.tree.tree import MAX_STATE_BYTES
 from coord.tree.watches import MAX_WATCH_BYTES
 from coord_protocol.address import Address
 from coord_protocol.status import OperatorSocketAddress
@@ -91,6 +92,10 @@ class Limits:
     max_watch_bytes: int = MAX_WATCH_BYTES
     """Memory limit for the watches of all clients. Above it, a client that uses more than an equal share gets an error
     for each further watch."""
+
+    max_state_bytes: int = MAX_STATE_BYTES
+    """Memory limit for all znodes and plain leases. Above it, writes that add memory are refused. The leader's value
+    applies to all members."""
 
     max_total_output_bytes: int = 64 * 1024 * 1024
     """Limit for the unread output of all clients. Above it, clients that do not read are disconnected
@@ -254,6 +259,7 @@ class Settings:
             max_frame_bytes=self.limits.max_frame_bytes,
             max_waiting_bytes=self.limits.max_waiting_bytes,
             max_watch_bytes=self.limits.max_watch_bytes,
+            max_state_bytes=self.limits.max_state_bytes,
             super_digest=self.super_digest,
             sasl_users=sasl_users,
             reconfig=self.reconfig,

@@ -43,11 +43,14 @@ MAX_ID_LENGTH: Final = 1024
 """Maximum number of characters of an id. Distinguished names, the longest ids, have some hundred."""
 
 # More than a cluster uses at a time. Beyond this number, equal ACLs no longer share one object.
-_REMEMBERED_ACLS: Final = 4096
+_REMEMBERED_ACLS: Final = 1024
 
 # Longer ACLs are neither shared nor cached: the caches would hold memory for ACLs that no znode has.
 _MAX_REMEMBERED_ENTRIES: Final = 8
 _MAX_REMEMBERED_LENGTH: Final = 256
+
+ENTRY_BYTES: Final = 250
+"""Memory of an entry without the characters of its id (measured)."""
 
 _MAX_ADDRESS_LENGTH: Final = 64
 """Maximum number of characters of an IPv6 address with a zone and a prefix length."""
@@ -88,7 +91,22 @@ def fix_up(acl: Acl, identities: tuple[Identity, ...]) -> Acl | None:
     """
     if acl == OPEN:
         return OPEN
-    return (_remembered_fix_up if _is_small(acl) else _fix_up)(acl, identities)
+    if any(entry.scheme == "auth" for entry in acl):
+        return _fix_up(acl, identities)  # not cached: the cache would keep the identities of ended sessions
+    return (_remembered_fix_up if _is_small(acl) else _fix_up)(acl, ())
+
+
+def memory_of(acl: Acl) -> int:
+    """Return the memory that is counted for a znode's ACL, in bytes. An ACL counts also if znodes share it, because the
+    caches that share it differ between members."""
+    if isinstance(acl, LongAcl):
+        return acl.memory
+    return 0 if acl == OPEN else _memory_of_entries(acl)
+
+
+def _memory_of_entries(acl: Acl) -> int:
+    # Python uses up to four bytes for a character outside ASCII.
+    return sum([ENTRY_BYTES + (len(name) if name.isascii() else 4 * len(name)) for _, _, name in acl])
 
 
 def shown_to(acl: Acl, identities: tuple[Identity, ...]) -> Acl:
@@ -134,6 +152,7 @@ class LongAcl(tuple[ACL, ...]):
     """A long ACL with an index, because each write below its znode checks it."""
 
     def __init__(self, entries: Acl) -> None:
+        self.memory = _memory_of_entries(entries)
         self._granted: dict[Identity, int] = {}
         """Permissions by identity, except for addresses."""
         self._networks: list[tuple[int, int, int, int]] = []

@@ -200,6 +200,8 @@ def _made_again(kind: int, data: bytes, body: int, end: int, number: int, path_l
             return commands.raise_level(level, members)
         case CommandKind.PRUNE:
             return commands.prune(list(commands.decode_texts(data, body, end)))
+        case CommandKind.LIMIT_STATE:
+            return commands.limit_state(commands.decode_number(data, body)[0])
         case CommandKind.MERGE:
             contribution = decode_contribution(data[body:end])
             if contribution.id.member != sender:

@@ -1,4 +1,4 @@
-"""Warnings for the operator about limits that will soon cause errors. Each is reported once, in the order of the log.
+"""Warnings for the operator about limits that cause errors, or soon will. They are reported in the order of the log.
 
 Alerts are not replicated. Each member creates them when it applies an entry, and they do not affect the state.
 """
@@ -25,4 +25,13 @@ class RunningOut(msgspec.Struct, frozen=True, gc=False):
     """"versions" or "sequence numbers of its children"."""
 
 
-Alert = SoftQuotaPassed | RunningOut
+class WritesRefused(msgspec.Struct, frozen=True, gc=False):
+    """A limit on memory refuses writes. The client's error cannot tell which limit it is."""
+
+    path: str
+    """Subtree whose quota limits the memory of paths and ACLs; "/" for the limit of the state."""
+    limit: int
+    """The limit in bytes."""
+
+
+Alert = SoftQuotaPassed | RunningOut | WritesRefused

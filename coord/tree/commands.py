@@ -40,6 +40,7 @@ Body by kind; `text` and `bytes` are a u32 length followed by that many bytes, t
     RAISE_LEVEL       level u32 · members that know it u32 …
     PRUNE             path text …
     MERGE, ARRANGE    in msgpack: a `Contribution` (`coord.crdt`), a `Chain` (`coord.chain`)
+    LIMIT_STATE       max_bytes i64
 
 An acl is (perms i32 · scheme text · id text) …. No bytes at all mean world:anyone:31, the ACL of nearly every znode. An
 empty list is therefore encoded as one byte, NO_ENTRIES.
@@ -89,6 +90,7 @@ class CommandKind(IntEnum):
     PRUNE = 39
     MERGE = 40
     ARRANGE = 41
+    LIMIT_STATE = 42
 
 
 # The most frequent kinds as ints: in Python 3.11 an Enum look-up takes as long as building the rest of a command.
@@ -163,7 +165,7 @@ MAX_META_BYTES: Final = 64 * 1024
 MAX_TTL_MS: Final = 366 * 24 * 3600 * 1000
 """Maximum TTL of a session or lease: one year."""
 
-MAX_REMEMBERED_ACL_BYTES: Final = 4096
+MAX_REMEMBERED_ACL_BYTES: Final = 1024
 
 
 class UnreadableLog(CoordError):
@@ -424,6 +426,11 @@ def raise_level(level: int, members: Sequence[int]) -> bytes:
     """Return a command that activates `level`, which `members` know. It has no effect if other members exist when it is
     applied."""
     return _command(CommandKind.RAISE_LEVEL, 0, 0, struct.pack(f"<{1 + len(members)}I", level, *members))
+
+
+def limit_state(max_bytes: int) -> bytes:
+    """Return a command that sets the limit of the state (`Tree.max_bytes`)."""
+    return _command(CommandKind.LIMIT_STATE, 0, 0, _NUMBER.pack(max_bytes))
 
 
 def prune(paths: Sequence[str]) -> bytes:

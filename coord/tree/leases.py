@@ -23,6 +23,7 @@ from operator import lt
 from typing import Final, NamedTuple, TypeVar
 
 from coord.tree.acl import Identity
+from coord.tree.sizes import compact
 from coord_protocol.extensions import LeaseInfo
 
 _Item = TypeVar("_Item")
@@ -250,12 +251,14 @@ class Leases:
         """Undo the latest `add_znode`."""
         assert lease.znodes[path] == lease.znodes_made - 1, "a multi is undone from its last operation to its first"
         del lease.znodes[path]
+        compact(lease.znodes)
         lease.znodes_made -= 1
         self._znodes -= 1
 
     def remove_znode(self, lease: Lease, path: str) -> None:
         """Remove a znode that was deleted."""
         del lease.znodes[path]
+        compact(lease.znodes)
         self._znodes -= 1
         assert self._znodes >= len(lease.znodes), "the znodes of all leases include those of each"
 

@@ -67,10 +67,14 @@ LEVELS: Final[dict[int, Level]] = {
     2: Level(
         "merged and chained subtrees", frozenset({CommandKind.MERGE, CommandKind.ARRANGE}), frozenset({AUTOMATIC})
     ),
+    3: Level("the limit of the state", frozenset({CommandKind.LIMIT_STATE})),
 }
 
 MERGES: Final = 2
 """First level with merged and chained subtrees. Snapshots then contain the state of `coord.tree.merging`."""
+
+LIMITS_STATE: Final = 3
+"""First level at which the limit of the state can be set. Snapshots then contain it."""
 
 FIRST: Final = 1
 """Level of a new log, and of members that have not announced theirs."""

@@ -67,6 +67,7 @@ from coord.tree.origins import Origin, Taken
 from coord.tree.outcomes import (
     MAX_TOLD,
     NO_LEASE,
+    NO_NODE,
     NOT_OPERATOR,
     QUOTA_EXCEEDED,
     SESSION_EXPIRED,
@@ -80,8 +81,9 @@ from coord.tree.outcomes import (
     Outcome,
     Steps,
 )
+from coord.tree.system import is_system_path
 from coord.tree.transactions import create, delete, set_acl, set_data
-from coord.tree.tree import CONFIG_PATH, Tree
+from coord.tree.tree import CONFIG_PATH, ROOT, Tree
 from coord.tree.watches import Watches
 from coord.tree.znode import Znode
 from coord_protocol.errors import CoordError
@@ -122,6 +124,9 @@ _HEAD_BYTES = HEAD.size
 _FIRST_IN_STEPS = int(CommandKind.MULTI)
 """Commands of a lower kind are never applied in steps. Checking the type of each outcome would take longer."""
 _KINDS = 256
+
+LEASES_SHARE = 1 / 4
+"""Part of the limit of the state that plain leases may fill."""
 
 
 class Machine:
@@ -189,6 +194,7 @@ class Machine:
             CommandKind.PRUNE: self._prune,
             CommandKind.MERGE: self._merge,
             CommandKind.ARRANGE: self._arrange,
+            CommandKind.LIMIT_STATE: self._limit_state,
         }
         assert max(self._all_handlers) < FIRST_WITHOUT_SESSION, "these commands need a session"
         assert min(self._all_handlers_without_session) >= FIRST_WITHOUT_SESSION, "these commands need no session"
@@ -239,6 +245,7 @@ class Machine:
                 if clock_ms > self.leases.bound_ms:
                     for lease in (yield from self.leases.overdue(clock_ms)):
                         yield from self._end(lease, End.EXPIRED, zxid)
+                    self.tree.update_stats()
             if len(data) > _BATCH_HEAD_BYTES:
                 zxid = yield from self._apply_blocks(data, zxid, origin, on_outcome)
                 assert zxid == batch.first + batch.count, "an entry batch has an index for each command"
@@ -256,9 +263,13 @@ class Machine:
         if state.merging:
             self.merging.restore(state.merging)
             self.chain = state.chain
-        self.tree.index_quotas()
-        self.tree.index_policies()
+        self.tree.index_all()
         self.departed, self.ended = [], []
+
+    @property
+    def state_bytes(self) -> int:
+        """Memory that counts for the limit of the state (`Tree.max_bytes`): znodes and plain leases."""
+        return self.tree.memory + self.leases.held[False]
 
     def digest(self) -> bytes:
         """Return 16 bytes over the whole replicated state, equal on all members at the same applied_index. Slow."""
@@ -290,7 +301,7 @@ class Machine:
         handlers = self._handlers
         session_of = self.leases.table.get
         clock_ms = self.clock_ms
-        watches = self.watches
+        tree, watches = self.tree, self.watches
         size = len(data)
         offset = body = _BATCH_HEAD_BYTES
         pause = offset + STEP_BYTES
@@ -323,6 +334,8 @@ class Machine:
                         outcome = SESSION_MOVED
                     if kind >= _FIRST_IN_STEPS and isinstance(outcome, GeneratorType):
                         outcome = yield from outcome
+                    if tree.quotas is not None:
+                        tree.update_stats()
                     if is_own:
                         if watches.told > MAX_TOLD:
                             # a client must get an event before a reply that reveals the change
@@ -354,7 +367,11 @@ class Machine:
             middle = body + path_length
             path, content, acl, mode, lease_id = data[body:middle].decode(), data[middle:end], OPEN, number, 0
         outcome = create(self.tree, self.leases, session, path, content, acl, mode, lease_id, zxid, self.wall_ms)
-        if self._watching and type(outcome) is Created:
+        if not isinstance(outcome, Created):
+            if outcome == NO_NODE and is_system_path(path):
+                multi = Multi(self.tree, self.leases, self.watches, session, zxid, self.wall_ms)
+                return multi.create_with_parents(data, body, end, number, path_length)
+        elif self._watching:
             path = outcome.path
             parent = parent_of(path)
             self.watches.fire_created(path, parent, zxid, outcome.znode.acl, self.znodes[parent].acl)
@@ -380,7 +397,7 @@ class Machine:
         else:  # the same, without a call: most writes are of this kind
             middle = body + path_length
             path, content = data[body:middle].decode(), data[middle:end]
-        outcome = set_data(self.tree, session, path, content, version, zxid, self.wall_ms)
+        outcome = set_data(self.tree, self.leases, session, path, content, version, zxid, self.wall_ms)
         if self._watching and type(outcome) is Znode:
             self.watches.fire_data_changed(path, zxid, outcome.acl)
         return outcome
@@ -389,7 +406,7 @@ class Machine:
         self, data: bytes, body: int, end: int, session: Session, zxid: int, version: int, path_length: int
     ) -> Outcome:
         path, acl = decode_set_acl(data, body, end, path_length)
-        return set_acl(self.tree, session, path, acl, version)
+        return set_acl(self.tree, self.leases, session, path, acl, version)
 
     def _multi(self, data: bytes, body: int, end: int, session: Session, zxid: int, *_: int) -> Steps:
         multi = Multi(self.tree, self.leases, self.watches, session, zxid, self.wall_ms)
@@ -448,7 +465,13 @@ class Machine:
         ttl_ms, offset = decode_number(data, offset)
         name, offset = decode_text(data, offset)
         lease = Lease(zxid, ttl_ms, name=name, meta=decode_bytes(data, offset)[0])
-        return lease if self.leases.add(lease, self.clock_ms) else QUOTA_EXCEEDED
+        leases_bytes = self.leases.held[False]
+        # Any client may grant leases, whatever the ACLs are. So leases alone must not be able to fill the state.
+        if leases_bytes + lease.size > self.tree.max_bytes * LEASES_SHARE:
+            return QUOTA_EXCEEDED
+        if self.tree.refuses(ROOT, 0, 0, lease.size, leases_bytes) or not self.leases.add(lease, self.clock_ms):
+            return QUOTA_EXCEEDED
+        return lease
 
     def _lease_keep_alive(self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int) -> Outcome:
         remaining = []
@@ -538,6 +561,10 @@ class Machine:
         if announced.get(MemberId(member)) != addresses:  # otherwise watches of the configuration need not fire
             announced[MemberId(member)] = addresses
             self._show_configuration(zxid)
+        return None
+
+    def _limit_state(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
+        self.tree.max_bytes = decode_number(data, offset)[0]
         return None
 
     def _configure(self, batch: EntryBatch) -> None:

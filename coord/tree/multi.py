@@ -10,7 +10,7 @@ has no effect: no counter changes, and no watch fires.
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final
 
-from coord.tree import transactions
+from coord.tree import system, transactions
 from coord.tree.commands import (
     HEAD,
     LENGTH_OF_COMMAND,
@@ -22,10 +22,13 @@ from coord.tree.commands import (
 )
 from coord.tree.leases import Leases, Session
 from coord.tree.outcomes import MAX_TOLD, STEP, MultiDone, MultiFailed, Outcome, Steps
-from coord.tree.quotas import Undo
 from coord.tree.tree import Tree
 from coord.tree.watches import Watches
+from coord.tree.znode import AUTOMATIC_TTL, Znode
 from coord_protocol.paths import parent_of
+
+Call = tuple[Callable[..., object], tuple[Any, ...]]
+"""A function and its arguments."""
 
 
 class Multi:
@@ -39,16 +42,14 @@ class Multi:
         self._zxid = zxid
         self._wall_ms = wall_ms
 
-        self._undo: Undo = []
+        self._undo: list[Call] = []
         """Calls that revert the operations done so far."""
 
-        self._events: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
+        self._events: list[Call] = []
         """Watch events of these operations, with the ACLs at the time of each operation."""
 
     def apply(self, data: bytes, offset: int, end: int) -> Steps:
         """Apply the operations in data[offset:end], with pauses."""
-        tree = self._tree
-        assert tree.quotas is None or tree.quotas.undo is None, "the multi before this one has ended"
         start = offset
         results: list[tuple[int, Outcome]] = []
         while offset < end:
@@ -57,44 +58,54 @@ class Multi:
             kind, length, _, _, number, path_length = HEAD.unpack_from(data, offset)
             body = offset + HEAD.size
             offset += length
-            if tree.quotas is not None:
-                tree.quotas.undo = self._undo
             outcome = _OPERATIONS[kind](self, data, body, offset, number, path_length)
             if isinstance(outcome, int):
-                self._end_undo()
                 yield from self._call_all(self._undo[::-1])
                 return MultiFailed(len(results), outcome, _count(data, start, end))
             results.append((opcode, outcome))
             if len(results) % STEP == 0:
                 yield
-        self._end_undo()
         assert len(self._undo) >= len(self._events), "only what can be undone is announced"
         yield from self._call_all(self._events)
         return MultiDone(results)
 
-    def _end_undo(self) -> None:
-        if self._tree.quotas is not None:
-            self._tree.quotas.undo = None
+    def create_with_parents(self, data: bytes, body: int, end: int, number: int, path_length: int) -> Outcome:
+        """Apply a single create, and create the missing parents of a system znode with it: all or none."""
+        outcome = self._create(data, body, end, number, path_length)
+        for function, arguments in self._undo[::-1] if isinstance(outcome, int) else self._events:
+            function(*arguments)
+        return outcome
 
     def _create(self, data: bytes, body: int, end: int, number: int, path_length: int) -> Outcome:
         path, content, acl, mode, lease_id = decode_create(data, body, end, number, path_length)
-        tree, session, zxid = self._tree, self._session, self._zxid
-        parent_path = parent_of(path)
-        parent = tree.znodes.get(parent_path)
+        tree, session = self._tree, self._session
+        if parent_of(path) not in tree.znodes:
+            for missing in system.missing_parents(tree.znodes, session.identities, path):
+                self._create_parent(missing)
+        parent = tree.znodes.get(parent_of(path))
         outcome = transactions.create(
-            tree, self._leases, session, path, content, acl, mode, lease_id, zxid, self._wall_ms
+            tree, self._leases, session, path, content, acl, mode, lease_id, self._zxid, self._wall_ms
         )
-        if isinstance(outcome, int):
-            return outcome
-        assert parent is not None, "what was created has a parent"
-        path, znode = outcome.path, outcome.znode  # a sequential znode now has its number
-        self._undo.append((tree.undo_add, (path, parent_path, parent)))
+        if not isinstance(outcome, int):
+            assert parent is not None, "what was created has a parent"
+            self._created(outcome.path, outcome.znode, parent)  # a sequential znode now has its number
+        return outcome
+
+    def _create_parent(self, path: str) -> None:
+        zxid, wall_ms = self._zxid, self._wall_ms
+        parent = self._tree.znodes[parent_of(path)]
+        znode = Znode(b"", parent.acl, zxid, zxid, zxid, wall_ms, wall_ms, 0, 0, 0, 0, AUTOMATIC_TTL, None, 0)
+        self._tree.add(path, znode, parent_of(path), parent, zxid)
+        self._created(path, znode, parent)
+
+    def _created(self, path: str, znode: Znode, parent: Znode) -> None:
+        """Record how to undo a create, and its watch events. `parent` is the parent before the create."""
+        parent_path = parent_of(path)
+        self._undo.append((self._tree.undo_add, (path, parent_path, parent)))
         if znode.owner:
             self._undo.append((self._leases.undo_add_znode, (self._leases.table[znode.owner], path)))
         if self._watches.connections:
-            arguments = (path, parent_path, zxid, znode.acl, parent.acl)
-            self._events.append((self._watches.fire_created, arguments))
-        return outcome
+            self._events.append((self._watches.fire_created, (path, parent_path, self._zxid, znode.acl, parent.acl)))
 
     def _delete(self, data: bytes, body: int, end: int, version: int, path_length: int) -> Outcome:
         path = decode_path(data, body, path_length)
@@ -120,7 +131,7 @@ class Multi:
         path, content = decode_set_data(data, body, end, path_length)
         tree, zxid = self._tree, self._zxid
         old = tree.znodes.get(path)
-        outcome = transactions.set_data(tree, self._session, path, content, version, zxid, self._wall_ms)
+        outcome = transactions.set_data(tree, self._leases, self._session, path, content, version, zxid, self._wall_ms)
         if isinstance(outcome, int):
             return outcome
         assert old is not None, "what was written existed"
@@ -132,7 +143,7 @@ class Multi:
     def _check(self, data: bytes, body: int, end: int, version: int, path_length: int) -> Outcome:
         return transactions.check(self._tree.znodes, self._session, decode_path(data, body, path_length), version)
 
-    def _call_all(self, calls: Sequence[tuple[Callable[..., object], tuple[Any, ...]]]) -> Iterator[None]:
+    def _call_all(self, calls: Sequence[Call]) -> Iterator[None]:
         for number, (function, arguments) in enumerate(calls, 1):
             function(*arguments)
             if number % STEP == 0 or self._watches.told > MAX_TOLD:

@@ -1,8 +1,6 @@
 """Policies of subtrees (`coord_protocol.policies`): an index that is derived from the policy znodes.
 
-A policy affects all clients of its subtree. Therefore only a session with ADMIN permission on the subtree's root may
-create, change or delete it. Nothing else decides that: policy znodes have the open ACL, and no owner or TTL, so that
-no other client can keep or remove them.
+`coord.tree.system` decides which clients may create, change or delete a policy.
 
 The znodes of a merged subtree are written by `coord.tree.merging` only, and those of a chained subtree are not in this
 tree. So such a subtree begins as one empty znode, and ordinary commands that would write there are refused. For the
@@ -10,17 +8,17 @@ same reason, the policy of a merged subtree can only end if the subtree is close
 checked by the server that receives the request (`coord.replica.chained.requests`).
 """
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from enum import Enum, auto
 from itertools import chain, islice
 from typing import Any, Final, NamedTuple, TypeVar
 
-from coord.tree.acl import ADMIN, OPEN, Acl, Identity, permits
-from coord.tree.outcomes import BAD_ARGUMENTS, INVALID_ACL, NO_AUTH, NO_NODE, NOT_EMPTY
+from coord.tree.outcomes import BAD_ARGUMENTS, NO_NODE, NOT_EMPTY
 from coord.tree.znode import Znode
 from coord_protocol.errors import LocalProtocolError
 from coord_protocol.paths import MAX_DEPTH, MAX_PATH_LENGTH, parent_of
-from coord_protocol.policies import POLICY_PATH, DataType, Policy, ReadLevel, parse_policy
+from coord_protocol.policies import POLICY_PATH, DataType, Policy, ReadLevel, parse_policy, subtrees_containing
 
 T = TypeVar("T")
 
@@ -65,6 +63,8 @@ class Policies:
         """Roots of the subtrees that are replicated along a chain, as keys and values."""
         self.closed: dict[str, str] = {}
         """Roots of the merged subtrees that accept no writes, as keys and values."""
+        self._linearizable: Counter[str] = Counter()
+        """Number of linearizable subtrees below each path that has any."""
         self.plans: dict[bytes, Plan] = {}
         """Cache for the frontend: plans by request. Every change of a policy clears it."""
 
@@ -74,36 +74,8 @@ class Policies:
             paths += znodes[path].children or ()
             self.changed(path, znodes[path].data)
 
-    def refusal(
-        self,
-        path: str,
-        data: bytes | None,
-        identities: tuple[Identity, ...],
-        *,
-        acl: Acl = OPEN,
-        is_permanent: bool = True,
-    ) -> int:
-        """Return the error code for a session that may not create the znode `path`, write its data, or delete it
-        (`data` is None). Return 0 if it may."""
-        if not is_policy_path(path):
-            return BAD_ARGUMENTS if self.is_apart(path) else 0
-        if acl != OPEN:
-            return INVALID_ACL
-        subtree = path[len(POLICY_PATH) :]
-        policy = _parse(data) if data and subtree else None
-        if not is_permanent or (data and subtree and policy is None):
-            return BAD_ARGUMENTS
-        if not subtree or (not data and subtree not in self.reads):
-            return 0
-        root = subtree
-        while root not in self._znodes:
-            root = parent_of(root)
-        if not permits(self._znodes[root].acl, ADMIN, identities):
-            return NO_AUTH
-        return self._conflict(subtree, policy or Policy())
-
-    def _conflict(self, subtree: str, policy: Policy) -> int:
-        """Return the error code if the subtree cannot be replicated in this way; else 0."""
+    def conflict(self, subtree: str, policy: Policy) -> int:
+        """Return the error code if the subtree cannot get this policy; else 0."""
         root = self._znodes.get(subtree)
         old_type = self.types.get(subtree)
         if old_type not in (None, policy.type) and subtree not in self.closed:
@@ -112,20 +84,16 @@ class Policies:
             if policy.reads is ReadLevel.LINEARIZABLE and self.are_merged([parent_of(subtree)]):
                 return BAD_ARGUMENTS  # merged data has no linearizable reads
             return BAD_ARGUMENTS if policy.reads is ReadLevel.ANY and not self.allows_types else 0
-        if not self.allows_types or f"{subtree}/".startswith("/zookeeper/"):
+        if not self.allows_types:
             return BAD_ARGUMENTS  # a member of an earlier release would not know how to merge it
         is_same = old_type == policy.type and (subtree in self.chained) == policy.is_chained
         if root is None:
             return NO_NODE
         if is_same:
             return 0
-        if self.is_apart(parent_of(subtree)) or (policy.type is not None and self._has_linearizable_below(subtree)):
+        if self.is_apart(parent_of(subtree)) or (policy.type is not None and subtree in self._linearizable):
             return BAD_ARGUMENTS
         return 0 if _is_empty(root) and not root.owner and not root.ttl_ms else NOT_EMPTY
-
-    def _has_linearizable_below(self, subtree: str) -> bool:
-        below = f"{subtree}/"
-        return any(level is ReadLevel.LINEARIZABLE and path.startswith(below) for path, level in self.reads.items())
 
     def changed(self, path: str, data: bytes | None) -> None:
         """Update the index after a change of the znode `path`. `data` is None if it was deleted."""
@@ -133,20 +101,30 @@ class Policies:
             return
         self.plans.clear()
         subtree = path[len(POLICY_PATH) :]
-        self.stale_count -= self.reads.pop(subtree, None) is ReadLevel.ANY
+        self._count(subtree, self.reads.pop(subtree, None), -1)
         self.types.pop(subtree, None)
         self.chained.pop(subtree, None)
         self.closed.pop(subtree, None)
-        policy = _parse(data) if data else None
+        policy = policy_in(data)
         if policy is not None:
             self.reads[subtree] = policy.reads
-            self.stale_count += policy.reads is ReadLevel.ANY
+            self._count(subtree, policy.reads, 1)
             if policy.type is not None:
                 self.types[subtree] = policy.type
             if policy.is_chained:
                 self.chained[subtree] = subtree
             if policy.is_closed:
                 self.closed[subtree] = subtree
+
+    def _count(self, subtree: str, level: ReadLevel | None, change: int) -> None:
+        """Add a subtree's read level to the counts (`change` is 1), or remove it (-1)."""
+        if level is ReadLevel.ANY:
+            self.stale_count += change
+        elif level is ReadLevel.LINEARIZABLE:
+            while (subtree := parent_of(subtree)) != "/":
+                self._linearizable[subtree] += change
+                if not self._linearizable[subtree]:
+                    del self._linearizable[subtree]
 
     def plan(self, paths: Sequence[str]) -> Plan:
         """Return how to answer a read of these znodes."""
@@ -201,13 +179,10 @@ class Policies:
 
 def _nearest(policies: dict[str, T], path: str) -> T | None:
     """Return the policy of the nearest subtree that contains `path`."""
-    if len(path) <= MAX_PATH_LENGTH and path.count("/") <= MAX_DEPTH:
-        end = len(path)
-        while end > 0:
-            policy = policies.get(path[:end])
-            if policy is not None:
-                return policy
-            end = path.rfind("/", 0, end)
+    if len(path) <= MAX_PATH_LENGTH and path.count("/") <= MAX_DEPTH:  # the log refuses other paths
+        for subtree in reversed(subtrees_containing(path)):
+            if subtree in policies:
+                return policies[subtree]
     return None
 
 
@@ -219,9 +194,9 @@ def is_policy_path(path: str) -> bool:
     return path == POLICY_PATH or path.startswith(_BELOW)
 
 
-def _parse(data: bytes) -> Policy | None:
-    """Return the policy, or None if it is invalid. A snapshot may contain one from before there were policies."""
+def policy_in(data: bytes | None) -> Policy | None:
+    """Return the policy in the data of a policy znode; None if there is no data or no valid policy."""
     try:
-        return parse_policy(data.decode(errors="replace")) if len(data) <= MAX_TEXT_BYTES else None
+        return parse_policy(data.decode(errors="replace")) if data and len(data) <= MAX_TEXT_BYTES else None
     except LocalProtocolError:
         return None

@@ -3,36 +3,33 @@
 Quotas are stored as znodes, so any ZooKeeper client can set them (`setquota` of zkCli). For the subtree of /app:
 
     /zookeeper/quota/app/zookeeper_limits  count=100,bytes=-1=;countHardLimit=120   set by clients; -1: no limit
-    /zookeeper/quota/app/zookeeper_stats   count=17,bytes=4096                      current use, updated by the server
+    /zookeeper/quota/app/zookeeper_stats   count=17,bytes=4096                      usage, updated by the server
 
-The limits znode defines the quota. When the stats znode is created, the subtree is counted, including its root. From
-then on each change in the subtree updates the data of the stats, but not their version or zxids, and no watch fires. A
-change counts for every quota above it. ZooKeeper counts it only for the deepest one, so that a client could evade a
-hard limit with its own quota further down. Quotas for the root and for /zookeeper have no effect: the latter would
-count their own stats.
+The limits znode defines the quota; `coord.tree.system` decides which clients may write it. The usage of a subtree
+includes its root. After each command that changes it, the data of the stats is updated, but not their version or zxids,
+and no watch fires. A change counts for every quota above it. ZooKeeper counts it only for the deepest one, so that a
+client could evade a hard limit with its own quota further down.
 
 Passing a soft limit is only reported. A hard limit refuses changes that *grow* the subtree beyond it; deletes, and
 writes that shrink data, are always allowed. ZooKeeper also refuses writes that shrink data, and enforces limits only if
 it is started with enforceQuota. Here, a limit is always enforced: all members must reach the same decision, so it
 cannot depend on the settings of one server.
 
-A hard limit can block every client that writes to the subtree. Therefore only a session with ADMIN permission on its
-root may set, change or delete a hard limit, or write to its stats.
+ZooKeeper counts only data. But paths and ACLs take memory too, and so does an empty znode. Therefore a hard limit also
+limits this overhead (`Quota.max_overhead_bytes`). The stats do not show it, because ZooKeeper's clients read them.
 
-`Quotas` is an index that is derived from the znodes. It has no state of its own.
+`Quotas` is an index that is derived from the znodes. Between two commands it has no state of its own.
 """
 
 import re
-from collections.abc import Callable, Iterator
-from typing import Any, Final, NamedTuple
+from collections.abc import Iterator
+from typing import Final, NamedTuple
 
-from msgspec.structs import replace
-
-from coord.tree.acl import ADMIN, Identity, permits
 from coord.tree.alerts import Alert, SoftQuotaPassed
-from coord.tree.sizes import Sizes, size_of
+from coord.tree.sizes import Size, Sizes, size_of
 from coord.tree.znode import Znode
 from coord_protocol.paths import parent_of
+from coord_protocol.policies import subtrees_containing
 
 QUOTA_PATH: Final = "/zookeeper/quota"
 LIMITS: Final = "/zookeeper_limits"
@@ -41,29 +38,55 @@ _BELOW_QUOTAS: Final = f"{QUOTA_PATH}/"
 
 _NONE: Final = -1
 
-MAX_TEXT_BYTES: Final = 1024
-"""Maximum length of a quota's text; a longer one is not a quota. Each write below a quota reads its stats, which any
-client may have written."""
+MAX_TEXT_BYTES: Final = 200
+"""Maximum length of a quota's text. ZooKeeper writes at most 125 bytes."""
 
-# Numbers of up to 18 digits, which always fit in an int64. Text between the pairs is ignored. The lookbehind prevents a
-# new search at each letter of a word, which would take quadratic time.
-_find_pairs: Final = re.compile(rb"(?<!\w)(\w+)=(-?[0-9]{1,18})(?![0-9])").findall
+BASE_OVERHEAD_BYTES: Final = 1024 * 1024
+"""Overhead that every hard quota allows: 1,500 znodes with short paths."""
 
-Undo = list[tuple[Callable[..., object], tuple[Any, ...]]]
-"""Functions and their arguments, to be called from the last to the first."""
+OVERHEAD_BYTES_PER_ZNODE: Final = 2048
+"""Overhead that a hard limit on znodes allows for each of them: a path of 200 characters, and four ACL entries."""
+
+_PAIR: Final = rb"(count|bytes|countHardLimit|byteHardLimit)=(-?[0-9]{1,19})"
+_find_pairs: Final = re.compile(_PAIR).findall
+_match_pairs: Final = re.compile(rb"%b(?:=?[,;]%b)*\s*" % (_PAIR, _PAIR)).fullmatch
 
 
 class Quota(NamedTuple):
-    """Limits or use of one subtree; -1 means none."""
+    """Limits or usage of one subtree; -1 means none."""
 
     znodes: int
     data_bytes: int
     hard_znodes: int
     hard_data_bytes: int
 
+    @property
+    def is_hard(self) -> bool:
+        return self.hard_znodes >= 0 or self.hard_data_bytes >= 0
+
+    @property
+    def max_overhead_bytes(self) -> int:
+        """Limit of a hard quota for the memory of its znodes without their data (`coord.tree.sizes`)."""
+        return BASE_OVERHEAD_BYTES + max(self.hard_data_bytes, 0) + OVERHEAD_BYTES_PER_ZNODE * max(self.hard_znodes, 0)
+
+    def refuses(self, used: Size, more: Size) -> bool:
+        """Return whether a hard limit on znodes or on data forbids a change of the usage by `more`."""
+        return (more.znodes > 0 and 0 <= self.hard_znodes < used.znodes + more.znodes) or (
+            more.data_bytes > 0 and 0 <= self.hard_data_bytes < used.data_bytes + more.data_bytes
+        )
+
+
+def is_quota_text(data: bytes) -> bool:
+    """Return whether `data` is the text of a quota, in the format of any ZooKeeper release.
+
+    >>> is_quota_text(b"count=5,bytes=-1=;byteHardLimit=10"), is_quota_text(b"count=five")
+    (True, False)
+    """
+    return len(data) <= MAX_TEXT_BYTES and _match_pairs(data) is not None
+
 
 def parse_quota(data: bytes | None) -> Quota:
-    """Parse the text of a quota, in the format of any ZooKeeper release.
+    """Parse the text of a quota.
 
     >>> parse_quota(b"count=5,bytes=-1=;byteHardLimit=10;countHardLimit=-1")
     Quota(znodes=5, data_bytes=-1, hard_znodes=-1, hard_data_bytes=10)
@@ -73,144 +96,67 @@ def parse_quota(data: bytes | None) -> Quota:
 
 
 class Quotas:
-    def __init__(self, znodes: dict[str, Znode], sizes: Sizes, alerts: list[Alert]) -> None:
-        """Index the quotas among `znodes`, whose sizes are `sizes`. Soft limits that are passed are added to
-        `alerts`."""
+    def __init__(self, znodes: dict[str, Znode], sizes: Sizes) -> None:
+        """Index the quotas among `znodes`, whose sizes are `sizes`."""
         self._znodes = znodes
         self._sizes = sizes
-        self._alerts = alerts
         self.limits: dict[str, Quota] = {}
         """Limits by the path of the subtree."""
 
-        self.undo: Undo | None = None
-        """Set by a multi while it is applied; collects the calls that revert the changes made here."""
+        self.outdated: dict[str, None] = {}
+        """Subtrees whose stats the current command may have made wrong."""
 
         paths = [QUOTA_PATH]
         while paths:
             path = paths.pop()
             paths += znodes[path].children or ()
             if path.endswith(LIMITS):
-                self._set_limits(_subtree_of(path), parse_quota(znodes[path].data))
+                self.limits[_subtree_of(path)] = parse_quota(znodes[path].data)
 
-    def count_all(self) -> None:
-        """Recount the stats of every quota, after a time in which they were not updated."""
-        assert self.undo is None, "this cannot be undone"
-        for subtree in self.limits:
-            self._count(subtree)
+    def containing(self, path: str) -> list[str]:
+        """Return the subtrees with a quota that contain `path`."""
+        return [subtree for subtree in subtrees_containing(path) if subtree in self.limits]
 
-    def may_write(self, path: str, data: bytes | None, identities: tuple[Identity, ...]) -> bool:
-        """Return whether a session may create, set or delete the znode `path`. `data` is the znode's new data.
+    def usage(self, subtree: str) -> Size:
+        """Return the size of a subtree, its root included."""
+        root = self._znodes.get(subtree)
+        return Size.unpack(0 if root is None else size_of(subtree, root) + self._sizes.sum_below(subtree))
 
-        Return False if the znode is part of a quota that has a hard limit, before or after the change, and the session
-        lacks ADMIN permission on the subtree.
-        """
-        if not path.startswith(_BELOW_QUOTAS) or not path.endswith((LIMITS, STATS)):
-            return True
-        subtree = _subtree_of(path)
-        limits = [self.limits.get(subtree)]
-        if path.endswith(LIMITS):
-            limits.append(parse_quota(data))
-        is_hard = any(one is not None and max(one.hard_znodes, one.hard_data_bytes) >= 0 for one in limits)
-        if not subtree or not is_hard:
-            return True
-        while subtree not in self._znodes:
-            subtree = parent_of(subtree)
-        return permits(self._znodes[subtree].acl, ADMIN, identities)
+    def changed(self, path: str) -> None:
+        """Update the index after the znode `path` was created, written or deleted."""
+        if not path.startswith(_BELOW_QUOTAS):
+            self.outdated.update(dict.fromkeys(self.containing(path)))
+        elif path.endswith((LIMITS, STATS)):
+            subtree = _subtree_of(path)
+            self.outdated[subtree] = None
+            limits = self._znodes.get(f"{QUOTA_PATH}{subtree}{LIMITS}")
+            if limits is None:
+                self.limits.pop(subtree, None)
+            else:
+                self.limits[subtree] = parse_quota(limits.data)
 
-    def refuses(self, path: str, more_bytes: int, more_znodes: int) -> bool:
-        """Return whether a hard limit forbids to add this much at `path`."""
-        for subtree in self._subtrees_with(path):
-            stats = self._znodes.get(f"{QUOTA_PATH}{subtree}{STATS}")
-            if stats is None:
+    def take_stats(self, alerts: list[Alert]) -> Iterator[tuple[str, bytes]]:
+        """Yield the path and the new data of each outdated stats znode. Add passed soft limits to `alerts`."""
+        while self.outdated:
+            subtree, _ = self.outdated.popitem()
+            path = f"{QUOTA_PATH}{subtree}{STATS}"
+            stats, limits = self._znodes.get(path), self.limits.get(subtree)
+            if stats is None or limits is None:
                 continue
-            limits, used = self.limits[subtree], parse_quota(stats.data)
-            if more_znodes > 0 and 0 <= limits.hard_znodes < used.znodes + more_znodes:
-                return True
-            if more_bytes > 0 and 0 <= limits.hard_data_bytes < used.data_bytes + more_bytes:
-                return True
-        return False
-
-    def added(self, path: str, znode: Znode) -> None:
-        if path.startswith(_BELOW_QUOTAS):
-            if path.endswith(LIMITS):
-                self._set_limits(_subtree_of(path), parse_quota(znode.data))
-            elif path.endswith(STATS):
-                self._count(_subtree_of(path))
-        self._charge(path, len(znode.data or b""), 1)
-
-    def removed(self, path: str, znode: Znode) -> None:
-        if path.startswith(_BELOW_QUOTAS) and path.endswith(LIMITS):
-            self._set_limits(_subtree_of(path), None)
-        self._charge(path, -len(znode.data or b""), -1)
-
-    def changed(self, path: str, old: Znode, new: Znode) -> None:
-        """Update the quotas after the data of a znode has changed."""
-        if path.startswith(_BELOW_QUOTAS) and path.endswith(LIMITS):
-            self._set_limits(_subtree_of(path), parse_quota(new.data))
-        self._charge(path, len(new.data or b"") - len(old.data or b""), 0)
-
-    def _subtrees_with(self, path: str) -> Iterator[str]:
-        """Yield the subtrees with a quota that contain `path`, the deepest first."""
-        while path:
-            if path in self.limits:
-                yield path
-            path = path[: path.rfind("/")]
-
-    def _charge(self, path: str, more_bytes: int, more_znodes: int) -> None:
-        for subtree in self._subtrees_with(path):
-            stats_path = f"{QUOTA_PATH}{subtree}{STATS}"
-            stats = self._znodes.get(stats_path)
-            if stats is None:
-                continue
-            used = parse_quota(stats.data)
-            count, size = used.znodes + more_znodes, used.data_bytes + more_bytes
-            self._replace(stats_path, _with_use(stats, count, size))
-            if self.undo is not None:
-                self.undo.append((self._replace, (stats_path, stats)))
-            limits = self.limits[subtree]
-            if used.znodes <= limits.znodes < count and limits.znodes >= 0:
-                self._alerts.append(SoftQuotaPassed(subtree, "znodes", count, limits.znodes))
-            if used.data_bytes <= limits.data_bytes < size and limits.data_bytes >= 0:
-                self._alerts.append(SoftQuotaPassed(subtree, "bytes", size, limits.data_bytes))
-
-    def _set_limits(self, subtree: str, limits: Quota | None) -> None:
-        if not subtree:
-            return
-        before = self.limits.pop(subtree, None)
-        if limits is not None:
-            self.limits[subtree] = limits
-        if self.undo is not None:
-            self.undo.append((self._set_limits, (subtree, before)))
-
-    def _count(self, subtree: str) -> None:
-        """Write the size of the subtree, its root included, into its stats."""
-        if not subtree:
-            return
-        stats_path = f"{QUOTA_PATH}{subtree}{STATS}"
-        stats, root = self._znodes.get(stats_path), self._znodes.get(subtree)
-        if stats is not None:
-            below = self._sizes.below(subtree)
-            own = (1, len(root.data or b"")) if root is not None else (0, 0)
-            self._replace(stats_path, _with_use(stats, below.znodes + own[0], below.data_bytes + own[1]))
-
-    def _replace(self, path: str, znode: Znode) -> None:
-        """Replace the znode of the stats. Only its data differs."""
-        assert znode.child_count == self._znodes[path].child_count, "children of the stats stay"
-        self._sizes.noted[parent_of(path)] += size_of(znode) - size_of(self._znodes[path])
-        self._znodes[path] = znode
+            before, used = parse_quota(stats.data), self.usage(subtree)
+            if limits.znodes >= 0 and before.znodes <= limits.znodes < used.znodes:
+                alerts.append(SoftQuotaPassed(subtree, "znodes", used.znodes, limits.znodes))
+            if limits.data_bytes >= 0 and before.data_bytes <= limits.data_bytes < used.data_bytes:
+                alerts.append(SoftQuotaPassed(subtree, "bytes", used.data_bytes, limits.data_bytes))
+            data = b"count=%d,bytes=%d" % (used.znodes, used.data_bytes)
+            if data != stats.data:
+                yield path, data
 
 
 def _subtree_of(path: str) -> str:
-    """Return the subtree that is counted by the quota of which `path` is a part; "" if it can have no quota.
+    """Return the subtree that a limits or stats znode belongs to.
 
     >>> _subtree_of("/zookeeper/quota/app/zookeeper_limits")
     '/app'
-    >>> _subtree_of("/zookeeper/quota/zookeeper/quota/zookeeper_limits")
-    ''
     """
-    subtree = path[len(QUOTA_PATH) : path.rfind("/")]
-    return "" if subtree == "/zookeeper" or subtree.startswith("/zookeeper/") else subtree
-
-
-def _with_use(stats: Znode, count: int, size: int) -> Znode:
-    return replace(stats, data=b"count=%d,bytes=%d" % (count, size), body=None)
+    return parent_of(path).removeprefix(QUOTA_PATH)

@@ -1,30 +1,44 @@
-"""Number of znodes and bytes of data below every znode, without walking the tree.
+"""Number of znodes, bytes of data, and memory below every znode, without walking the tree.
 
-`getAllChildrenNumber` and a new quota need the size of a whole subtree. Counting takes time in proportion to the
+`getAllChildrenNumber` and quotas need the size of a whole subtree. Counting takes time in proportion to the
 subtree, and a client could request it thousands of times a second, or make all members do it while they apply the log.
 So the sizes are maintained. A change is first recorded at the parent only, which is one addition. `settle` later adds
 all changes below the same parent to the ancestors at once: when a size is requested, or when more than `MAX_NOTED`
 parents have changes.
 
 Each sum refers to the sum of the parent. So adding to an ancestor costs 50 ns, however long its path is.
+
+The *memory* of a znode is its data plus its *overhead*: its path, its ACL, and a fixed amount. Quotas and the limit of
+the state refuse writes by this figure, so it is computed in the same way on every member, not measured. A process needs
+at most twice as much.
 """
 
 from collections import defaultdict
 from collections.abc import Mapping
-from typing import Final, NamedTuple
+from sys import getsizeof
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from coord.tree.acl import OPEN, Acl, memory_of
 from coord.tree.znode import Znode
 from coord_protocol.paths import parent_of
 
-ZNODE: Final = 1 << 48
-"""Value of one znode in the sums: they count znodes in the upper bits and bytes of data in the lower 48."""
+ZNODE_BYTES: Final = 600
+"""Memory of a znode without its path, data and ACL (measured)."""
 
-_BYTES: Final = ZNODE - 1
+# A sum holds the three numbers of a `Size` in one int, so that adding a change is one operation.
+_BITS: Final = 48
+_MASK: Final = (1 << _BITS) - 1
+DATA_BYTE: Final = 1 << _BITS
+ZNODE: Final = 1 << 2 * _BITS
+"""Values of one byte of data and of one znode in the sums. A byte of overhead has the value 1."""
 
 MAX_NOTED: Final = 200
 """Number of parents whose changes may wait for `settle`: a millisecond of work at the greatest depth."""
+
+_SPARSE_ENTRY_BYTES: Final = 128
+"""Memory per entry from which a dictionary is rebuilt. A dictionary without deleted entries needs less than half."""
 
 
 class _Sum(msgspec.Struct, gc=False):
@@ -38,6 +52,12 @@ class _Sum(msgspec.Struct, gc=False):
 class Size(NamedTuple):
     znodes: int
     data_bytes: int
+    overhead_bytes: int
+
+    @classmethod
+    def unpack(cls, total: int) -> "Size":
+        """Return the numbers in a sum."""
+        return cls(total >> 2 * _BITS, total >> _BITS & _MASK, total & _MASK)
 
 
 class Sizes:
@@ -55,8 +75,7 @@ class Sizes:
         for path, znode in znodes.items():
             children = znode.children
             if children:
-                data = [znodes[child].data for child in children]
-                sizes.noted[path] = ZNODE * len(data) + sum([len(one) for one in data if one])
+                sizes.noted[path] = sum([size_of(child, znodes[child]) for child in children])
         sizes.settle()
         assert sizes.below("/").znodes == len(znodes) - 1, "each znode but the root is the child of one other"
         return sizes
@@ -85,10 +104,14 @@ class Sizes:
 
     def below(self, path: str) -> Size:
         """Return the size of all znodes below `path`, without `path` itself."""
+        return Size.unpack(self.sum_below(path))
+
+    def sum_below(self, path: str) -> int:
+        """Return the same as `below`, as a sum of values of `size_of`."""
         if self.noted:
             self.settle()
         found = self._below.get(path)
-        return Size(0, 0) if found is None else Size(found.total // ZNODE, found.total & _BYTES)
+        return 0 if found is None else found.total
 
     def _sum_of(self, path: str) -> _Sum:
         """Return the sum of a znode. Create it if the znode had no children so far."""
@@ -99,7 +122,25 @@ class Sizes:
         return found
 
 
-def size_of(znode: Znode) -> int:
+def size_of(path: str, znode: Znode) -> int:
     """Return the value of one znode in the sums."""
-    data = znode.data
-    return ZNODE + len(data) if data else ZNODE
+    return ZNODE + DATA_BYTE * len(znode.data or b"") + overhead_of(path, znode.acl)
+
+
+def overhead_of(path: str, acl: Acl) -> int:
+    """Return the memory of a znode without its data, in bytes."""
+    # Python uses two bytes for each character of a path if one of them needs it.
+    overhead = ZNODE_BYTES + (len(path) if path.isascii() else 2 * len(path))
+    return overhead if acl is OPEN else overhead + memory_of(acl)
+
+
+def compact(table: dict[str, Any]) -> None:
+    """Free the room of deleted entries if it is most of a dictionary's memory.
+
+    Python keeps that room. A client could create and delete thousands of children below each of its znodes, and so use
+    memory that no size counts.
+    """
+    if getsizeof(table) > _SPARSE_ENTRY_BYTES * (len(table) + 2):
+        entries = table.copy()
+        table.clear()
+        table.update(entries)

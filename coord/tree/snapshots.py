@@ -8,7 +8,8 @@ anything meanwhile. The view is then encoded piece by piece, while the machine c
 A piece is one msgpack array that starts with its kind. Znodes are stored as columns, which costs half as much as rows:
 
     0  HEAD    level, applied_index, clock_ms, wall_ms, cluster or nil, members, origins, leases, znodes (how many);
-               from level 2 on, the state of `coord.tree.merging`, and the chain
+               from level 2 on, the state of `coord.tree.merging`, and the chain;
+               from level 3 on, the limit of the state
     1  LEASES  [id, ttl_ms, deadline_ms, name, meta, epoch, identities, znodes in order, their numbers, znodes_made] …
     2  ZNODES  paths, data, ACLs, position of each znode's ACL among them, then a column for each number of it
 
@@ -22,7 +23,7 @@ order. The data of /zookeeper/ext is always that of the version that loads the s
 from collections.abc import Iterator, Sequence
 from ctypes import py_object, pythonapi
 from dataclasses import dataclass, field
-from itertools import islice
+from itertools import groupby, islice
 from typing import Any, Final
 
 import msgspec
@@ -32,11 +33,11 @@ from coord.chain.messages import Chain
 from coord.tree.acl import Acl, Identity, shared
 from coord.tree.digest import begin_digest
 from coord.tree.leases import Lease, Leases
-from coord.tree.levels import FIRST, LEVEL, MERGES, NewerLevel
+from coord.tree.levels import FIRST, LEVEL, LIMITS_STATE, MERGES, NewerLevel
 from coord.tree.machine import Machine, Taken
 from coord.tree.members import ClusterIdentity, Members, decode_members, encode_members
-from coord.tree.sizes import ZNODE, Sizes
-from coord.tree.tree import ROOT, SYSTEM_PATHS, Tree
+from coord.tree.sizes import DATA_BYTE, ZNODE, Sizes, overhead_of
+from coord.tree.tree import MAX_STATE_BYTES, ROOT, SYSTEM_PATHS, Tree
 from coord.tree.znode import NEAR_OVERFLOW, Znode
 from coord_protocol.errors import CoordError
 from coord_protocol.extensions import EXTENSIONS_PATH, extensions_document
@@ -125,6 +126,8 @@ class Frozen:
         ]
         if machine.levels.in_force >= MERGES:
             self._head += [machine.merging.encode(), machine.chain]
+        if machine.levels.in_force >= LIMITS_STATE:
+            self._head.append(machine.tree.max_bytes)
         copied = 0
         for lease in machine.leases.table.values():
             self._leases.append(_lease_row(lease))
@@ -272,9 +275,6 @@ class Loader:
             force_setattr(parent, "children", children)
         if self._children:
             return None
-        ext = self._znodes.get(EXTENSIONS_PATH)
-        if ext is not None:
-            force_setattr(ext, "data", extensions_document())
         state.tree.znodes = self._znodes
         return state
 
@@ -291,6 +291,7 @@ class Loader:
         znode_count: int,
         merging: bytes = b"",
         chain: Any = (),
+        max_bytes: int = MAX_STATE_BYTES,
     ) -> None:
         state = self._state
         state.level = level
@@ -299,6 +300,7 @@ class Loader:
         state.members = decode_members(members)
         state.merging = merging
         state.chain = msgspec.convert(chain or Chain(), Chain)
+        state.tree.max_bytes = max_bytes
         state.origins = {member: Taken(incarnation, last_seq) for member, incarnation, last_seq in origins}
         self._lease_count, self._znode_count = lease_count, znode_count
 
@@ -330,12 +332,15 @@ class Loader:
         *columns: list[int],
     ) -> None:
         known: list[Acl] = [shared(tuple(ACL(*entry) for entry in acl)) for acl in acls]
+        if EXTENSIONS_PATH in paths:
+            datas[paths.index(EXTENSIONS_PATH)] = extensions_document()
         none = [None] * len(paths)
         czxids, mzxids, pzxids, ctimes, mtimes, versions, aversions, creates, owners, ttls, counts, renewals = columns
+        own_acls = [known[place] for place in places]
         mine = map(
             Znode,
             datas,
-            [known[place] for place in places],
+            own_acls,
             czxids,
             _same(mzxids, czxids),
             _same(pzxids, czxids),
@@ -350,7 +355,7 @@ class Loader:
             counts,
             renewals,
         )
-        znodes, children = self._znodes, self._children
+        znodes = self._znodes
         before = len(znodes)
         znodes.update(zip(paths, mine, strict=True))
         if len(znodes) != before + len(paths):
@@ -359,21 +364,22 @@ class Loader:
         if any(ttls) or max(*creates, *versions) >= NEAR_OVERFLOW:
             for path in paths:
                 self._state.tree.index(path, znodes[path])
+        self._add_to_parents(paths, [len(data or b"") for data in datas], own_acls)
+
+    def _add_to_parents(self, paths: list[str], lengths: list[int], acls: list[Acl]) -> None:
+        """Add znodes to the children and sizes of their parents. `lengths` has the length of each znode's data."""
         tree = self._state.tree
-        tree.largest = max(tree.largest, ZNODE + max(map(len, filter(None, datas)), default=0))
-        parent, siblings = "", dict[str, None]()
-        noted, size = tree.sizes.noted, 0
-        for path, data in zip(paths, datas, strict=True):
-            if path == ROOT:
-                continue
-            if parent_of(path) != parent:  # most znodes follow a sibling
-                noted[parent] += size
-                size = 0
-                parent = parent_of(path)
-                siblings = children.setdefault(parent, {})
-            siblings[path] = None
-            size += ZNODE + len(data) if data else ZNODE
-        noted[parent] += size
+        tree.longest_data = max(tree.longest_data, *lengths)
+        overheads = list(map(overhead_of, paths, acls))
+        end = 0
+        # Most znodes follow a sibling. The root, which is its own parent, is not a child.
+        for parent, siblings in groupby(paths, lambda path: None if path == ROOT else parent_of(path)):
+            children = dict.fromkeys(siblings)
+            start, end = end, end + len(children)
+            if parent is not None:
+                self._children.setdefault(parent, {}).update(children)
+                size = ZNODE * len(children) + DATA_BYTE * sum(lengths[start:end]) + sum(overheads[start:end])
+                tree.sizes.noted[parent] += size
         tree.sizes.settle()
 
 

@@ -6,13 +6,17 @@ ZooKeeper. Operations are checked here, when the command is applied, so that the
 
 A path that names an existing znode is valid, because only valid paths can be created. So the syntax of a path is
 checked only if the znode does not exist.
+
+Every change passes one of two checks: `system.refusal` if it is below /zookeeper, and `Tree.refuses` (quotas, and the
+limit of the state) if it adds memory elsewhere.
 """
 
 from typing import Final
 
 from msgspec.structs import replace
 
-from coord.tree.acl import ADMIN, CREATE, DELETE, OPEN, READ, WRITE, Acl, fix_up, permits
+from coord.tree import system
+from coord.tree.acl import ADMIN, CREATE, DELETE, OPEN, READ, SUPER, WRITE, Acl, fix_up, permits
 from coord.tree.commands import AUTOMATIC, CONTAINER, EPHEMERAL, NO_SPACE, SEQUENTIAL
 from coord.tree.leases import Lease, Leases, Session
 from coord.tree.outcomes import (
@@ -28,11 +32,11 @@ from coord.tree.outcomes import (
     QUOTA_EXCEEDED,
     Created,
 )
-from coord.tree.policies import Policies, is_policy_path
-from coord.tree.tree import SYSTEM_PATHS, Tree
+from coord.tree.sizes import overhead_of
+from coord.tree.system import SYSTEM_ROOT, is_system_path
+from coord.tree.tree import ROOT, SYSTEM_PATHS, Tree
 from coord.tree.znode import AUTOMATIC_TTL, CONTAINER_TTL, MAX_INT32, MAX_TTL_MS, MIN_INT32, NEAR_OVERFLOW, Znode
 from coord_protocol.paths import MAX_DEPTH, is_valid_path, with_sequence
-from coord_protocol.policies import POLICY_PATH
 
 Znodes = dict[str, Znode]
 
@@ -102,17 +106,16 @@ def create(
         return NODE_EXISTS
     if parent.owner:
         return NO_CHILDREN_FOR_EPHEMERALS
-    if tree.quotas is not None:
-        if not tree.quotas.may_write(path, data, session.identities):
-            return NO_AUTH
-        if tree.quotas.refuses(path, len(data or b""), 1):
-            return QUOTA_EXCEEDED
-    if tree.policies is not None or path == POLICY_PATH:
-        policies = tree.policies or Policies(znodes, allows_types=tree.allows_types)
-        is_permanent = holder is None and not ttl_ms
-        refusal = policies.refusal(path, data, session.identities, acl=acl, is_permanent=is_permanent)
-        if refusal:
+    if path.startswith(SYSTEM_ROOT) and is_system_path(path):  # the first condition saves a call
+        if refusal := system.refusal(tree, session.identities, path, data):
             return refusal
+        if holder is not None or ttl_ms:
+            return BAD_ARGUMENTS
+        acl = parent.acl
+    elif tree.refuses(path, 1, len(data or b""), overhead_of(path, acl), leases.held[False]):
+        return QUOTA_EXCEEDED
+    elif tree.policies is not None and tree.policies.is_apart(path):
+        return BAD_ARGUMENTS
     if holder is not None:
         owner = holder.id
         leases.add_znode(holder, path)
@@ -140,10 +143,11 @@ def delete(tree: Tree, leases: Leases, session: Session, path: str, version: int
         return BAD_VERSION
     if znode.child_count:
         return NOT_EMPTY
-    if tree.quotas is not None and not tree.quotas.may_write(path, None, session.identities):
-        return NO_AUTH
-    if tree.policies is not None and (refusal := tree.policies.refusal(path, None, session.identities)):
-        return refusal
+    if path.startswith(SYSTEM_ROOT) and is_system_path(path):
+        if refusal := system.refusal(tree, session.identities, path, None):
+            return refusal
+    elif tree.policies is not None and tree.policies.is_apart(path):
+        return BAD_ARGUMENTS
     if znode.owner:
         leases.remove_znode(leases.table[znode.owner], path)
     tree.remove(path, parent_path, parent, zxid)
@@ -151,7 +155,7 @@ def delete(tree: Tree, leases: Leases, session: Session, path: str, version: int
 
 
 def set_data(
-    tree: Tree, session: Session, path: str, data: bytes | None, version: int, zxid: int, wall_ms: int
+    tree: Tree, leases: Leases, session: Session, path: str, data: bytes | None, version: int, zxid: int, wall_ms: int
 ) -> Znode | int:
     """Apply setData."""
     old = tree.znodes.get(path)
@@ -160,15 +164,15 @@ def set_data(
     acl = old.acl
     if acl is not OPEN and not permits(acl, WRITE, session.identities):
         return NO_AUTH
-    quotas = tree.quotas
-    if quotas is not None:
-        if not quotas.may_write(path, data, session.identities):
-            return NO_AUTH
-        if quotas.refuses(path, len(data or b"") - len(old.data or b""), 0):
-            return QUOTA_EXCEEDED
-    policies = tree.policies
-    if policies is not None and (refusal := policies.refusal(path, data, session.identities)):
-        return refusal
+    growth = len(data or b"") - len(old.data or b"")
+    is_system = path.startswith(SYSTEM_ROOT) and is_system_path(path)
+    if is_system:
+        if refusal := system.refusal(tree, session.identities, path, data):
+            return refusal
+    elif growth > 0 and tree.refuses(path, 0, growth, 0, leases.held[False]):
+        return QUOTA_EXCEEDED
+    elif tree.policies is not None and tree.policies.is_apart(path):
+        return BAD_ARGUMENTS
     old_version = old.version
     if version != ANY_VERSION and version != old_version:  # noqa: PLR1714  # in half the time of a chain
         return BAD_VERSION
@@ -192,14 +196,12 @@ def set_data(
     )
     tree.znodes[path] = znode
     # Called only if needed: the call costs a tenth of the whole function.
-    if len(data or b"") != len(old.data or b"") or version == NEAR_OVERFLOW or quotas is not None:
+    if growth or is_system or version == NEAR_OVERFLOW:
         tree.changed(path, old, znode)
-    if policies is not None:
-        policies.changed(path, data)
     return znode
 
 
-def set_acl(tree: Tree, session: Session, path: str, acl: Acl, version: int) -> Znode | int:
+def set_acl(tree: Tree, leases: Leases, session: Session, path: str, acl: Acl, version: int) -> Znode | int:
     """Apply setACL. It changes only ACL and aversion, and no watch fires."""
     znodes = tree.znodes
     old = znodes.get(path)
@@ -212,13 +214,18 @@ def set_acl(tree: Tree, session: Session, path: str, acl: Acl, version: int) -> 
         return NO_NODE
     if not permits(old.acl, ADMIN, session.identities):
         return NO_AUTH
-    if tree.policies is not None and is_policy_path(path):
-        return INVALID_ACL
+    if is_system_path(path) and not system.administers(znodes, ROOT, session.identities):
+        return NO_AUTH
+    growth = overhead_of(path, fixed) - overhead_of(path, old.acl)
+    # An operator must be able to repair an ACL also at a limit.
+    if SUPER not in session.identities and tree.refuses(path, 0, 0, growth, leases.held[False]):
+        return QUOTA_EXCEEDED
     if ANY_VERSION != version != old.aversion:
         return BAD_VERSION
     aversion = old.aversion + 1 if old.aversion != MAX_INT32 else MIN_INT32
     znode = replace(old, acl=fixed, aversion=aversion, body=None)
     znodes[path] = znode
+    tree.changed(path, old, znode)
     return znode
 
 

@@ -10,10 +10,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from coord.tree.acl import OPEN, READ_ONLY, Acl
-from coord.tree.alerts import Alert, RunningOut
+from coord.tree.alerts import Alert, RunningOut, WritesRefused
 from coord.tree.policies import Policies
 from coord.tree.quotas import QUOTA_PATH, Quotas
-from coord.tree.sizes import ZNODE, Sizes, size_of
+from coord.tree.sizes import DATA_BYTE, ZNODE, Size, Sizes, compact, overhead_of
 from coord.tree.znode import NEAR_OVERFLOW, Znode
 from coord_protocol.extensions import EXTENSIONS_PATH, extensions_document
 from coord_protocol.paths import parent_of
@@ -26,6 +26,12 @@ SYSTEM_PATHS: Final = frozenset({ROOT, "/zookeeper", QUOTA_PATH, CONFIG_PATH, EX
 
 SAMPLED_ZNODES: Final = 10_000
 """Number of znodes that `data_bytes` samples: a millisecond of work."""
+
+MAX_STATE_BYTES: Final = 2 * 1024**3
+"""Limit of the state until a leader sets another one; etcd has the same. Changing it needs a new level."""
+
+REPORT_INTERVAL_MS: Final = 60_000
+"""Minimum time between two alerts about refused writes of the same kind."""
 
 
 class Tree:
@@ -55,14 +61,20 @@ class Tree:
         """Paths of znodes that run out of versions or sequence numbers (`NEAR_OVERFLOW`). Derived."""
 
         self.sizes = Sizes.of(self.znodes)
-        """Number of znodes and bytes of data below each znode. Derived."""
+        """Size of everything below each znode. Derived."""
 
-        self.largest = max(map(size_of, self.znodes.values()))
-        """Upper limit of `size_of` for all znodes. Derived and not replicated; does not decrease when znodes are
+        self.memory = self._count_memory()
+        """Memory of all znodes in bytes, as `coord.tree.sizes` counts it. Derived."""
+
+        self.max_bytes = MAX_STATE_BYTES
+        """Limit of the state: of `memory` plus the memory of the plain leases. Replicated."""
+
+        self.longest_data = len(extensions_document())
+        """Upper limit for the length of a znode's data. Derived and not replicated; does not decrease when znodes are
         deleted."""
 
         self.quotas: Quotas | None = None
-        """None as long as there are no znodes below /zookeeper/quota. Most writes check only this. Derived."""
+        """None until there is a znode below /zookeeper/quota. Most writes check only this. Derived."""
 
         self.policies: Policies | None = None
         """None as long as there is no znode /zookeeper/policy. Most requests check only this. Derived."""
@@ -72,6 +84,9 @@ class Tree:
         self.alerts: list[Alert] = []
         """Alerts since the caller last cleared the list. Not replicated."""
 
+        self._reported_ms: dict[bool, int] = {}
+        """Lease clock at the latest `WritesRefused` for the limit of the state (True) and for a quota (False)."""
+
     def index(self, path: str, znode: Znode) -> None:
         """Add a znode that was not added by `add` to the derived indexes."""
         if znode.ttl_ms:
@@ -79,15 +94,16 @@ class Tree:
         if max(znode.creates, znode.version) >= NEAR_OVERFLOW:
             self.near_overflow[path] = None
 
-    def index_quotas(self) -> None:
-        """Find the quotas in the tree, if there are any."""
-        assert self.quotas is None, "the index is built once, and then updated"
-        if self.znodes[QUOTA_PATH].children:
-            self.quotas = Quotas(self.znodes, self.sizes, self.alerts)
-
-    def index_policies(self) -> None:
-        """Find the policies in the tree, if there are any."""
+    def index_all(self) -> None:
+        """Derive the memory, the quotas and the policies from the znodes and sizes of a loaded tree."""
+        self.memory = self._count_memory()
+        self.quotas = Quotas(self.znodes, self.sizes) if self.znodes[QUOTA_PATH].children else None
         self.policies = self._new_policies() if POLICY_PATH in self.znodes else None
+
+    def _count_memory(self) -> int:
+        size = self.sizes.below(ROOT)
+        # The data of /zookeeper/ext differs between releases, and all members must refuse the same writes.
+        return size.data_bytes + size.overhead_bytes - len(self.znodes[EXTENSIONS_PATH].data or b"")
 
     def _new_policies(self) -> Policies:
         return Policies(self.znodes, allows_types=self.allows_types)
@@ -116,6 +132,45 @@ class Tree:
         size += sum([len(znode.data) for znode in islice(znodes.values(), SAMPLED_ZNODES) if znode.data])
         return size * len(znodes) // min(len(znodes), SAMPLED_ZNODES)
 
+    def refuses(self, path: str, znodes: int, data_bytes: int, overhead_bytes: int, leases_bytes: int) -> bool:
+        """Return whether the limit of the state or a hard quota forbids a change at `path` that adds so much.
+        `leases_bytes` is the memory of the plain leases."""
+        more_bytes = data_bytes + overhead_bytes
+        if more_bytes <= 0:
+            return False
+        if self.memory + leases_bytes + more_bytes > self.max_bytes:
+            self._report_refusal(ROOT, self.max_bytes)
+            return True
+        quotas = self.quotas
+        if quotas is None:
+            return False
+        for subtree in quotas.containing(path):
+            limits = quotas.limits[subtree]
+            if limits.is_hard:
+                used = quotas.usage(subtree)
+                if limits.refuses(used, Size(znodes, data_bytes, overhead_bytes)):
+                    return True
+                if overhead_bytes > 0 and used.overhead_bytes + overhead_bytes > limits.max_overhead_bytes:
+                    self._report_refusal(subtree, limits.max_overhead_bytes)
+                    return True
+        return False
+
+    def _report_refusal(self, subtree: str, limit: int) -> None:
+        """Add a `WritesRefused` to the alerts, unless there was one of its kind a short time ago."""
+        last_ms = self._reported_ms.get(subtree == ROOT)
+        if last_ms is None or self.clock_ms - last_ms >= REPORT_INTERVAL_MS:
+            self._reported_ms[subtree == ROOT] = self.clock_ms
+            self.alerts.append(WritesRefused(subtree, limit))
+
+    def update_stats(self) -> None:
+        """Write the usage of the quotas into their stats znodes. Called after each command, so that a multi does it
+        only once."""
+        if self.quotas is not None:
+            for path, data in self.quotas.take_stats(self.alerts):
+                old = self.znodes[path]
+                self.znodes[path] = replace(old, data=data, body=None)
+                self._count(parent_of(path), 0, len(data) - len(old.data or b""), 0)
+
     def add(self, path: str, znode: Znode, parent_path: str, parent: Znode, zxid: int) -> None:
         """Add a new znode, and update the counters of its parent."""
         children = parent.children
@@ -125,11 +180,6 @@ class Tree:
             children[path] = None
         znodes = self.znodes
         znodes[path] = znode
-        data = znode.data
-        size = ZNODE + len(data) if data else ZNODE
-        self.sizes.noted[parent_path] += size
-        if size > self.largest:
-            self.largest = size
         creates = parent.creates + 1
         znodes[parent_path] = Znode(  # in two thirds of the time of `replace`
             parent.data,
@@ -150,49 +200,39 @@ class Tree:
         )
         if creates == NEAR_OVERFLOW:
             self._runs_out(parent_path, "sequence numbers of its children")
-        if znode.ttl_ms:
-            self.expirable[path] = None
-        if self.quotas is not None:
-            self.quotas.added(path, znode)
-        elif parent_path == QUOTA_PATH:
-            self.index_quotas()
-        if self.policies is not None:
-            self.policies.changed(path, data)
-        elif path == POLICY_PATH:
-            self.policies = self._new_policies()
+        self._added(path, znode, parent_path)
 
     def remove(self, path: str, parent_path: str, parent: Znode, zxid: int) -> None:
         """Remove a znode without children, and update its parent."""
         children = parent.children
         assert children is not None, "a parent lists its child"
         del children[path]
+        compact(children)
         znodes = self.znodes
         znode = znodes.pop(path)
         assert not znode.child_count, f"{path} still has children"
-        data = znode.data
-        self.sizes.noted[parent_path] -= ZNODE + len(data) if data else ZNODE
         znodes[parent_path] = replace(
             parent, pzxid=zxid, children=children or None, child_count=parent.child_count - 1, body=None
         )
-        if znode.ttl_ms:
-            del self.expirable[path]
         if self.near_overflow:
             self.near_overflow.pop(path, None)
-        if self.quotas is not None:
-            self.quotas.removed(path, znode)
-        if self.policies is not None:
-            self._policy_removed(self.policies, path)
+        self._removed(path, znode, parent_path)
 
     def changed(self, path: str, old: Znode, znode: Znode) -> None:
-        """Update the derived values after a write. Call this if the length of the data has changed, if there are
-        quotas, or if the znode runs out of versions."""
+        """Update the derived values after a write of data or of an ACL. A write of data needs no call if its length is
+        the same, the znode is not a system znode, and it does not run out of versions."""
         assert self.znodes[path] is znode, "the write is done"
-        self._resized(path, old, znode)
-        self.largest = max(self.largest, size_of(znode))
-        if znode.version == NEAR_OVERFLOW:
+        length = len(znode.data or b"")
+        if path != ROOT:  # the root is not below any znode
+            overhead = 0 if znode.acl is old.acl else overhead_of(path, znode.acl) - overhead_of(path, old.acl)
+            self._count(parent_of(path), 0, length - len(old.data or b""), overhead)
+        self.longest_data = max(self.longest_data, length)
+        if znode.version == NEAR_OVERFLOW == old.version + 1:
             self._runs_out(path, "versions")
         if self.quotas is not None:
-            self.quotas.changed(path, old, znode)
+            self.quotas.changed(path)
+        if self.policies is not None:
+            self.policies.changed(path, znode.data)
 
     def undo_add(self, path: str, parent_path: str, parent: Znode) -> None:
         """Undo `add`. `parent` is the same value that was passed to it."""
@@ -200,11 +240,9 @@ class Tree:
         assert self.znodes[parent_path].creates == parent.creates + 1, "the latest create is undone first"
         if parent.children is not None:
             del parent.children[path]
-        self._note(parent_path, -size_of(self.znodes.pop(path)))
+            compact(parent.children)
         self.znodes[parent_path] = parent
-        self.expirable.pop(path, None)
-        if self.policies is not None:
-            self._policy_removed(self.policies, path)
+        self._removed(path, self.znodes.pop(path), parent_path)
 
     def undo_remove(self, path: str, znode: Znode, parent_path: str, parent: Znode) -> None:
         """Undo `remove`. `parent` is the same value that was passed to it."""
@@ -213,35 +251,48 @@ class Tree:
         assert self.znodes[parent_path].child_count == parent.child_count - 1, "the latest change is undone first"
         parent.children[path] = None
         self.znodes[path] = znode
-        self._note(parent_path, size_of(znode))
         self.znodes[parent_path] = parent
-        if znode.ttl_ms:
-            self.expirable[path] = None
-        if path == POLICY_PATH:
-            self.policies = self._new_policies()
-        elif self.policies is not None:
-            self.policies.changed(path, znode.data)
+        self._added(path, znode, parent_path)
 
     def undo_set_data(self, path: str, old: Znode) -> None:
         """Undo a write of data. `old` is the znode before it."""
-        assert self.znodes[path].czxid == old.czxid, "a multi is undone from its last operation to its first"
-        self._resized(path, self.znodes[path], old)
+        written = self.znodes[path]
+        assert written.czxid == old.czxid, "a multi is undone from its last operation to its first"
         self.znodes[path] = old
-        if self.policies is not None:
-            self.policies.changed(path, old.data)
+        self.changed(path, written, old)
 
-    def _policy_removed(self, policies: Policies, path: str) -> None:
+    def _added(self, path: str, znode: Znode, parent_path: str) -> None:
+        """Add a znode to the derived values."""
+        length = len(znode.data or b"")
+        self._count(parent_path, 1, length, overhead_of(path, znode.acl))
+        if length > self.longest_data:
+            self.longest_data = length
+        if znode.ttl_ms:
+            self.expirable[path] = None
+        if self.quotas is not None:
+            self.quotas.changed(path)
+        elif parent_path == QUOTA_PATH:
+            self.quotas = Quotas(self.znodes, self.sizes)
+        if self.policies is not None:
+            self.policies.changed(path, znode.data)
+        elif path == POLICY_PATH:
+            self.policies = self._new_policies()
+
+    def _removed(self, path: str, znode: Znode, parent_path: str) -> None:
+        """Remove a znode from the derived values."""
+        self._count(parent_path, -1, -len(znode.data or b""), -overhead_of(path, znode.acl))
+        if znode.ttl_ms:
+            del self.expirable[path]
+        if self.quotas is not None:
+            self.quotas.changed(path)
         if path == POLICY_PATH:
             self.policies = None
-        else:
-            policies.changed(path, None)
+        elif self.policies is not None:
+            self.policies.changed(path, None)
 
-    def _resized(self, path: str, old: Znode, new: Znode) -> None:
-        if path != ROOT:  # the root is not below any znode
-            self._note(parent_of(path), size_of(new) - size_of(old))
-
-    def _note(self, parent_path: str, change: int) -> None:
-        self.sizes.noted[parent_path] += change
+    def _count(self, parent_path: str, znodes: int, data_bytes: int, overhead_bytes: int) -> None:
+        self.sizes.noted[parent_path] += ZNODE * znodes + DATA_BYTE * data_bytes + overhead_bytes
+        self.memory += data_bytes + overhead_bytes
 
     def _runs_out(self, path: str, what: str) -> None:
         self.near_overflow[path] = None

@@ -79,7 +79,9 @@ def arrive(tree: OldTree, zxid: int, fingerprint: bytes) -> tuple[Machine, Arriv
     machine = machine_without_clients()
     machine.adopt(state)
     if machine.tree.quotas is not None:
-        machine.tree.quotas.count_all()  # usage is not logged; ZooKeeper also counts it again when it starts
+        # Usage is not logged; ZooKeeper also counts it again when it starts.
+        machine.tree.quotas.outdated.update(dict.fromkeys(machine.tree.quotas.limits))
+        machine.tree.update_stats()
     return machine, Arrived(LogId(Index(zxid), Term(0)), _derived("chain", fingerprint)[:CHAIN_BYTES])
 
 

@@ -106,6 +106,17 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'coord_state_bytes{instance="bad"}', values: 850x20}
+      - {series: 'coord_state_bytes{instance="good"}', values: 750x20}
+      - {series: 'coord_state_limit_bytes{instance="bad"}', values: 1000x20}
+      - {series: 'coord_state_limit_bytes{instance="good"}', values: 1000x20}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: [{labels: '{alertname="CoordStateNearlyFull", instance="bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
       - {series: 'process_open_fds{instance="bad"}', values: 900x20}
       - {series: 'process_open_fds{instance="good"}', values: 100x20}
       - {series: 'process_open_fds{instance="zookeeper"}', values: 900x20}

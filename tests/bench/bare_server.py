@@ -24,7 +24,7 @@ from coord.replica.frontend.connection import BODY
 from coord.storage.files import RealFiles
 from coord.storage.records import NO_CHAIN, RecordKind, encode_record
 from coord.storage.wal import MIN_ZEROS_BYTES
-from coord.tree.leases import Lease
+from coord.tree.leases import Lease, Leases
 from coord.tree.transactions import set_data
 from coord.tree.tree import Tree
 from coord.tree.znode import Znode
@@ -149,7 +149,7 @@ class BareServer:
 class TreeServer(BareServer):
     def __init__(self, directory: str, port: int, peers: list[socket.socket]) -> None:
         super().__init__(directory, port, peers)
-        self._tree, self._session = Tree(), Lease(1, 30_000)
+        self._tree, self._leases, self._session = Tree(), Leases(), Lease(1, 30_000)
         self._changed = self._tree.znodes["/"]
         self._committed = self._uncommitted = b""
 
@@ -165,7 +165,9 @@ class TreeServer(BareServer):
             middle = offset + 4 + LENGTH.unpack_from(requests, offset)[0]
             end = middle + 4 + LENGTH.unpack_from(requests, middle)[0]
             path = requests[offset + 4 : middle].decode()
-            outcome = set_data(tree, self._session, path, requests[middle + 4 : end], -1, self._written, 0)
+            outcome = set_data(
+                tree, self._leases, self._session, path, requests[middle + 4 : end], -1, self._written, 0
+            )
             if type(outcome) is Znode:
                 self._changed = outcome
             else:

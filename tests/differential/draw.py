@@ -160,13 +160,9 @@ class Drawer:
         return OpCode.CREATE_TTL, CreateTTLRequest(self._path(), self._data(), self._acl(), mode, ttl_ms)
 
     def _quota(self) -> Kind:
-        """Read the quota's usage; sometimes delete or recreate its limits."""
-        limits = f"%~{_LIMITS}"
-        dice = self._random.random()
-        if dice < 0.03:
-            return OpCode.DELETE, DeleteRequest(limits, -1)
-        if dice < 0.1:
-            return OpCode.CREATE, CreateRequest(limits, _QUOTA[_LIMITS], OPEN_ACL_UNSAFE, 0)
+        """Read the quota's usage; sometimes delete its limits."""
+        if self._random.random() < 0.03:
+            return OpCode.DELETE, DeleteRequest(f"%~{_LIMITS}", -1)
         return OpCode.GET_DATA, GetDataRequest(f"%~{_STATS}", False)
 
     def _delete(self) -> Kind:

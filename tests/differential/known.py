@@ -43,6 +43,8 @@ AVOIDED: Final = {
     "multis and pipelines below a hard quota": "ZooKeeper judges by what is applied, so that what comes together may "
     "pass the limit",
     "a hard quota that is more than full": "ZooKeeper then refuses what makes something smaller, too",
+    "a quota's limits that are created again": "ZooKeeper continues with the usage from before they were deleted; "
+    "coord shows the true usage",
     "auth, sasl and unknown opcodes behind others": "ZooKeeper answers them ahead of requests that came before; coord "
     "in order, as clients expect that check it",
     "a zxid from the future": "ZooKeeper closes without an answer, for ever; coord answers `expired`, so that the "

@@ -157,6 +157,7 @@ def made(hostile: Hostile, session: int, lease: int) -> bytes:
         lambda: commands.announce(MEMBER, text(), text(), 5, pick([1, LEVEL, 2**32 - 1])),
         lambda: commands.give_up_change(number(), text()),
         lambda: commands.raise_level(pick([0, 1, LEVEL, LEVEL + 1]), [1]),
+        lambda: commands.limit_state(number()),
         lambda: commands.prune([path()] * pick([0, 1, 50])),
         lambda: commands.change_members(
             *right,
@@ -205,7 +206,7 @@ def apply_hostile_commands(seed: int) -> int:
     apply(commands.lease_grant(session, session, 10_000, "", b""))
     lease = machine.applied_index
     open_acl = [(31, "world", "anyone")]
-    for path in ("/a", "/a/b", "/zookeeper/quota/a", "/zookeeper/quota/a/zookeeper_limits"):
+    for path in ("/a", "/a/b", "/zookeeper/quota/a/zookeeper_limits"):
         apply(commands.create(session, session, path, b"count=10,bytes=10", open_acl, 0))
     admitted = 0
     for _ in range(ROUNDS):

@@ -30,6 +30,7 @@ from coord.replica.inputs import (
 from coord.replica.readers.member import ReplicaWithReaders
 from coord.replica.replica import Replica
 from coord.tree.levels import LEVEL
+from coord.tree.tree import MAX_STATE_BYTES
 from coord.tree.watches import MAX_WATCH_BYTES
 from coord_protocol.frames import REPLY_HEADER, REQUEST_HEADER, FrameSplitter, frame
 from coord_protocol.jute import Record
@@ -160,6 +161,7 @@ class World:
         stopwatch: Callable[[], float] = lambda: 0.0,
         max_watch_bytes: int = MAX_WATCH_BYTES,
         max_waiting_bytes: int = MAX_WAITING_BYTES,
+        max_state_bytes: int = MAX_STATE_BYTES,
     ) -> None:
         """`levels`: highest level that a member knows, if it differs from that of this release. `stopwatch`: clock for
         the time budgets of all members."""
@@ -193,6 +195,7 @@ class World:
             max_outstanding_bytes=max_outstanding_bytes,
             max_watch_bytes=max_watch_bytes,
             max_waiting_bytes=max_waiting_bytes,
+            max_state_bytes=max_state_bytes,
             super_digest=super_digest,
             sasl_users=sasl_users or {},
             change_patience=CHANGE_PATIENCE,

@@ -105,11 +105,11 @@ class History:
                 if mode > 4 and self._is_usual():
                     lease = self._pick([1, 2_000, 2**40 - 1])
                 path = self._new()
-                data = self._pick(LIMITS) if path.startswith(QUOTAS) else self._data()
+                data = self._data_for(path)
                 return (name, *session, path, data, self._acl(), mode, lease)
             case "set_data":
                 path = self._existing()
-                data = self._pick(LIMITS) if path.startswith(QUOTAS) else self._data()
+                data = self._data_for(path)
                 return (name, *session, path, data, self._version())
             case _:
                 return (name, *session, self._existing(), self._version())
@@ -145,6 +145,9 @@ class History:
             return self._of_a_quota()
         parent = self._pick(["", "", *parents])
         return f"{parent}/{self._pick(['a', 'b', 'c', 'd'])}"
+
+    def _data_for(self, path: str) -> bytes | None:
+        return self._pick(LIMITS) if path.endswith(("/zookeeper_limits", "/zookeeper_stats")) else self._data()
 
     def _of_a_quota(self) -> str:
         """Return the path of a missing part of the quota for /a. If it is complete, return a part of a quota inside

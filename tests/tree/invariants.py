@@ -2,10 +2,12 @@
 
 from coord.tree.machine import Machine
 from coord.tree.policies import Policies
-from coord.tree.quotas import QUOTA_PATH, Quotas
-from coord.tree.sizes import Sizes, size_of
+from coord.tree.quotas import QUOTA_PATH, STATS, Quotas, parse_quota
+from coord.tree.sizes import Sizes
+from coord.tree.system import has_meaning, is_system_path
 from coord.tree.tree import SYSTEM_PATHS
 from coord.tree.znode import Znode
+from coord_protocol.extensions import EXTENSIONS_PATH
 from coord_protocol.paths import is_valid_path, parent_of
 from coord_protocol.policies import POLICY_PATH
 from coord_protocol.records import STAT_STRUCT
@@ -22,18 +24,35 @@ def check_invariants(machine: Machine) -> None:
     for path, znode in znodes.items():
         _check_znode(machine, path, znode, children_of[path])
     assert set(machine.tree.expirable) == {path for path, znode in znodes.items() if znode.ttl_ms}
-    if machine.tree.quotas is None:
-        assert not znodes[QUOTA_PATH].children, "quotas that are not enforced"
-    else:
-        index = Quotas(znodes, machine.tree.sizes, [])
-        assert machine.tree.quotas.limits == index.limits, "the index of quotas differs from its znodes"
-    policies = Policies(znodes, allows_types=True).reads if POLICY_PATH in znodes else None
-    assert (machine.tree.policies and machine.tree.policies.reads) == policies, "the index of policies is outdated"
-    assert machine.tree.largest >= max(map(size_of, znodes.values()))
+    _check_quotas(machine)
+    _check_policies(machine)
+    assert machine.tree.longest_data >= max(len(znode.data or b"") for znode in znodes.values())
     measured = Sizes.of(znodes)
+    _, data_bytes, overhead_bytes = measured.below("/")
+    assert machine.tree.memory == data_bytes + overhead_bytes - len(znodes[EXTENSIONS_PATH].data or b"")
     for path in znodes:
         assert machine.tree.sizes.below(path) == measured.below(path), f"what is below {path} is counted wrongly"
     _check_leases(machine)
+
+
+def _check_quotas(machine: Machine) -> None:
+    znodes, quotas = machine.znodes, machine.tree.quotas
+    if quotas is None:
+        assert not znodes[QUOTA_PATH].children, "quotas that are not enforced"
+        return
+    assert quotas.limits == Quotas(znodes, machine.tree.sizes).limits, "the index of quotas differs from its znodes"
+    for subtree in quotas.limits:
+        if stats := znodes.get(f"{QUOTA_PATH}{subtree}{STATS}"):
+            assert parse_quota(stats.data)[:2] == quotas.usage(subtree)[:2], f"the stats of {subtree} are wrong"
+
+
+def _check_policies(machine: Machine) -> None:
+    policies = machine.tree.policies
+    if policies is None:
+        assert POLICY_PATH not in machine.znodes, "policies that have no effect"
+        return
+    index = Policies(machine.znodes, allows_types=policies.allows_types)
+    assert vars(policies) | {"plans": {}} == vars(index), "the index of policies is outdated"
 
 
 def _check_znode(machine: Machine, path: str, znode: Znode, children: set[str]) -> None:
@@ -46,6 +65,7 @@ def _check_znode(machine: Machine, path: str, znode: Znode, children: set[str]) 
     assert znode.czxid <= znode.pzxid <= machine.applied_index
     if path not in SYSTEM_PATHS:
         assert znode.creates >= len(children)
+        assert not is_system_path(path) or has_meaning(path, znode.data), f"{path} has no meaning"
     if znode.owner:
         assert not children, f"{path} ends with its owner and has children"
         owner = machine.leases.table.get(znode.owner)

@@ -17,6 +17,9 @@ READ, WRITE, CREATE, DELETE, ADMIN = 1, 2, 4, 8, 16
 SYSTEM: Final = ["/", "/zookeeper", "/zookeeper/config", "/zookeeper/ext", "/zookeeper/quota"]
 OPEN: Final = [(31, "world", "anyone")]
 QUOTAS: Final = "/zookeeper/quota"
+QUOTA_NAMES: Final = ("zookeeper_limits", "zookeeper_stats")
+AUTOMATIC: Final = -2
+"""TTL of a parent that a create of a quota has added."""
 
 Result = Any
 """An error code, or a tuple that starts with the kind of the result."""
@@ -104,12 +107,15 @@ class Model:
         over = [right for right in self.state.rights.values() if right.deadline < self.clock]
         for right in sorted(over, key=lambda right: (right.deadline, right.id)):
             self._end(right)
+        self._write_stats()
 
     def do(self, zxid: int, command: tuple[Any, ...]) -> Result:
         self.zxid = zxid
         name, *arguments = command
         if name in ("create_session", "attach_session", "keep_alive", "prune"):
-            return getattr(self, f"_{name}")(*arguments)
+            result = getattr(self, f"_{name}")(*arguments)
+            self._write_stats()
+            return result
         session_id, epoch, *arguments = arguments
         session = self.state.rights.get(session_id)
         if session is None or session.epoch == 0:
@@ -117,7 +123,9 @@ class Model:
         if session.epoch != epoch:
             return Code.SESSION_MOVED
         session.deadline = self.clock + session.span
-        return getattr(self, f"_{name}")(session, *arguments)
+        result = getattr(self, f"_{name}")(session, *arguments)
+        self._write_stats()
+        return result
 
     def _create_session(self, ttl: int, address: str) -> Result:
         right = Right(self.zxid, ttl, 0, self.zxid, "", [("ip", address)])
@@ -198,6 +206,27 @@ class Model:
         mode: int,
         lease_id: int,
     ) -> Result:
+        missing = self._missing_parents(session, path)
+        if not missing:
+            return self._create_one(session, path, data, acl, mode, lease_id)
+        before = copy.deepcopy(self.state)
+        for parent in missing:
+            above = self.state.vertices[parent.rpartition("/")[0]]
+            self._add(parent, Vertex(b"", above.acl, self.zxid, self.wall, ttl=AUTOMATIC))
+        result = self._create_one(session, path, data, acl, mode, lease_id)
+        if isinstance(result, Code):
+            self.state = before
+        return result
+
+    def _create_one(
+        self,
+        session: Right,
+        path: str,
+        data: bytes | None,
+        acl: list[tuple[int, str, str]],
+        mode: int,
+        lease_id: int,
+    ) -> Result:
         vertices = self.state.vertices
         if mode not in range(7):
             return Code.BAD_ARGUMENTS
@@ -228,24 +257,28 @@ class Model:
             return Code.NODE_EXISTS
         if parent.owner:
             return Code.NO_CHILDREN_FOR_EPHEMERALS
-        if not self._may_write_quota(session, path, data):
-            return Code.NO_AUTH
+        if path.startswith("/zookeeper/"):
+            if refusal := self._system_refusal(session, path, data):
+                return refusal
+            if owner or ttl is not None:
+                return Code.BAD_ARGUMENTS
+            stored = parent.acl
         if self._is_too_much(path, 1, len(data or b"")):
             return Code.QUOTA_EXCEEDED
-        vertices[path] = Vertex(
-            data, stored, self.zxid, self.wall, owner.id if owner else 0, ttl=ttl, renewed=self.clock
+        self._add(
+            path, Vertex(data, stored, self.zxid, self.wall, owner.id if owner else 0, ttl=ttl, renewed=self.clock)
         )
-        made = self.stat(path)
-        if path.startswith(f"{QUOTAS}/") and path.endswith("/zookeeper_stats"):
-            self._write_use(path[len(QUOTAS) : -len("/zookeeper_stats")], None)
-        self._use(path, 1, len(data or b""))
-        parent.creates += 1
-        parent.pzxid = self.zxid
         if owner:
             owner.znodes.append(path)
+        return ("created", path, self.stat(path))
+
+    def _add(self, path: str, vertex: Vertex) -> None:
+        parent_path = path.rpartition("/")[0] or "/"
+        self.state.vertices[path] = vertex
+        self.state.vertices[parent_path].creates += 1
+        self.state.vertices[parent_path].pzxid = self.zxid
         self._tell(EventType.CREATED, path, ("data", "persistent"))
         self._tell_children(parent_path)
-        return ("created", path, made)
 
     def _delete(self, session: Right, path: str, version: int) -> Result:
         vertices = self.state.vertices
@@ -262,14 +295,13 @@ class Model:
             return Code.BAD_VERSION
         if self.children(path):
             return Code.NOT_EMPTY
-        if not self._may_write_quota(session, path, None):
-            return Code.NO_AUTH
+        if refusal := self._system_refusal(session, path, None):
+            return refusal
         self._remove(path)
         return ("done",)
 
     def _remove(self, path: str) -> None:
         vertex = self.state.vertices.pop(path)
-        self._use(path, -1, -len(vertex.data or b""))
         owner = self.state.rights.get(vertex.owner)
         if owner:
             owner.znodes.remove(path)
@@ -287,8 +319,8 @@ class Model:
             return Code.NO_NODE
         if not may(vertex.acl, WRITE, session.identities):
             return Code.NO_AUTH
-        if not self._may_write_quota(session, path, data):
-            return Code.NO_AUTH
+        if refusal := self._system_refusal(session, path, data):
+            return refusal
         growth = len(data or b"") - len(vertex.data or b"")
         if self._is_too_much(path, 0, growth):
             return Code.QUOTA_EXCEEDED
@@ -296,68 +328,81 @@ class Model:
             return Code.BAD_VERSION
         vertex.data, vertex.mzxid, vertex.mtime, vertex.renewed = data, self.zxid, self.wall, self.clock
         vertex.version += 1
-        self._use(path, 0, growth)
         self._tell(EventType.DATA_CHANGED, path, ("data", "persistent"))
         return ("znode", self.stat(path))
 
     # Quotas
 
-    def _quotas_of(self, path: str) -> list[str]:
-        """Return the subtrees that contain `path` and have both limits and stats."""
-        quotas = []
-        while path not in ("", "/", "/zookeeper") and not path.startswith("/zookeeper/"):
-            if all(f"{QUOTAS}{path}/zookeeper_{kind}" in self.state.vertices for kind in ("limits", "stats")):
-                quotas.append(path)
-            path = path.rpartition("/")[0]
-        return quotas
+    def _subtree_of(self, path: str) -> str | None:
+        """Return the subtree that a system znode belongs to, or None. Histories contain no policies."""
+        if path in ("/zookeeper", QUOTAS):
+            return "/"
+        if not path.startswith(f"{QUOTAS}/"):
+            return None
+        names = path.split("/")[3:]
+        if names[-1] in QUOTA_NAMES:
+            names.pop()
+        is_valid = names and names[0] != "zookeeper" and not set(names) & set(QUOTA_NAMES)
+        return "/" + "/".join(names) if is_valid else None
 
-    def _numbers(self, quota: str, kind: str) -> dict[str, int]:
-        text = (self.state.vertices[f"{QUOTAS}{quota}/zookeeper_{kind}"].data or b"").decode()
-        return {key: int(number) for key, number in re.findall(r"(\w+)=(-?\d+)", text)}
-
-    def _may_write_quota(self, session: Right, path: str, data: bytes | None) -> bool:
-        """Return whether the session may write to a quota. A hard limit, before or after the change, needs ADMIN
-        permission on the subtree, or on its closest existing ancestor."""
-        subtree, _, name = path[len(QUOTAS) :].rpartition("/")
-        if not path.startswith(f"{QUOTAS}/") or name not in ("zookeeper_limits", "zookeeper_stats") or not subtree:
-            return True
-        limits = self.state.vertices.get(f"{QUOTAS}{subtree}/zookeeper_limits")
-        texts = [limits.data if limits else None, data if name == "zookeeper_limits" else None]
-        if not any(re.search(rb"HardLimit=\d", text or b"") for text in texts):
-            return True
+    def _administers(self, session: Right, subtree: str) -> bool:
         while subtree not in self.state.vertices:
             subtree = subtree.rpartition("/")[0] or "/"
         return may(self.state.vertices[subtree].acl, ADMIN, session.identities)
 
+    def _system_refusal(self, session: Right, path: str, data: bytes | None) -> Code | None:
+        if not f"{path}/".startswith("/zookeeper/"):
+            return None
+        subtree = self._subtree_of(path)
+        if not self._administers(session, subtree or "/"):
+            return Code.NO_AUTH
+        is_quota = path.endswith(QUOTA_NAMES) and re.fullmatch(rb"(\w+=-?\d+=?[,;]?)+", data or b"")
+        return Code.BAD_ARGUMENTS if subtree is None or (data and not is_quota) else None
+
+    def _missing_parents(self, session: Right, path: str) -> list[str]:
+        subtree = self._subtree_of(path)
+        if subtree is None or not is_path(path) or not self._administers(session, subtree):
+            return []
+        parents = [path[:end] for end in range(1, len(path)) if path[end] == "/"]
+        return [parent for parent in parents if parent not in self.state.vertices]
+
+    def _quotas(self) -> dict[str, dict[str, int]]:
+        """Return the limits by subtree."""
+        return {
+            path.removeprefix(QUOTAS).removesuffix("/zookeeper_limits"): {
+                key: int(number) for key, number in re.findall(r"(\w+)=(-?\d+)", (vertex.data or b"").decode())
+            }
+            for path, vertex in self.state.vertices.items()
+            if path.startswith(QUOTAS) and path.endswith("/zookeeper_limits")
+        }
+
+    def _usage(self, subtree: str) -> tuple[int, int]:
+        inside = [vertex for path, vertex in self.state.vertices.items() if f"{path}/".startswith(f"{subtree}/")]
+        return len(inside), sum(len(vertex.data or b"") for vertex in inside)
+
     def _is_too_much(self, path: str, more: int, growth: int) -> bool:
-        for quota in self._quotas_of(path):
-            limits, use = self._numbers(quota, "limits"), self._numbers(quota, "stats")
-            hard_count, hard_bytes = limits.get("countHardLimit", -1), limits.get("byteHardLimit", -1)
-            if more > 0 and hard_count >= 0 and use.get("count", -1) + more > hard_count:
-                return True
-            if growth > 0 and hard_bytes >= 0 and use.get("bytes", -1) + growth > hard_bytes:
-                return True
+        for subtree, limits in self._quotas().items():
+            if f"{path}/".startswith(f"{subtree}/"):
+                count, size = self._usage(subtree)
+                if more > 0 and 0 <= limits.get("countHardLimit", -1) < count + more:
+                    return True
+                if growth > 0 and 0 <= limits.get("byteHardLimit", -1) < size + growth:
+                    return True
         return False
 
-    def _use(self, path: str, more: int, growth: int) -> None:
-        for quota in self._quotas_of(path):
-            use = self._numbers(quota, "stats")
-            self._write_use(quota, (use.get("count", -1) + more, use.get("bytes", -1) + growth))
-
-    def _write_use(self, quota: str, use: tuple[int, int] | None) -> None:
-        """Write the stats of a quota. `use` None means to count the subtree."""
-        if use is None:
-            vertices = self.state.vertices
-            inside = [vertices[path] for path in vertices if path == quota or path.startswith(f"{quota}/")]
-            use = (len(inside), sum(len(vertex.data or b"") for vertex in inside))
-        self.state.vertices[f"{QUOTAS}{quota}/zookeeper_stats"].data = b"count=%d,bytes=%d" % use
+    def _write_stats(self) -> None:
+        for subtree in self._quotas():
+            if stats := self.state.vertices.get(f"{QUOTAS}{subtree}/zookeeper_stats"):
+                stats.data = b"count=%d,bytes=%d" % self._usage(subtree)
 
     def _prune(self, paths: list[str]) -> Result:
         for path in paths:
             vertex = self.state.vertices.get(path)
             if vertex is None or vertex.ttl is None or self.children(path):
                 continue
-            if vertex.creates if vertex.ttl == 0 else self.clock > vertex.renewed + vertex.ttl:
+            if vertex.ttl == AUTOMATIC and vertex.aversion:
+                continue
+            if vertex.creates if vertex.ttl <= 0 else self.clock > vertex.renewed + vertex.ttl:
                 self._remove(path)
         return ("done",)
 
@@ -371,6 +416,8 @@ class Model:
         if vertex is None:
             return Code.NO_NODE
         if not may(vertex.acl, ADMIN, session.identities):
+            return Code.NO_AUTH
+        if path.startswith("/zookeeper") and not may(self.state.vertices["/"].acl, ADMIN, session.identities):
             return Code.NO_AUTH
         if version not in (-1, vertex.aversion):
             return Code.BAD_VERSION

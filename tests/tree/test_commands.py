@@ -145,6 +145,7 @@ def test_kinds_keep_their_numbers() -> None:
         "PRUNE": 39,
         "MERGE": 40,
         "ARRANGE": 41,
+        "LIMIT_STATE": 42,
     }
 
 

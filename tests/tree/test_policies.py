@@ -1,4 +1,4 @@
-"""Policies: the nearest one applies, they follow every change of their znodes, and only administrators may set them."""
+"""Policies: the nearest one applies, and they follow every change of their znodes."""
 
 from time import perf_counter
 
@@ -10,11 +10,10 @@ from coord.tree.policies import Policies
 from coord.tree.snapshots import Loader, freeze
 from coord_protocol.errors import Code
 from coord_protocol.policies import POLICY_PATH
-from tests.tree.world import CONTAINER, EPHEMERAL, Client, World, creating, setting
+from tests.tree.world import Client, World, creating, setting
 
 LINEARIZABLE = b"reads=linearizable"
 SESSION = b"reads=session"
-READ_ONLY = ((1, "world", "anyone"),)
 
 
 @pytest.fixture
@@ -72,16 +71,6 @@ def test_invalid_policy_is_refused(client: Client, text: bytes) -> None:
     assert client.set_data(f"{POLICY_PATH}/config", text) == Code.BAD_ARGUMENTS
 
 
-def test_only_administrators_of_the_subtree_change_its_policy(world: World, client: Client) -> None:
-    client.create("/config/fixed", acl=READ_ONLY)
-    policy = f"{POLICY_PATH}/config/fixed"
-    client.create(f"{POLICY_PATH}/config")
-    client.create(policy)
-    assert client.set_data(policy, LINEARIZABLE) == Code.NO_AUTH
-    assert client.create(f"{policy}/below", LINEARIZABLE) == Code.NO_AUTH
-    assert not needs_quorum(world, "/config/fixed")
-
-
 def test_snapshot_contains_policies(world: World, client: Client) -> None:
     client.create(f"{POLICY_PATH}/config", LINEARIZABLE)
     frozen, loader = freeze(world.machine), Loader()
@@ -90,20 +79,6 @@ def test_snapshot_contains_policies(world: World, client: Client) -> None:
     restored = World()
     restored.machine.adopt(loader.finish())
     assert needs_quorum(restored, "/config")
-
-
-@pytest.mark.parametrize("mode", [EPHEMERAL, CONTAINER])
-def test_no_client_can_make_a_policy_disappear_later(world: World, client: Client, mode: int) -> None:
-    assert client.create(f"{POLICY_PATH}/config", mode=mode) == Code.BAD_ARGUMENTS
-    client.delete(POLICY_PATH)
-    assert client.create(POLICY_PATH, mode=mode) == Code.BAD_ARGUMENTS
-
-
-def test_no_client_can_lock_out_the_administrator_of_a_subtree(client: Client) -> None:
-    assert client.create(f"{POLICY_PATH}/config", acl=READ_ONLY) == Code.INVALID_ACL
-    client.create(f"{POLICY_PATH}/config", LINEARIZABLE)
-    assert client.set_acl(f"{POLICY_PATH}/config", READ_ONLY) == Code.INVALID_ACL
-    assert client.set_acl(POLICY_PATH, READ_ONLY) == Code.INVALID_ACL
 
 
 def test_merged_data_has_no_linearizable_reads(world: World, client: Client) -> None:

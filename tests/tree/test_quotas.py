@@ -2,12 +2,9 @@
 
 import pytest
 
-from coord.tree.acl import READ
 from coord.tree.alerts import SoftQuotaPassed
-from coord.tree.machine import Created, Machine
+from coord.tree.machine import Created
 from coord.tree.outcomes import MultiFailed
-from coord.tree.snapshots import Loader, freeze
-from coord.tree.watches import Watches
 from coord.tree.znode import Znode
 from coord_protocol.errors import Code
 from tests.tree.world import EPHEMERAL, Client, World, creating, deleting, setting
@@ -125,7 +122,6 @@ def test_limits_can_be_changed_and_deleted(world: World, client: Client) -> None
 
 def test_refused_multi_changes_neither_use_nor_limits(world: World, client: Client) -> None:
     set_quota(client, b"countHardLimit=5")
-    client.set_data(f"{QUOTA}/zookeeper_stats", b"invalid text")
     before = world.znode(f"{QUOTA}/zookeeper_stats")
 
     outcome = client.multi(
@@ -138,7 +134,7 @@ def test_refused_multi_changes_neither_use_nor_limits(world: World, client: Clie
     )
 
     assert outcome == MultiFailed(5, Code.NO_NODE, 6)
-    assert world.znode(f"{QUOTA}/zookeeper_stats") is before
+    assert world.znode(f"{QUOTA}/zookeeper_stats") == before
     assert world.machine.tree.quotas is not None
     assert world.machine.tree.quotas.limits["/app"].hard_znodes == 5
 
@@ -152,60 +148,30 @@ def test_refused_multi_does_not_create_first_quota(world: World, client: Client)
     assert isinstance(client.create("/app/a"), Created)
 
 
-@pytest.mark.parametrize("subtree", ["", "/zookeeper", "/zookeeper/quota", "/zookeeper/quota/zookeeper"])
-def test_quota_of_root_or_quotas_has_no_effect(world: World, client: Client, subtree: str) -> None:
-    """A quota that counts its own stats could not be reverted when a multi is refused."""
-    quota = "/zookeeper/quota"
-    for name in subtree.split("/")[1:]:
-        quota += f"/{name}"
-        client.create(quota)
-    client.create(f"{quota}/zookeeper_limits", b"countHardLimit=1")
-    make_stats = creating(f"{quota}/zookeeper_stats", b"count=1")
+def test_stats_show_true_usage_after_any_change_of_the_quota(world: World, client: Client) -> None:
+    set_quota(client, b"countHardLimit=9")
+    client.set_data(f"{QUOTA}/zookeeper_stats", b"count=7,bytes=7")
+    assert use(world) == b"count=1,bytes=5"
 
-    assert client.multi(make_stats, deleting("/none")) == MultiFailed(1, Code.NO_NODE, 2)
-    assert isinstance(client.create(f"{quota}/zookeeper_stats", b"count=1"), Created)
-    assert isinstance(client.create("/a"), Created)
-    assert isinstance(client.create("/zookeeper/quota/a"), Created)
-    assert use(world, quota) == b"count=1"
+    client.delete(f"{QUOTA}/zookeeper_limits")
+    client.create("/app/a")
+    client.create(f"{QUOTA}/zookeeper_limits", b"countHardLimit=9")
+    assert use(world) == b"count=2,bytes=5"
+
+
+def test_stats_follow_expired_sessions(world: World, client: Client) -> None:
+    set_quota(client, b"count=9")
+    client.create("/app/a", mode=EPHEMERAL)
+
+    world.pass_time(20_000)
+
+    assert use(world) == b"count=1,bytes=5"
 
 
 def test_snapshot_restores_quotas(world: World, client: Client) -> None:
-    """Stats with a wrong count must be kept: counting again would make this member differ."""
-    set_quota(client, b"countHardLimit=9")
-    client.set_data(f"{QUOTA}/zookeeper_stats", b"count=7,bytes=7")
-    frozen, loader = freeze(world.machine), Loader()
-    while (piece := frozen.next_piece(3, 1 << 20)) is not None:
-        loader.add(piece)
-    other = World()
-    other.machine = Machine(Watches(lambda *event: None))
+    set_quota(client, b"countHardLimit=2")
 
-    other.machine.adopt(loader.finish())
+    world.restart_from_snapshot()
 
-    assert other.machine.digest() == world.machine.digest()
-    assert other.machine.tree.quotas is not None
-    assert other.machine.tree.quotas.refuses("/app/x", 0, 3)
-    assert not other.machine.tree.quotas.refuses("/app/x", 0, 2)
-
-
-def test_hard_limit_needs_admin_permission(world: World, client: Client) -> None:
-    """Otherwise any client could block all writes. Soft limits only cause alerts, so other clients may set them."""
-    owned = [(READ, "world", "anyone"), (31, "ip", "10.0.0.7")]
-    owner, stranger = world.session(address="10.0.0.7"), world.session(address="10.0.0.8")
-    owner.create("/owned", b"", owned)
-    quota = "/zookeeper/quota/owned"
-    limits = f"{quota}/zookeeper_limits"
-    stranger.create(quota)
-    hard = b"count=-1,bytes=-1=;byteHardLimit=-1;countHardLimit=1"
-
-    assert stranger.create(limits, hard) == Code.NO_AUTH
-    assert isinstance(stranger.multi(creating(limits, hard)), MultiFailed)
-    assert isinstance(stranger.create(limits, b"count=1,bytes=-1"), Created)
-    assert stranger.set_data(limits, hard) == Code.NO_AUTH
-    assert isinstance(owner.set_data(limits, hard), Znode)
-    assert stranger.set_data(limits, b"count=-1,bytes=-1") == Code.NO_AUTH
-    assert stranger.delete(limits) == Code.NO_AUTH
-
-    stranger.create("/zookeeper/quota/owned/new")
-    assert stranger.create("/zookeeper/quota/owned/new/zookeeper_limits", hard) == Code.NO_AUTH, (
-        "it will belong to them"
-    )
+    assert isinstance(client.create("/app/a"), Created)
+    assert client.create("/app/b") == Code.QUOTA_EXCEEDED

@@ -28,7 +28,7 @@ def test_settle_splits_each_path_once(monkeypatch: pytest.MonkeyPatch) -> None:
             measured.noted[f"{top}/{number}"] += change
         measured.settle()
     assert len(calls) == 50 + 100, "once for each znode with children"
-    assert measured.below("/") == (50, 0)
+    assert measured.below("/") == (50, 0, 0)
 
 
 def test_few_parents_wait_at_each_pause() -> None:

@@ -8,7 +8,9 @@ from coord.raft.types import EntryBatch, Index, MemberId, Term
 from coord.tree import commands
 from coord.tree.acl import Acl
 from coord.tree.leases import Lease
+from coord.tree.levels import LEVEL
 from coord.tree.machine import Machine, Origin, Outcome
+from coord.tree.snapshots import Loader, freeze
 from coord.tree.watches import Watches
 from coord.tree.znode import Znode
 from coord_protocol.records import STAT_STRUCT, EventType, Stat
@@ -58,6 +60,19 @@ class World:
         blocks = [commands.block(*HERE, self._next_seq, encoded)] if encoded else []
         self._next_seq += len(encoded)
         return batch_of(self.machine.applied_index + 1, max(1, len(encoded)), self.clock_ms, self.wall_ms, blocks)
+
+    def raise_level(self) -> None:
+        """Activate all features of this release."""
+        self.do(commands.raise_level(LEVEL, [HERE.member]))
+
+    def restart_from_snapshot(self) -> None:
+        """Replace the machine by one that has loaded a snapshot of it."""
+        frozen, loader = freeze(self.machine), Loader()
+        while (piece := frozen.next_piece(3, 1 << 20)) is not None:
+            loader.add(piece)
+        self.machine = Machine(self.watches)
+        self.machine.adopt(loader.finish())
+        check_invariants(self.machine)
 
     def do(self, command: bytes) -> Outcome:
         return self.apply(command)[0]

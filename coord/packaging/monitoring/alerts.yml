@@ -73,6 +73,13 @@ groups:
           summary: "The disk of {{ $labels.instance }} is nearly full"
           description: Make room. Writes are refused unless a majority has room.
 
+      - alert: CoordStateNearlyFull
+        expr: coord_state_bytes / coord_state_limit_bytes > 0.8
+        labels: {severity: critical}
+        annotations:
+          summary: "The state of {{ $labels.instance }} has reached 80 % of its limit"
+          description: At the limit, new znodes and locks are refused. Delete znodes, or raise limits.max_state_bytes.
+
       - alert: CoordFewDescriptors
         expr: process_open_fds / process_max_fds > 0.8 and on (job, instance) coord_info
         for: 5m

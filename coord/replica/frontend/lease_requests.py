@@ -66,7 +66,10 @@ class LeaseWrites:
 
     def _granted(self, xid: int, zxid: int, outcome: Outcome) -> bytes:
         if outcome == QUOTA_EXCEEDED:
-            text = f"all leases together take MAX_LEASES_BYTES = {MAX_LEASES_BYTES}; revoke some (`coord lease list`)"
+            text = (
+                f"the state is full, or leases take their share of limits.max_state_bytes or MAX_LEASES_BYTES ="
+                f" {MAX_LEASES_BYTES}; revoke leases (`coord lease list`), or delete znodes"
+            )
             return reply_encoding.error(xid, zxid, int(Code.EXTENSION_ERROR), text)
         if isinstance(outcome, int):  # a leader of another release may refuse a command that this release accepts
             return reply_encoding.error(xid, zxid, outcome)

@@ -21,7 +21,6 @@ from coord.replica.inputs import Event, ReplyTooLong
 from coord.tree.acl import ADMIN, OPEN, READ, permits, shown_to
 from coord.tree.leases import Lease
 from coord.tree.machine import Machine
-from coord.tree.sizes import ZNODE
 from coord.tree.watches import Watches
 from coord.tree.znode import Znode
 from coord_protocol.errors import Code, MarshallingError
@@ -163,7 +162,7 @@ class Reads:
     def weigh(self, op: int, frame: bytes) -> int:
         """Estimate the length of the answer if the state does not change before. Return `MAX_QUEUED_BYTES` if it cannot
         be estimated."""
-        longest = self._machine.tree.largest - ZNODE
+        longest = self._machine.tree.longest_data
         if op == _GET_DATA and longest <= _SMALL_DATA:
             return longest  # five times as fast as looking up the znode
         if op != _GET_DATA and op not in _LISTINGS:

@@ -24,6 +24,7 @@ from coord.raft.leader import Leader
 from coord.replica.config import MAX_BATCH_BYTES, ReplicaConfig
 from coord.replica.leadership.expiry import Expiry
 from coord.replica.leadership.membership_changes import MembershipChanges
+from coord.replica.leadership.state_limit import StateLimit
 from coord.replica.leadership.upgrades import Upgrades
 from coord.replica.snapshots.writer import SnapshotWriter
 from coord.tree import commands
@@ -54,6 +55,7 @@ class Proposer:
         self._machine = machine
         self._changes = MembershipChanges(config, raft, machine, snapshots)
         self._upgrades = Upgrades(raft, machine)
+        self._state_limit = StateLimit(machine, config.max_state_bytes)
         self._expiry = Expiry(machine, now, config.prune_interval)
         self._clock = machine.clock_ms / 1000
         self._looked_at = now
@@ -80,7 +82,12 @@ class Proposer:
     def commands_due(self, now: float) -> list[bytes]:
         """Run the periodic tasks, and return the commands that they need."""
         self._is_lease_due = self._lease_deadline(now) <= now
-        found = self._changes.tick(now), self._upgrades.tick(), self._expiry.tick(now, int(self._clock * 1000))
+        found = (
+            self._changes.tick(now),
+            self._upgrades.tick(),
+            self._state_limit.tick(),
+            self._expiry.tick(now, int(self._clock * 1000)),
+        )
         return [command for command in found if command is not None]
 
     def next_deadline(self, now: float) -> float:

@@ -56,8 +56,8 @@ def data_of_a_new_znode_is_lost(patch: pytest.MonkeyPatch) -> None:
 def version_does_not_rise(patch: pytest.MonkeyPatch) -> None:
     """Conditional writes cannot detect that the data has changed."""
 
-    def keep_version(tree: Tree, session: Any, path: str, *rest: Any) -> Any:
-        outcome = set_data(tree, session, path, *rest)
+    def keep_version(tree: Tree, leases: Any, session: Any, path: str, *rest: Any) -> Any:
+        outcome = set_data(tree, leases, session, path, *rest)
         if isinstance(outcome, Znode):
             tree.znodes[path] = outcome = replace(outcome, version=outcome.version - 1)
         return outcome
@@ -150,8 +150,8 @@ def events_come_after_the_replies_that_reveal_them(patch: pytest.MonkeyPatch) ->
 def version_is_not_compared(patch: pytest.MonkeyPatch) -> None:
     """A conditional write succeeds with any version, so updates of other clients are lost."""
 
-    def set_anyway(znodes: Any, session: Any, path: str, data: Any, version: int, zxid: int, wall_ms: int) -> Any:
-        return set_data(znodes, session, path, data, -1, zxid, wall_ms)
+    def set_anyway(tree: Tree, leases: Any, session: Any, path: str, data: Any, version: int, *rest: Any) -> Any:
+        return set_data(tree, leases, session, path, data, -1, *rest)
 
     patch.setattr(machine, "set_data", set_anyway)
 
@@ -197,8 +197,8 @@ def create_succeeds_if_the_znode_exists(patch: pytest.MonkeyPatch) -> None:
 def write_keeps_the_old_mzxid(patch: pytest.MonkeyPatch) -> None:
     """Clients that reconnect are not told about the change, because their watches compare the mzxid."""
 
-    def keep_mzxid(tree: Tree, session: Any, path: str, *rest: Any) -> Any:
-        old, outcome = tree.znodes.get(path), set_data(tree, session, path, *rest)
+    def keep_mzxid(tree: Tree, leases: Any, session: Any, path: str, *rest: Any) -> Any:
+        old, outcome = tree.znodes.get(path), set_data(tree, leases, session, path, *rest)
         if old is not None and isinstance(outcome, Znode):
             tree.znodes[path] = outcome = replace(outcome, mzxid=old.mzxid)
         return outcome

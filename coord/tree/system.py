@@ -1,0 +1,120 @@
+"""Rules for the system znodes: /zookeeper and everything below it.
+
+No quota applies there, and what is stored there affects other clients. So `refusal` checks every create, write and
+delete, and allows only znodes that have a meaning. For the subtree /app, these are:
+
+    /zookeeper/policy/app                  its policy (`coord.tree.policies`), or no data
+    /zookeeper/quota/app                   no data
+    /zookeeper/quota/app/zookeeper_limits  its quota (`coord.tree.quotas`)
+    /zookeeper/quota/app/zookeeper_stats   its usage
+
+A client needs ADMIN permission on /app to change them, or on the nearest ancestor if /app does not exist. The ACLs of
+the system znodes apply in addition. These ACLs belong to the administrators of the root: only they can set one, and a
+new system znode has the ACL of its parent. So no client can lock out the administrator of a subtree.
+
+The administrator of /app/jobs may have no permission on /app, and then cannot create /zookeeper/policy/app. Therefore a
+create also creates the missing parents (`missing_parents`). The cluster deletes them when they are empty.
+"""
+
+from collections.abc import Mapping
+from typing import Final
+
+from coord.tree.acl import ADMIN, Identity, permits
+from coord.tree.outcomes import BAD_ARGUMENTS, NO_AUTH, QUOTA_EXCEEDED
+from coord.tree.policies import is_policy_path, policy_in
+from coord.tree.quotas import LIMITS, QUOTA_PATH, STATS, is_quota_text
+from coord.tree.tree import ROOT, Tree
+from coord.tree.znode import Znode
+from coord_protocol.paths import is_valid_path, parent_of
+from coord_protocol.policies import MAX_SUBTREE_DEPTH, MAX_SUBTREE_LENGTH, POLICY_PATH, Policy
+
+SYSTEM_ROOT: Final = "/zookeeper"
+
+MAX_SYSTEM_ZNODES: Final = 4000
+"""Maximum number of znodes below /zookeeper/policy, and also below /zookeeper/quota, where a quota takes three. The
+second half is reserved for the administrators of the root, so that a tenant cannot prevent its own quota."""
+
+Identities = tuple[Identity, ...]
+
+
+def is_system_path(path: str) -> bool:
+    """Return whether a path is /zookeeper or below it.
+
+    >>> is_system_path("/zookeeper"), is_system_path("/zookeeper/quota"), is_system_path("/zookeepers")
+    (True, True, False)
+    """
+    return path == SYSTEM_ROOT or path.startswith("/zookeeper/")
+
+
+def subtree_of(path: str) -> str | None:
+    """Return the subtree whose policy or quota a system znode belongs to, or None if the path has no meaning. The
+    result is the root for the parents of all policies and quotas.
+
+    >>> [subtree_of(f"/zookeeper{path}") for path in ("/policy/a", "/quota/a/zookeeper_stats", "/policy", "/mine")]
+    ['/a', '/a', '/', None]
+    """
+    if path in (SYSTEM_ROOT, POLICY_PATH, QUOTA_PATH):
+        return ROOT
+    if is_policy_path(path):
+        subtree = path.removeprefix(POLICY_PATH)
+    elif path.startswith(f"{QUOTA_PATH}/"):
+        subtree = (parent_of(path) if path.endswith((LIMITS, STATS)) else path).removeprefix(QUOTA_PATH)
+        if f"{LIMITS}/" in f"{subtree}/" or f"{STATS}/" in f"{subtree}/":
+            return None
+    else:
+        return None
+    is_short = len(subtree) <= MAX_SUBTREE_LENGTH and subtree.count("/") <= MAX_SUBTREE_DEPTH
+    return subtree if subtree and is_short and not is_system_path(subtree) else None
+
+
+def has_meaning(path: str, data: bytes | None) -> bool:
+    """Return whether a client may store this data in a system znode."""
+    subtree = subtree_of(path)
+    if subtree is None:
+        return False
+    if not data:
+        return True
+    if is_policy_path(path):
+        return subtree != ROOT and policy_in(data) is not None
+    return path.endswith((LIMITS, STATS)) and is_quota_text(data)
+
+
+def administers(znodes: Mapping[str, Znode], subtree: str, identities: Identities) -> bool:
+    """Return whether a session has ADMIN permission on the root of a subtree, or on its nearest existing ancestor."""
+    while subtree not in znodes:
+        subtree = parent_of(subtree)
+    return permits(znodes[subtree].acl, ADMIN, identities)
+
+
+def refusal(tree: Tree, identities: Identities, path: str, data: bytes | None) -> int:
+    """Return the error code if a session may not create, write or delete the system znode `path`; otherwise 0.
+
+    `data` is the znode's new data; None for a delete.
+    """
+    subtree = subtree_of(path)
+    if not administers(tree.znodes, subtree or ROOT, identities):
+        return NO_AUTH
+    if not has_meaning(path, data):
+        return BAD_ARGUMENTS
+    assert subtree is not None, "a znode with a meaning belongs to a subtree"
+    if subtree == ROOT:
+        return 0
+    if path not in tree.znodes:
+        count = tree.descendants(POLICY_PATH if is_policy_path(path) else QUOTA_PATH)
+        if count >= (MAX_SYSTEM_ZNODES if administers(tree.znodes, ROOT, identities) else MAX_SYSTEM_ZNODES // 2):
+            return QUOTA_EXCEEDED
+    if is_policy_path(path):
+        assert tree.policies is not None, "the parent of all policies exists"
+        return tree.policies.conflict(subtree, policy_in(data) or Policy())
+    return 0
+
+
+def missing_parents(znodes: Mapping[str, Znode], identities: Identities, path: str) -> list[str]:
+    """Return the parents that a create of `path` creates first, from the top down. Only system znodes have any."""
+    subtree = subtree_of(path)
+    if subtree is None or not is_valid_path(path) or not administers(znodes, subtree, identities):
+        return []
+    missing = []
+    while (path := parent_of(path)) not in znodes:
+        missing.append(path)
+    return missing[::-1]
