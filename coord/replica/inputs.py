@@ -54,10 +54,6 @@ class SnapshotChunk(ReplicaMessage, frozen=True, gc=False):
     data: bytes
 
 
-class DataMissing(ReplicaMessage, frozen=True, gc=False):
-    """The receiver has lost data, and does not know it. The sender closes the link after it."""
-
-
 class NoRoom(ReplicaMessage, frozen=True, gc=False):
     """Tells the leader that the sender's disk has no room for new data (`coord.replica.disk_space`)."""
 

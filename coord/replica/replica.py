@@ -49,7 +49,6 @@ from coord.replica.inputs import (
     ClusterKnown,
     ContentRefused,
     DataLost,
-    DataMissing,
     DiskRoom,
     Event,
     FetchSnapshot,
@@ -652,11 +651,6 @@ class Replica:
                 self.snapshots.lend(sender, message, self.now)
             case SnapshotChunk():
                 self.installation.on_chunk(sender, message)
-            case DataMissing():
-                # A member with a leader would have learned it from the handshake with that leader. So a faulty member
-                # cannot take the votes of the others.
-                if self.raft.leader is None:
-                    self.raft.lose_data(Integrity.LOST, self.now)
             case _:
                 self.background.on_message(sender, message, self.now)
 

@@ -1,28 +1,19 @@
-"""Handshake between two members: same bytes as in production, but without delay."""
+"""Handshake between two members: the same checks as in production, but without delay and without authentication."""
 
 from collections.abc import Callable
 
 from coord.raft.types import MemberId
-from coord.transport.handshake import (
-    HandshakeState,
-    LinkHello,
-    LostData,
-    Refusal,
-    Steps,
-    WeLostData,
-    accepting,
-    dialling,
-)
+from coord.transport.handshake import HandshakeState, LostData, Refusal, WeLostData, check_acceptor, check_dialler
 
 
 def greet(dialler: HandshakeState, acceptor: HandshakeState) -> None:
     """Run the whole handshake. Raises `Refusal`: `WeLostData` if the dialler has lost data, `LostData` if the acceptor
     has."""
     try:
-        heard = _follow(accepting(acceptor), dialler.hello_to(acceptor.member))
+        check_dialler(dialler.hello_to(acceptor.member), acceptor)
     except LostData as loss:
         raise WeLostData(str(loss)) from None
-    _follow(dialling(dialler, acceptor.member), acceptor.hello_to(heard.sender))
+    check_acceptor(acceptor.hello_to(dialler.member), dialler, acceptor.member)
 
 
 def knows(one: HandshakeState, other: HandshakeState) -> bool:
@@ -52,15 +43,3 @@ def agree(one: HandshakeState, other: HandshakeState, on_loss: Callable[[MemberI
                 continue
             return True
     return False
-
-
-def _follow(steps: Steps, hello: LinkHello) -> LinkHello:
-    data = hello.encode()
-    needed = next(steps)
-    while True:
-        piece, data = data[:needed], data[needed:]
-        try:
-            needed = steps.send(piece)
-        except StopIteration as stop:
-            heard: LinkHello = stop.value
-            return heard

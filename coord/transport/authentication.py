@@ -1,12 +1,14 @@
 """Authentication of two members that share a secret, and protection of the data that they exchange.
 
-The handshake is AKEP2 (Bellare, Rogaway: Entity Authentication and Key Distribution, CRYPTO '93), with HMAC-SHA256 as
-its MAC. Both hellos contain a new nonce. H is the bytes of both hellos, so versions, cluster, member ids and
-directories are authenticated as well.
+The first three messages are AKEP2 (Bellare, Rogaway: Entity Authentication and Key Distribution, CRYPTO '93), with
+HMAC-SHA256 as its MAC. Both hellos contain a new nonce. H is the bytes of both hellos, so versions, cluster, member ids
+and directories are authenticated as well.
 
     dialler  → acceptor   hello
     acceptor → dialler    hello, MAC(secret, "acceptor proof" H)
     dialler  → acceptor   MAC(secret, "dialler proof" H)
+    acceptor → dialler    verdict, MAC(secret, "acceptor verdict proof" H verdict)
+    dialler  → acceptor   verdict, MAC(secret, "dialler verdict proof" H verdict)
 
 The labels differ, so a proof cannot be reflected. The nonces are new, so a proof cannot be replayed. Each direction has
 its own key, MAC(secret, "… key" H) as in HKDF-Expand (RFC 5869), and sends records:
@@ -33,6 +35,9 @@ from coord_protocol.frames import FrameSplitter
 ACCEPTOR: Final = b"acceptor"
 DIALLER: Final = b"dialler"
 
+VERDICT: Final = b" verdict"
+"""Suffix of a side in the proof of its verdict."""
+
 NO_SECRET: Final = b""
 """Key for proofs under TLS: both ends are authenticated already, and the proofs only confirm the earlier hellos."""
 
@@ -42,6 +47,10 @@ _PROOF: Final = Struct(">4s32s")
 _TAG_BYTES: Final = 32
 _LENGTH: Final = Struct(">I")
 _NUMBER: Final = Struct(">Q")
+
+
+def opposite(side: bytes) -> bytes:
+    return DIALLER if side == ACCEPTOR else ACCEPTOR
 
 
 class LinkGuard(Protocol):
@@ -84,9 +93,9 @@ class Seal:
 
     def __init__(self, key: bytes, side: bytes, hellos: bytes) -> None:
         """`side` is our side."""
-        other = DIALLER if side == ACCEPTOR else ACCEPTOR
         self._out, self._in = [
-            hmac.new(hmac.digest(key, end + b" key" + hellos, "sha256"), digestmod="sha256") for end in (side, other)
+            hmac.new(hmac.digest(key, end + b" key" + hellos, "sha256"), digestmod="sha256")
+            for end in (side, opposite(side))
         ]
         self._sent = self._received = 0
         self._splitter = FrameSplitter(MAX_FRAME_BYTES + _LENGTH.size + _TAG_BYTES)

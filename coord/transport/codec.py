@@ -18,7 +18,6 @@ Kinds below 64 are Raft messages (`coord.raft.codec`). The others are messages o
     70  StateDiffers     index
     71  CompareLog       index term
     72  LogHashed        index hash (16)
-    73  DataMissing
     74  Contributions    in msgpack
     75  InChain          a `ChainMessage` in msgpack
 
@@ -40,7 +39,6 @@ from coord.replica.inputs import (
     CompareLog,
     CompareState,
     Contributions,
-    DataMissing,
     FetchSnapshot,
     Forward,
     InChain,
@@ -62,7 +60,6 @@ STATE_DIGESTED = 69
 STATE_DIFFERS = 70
 COMPARE_LOG = 71
 LOG_HASHED = 72
-DATA_MISSING = 73
 CONTRIBUTIONS = 74
 IN_CHAIN = 75
 
@@ -131,8 +128,6 @@ def _encode(message: PeerMessage) -> bytes:
             return _COMPARE_LOG.pack(COMPARE_LOG, log_id.index, log_id.term)
         case LogHashed(index, hash_):
             return _DIGESTED.pack(LOG_HASHED, index, hash_)
-        case DataMissing():
-            return bytes([DATA_MISSING])
         case InChain(content):
             return bytes([IN_CHAIN]) + _encode_content(content)
         case Contributions():
@@ -197,8 +192,6 @@ def _decode(body: bytes) -> PeerMessage:
             case 71:
                 _, index, term = _COMPARE_LOG.unpack(body)
                 return CompareLog(LogId(index, term))
-            case 73 if len(body) == 1:
-                return DataMissing()
             case 75:
                 return InChain(_decode_in_chain(memoryview(body)[1:]))
             case 74:

@@ -1,16 +1,44 @@
-"""Authentication of a link after the hellos: by TLS with certificates, or by a shared secret.
+"""First part of a handshake, in which the other side can be any program: the hellos, and authentication.
+
+`meet_dialler` and `meet_acceptor` read all unauthenticated bytes. They have no access to the state of the links, and
+either return an `Authenticated` or raise `Unproven`. So the rest of the server sees a hello or a verdict only after its
+sender has proved that it is a member, by TLS or by a secret.
 
 The hellos are sent before TLS starts. Under TLS they are confirmed by the same proofs as for a secret
 (`coord.transport.authentication`), but without a key, because TLS already authenticates the data.
 """
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from secrets import token_bytes
 from typing import Final, Protocol
 
-from coord.transport.authentication import ACCEPTOR, DIALLER, NO_SECRET, LinkGuard, Seal, proof, proven
-from coord.transport.handshake import LinkHello, Methods, Refusal
+from coord.raft.types import MemberId
+from coord.transport.authentication import (
+    ACCEPTOR,
+    DIALLER,
+    NO_SECRET,
+    VERDICT,
+    LinkGuard,
+    Seal,
+    opposite,
+    proof,
+    proven,
+)
+from coord.transport.handshake import (
+    HandshakeState,
+    LinkHello,
+    Methods,
+    Obstacle,
+    Refusal,
+    Unproven,
+    accepting,
+    dialling,
+    encode_verdict,
+    method_of,
+    pair_of,
+    verdict_steps,
+)
 from coord.transport.streams import HandshakeStream, follow, receive_exactly
 
 _RECORD_HEAD_BYTES: Final = 5  # of a TLS record: type (1), version (2), length (2) (RFC 8446 §5.1)
@@ -58,16 +86,65 @@ class Credentials:
         return replace(hello, methods=methods, nonce=token_bytes(32)) if methods else hello
 
 
-async def authenticate(
-    stream: HandshakeStream, credentials: Credentials, method: Methods, side: bytes, hellos: bytes, pair: str
-) -> LinkGuard | None:
-    """Authenticate both ends of a link. Return the guard that protects it from now on, or None.
+@dataclass(frozen=True, slots=True)
+class Authenticated:
+    """The other side of a connection, after it has met this member's requirements for authentication."""
 
-    `side` is our side. `hellos` are the bytes of both hellos, the dialler's first. `pair` names both members in
-    messages. Raises `Refusal`, and the exceptions of `follow`.
-    """
+    hello: LinkHello
+    guard: LinkGuard | None
+    """Protection of the link's frames. None if the two sides have no common method, and neither requires one."""
+
+    _stream: HandshakeStream
+    _side: bytes
+    """Our side."""
+    _hellos: bytes
+    _key: bytes = field(default=NO_SECRET, repr=False)
+
+    async def send_verdict(self, refusal: Refusal | None) -> None:
+        """Send a refusal, or a consent for None."""
+        verdict = encode_verdict(refusal)
+        if self.guard is not None:
+            verdict += proof(self._key, self._side + VERDICT, self._hellos + verdict)
+        await self._stream.send_all(verdict)
+
+    async def receive_consent(self) -> None:
+        """Wait for the other side's verdict. Raises its `Refusal`, or `Unproven` if the verdict is forged."""
+        refusal, verdict = await follow(verdict_steps(), self._stream)
+        if self.guard is not None:
+            steps = proven([self._key], opposite(self._side) + VERDICT, self._hellos + verdict)
+            key, _ = await follow(steps, self._stream)
+            if key is None:
+                raise Unproven(Obstacle.FORGED)
+        if refusal is not None:
+            raise refusal
+
+
+async def meet_dialler(stream: HandshakeStream, me: HandshakeState, credentials: Credentials) -> Authenticated:
+    """Exchange hellos on an accepted connection, and authenticate it. Raises `Unproven`, and the errors of `follow`."""
+    theirs, heard = await follow(accepting(me), stream)
+    ours = credentials.sign(me.hello_to(theirs.sender))
+    method_of(ours, theirs)  # so that a program without credentials gets a refusal, and no hello
+    await stream.send_all(ours.encode())
+    return await _authenticate(stream, credentials, ours, theirs, ACCEPTOR, heard + ours.encode())
+
+
+async def meet_acceptor(
+    stream: HandshakeStream, me: HandshakeState, credentials: Credentials, peer: MemberId
+) -> Authenticated:
+    """Exchange hellos on a connection to `peer`, and authenticate it. Raises `Unproven`, and the errors of `follow`."""
+    ours = credentials.sign(me.hello_to(peer))
+    await stream.send_all(ours.encode())
+    theirs, heard = await follow(dialling(me, peer), stream)
+    return await _authenticate(stream, credentials, ours, theirs, DIALLER, ours.encode() + heard)
+
+
+async def _authenticate(
+    stream: HandshakeStream, credentials: Credentials, ours: LinkHello, theirs: LinkHello, side: bytes, hellos: bytes
+) -> Authenticated:
+    """`side` is our side. `hellos` are the bytes of both hellos, the dialler's first."""
+    method, pair = method_of(ours, theirs), pair_of(ours, theirs)
     if method == Methods.NONE:
-        return None
+        return Authenticated(theirs, None, stream, side, hellos)
     keys, guard = credentials.keys, None
     if method == Methods.TLS:
         assert credentials.tls is not None, "it was in our hello"
@@ -80,17 +157,20 @@ async def authenticate(
     else:
         key, said = await follow(proven(keys, ACCEPTOR, hellos), stream)
         await stream.send_all(bytes(len(said)) if key is None else proof(key, DIALLER, hellos))
+    if key is None and guard is not None:
+        raise Unproven(Obstacle.FORGED)
     if key is None:
-        raise Refusal(
+        raise Unproven(
+            Obstacle.SECRET,
             f"{pair} have no secret in common: give both the same peer_secret_file or "
-            "COORD_PEER_SECRET; while it is being replaced, the file lists the old and the new secret"
+            "COORD_PEER_SECRET; while it is being replaced, the file lists the old and the new secret",
         )
-    return guard or Seal(key, side, hellos)
+    return Authenticated(theirs, guard or Seal(key, side, hellos), stream, side, hellos, key)
 
 
 class _TlsStream:
     """TLS over a stream, until the hub takes over the connection. It reads one record at a time, so that it does not
-    consume bytes after the proofs."""
+    consume bytes after the verdicts."""
 
     def __init__(self, stream: HandshakeStream, start: StartTls, side: bytes, pair: str) -> None:
         self._stream = stream
@@ -121,9 +201,10 @@ class _TlsStream:
         content = self.tls.take(head + await receive_exactly(self._stream, int.from_bytes(head[3:])))
         await self._flush()
         if content == b"":
-            raise Refusal(
+            raise Unproven(
+                Obstacle.TLS,
                 f"TLS between {self._pair} failed: {self._reason}; each needs a "
-                "certificate that is valid and signed by a CA in peer_tls.ca of the other"
+                "certificate that is valid and signed by a CA in peer_tls.ca of the other",
             )
         self._content += content or b""
 

@@ -1,14 +1,23 @@
-"""Handshake on a new link between two members: each side sends a hello, or the acceptor refuses.
+"""Handshake on a new link between two members: hellos, authentication, and a verdict of each side.
 
     hello       b"CRDP" (4)  length (2)   of what follows:
                 lowest (2)  highest (2)  cluster (8)  sender (4)  receiver (4)  incarnation (8)  directory (8)
                 configuration (8)  incarnation before (8)  recovers (1)   methods (1)  nonce (32)
                 fields of newer versions
+    verdicts:
+    consent     b"CRDY" (4)  length (2)   0
     refusal     b"CRDN" (4)  length (2)   text
-    loss        b"CRDL" (4)  length (2)   text: a refusal because the dialler has lost data without knowing it
+    loss        b"CRDL" (4)  length (2)   text: a refusal because the receiver has lost data without knowing it
 
-All numbers are big-endian. The dialler sends first. The acceptor replies with its own hello, after which the stream
-carries frames, or with a refusal, after which it closes the stream.
+All numbers are big-endian. The steps are:
+
+1. The dialler sends its hello, and the acceptor replies with its own hello.
+2. The two sides authenticate each other, if they have a common method (`coord.transport.credentials`).
+3. The acceptor checks the dialler's hello (`check_dialler`), and sends its verdict.
+4. After a consent, the dialler checks the acceptor's hello (`check_acceptor`), and sends its verdict.
+
+After two consents the stream carries frames. Before step 3, the other side can be any program, so every failure is an
+`Unproven`. An acceptor that cannot reach step 3 sends a refusal as a hint for the dialler's log.
 
 `lowest` and `highest` are the supported versions of the protocol between members; a link uses the highest common one.
 Magic, length, these two fields, and the refusal have the same format in every version, so that members without a common
@@ -22,19 +31,17 @@ because a voter that lags behind must be able to vote for a member that it does 
 
 A member that comes back with another data directory, or with an old copy of its own, has lost votes and entries that it
 acknowledged. The others know its directory id from the configuration, and its latest incarnation from its commands.
-They refuse it until it knows of the loss (`coord.raft.recovery`), and tell it when it dials.
+They refuse it until it knows of the loss (`coord.raft.recovery`), and tell it in their verdict.
 
-`methods` says how the sender can authenticate (`Methods`). A member without credentials omits `methods` and nonce, like
-earlier releases. If both members have a common method, TLS or proofs follow the hellos (`coord.transport.credentials`).
+`methods` says how the sender can authenticate (`Methods`). A member without credentials omits `methods` and nonce.
 
-`accepting` and `dialling` do no I/O. They are generators that yield the number of bytes that they need next, and must
-be sent exactly these. So they never consume bytes after the hello. They return the other side's hello, and raise
-`Refusal` if the link must not be made.
+`accepting`, `dialling` and `verdict_steps` do no I/O. They are generators that yield the number of bytes that they need
+next, and must be sent exactly these. So they never consume bytes after their message.
 """
 
 from collections.abc import Callable, Generator
 from dataclasses import dataclass, replace
-from enum import IntFlag
+from enum import Enum, IntFlag
 from struct import Struct
 from typing import NamedTuple, TypeAlias
 
@@ -42,6 +49,7 @@ from coord.raft.configuration import NO_MEMBERS, Membership
 from coord.raft.types import BEFORE_FIRST, Index, MemberId
 
 MAGIC = b"CRDP"
+CONSENT_MAGIC = b"CRDY"
 REFUSAL_MAGIC = b"CRDN"
 LOSS_MAGIC = b"CRDL"
 MAX_HELLO_BYTES = 1024  # 20 times the current length: room for later fields, but little memory for strangers to use
@@ -77,6 +85,26 @@ class LostData(Refusal):
 
 class WeLostData(Refusal):
     """The other member says that this one has lost data."""
+
+
+class Obstacle(Enum):
+    """Why the other side was not authenticated. The texts are fixed, because they enter the status and the Raft log."""
+
+    NO_MEMBER = "what listens there is not a coord member; give the member's peer address"
+    VERSIONS = "no version of the protocol in common; upgrade the older member"
+    METHODS = "no method of authentication in common; give both members a secret, or both certificates"
+    REFUSED = "it refuses to authenticate; give both members the same credentials, and see the log for its reason"
+    SECRET = "no secret in common; give both members the same peer_secret_file or COORD_PEER_SECRET"
+    TLS = "TLS failed; each member needs a valid certificate of a CA in the other member's peer_tls.ca"
+    FORGED = "the handshake was changed in transit; check the network between the members"
+
+
+class Unproven(Refusal):
+    """The other side has not proved that it is a member. The text may contain its bytes, and is only for the log."""
+
+    def __init__(self, obstacle: Obstacle, text: str = "") -> None:
+        super().__init__(text or obstacle.value)
+        self.obstacle = obstacle
 
 
 class Versions(NamedTuple):
@@ -200,7 +228,7 @@ class HandshakeState:
 
 
 def method_of(ours: LinkHello, theirs: LinkHello) -> Methods:
-    """Return the method to authenticate the link. Raises `Refusal` if the members have no common method, and one of
+    """Return the method to authenticate the link. Raises `Unproven` if the members have no common method, and one of
     them requires authentication."""
     for method in (Methods.TLS, Methods.SECRET):
         if method & ours.methods & theirs.methods:
@@ -208,10 +236,11 @@ def method_of(ours: LinkHello, theirs: LinkHello) -> Methods:
     if not Methods.REQUIRED & (ours.methods | theirs.methods):
         return Methods.NONE
     strict, other = (ours, theirs) if Methods.REQUIRED & ours.methods else (theirs, ours)
-    raise Refusal(
+    raise Unproven(
+        Obstacle.METHODS,
         f"member {strict.sender} accepts authenticated links only; it has {_settings_of(strict.methods)}, and member"
         f" {other.sender} has {_settings_of(other.methods)}: give both the same; to introduce it one member at a time,"
-        " keep what they had, and set peer_auth_required = false until all have it"
+        " keep what they had, or if they had nothing, set peer_auth_required = false until all have it",
     )
 
 
@@ -225,9 +254,21 @@ def pair_of(one: LinkHello, other: LinkHello) -> str:
     return "members {} and {}".format(*sorted((one.sender, other.sender)))
 
 
-def encode_refusal(refusal: Refusal) -> bytes:
+def encode_verdict(refusal: Refusal | None) -> bytes:
+    """Return a refusal as bytes, or a consent for None."""
+    if refusal is None:
+        return _HEAD.pack(CONSENT_MAGIC, 0)
     text = str(refusal).encode()[:MAX_TEXT_BYTES]
     return _HEAD.pack(LOSS_MAGIC if isinstance(refusal, LostData) else REFUSAL_MAGIC, len(text)) + text
+
+
+def verdict_steps() -> Generator[int, bytes, Refusal | None]:
+    """Read a verdict. Return None for a consent. The caller must check the verdict's proof before it acts on it."""
+    magic, length = _HEAD.unpack((yield _HEAD.size))
+    if magic not in (CONSENT_MAGIC, REFUSAL_MAGIC, LOSS_MAGIC) or length > MAX_TEXT_BYTES:
+        raise Unproven(Obstacle.FORGED)
+    text = _printable((yield length))
+    return None if magic == CONSENT_MAGIC else WeLostData(text) if magic == LOSS_MAGIC else Refusal(text)
 
 
 def sender_of(beginning: bytes) -> MemberId | None:
@@ -239,15 +280,35 @@ def sender_of(beginning: bytes) -> MemberId | None:
 
 
 def accepting(me: HandshakeState) -> Steps:
-    """Check the dialler's hello, on the acceptor's side."""
+    """Read the dialler's hello. Raises `Unproven`."""
     head = yield _HEAD.size
     magic, length = _HEAD.unpack(head)
     if magic != MAGIC or length > MAX_HELLO_BYTES:
-        raise Refusal(
+        raise Unproven(
+            Obstacle.NO_MEMBER,
             f"something that is not a coord member connected to the peer port of member {me.member}: it began with "
-            f"{head!r}; only members belong there, clients use the client port"
+            f"{head!r}; only members belong there, clients use the client port",
         )
-    hello = _read((yield length), me)
+    return _read((yield length), me)
+
+
+def dialling(me: HandshakeState, peer: MemberId) -> Steps:
+    """Read the answer to our hello to `peer`. Raises `Unproven`."""
+    head = yield _HEAD.size
+    magic, length = _HEAD.unpack(head)
+    if magic == REFUSAL_MAGIC and length <= MAX_TEXT_BYTES:
+        raise Unproven(Obstacle.REFUSED, f"it says, without authentication: {_printable((yield length))}")
+    if magic != MAGIC or length > MAX_HELLO_BYTES:
+        raise Unproven(
+            Obstacle.NO_MEMBER,
+            f"what listens at the address of {_name_of(peer)} is not a coord member: it answered {head!r}; "
+            f"give the peer address of {_name_of(peer)}, not that of its clients",
+        )
+    return _read((yield length), me)
+
+
+def check_dialler(hello: LinkHello, me: HandshakeState) -> None:
+    """Raise `Refusal` if the acceptor must not link to the authenticated sender of this hello."""
     sender = hello.sender
     if hello.receiver not in (me.member, ANY_MEMBER):
         raise Refusal(
@@ -260,57 +321,36 @@ def accepting(me: HandshakeState) -> Steps:
             "one's address as that of another member"
         )
     _check(hello, me)
-    return hello
 
 
-def dialling(me: HandshakeState, peer: MemberId, *, tolerates_loss: bool = False) -> Steps:
-    """Check the acceptor's answer, on the dialler's side. Our own hello to `peer` must be sent before.
-
-    `tolerates_loss`: do not raise `LostData`. The dialler must then call `loss_of`.
-    """
-    head = yield _HEAD.size
-    magic, number = _HEAD.unpack(head)
-    if magic in (REFUSAL_MAGIC, LOSS_MAGIC):
-        raise (Refusal if magic == REFUSAL_MAGIC else WeLostData)(_printable((yield number)))
-    target = "a member" if peer == ANY_MEMBER else f"member {peer}"
-    if magic != MAGIC or number > MAX_HELLO_BYTES:
-        raise Refusal(
-            f"what listens at the address of {target} is not a coord member: it answered {head!r}; "
-            f"give the peer address of {target}, not that of its clients"
-        )
-    hello = _read((yield number), me)
+def check_acceptor(hello: LinkHello, me: HandshakeState, peer: MemberId) -> None:
+    """Raise `Refusal` if a member that has dialled `peer` must not link to the authenticated sender of this hello."""
     if hello.receiver != me.member or hello.sender == me.member or peer not in (hello.sender, ANY_MEMBER):
         raise Refusal(
-            f"the address of {target} leads to member {hello.sender}, which answers member {hello.receiver}: "
+            f"the address of {_name_of(peer)} leads to member {hello.sender}, which answers member {hello.receiver}: "
             + _correct(peer)
         )
-    loss = loss_of(hello, me)
-    if loss is not None and not tolerates_loss:
-        raise loss
-    return hello
+    _check(hello, me)
 
 
-def loss_of(hello: LinkHello, me: HandshakeState) -> LostData | None:
-    """Return what is wrong if the sender has lost data and does not know it. Raises `Refusal` for everything else."""
-    try:
-        _check(hello, me)
-    except LostData as loss:
-        return loss
-    return None
+def _name_of(peer: MemberId) -> str:
+    return "a member" if peer == ANY_MEMBER else f"member {peer}"
 
 
 def _read(body: bytes, me: HandshakeState) -> LinkHello:
-    """Decode a hello. Raises `Refusal` if there is no common version, or if the hello is too short."""
+    """Decode a hello. Raises `Unproven` if there is no common version, or if the hello is too short."""
     if len(body) >= _VERSIONS.size:
         theirs = Versions(*_VERSIONS.unpack_from(body))
         if me.versions.common(theirs) is None:
-            raise Refusal(
+            raise Unproven(
+                Obstacle.VERSIONS,
                 f"member {me.member} speaks {me.versions} of the protocol between members and the other side {theirs}: "
-                "no link without one in common; upgrade the older one first to a release that speaks both"
+                "no link without one in common; upgrade the older one first to a release that speaks both",
             )
     if len(body) < _BODY.size:
-        raise Refusal(
-            f"a hello to member {me.member} has {len(body)} bytes instead of {_BODY.size}: not a coord member"
+        raise Unproven(
+            Obstacle.NO_MEMBER,
+            f"a hello to member {me.member} has {len(body)} bytes instead of {_BODY.size}: not a coord member",
         )
     lowest, highest, *fields = _BODY.unpack_from(body)
     hello = LinkHello(Versions(lowest, highest), *fields)
@@ -388,4 +428,4 @@ def _printable(text: bytes) -> str:
     >>> _printable(b"no\\n\\x1b[2Jway")
     'no??[2Jway'
     """
-    return "".join(c if c.isprintable() else "?" for c in text[:MAX_TEXT_BYTES].decode(errors="replace"))
+    return "".join(c if c.isprintable() else "?" for c in text.decode(errors="replace"))

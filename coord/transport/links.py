@@ -10,8 +10,8 @@ The member with the lower id dials. If there is no link after a while, the other
 newer address, or may be the only one that knows the other. So two links can be made at the same time. Then both sides
 keep the link that the lower id dialled, whichever was first.
 
-After the handshake, the plain non-blocking socket is handed to the hub. This module handles no frames, and the hub no
-handshakes.
+Only an `Authenticated` (`coord.transport.credentials`) can change anything here. After the handshake, the plain
+non-blocking socket is handed to the hub. This module handles no frames, and the hub no handshakes.
 """
 
 import logging
@@ -25,36 +25,32 @@ from typing import NoReturn, Protocol
 import trio
 
 from coord.raft.types import MemberId
-from coord.replica.inputs import DataMissing
-from coord.transport.authentication import ACCEPTOR, DIALLER, LinkGuard, Seal
-from coord.transport.codec import encode_frame
-from coord.transport.credentials import Credentials, authenticate
+from coord.transport.authentication import LinkGuard, Seal
+from coord.transport.credentials import Authenticated, Credentials, meet_acceptor, meet_dialler
 from coord.transport.handshake import (
     ANY_MEMBER,
     HandshakeState,
     LinkHello,
     Refusal,
+    Unproven,
     WeLostData,
-    accepting,
-    dialling,
-    encode_refusal,
-    loss_of,
-    method_of,
-    pair_of,
+    check_acceptor,
+    check_dialler,
+    encode_verdict,
 )
-from coord.transport.streams import causes, detach, follow, host_of, reason
+from coord.transport.streams import causes, detach, host_of, reason
 from coord_protocol.address import Address
 from coord_protocol.errors import LocalProtocolError
 from coord_protocol.printable import printable
 
 log = logging.getLogger("coord.transport")
 
-HANDSHAKE_SECONDS = 5.0  # for both hellos: far above a round trip, and short enough to get rid of silent connections
+HANDSHAKE_SECONDS = 5.0  # far above a few round trips, and short enough to get rid of silent connections
 CONNECT_SECONDS = 2.0  # enough for one lost SYN, which is sent again after one second
 REFUSAL_SECONDS = 1.0  # for the other side to read the refusal; a member closes after one round trip
 
 # Maximum number of accepted connections that are not authenticated yet. Above it, the oldest connection of the host
-# with the most of them is closed. A member needs only two round trips, so the oldest is probably not a member, and no
+# with the most of them is closed. A member needs only a few round trips, so the oldest is probably not a member, and no
 # host can block others.
 MAX_PENDING = 64
 
@@ -73,7 +69,7 @@ FAREWELL_SECONDS = 1.0
 
 NO_DESCRIPTORS_PAUSE = 0.1
 
-MAX_PROBLEM_LENGTH = 400  # characters; the text may come from a server that is not authenticated
+MAX_PROBLEM_LENGTH = 400  # characters; the text may come from the other member
 
 
 class LinkHub(Protocol):
@@ -130,8 +126,8 @@ class Links:
         given: Mapping[MemberId, str] = MappingProxyType({}),
     ) -> None:
         """`standpoint` and `credentials` return the current values. `join`: HOST:PORT of a member of the cluster to
-        join. It is dialled until this member is in the log's configuration. `on_loss` is called when another member
-        says that this one has lost data. `given`: addresses of members that were given at the start."""
+        join. It is dialled until this member is in the log's configuration. `on_loss` is called when an authenticated
+        member says that this one has lost data. `given`: addresses of members that were given at the start."""
         self._given = given
         self._on_loss = on_loss
         self._credentials = credentials
@@ -219,19 +215,18 @@ class Links:
 
     async def _welcome(self, stream: trio.SocketStream, host: str, scope: trio.CancelScope) -> None:
         """Handle one accepted connection until it is closed or, as a link, lost."""
-        link = None
+        peer = None
         with stream.socket:
             try:
                 with scope:
-                    link = await self._answer(stream, host)
+                    peer = await self._answer(stream, host)
             except (OSError, trio.BrokenResourceError) as error:
                 log.debug("%s connected to the peer port and left: %s", host, reason(error))
             finally:
                 self._pending.pop(scope, None)
-            if link is not None:
-                hello, guard = link
-                if not self._keeps_its_own(hello):  # our own link may have been made meanwhile
-                    await self._hand_over(stream, hello, guard, is_dialled=False)
+            if peer is not None:
+                if not self._keeps_its_own(peer.hello):  # our own link may have been made meanwhile
+                    await self._hand_over(stream, peer, is_dialled=False)
             elif scope.cancelled_caught:
                 log.warning(
                     "gave up on %s: something connected to the peer port of member %d and did not finish "
@@ -240,26 +235,29 @@ class Links:
                     self._me,
                 )
 
-    async def _answer(self, stream: trio.SocketStream, host: str) -> tuple[LinkHello, LinkGuard | None] | None:
-        """Check the dialler's hello, reply, and authenticate the link. Return None if the dialler was refused."""
-        me, credentials = self._handshake_state(), self._credentials()
-        try:
-            hello, heard = await follow(accepting(me), stream)
+    async def _answer(self, stream: trio.SocketStream, host: str) -> Authenticated | None:
+        """Run the acceptor's side of the handshake. Return None if one side refuses the link."""
+        me = self._handshake_state()
+
+        def check(hello: LinkHello) -> None:
+            check_dialler(hello, me)
             if self._keeps_its_own(hello):
                 raise _AlreadyLinked(f"member {self._me} has a link to member {hello.sender}, which it dialled itself")
-            self._check_only_one(hello)
-            ours = credentials.sign(me.hello_to(hello.sender))
-            method = method_of(ours, hello)
-            said = ours.encode()
-            await stream.send_all(said)
-            return hello, await authenticate(stream, credentials, method, ACCEPTOR, heard + said, pair_of(ours, hello))
+
+        try:
+            peer = await meet_dialler(stream, me, self._credentials())
+            await self._send_verdict(peer, check)
+            await self._receive_consent(peer)
+            return peer
+        except Unproven as refusal:
+            # The log folds lines with the same format. A stranger's lines must not displace the lines about members.
+            log.warning("refused %s, which is not authenticated: %s", host, refusal)
+            await stream.send_all(encode_verdict(refusal))
         except Refusal as refusal:
-            if isinstance(refusal, _AlreadyLinked):
-                log.debug("refused %s: %s", host, refusal)
-            else:
-                log.warning("refused %s: %s", host, refusal)
-            await _send_last(stream, encode_refusal(refusal))
-            return None
+            level = logging.DEBUG if isinstance(refusal, _AlreadyLinked) else logging.WARNING
+            log.log(level, "refused %s: %s", host, refusal)
+        await _linger(stream)
+        return None
 
     def _keeps_its_own(self, hello: LinkHello) -> bool:
         """Return whether to refuse a dial from a higher id, because we have dialled it and keep that link.
@@ -310,14 +308,14 @@ class Links:
 
     async def _attempt(self, peer: MemberId, address: str, attempts: _Attempts) -> None:
         """Make one link and wait until it is lost, or log why there is none. Then pause."""
-        level, limit, trouble = logging.INFO, MAX_PAUSE, ""
+        level, limit, trouble, detail = logging.INFO, MAX_PAUSE, "", ""
         try:
             if await self._dial_once(peer, address) >= LASTING_SECONDS:
                 attempts.pause = FIRST_PAUSE
+        except Unproven as refusal:
+            level, trouble, detail = logging.WARNING, refusal.obstacle.value, str(refusal)
         except Refusal as refusal:
             level, trouble = logging.WARNING, str(refusal)
-            if isinstance(refusal, WeLostData):
-                self._on_loss()
         except (LocalProtocolError, ValueError) as error:  # ValueError: the name has characters that DNS does not allow
             level, trouble = logging.WARNING, f"{error}; correct it with `coord member move {peer} HOST:PORT`"
         except trio.TooSlowError:
@@ -329,44 +327,52 @@ class Links:
                 trouble = "Connection refused; check that it runs and that this is its peer address"
         is_linked = bool(self._links) if peer == ANY_MEMBER else peer in self._links
         if trouble and trouble != attempts.troubles.get(address) and not is_linked:
-            log.log(level, "no link to %s at %s: %s", attempts.target, address, trouble)
+            log.log(level, "no link to %s at %s: %s", attempts.target, address, detail or trouble)
         attempts.troubles[address] = trouble
         attempts.failures = attempts.failures + 1 if trouble else 0
         attempts.pause = min(attempts.pause, limit)
         await trio.sleep(attempts.pause)
         attempts.pause *= 2
 
-    async def _dial_once(self, peer: MemberId, address: str) -> float:
-        """Make a link to `peer`. Return when it is lost, with the number of seconds that it lasted."""
+    async def _dial_once(self, member: MemberId, address: str) -> float:
+        """Make a link to `member`. Return when it is lost, with the number of seconds that it lasted."""
         target = Address.parse(address)
         with trio.fail_after(CONNECT_SECONDS):
             stream = await trio.open_tcp_stream(*target)  # resolves the name each time: its address may have changed
         with stream.socket:
-            me, credentials = self._handshake_state(), self._credentials()
+            me = self._handshake_state()
             with trio.fail_after(HANDSHAKE_SECONDS):
-                ours = credentials.sign(me.hello_to(peer))
-                said = ours.encode()
-                await stream.send_all(said)
-                hello, heard = await follow(dialling(me, peer, tolerates_loss=True), stream)
-                method = method_of(ours, hello)
-                guard = await authenticate(stream, credentials, method, DIALLER, said + heard, pair_of(ours, hello))
-            loss = loss_of(hello, me)
-            if loss is not None:
-                await _tell_loss(stream, guard)
-                raise loss
-            self._check_only_one(hello)
-            if hello.sender < self._me and hello.sender in self._links:
+                peer = await meet_acceptor(stream, me, self._credentials(), member)
+                await self._receive_consent(peer)
+                await self._send_verdict(peer, lambda hello: check_acceptor(hello, me, member))
+            if peer.hello.sender < self._me and peer.hello.sender in self._links:
                 return 0.0  # it has dialled us meanwhile, and that link is kept
             since = trio.current_time()
-            await self._hand_over(stream, hello, guard, is_dialled=True)
+            await self._hand_over(stream, peer, is_dialled=True)
             return trio.current_time() - since
 
     # -- both sides
 
-    async def _hand_over(
-        self, stream: trio.SocketStream, hello: LinkHello, guard: LinkGuard | None, *, is_dialled: bool
-    ) -> None:
+    async def _send_verdict(self, peer: Authenticated, check: Callable[[LinkHello], None]) -> None:
+        """Send the result of `check` for the peer's hello. A `Refusal` is also raised."""
+        try:
+            check(peer.hello)
+            self._check_only_one(peer.hello)
+        except Refusal as refusal:
+            await peer.send_verdict(refusal)
+            raise
+        await peer.send_verdict(None)
+
+    async def _receive_consent(self, peer: Authenticated) -> None:
+        try:
+            await peer.receive_consent()
+        except WeLostData:
+            self._on_loss()
+            raise
+
+    async def _hand_over(self, stream: trio.SocketStream, peer: Authenticated, *, is_dialled: bool) -> None:
         """Hand a link to the hub. Return when it is lost."""
+        hello, guard = peer.hello, peer.guard
         member, version = hello.sender, self._handshake_state().versions.common(hello.versions)
         gone = self._hub.adopt_peer(member, detach(stream), guard)
         link = self._links[member] = _Link(hello, is_dialled, gone)
@@ -380,27 +386,10 @@ class Links:
         log.info("lost the link to member %d (its incarnation %d)", member, hello.incarnation)
 
 
-async def _tell_loss(stream: trio.SocketStream, guard: LinkGuard | None) -> None:
-    """Tell the other member that it has lost data. It may know no member that it could dial, and learn it from."""
-    frame = encode_frame([DataMissing()])
-    if guard is not None:
-        protected: list[bytes] = []
-
-        def keep(data: bytes) -> bool:
-            protected.append(data)
-            return True
-
-        guard.attach(lambda size: b"", keep)
-        guard.send(frame)
-        frame = b"".join(protected)
-    await _send_last(stream, frame)
-
-
-async def _send_last(stream: trio.SocketStream, data: bytes) -> None:
-    """Send data before the connection is closed, and wait until the other side has closed it. Closing with unread bytes
-    would reset the connection, and the other side might not receive the data."""
+async def _linger(stream: trio.SocketStream) -> None:
+    """Wait until the other side has closed the connection. Closing with unread bytes would reset the connection, and
+    the other side might not receive the refusal."""
     with trio.move_on_after(REFUSAL_SECONDS):
-        await stream.send_all(data)
         await stream.send_eof()
         while await stream.receive_some():
             pass

@@ -11,10 +11,10 @@ from coord.raft.types import Index, MemberId
 from coord.replica.inputs import FromPeer, Input
 from coord.server.sockets import PeerSocket
 from coord.transport.codec import encode_frame
-from coord.transport.handshake import SPOKEN, LinkHello, Refusal, Steps, Versions, accepting, dialling, encode_refusal
+from coord.transport.handshake import SPOKEN, LinkHello, Refusal, Steps, Versions, encode_verdict
 from tests.fuzz.damage import NOISE, cut_up, damaged
 from tests.transport.test_codec import TALK
-from tests.transport.test_handshake import ONE, TWO, standpoint
+from tests.transport.test_handshake import ONE, TWO, accepting, dialling, standpoint
 
 MAX_PIECE_BYTES = 65_535  # maximum of a two-byte length
 
@@ -32,7 +32,7 @@ HELLOS = st.builds(
     NUMBERS,
     st.booleans(),
 ).map(lambda said: said.encode())
-REFUSALS = st.text(max_size=40).map(lambda text: encode_refusal(Refusal(text)))
+REFUSALS = st.text(max_size=40).map(lambda text: encode_verdict(Refusal(text)))
 
 
 def outcome(steps: Steps, stream: bytes) -> LinkHello | Refusal | None:

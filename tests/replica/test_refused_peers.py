@@ -6,8 +6,8 @@ from coord.chain.messages import Down, Enter, Update, Write
 from coord.crdt.contribution import ContributionId, Part
 from coord.crdt.entries import Element
 from coord.raft.messages import NewerTerm
-from coord.raft.types import MAX_NUMBER, Integrity, MemberId, Term
-from coord.replica.inputs import Contributions, DataMissing, Forward, FromPeer, InChain, PeerMessage, PeerRefused
+from coord.raft.types import MAX_NUMBER, MemberId, Term
+from coord.replica.inputs import Contributions, Forward, FromPeer, InChain, PeerMessage, PeerRefused
 from tests.replica.world import World
 
 
@@ -36,19 +36,3 @@ def test_refused_message_has_no_effect_and_is_reported(message: PeerMessage, rea
     assert event.reason.startswith(reason)
     assert world.leader is leader
     assert leader.raft.term == term
-
-
-def test_faulty_member_cannot_take_the_votes_of_the_others() -> None:
-    """Only a member without a leader believes that it has lost data: it may know no other way to learn it."""
-    world = World(3)
-    for member in world.replicas:
-        world.give(member, FromPeer(MemberId(member % 3 + 1), [DataMissing()]))
-    world.settle()
-    assert {replica.raft.integrity for replica in world.replicas.values()} == {Integrity.INTACT}
-
-    alone = next(member for member in world.replicas if member != world.leader.member)
-    world.cut_off.add(alone)
-    world.pass_time(2.0)
-    world.give(alone, FromPeer(MemberId(alone % 3 + 1), [DataMissing()]))
-    world.settle()
-    assert world.replicas[alone].raft.integrity is Integrity.LOST

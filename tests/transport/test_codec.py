@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from coord.raft import MalformedMessage
 from coord.raft.messages import NewerTerm
 from coord.raft.types import MAX_NUMBER, Index, LogId, Term
-from coord.replica.inputs import Contributions, DataMissing, FetchSnapshot, Forward, InChain, PeerMessage, SnapshotChunk
+from coord.replica.inputs import Contributions, FetchSnapshot, Forward, InChain, PeerMessage, SnapshotChunk
 from coord.transport.codec import IN_CHAIN, MAX_CHUNK_BYTES, decode_frame, encode_frame
 from coord_protocol.frames import FrameSplitter
 from tests.raft.test_codec import MESSAGES
@@ -28,9 +28,7 @@ CHUNKS = st.builds(
     st.binary(max_size=40),
     st.integers(0, 1 << 50),
 )
-BINARY: st.SearchStrategy[PeerMessage] = (
-    MESSAGES | st.builds(Forward, st.binary(max_size=40)) | st.just(DataMissing()) | FETCHES | CHUNKS
-)
+BINARY: st.SearchStrategy[PeerMessage] = MESSAGES | st.builds(Forward, st.binary(max_size=40)) | FETCHES | CHUNKS
 """Messages in a format of their own. Each has only one encoding."""
 
 TALK: st.SearchStrategy[list[PeerMessage]] = st.lists(BINARY | PACKED, min_size=1, max_size=5)

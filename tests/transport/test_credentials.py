@@ -16,7 +16,7 @@ from coord.transport.credentials import Credentials
 from tests.certificates import Authority
 from tests.fuzz.test_members import Hub
 from tests.transport import test_links
-from tests.transport.test_links import ONE, TALK, TWO, Journal, Link, Member, dial, hello, member, rest_of, running
+from tests.transport.test_links import ONE, TALK, TWO, Journal, Link, Member, member, running
 
 journal = test_links.journal  # the fixture
 
@@ -159,20 +159,3 @@ async def test_certificate_of_other_ca_is_refused(certified: Callable[..., Crede
         await assert_refused(one, two, journal, "TLS between members 1 and 2 failed", "signed by a CA in peer_tls.ca")
         two.credentials = secret(OLD)
         await assert_refused(one, two, journal, "accepts authenticated links only")
-
-
-async def test_unauthenticated_host_does_not_affect_links() -> None:
-    """The host pretends to be a member and to support authentication. The link of that member stays."""
-    async with member(ONE) as one, member(TWO) as two:
-        one.credentials = two.credentials = secret(OLD)
-        async with running(one, two):
-            link = await two.next_link()
-            for says_more in (False, True):
-                said = hello(ONE, TWO, incarnation=9)
-                if says_more:
-                    said = said[:5] + bytes([said[5] + 33]) + said[6:] + b"\2" + bytes(32)
-                async with await dial(two.address) as stranger:
-                    await stranger.send_all(said + bytes(36))
-                    assert b"CRDN" in await rest_of(stranger)
-            assert not link.gone.is_set()
-            assert len(two.links) == 1

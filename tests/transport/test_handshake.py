@@ -1,8 +1,9 @@
 """Handshake: which members are linked, and which refusals the others get."""
 
 import struct
-from collections.abc import Mapping
+from collections.abc import Generator, Mapping
 from dataclasses import replace
+from typing import TypeVar
 
 import pytest
 from hypothesis import given
@@ -10,6 +11,7 @@ from hypothesis import strategies as st
 
 from coord.raft.configuration import UNTOLD, Configuration, MemberInfo, Membership
 from coord.raft.types import Index, MemberId
+from coord.transport import handshake
 from coord.transport.handshake import (
     ANY_MEMBER,
     MAX_TEXT_BYTES,
@@ -21,15 +23,18 @@ from coord.transport.handshake import (
     Steps,
     Versions,
     WeLostData,
-    accepting,
-    dialling,
-    encode_refusal,
+    check_acceptor,
+    check_dialler,
+    encode_verdict,
     sender_of,
+    verdict_steps,
 )
 
 ONE, TWO, THREE, FOUR, NINE = (MemberId(number) for number in (1, 2, 3, 4, 9))
 FOUNDERS = Configuration((ONE, TWO, THREE))
 HEAD_BYTES = 6
+
+T = TypeVar("T")
 
 
 def membership(index: int, configuration: Configuration = FOUNDERS) -> Membership:
@@ -82,7 +87,21 @@ def longer(said: LinkHello, more: bytes) -> bytes:
     return struct.pack(">4sH", magic, length + len(more)) + encoded[HEAD_BYTES:] + more
 
 
-def follow(steps: Steps, stream: bytes) -> tuple[LinkHello, bytes]:
+def accepting(me: HandshakeState) -> Steps:
+    """Read and check the dialler's hello."""
+    heard = yield from handshake.accepting(me)
+    check_dialler(heard, me)
+    return heard
+
+
+def dialling(me: HandshakeState, peer: MemberId) -> Steps:
+    """Read and check the acceptor's hello."""
+    heard = yield from handshake.dialling(me, peer)
+    check_acceptor(heard, me, peer)
+    return heard
+
+
+def follow(steps: Generator[int, bytes, T], stream: bytes) -> tuple[T, bytes]:
     """Run one side of the handshake with `stream` as input. Return the other side's hello, and the rest of the
     stream."""
     needed = next(steps)
@@ -264,8 +283,9 @@ def test_member_learns_that_it_lost_data() -> None:
     with pytest.raises(LostData) as caught:
         follow(accepting(ours), standpoint(ONE).hello_to(TWO).encode())
 
-    with pytest.raises(WeLostData, match="member 1 has another data directory"):
-        follow(dialling(standpoint(ONE), TWO), encode_refusal(caught.value))
+    verdict, _ = follow(verdict_steps(), encode_verdict(caught.value))
+    assert isinstance(verdict, WeLostData)
+    assert "member 1 has another data directory" in str(verdict)
 
 
 # Invalid input
@@ -302,12 +322,12 @@ def test_acceptor_refuses(stream: bytes, text: str) -> None:
         (TWO, hello(TWO, THREE).encode(), "which answers member 3"),
         (ANY_MEMBER, hello(ONE, ONE).encode(), "leads to member 1, .* give --join the peer address of a member"),
         (TWO, hello(TWO, ONE, 7).encode(), "member 2 is of cluster 0000000000000007 and member 1 of cluster 000000000"),
-        (TWO, encode_refusal(Refusal("only on Sundays")), "^only on Sundays$"),
-        (TWO, encode_refusal(Refusal("")), "^$"),
+        (TWO, encode_verdict(Refusal("only on Sundays")), "^it says, without authentication: only on Sundays$"),
+        (TWO, encode_verdict(LostData("")), "is not a coord member"),
     ],
 )
 def test_dialler_refuses(peer: MemberId, stream: bytes, text: str) -> None:
-    """The dialler checks the answer in the same way, and reports the text of a refusal unchanged."""
+    """The dialler checks the answer in the same way, and reports the text of a refusal."""
     with pytest.raises(Refusal, match=text):
         follow(dialling(standpoint(ONE, 8), peer), stream)
 
@@ -315,11 +335,13 @@ def test_dialler_refuses(peer: MemberId, stream: bytes, text: str) -> None:
 @given(st.text(), st.binary(max_size=20))
 def test_refusal_text_is_short_and_printable(text: str, after: bytes) -> None:
     """An unknown host must not fill the log, or forge lines in it."""
+    stream = encode_verdict(Refusal(text * 99)) + after
     with pytest.raises(Refusal) as caught:
-        follow(dialling(standpoint(ONE), TWO), encode_refusal(Refusal(text * 99)) + after)
+        follow(dialling(standpoint(ONE), TWO), stream)
 
-    assert len(str(caught.value)) <= MAX_TEXT_BYTES
-    assert str(caught.value).isprintable()
+    for shown in (str(caught.value).partition(": ")[2], str(follow(verdict_steps(), stream)[0])):
+        assert len(shown) <= MAX_TEXT_BYTES
+        assert shown.isprintable()
 
 
 @given(st.binary(max_size=80))

@@ -17,7 +17,7 @@ from coord.transport import links
 from coord.transport.authentication import LinkGuard
 from coord.transport.codec import decode_frame, encode_frame
 from coord.transport.credentials import Credentials
-from coord.transport.handshake import SPOKEN, HandshakeState, LinkHello
+from coord.transport.handshake import SPOKEN, HandshakeState, LinkHello, encode_verdict
 from coord.transport.links import Links
 from coord_protocol.address import Address
 from coord_protocol.frames import FrameSplitter
@@ -25,6 +25,7 @@ from coord_protocol.frames import FrameSplitter
 ONE, TWO, THREE = MemberId(1), MemberId(2), MemberId(3)
 HOST = "127.0.0.1"
 HELLO_BYTES = 59
+CONSENT = encode_verdict(None)
 PATIENCE = 20.0  # seconds; only a failing test waits this long
 TALK: list[PeerMessage] = [NewerTerm(Term(3)), Forward(b"a block")]
 
@@ -101,7 +102,8 @@ class Link:
 
 
 def hello(sender: MemberId, receiver: MemberId, incarnation: int = 1) -> bytes:
-    return LinkHello(SPOKEN, 0, sender, receiver, incarnation, 1, BEFORE_FIRST).encode()
+    """Return the whole handshake of a member without credentials."""
+    return LinkHello(SPOKEN, 0, sender, receiver, incarnation, 1, BEFORE_FIRST).encode() + CONSENT
 
 
 class Member:
@@ -116,6 +118,11 @@ class Member:
         self.membership = UNTOLD
         self.credentials = Credentials()
         self.links: list[Link] = []
+        self.directories: dict[MemberId, int] = {}
+        """Data directories that other members have announced. The directory of each `Member` is 1."""
+        self.losses = 0
+        """Number of times that this member was told that it has lost data."""
+        self.problem_with: Callable[[MemberId], str] = lambda member: ""
         self._news, self._adopted = trio.open_memory_channel[Link](100)
         self._told: Callable[[], None] = lambda: None
 
@@ -153,11 +160,16 @@ class Member:
         self._told()
 
     def standpoint(self) -> HandshakeState:
-        return HandshakeState(self.id, self.incarnation, 1, self.cluster, self.membership, lambda member: (0, 0))
+        return HandshakeState(
+            self.id, self.incarnation, 1, self.cluster, self.membership, lambda one: (self.directories.get(one, 0), 0)
+        )
+
+    def _count_loss(self) -> None:
+        self.losses += 1
 
     async def run(self, join: str = "") -> None:
-        links = Links(self.standpoint, self, join, lambda: self.credentials)
-        self._told = links.members_changed
+        links = Links(self.standpoint, self, join, lambda: self.credentials, self._count_loss)
+        self._told, self.problem_with = links.members_changed, links.problem_with
         await links.run(self.listener)
 
 
@@ -314,7 +326,7 @@ async def test_silent_connection_is_closed(journal: Journal, monkeypatch: pytest
     async with member(TWO) as two, running(two):
         silent = await dial(two.address)
         async with silent:
-            await silent.send_all(hello(ONE, TWO)[:-1])
+            await silent.send_all(hello(ONE, TWO)[: HELLO_BYTES - 1])
 
             assert await rest_of(silent) == b""
 
@@ -526,7 +538,7 @@ async def test_dial_from_lower_id_replaces_our_link(monkeypatch: pytest.MonkeyPa
 
         await two.next_link()
         assert first.gone.is_set()
-        assert await rest_of(ours) == b""
+        assert await rest_of(ours) == CONSENT
 
 
 async def test_our_dial_is_dropped_if_lower_id_was_faster(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -545,7 +557,7 @@ async def test_our_dial_is_dropped_if_lower_id_was_faster(monkeypatch: pytest.Mo
 
         await ours.send_all(hello(ONE, TWO))
 
-        assert await rest_of(ours) == b""
+        assert await rest_of(ours) == CONSENT
         assert not link.gone.is_set()
 
 
