@@ -22,6 +22,7 @@ from coord_client.idempotence import IdempotentCommits
 from coord_client.leases import DEFAULT_TTL, Lease, LeaseKeeper, LeaseKey
 from coord_client.merged import Additions, MergedCounter, MergedRegister
 from coord_client.operators import as_operator
+from coord_client.pages import add_older_znodes, read_children, read_lease, read_leases
 from coord_client.reads import Level, Reads
 from coord_client.session import Session, SessionState
 from coord_client.signals import Mailbox
@@ -34,9 +35,6 @@ from coord_protocol.extensions import (
     EndLeaseRequest,
     JoiningMember,
     LeaseInfo,
-    LeaseInfoRequest,
-    LeaseListRequest,
-    LeaseListResponse,
     LeaseRevokeRequest,
     SnapshotRequest,
     SnapshotResponse,
@@ -58,6 +56,8 @@ from coord_protocol.requests import (
     ExistsResponse,
     GetACLRequest,
     GetACLResponse,
+    GetAllChildrenNumberRequest,
+    GetAllChildrenNumberResponse,
     GetChildren2Response,
     GetChildrenRequest,
     GetDataRequest,
@@ -344,6 +344,22 @@ class Client:
         """Return the names of the children, in no defined order. Raises `NoNode`."""
         return (await self._get_children(path, None)).children
 
+    async def list_children(self, path: str) -> list[str]:
+        """Like `get_children`, but in pages, for a list of any length. The names may come from several states.
+
+        A ZooKeeper has no pages, and sends the whole list.
+        """
+        full = self._full(path)
+        await self.session.wait_connected()
+        return await read_children(self.session, full) if self.session.extensions else await self.get_children(path)
+
+    async def count_descendants(self, path: str) -> int:
+        """Return the number of znodes below `path`, at any depth, without listing them. Raises `NoNode`."""
+        full = self._full(path)
+        body = GetAllChildrenNumberRequest(full).encode()
+        answer = await self.session.call(Request(OpCode.GET_ALL_CHILDREN_NUMBER, body, full, is_repeatable=True))
+        return GetAllChildrenNumberResponse.decode(answer.frame, ANSWER_OFFSET).total_number
+
     async def get_children_and_stat(self, path: str) -> tuple[list[str], Stat]:
         """Return the names of the children, and the `Stat` of `path`."""
         response = await self._get_children(path, None)
@@ -488,19 +504,23 @@ class Client:
         """
         return self._lease_keeper.resume(key)
 
-    async def leases(self, kind: Literal["", "lease", "session"] = "") -> list[LeaseInfo]:
-        """List all leases and sessions, or one kind, with name, znodes and remaining time.
+    async def leases(self, kind: Literal["", "lease", "session"] = "", *, with_znodes: bool = True) -> list[LeaseInfo]:
+        """List all leases and sessions, or one kind, with name, znodes and remaining time, read in pages.
 
-        `znodes` are paths on the server, without regard to the chroot, as some may be outside of it.
+        `znodes` are paths on the server, without regard to the chroot, as some may be outside of it. ACLs may hide
+        paths and names: see `LeaseInfo`. Without `with_znodes`, the znodes are only counted.
         """
-        request = Request(OpCode.LEASE_LIST, LeaseListRequest(kind).encode(), is_repeatable=True)
-        answer = await self.session.call_extension(request)
-        return LeaseListResponse.decode(answer.frame, ANSWER_OFFSET).leases
+        found: list[LeaseInfo] = []
+        await read_leases(self.session, kind, found, with_znodes=with_znodes)
+        for info in found:
+            await add_older_znodes(self.session, info)
+        return found
 
-    async def lease_info(self, lease_id: int) -> LeaseInfo:
+    async def lease_info(self, lease_id: int, *, with_znodes: bool = True) -> LeaseInfo:
         """Return one lease or session, as `leases` does. Raises `NoLease`."""
-        request = Request(OpCode.LEASE_INFO, LeaseInfoRequest(lease_id).encode(), is_repeatable=True)
-        return LeaseInfo.decode((await self.session.call_extension(request)).frame, ANSWER_OFFSET)
+        info = await read_lease(self.session, lease_id, with_znodes=with_znodes)
+        await add_older_znodes(self.session, info)
+        return info
 
     async def revoke_lease(self, key: LeaseKey) -> None:
         """End a lease now and delete its znodes.

@@ -296,7 +296,7 @@ class LeaseKeeper:
         (remaining_ms,) = LeaseKeepAliveResponse.decode(answer.frame, ANSWER_OFFSET).remaining_ms
         if remaining_ms < 0:
             raise NoLease(detail=f"{key.id:#x} has ended, or the secret is wrong")
-        info = await self._client.lease_info(key.id)
+        info = await self._client.lease_info(key.id, with_znodes=False)
         return Lease(self._client, key, info.name, info.ttl_ms / 1000, sent_at)
 
     async def _ask_until_answered(self, opcode: OpCode, body: bytes) -> tuple[Request, float]:

@@ -21,17 +21,19 @@ EXTENSIONS_PATH.
     1023 readLog           ReadLogRequest           ReadLogResponse
     1024 history           HistoryRequest           HistoryProof
     1025 merged            MergedRequest            MergedResponse
+    1026 freshness         FreshnessRequest         Freshness
+    1027 childrenPage      ChildrenPageRequest      ChildrenPage
 
 An error code from -1000 down is followed by an `ExtensionFailure`; standard opcodes never get such a code.
 """
 
 from enum import IntEnum
 from struct import Struct
-from typing import Final
+from typing import Annotated, Final
 from zlib import crc32
 
 from coord_protocol.errors import CoordError, ExtensionError, MarshallingError, error_for
-from coord_protocol.jute import Record, boolean, buffer, int32, int64, pathname, ustring
+from coord_protocol.jute import Custom, Record, boolean, buffer, int32, int64, pathname, ustring
 from coord_protocol.records import RequestAclsField
 from coord_protocol.requests import OpCode, OptionalFlag
 
@@ -41,6 +43,16 @@ FIRST_EXTENSION: Final = 1000
 
 EXTENSIONS_PATH: Final = "/zookeeper/ext"
 LEASE_SECRET_BYTES: Final = 16
+
+_CURSOR: Final = Struct(">q")
+
+
+def _decode_cursor(frame: bytes, offset: int) -> tuple[int, int]:
+    return (_CURSOR.unpack_from(frame, offset)[0], offset + _CURSOR.size) if offset < len(frame) else (0, offset)
+
+
+Cursor = Annotated[int, Custom(_CURSOR.pack, _decode_cursor)]
+"""Place at which a list continues; 0 for its first page. The request for a first page may end before this field."""
 
 
 class StatusRequest(Record):
@@ -95,14 +107,23 @@ class LeaseRevokeRequest(Record):
 
 
 class LeaseInfoRequest(Record):
+    """`before`: `older_znodes` of the previous page."""
+
     lease_id: int64
+    before: Cursor
+    omits_znodes: OptionalFlag
 
 
 class LeaseInfo(Record):
-    """Public information about a lease or session.
+    """A lease or session, as far as the client may see it.
 
-    `kind`: "lease" or "session". `znodes`: paths of the znodes that are deleted at its end. `address`: IP address from
-    which the session's client has connected, "" for a lease.
+    `kind`: "lease" or "session". `address`: IP address from which the session's client has connected, "" for a lease.
+
+    `znode_count`: number of the znodes that are deleted at its end. `znodes`: their paths, the oldest first.
+    `older_znodes`: number of its oldest znodes that are left for later pages.
+
+    `is_filtered`: whether ACLs hide something. A client sees the paths of its own session, and paths whose ancestors it
+    may all list. It sees `name`, `meta` and `address` of other sessions and of leases if it may list the root.
     """
 
     lease_id: int64
@@ -113,16 +134,38 @@ class LeaseInfo(Record):
     znodes: list[ustring]
     meta: buffer
     address: ustring
+    znode_count: int32
+    older_znodes: int32
+    is_filtered: boolean
 
 
 class LeaseListRequest(Record):
-    """`kind`: "lease", "session", or "" for both."""
+    """`kind`: "lease", "session", or "" for both. `after`: last id of the previous page."""
 
     kind: ustring
+    after: Cursor
+    omits_znodes: OptionalFlag
 
 
 class LeaseListResponse(Record):
+    """One page of leases, by ascending id."""
+
     leases: list[LeaseInfo]
+    has_more: boolean
+
+
+class ChildrenPageRequest(Record):
+    """List one page of a znode's children, the newest first. `before`: `older` of the previous page."""
+
+    path: pathname
+    before: Cursor
+
+
+class ChildrenPage(Record):
+    """`older`: number of children that are left for later pages. After deletions, a later page may repeat names."""
+
+    names: list[ustring]
+    older: int32
 
 
 class CreateWithLeaseRequest(Record):

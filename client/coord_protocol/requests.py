@@ -64,6 +64,7 @@ class OpCode(IntEnum):
     HISTORY = 1024
     MERGED = 1025
     FRESHNESS = 1026
+    CHILDREN_PAGE = 1027
 
 
 class CreateMode(IntEnum):

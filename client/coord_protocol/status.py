@@ -387,7 +387,7 @@ class ServerStatus:
     operator_socket: OperatorSocketAddress | None = None
 
     subtrees: tuple[SubtreeStatus, ...] = ()
-    """Subtrees with a policy, sorted by path. There are more if there are many policies."""
+    """Subtrees with a policy, sorted by path. There are more if there are many policies, or if ACLs hide some."""
 
     more_subtrees: int = 0
     """Number of subtrees with a policy that are not in `subtrees`."""
@@ -400,6 +400,9 @@ class ServerStatus:
 
     readers: tuple[ReaderStatus, ...] = ()
     """All configured readers, by number."""
+
+    is_filtered: bool = False
+    """Whether ACLs hide events, paths in events, or subtrees from the client. Operators see everything."""
 
 
 def encode_json(value: object) -> str:

@@ -6,8 +6,8 @@ Each answer begins with these two fields. If `error` is a text, other fields may
 here are omitted, except for a few for which ZooKeeper has a value that means "unknown". Truncated lists
 (`coord.admin.facts`) are marked with `"truncated": true`.
 
-`snapshot` and `restore` are refused, because they transfer files and HTTP clients are not authenticated. Use `coord
-backup` and `coord restore`.
+`snapshot` and `restore` are refused, because they would transfer all data without encryption. Use `coord backup` and
+`coord restore`.
 """
 
 from collections.abc import Callable, Mapping
@@ -27,9 +27,13 @@ from coord.admin.facts import (
     group,
 )
 from coord.admin.four_letter_words import environment, monitored
+from coord.replica.frontend.visibility import Viewer
 from coord_protocol.status import MemberStatus, Part
 
 Document = dict[str, Any]
+
+_OPERATOR = Viewer({}, is_operator=True)
+"""`coord.admin.http` has checked the credentials for all commands that show paths."""
 
 _NO_TRACE = "there is no trace to mask: what the server logs is set by its log_level"
 
@@ -212,7 +216,7 @@ def _dump(now: Statistics) -> Document:
     """Return sessions and their ephemeral znodes. Unlike in ZooKeeper, expiry times are wall-clock times in ms, and
     every server returns them."""
     sessions, has_more = first_of(now.sessions)
-    paths, has_more_paths = first_paths(now.ephemeral_paths)
+    paths, has_more_paths = first_paths(now.ephemeral_paths, _OPERATOR)
     return {
         "expiry_time_to_session_ids": group((each.expires_ms, each.id) for each in sessions),
         "session_id_to_ephemeral_paths": group(paths),
@@ -304,12 +308,12 @@ def _watch_summary(now: Statistics) -> Document:
 
 
 def _watches(now: Statistics) -> Document:
-    watched, has_more = first_paths(now.watched_paths)
+    watched, has_more = first_paths(now.watched_paths, _OPERATOR)
     return {"session_id_to_watched_paths": group(watched), **_truncated(has_more)}
 
 
 def _watches_by_path(now: Statistics) -> Document:
-    watched, has_more = first_paths(now.watched_paths)
+    watched, has_more = first_paths(now.watched_paths, _OPERATOR)
     return {"path_to_session_ids": group((path, session) for session, path in watched), **_truncated(has_more)}
 
 

@@ -19,6 +19,7 @@ from time import perf_counter
 from typing import Any, Protocol, TypeVar
 
 from coord.replica.durations import Durations
+from coord.replica.frontend.visibility import Viewer
 from coord.tree.watches import WatchCount
 from coord.version import __version__
 from coord_protocol.status import DurationStatistics, Part, ServerStatus
@@ -59,9 +60,12 @@ def first_of(items: Iterable[T], length: Callable[[T], int] = lambda item: 0) ->
     return first, False
 
 
-def first_paths(paths: Iterable[tuple[int, str]]) -> tuple[list[tuple[int, str]], bool]:
-    """Return the same for paths, each with the session or lease that it belongs to."""
-    return first_of(paths, lambda pair: len(pair[1]))
+def first_paths(paths: Iterable[tuple[int, str]], viewer: Viewer) -> tuple[list[tuple[int, str]], bool]:
+    """Return the same for paths, each with the session or lease that it belongs to, without those that are hidden from
+    `viewer`."""
+    first, has_more = first_of(paths, lambda pair: len(pair[1]))
+    shown = [(owner, path) for owner, path in first if not viewer.is_spent and viewer.sees(path)]
+    return shown, has_more or viewer.is_spent
 
 
 class Recent:
@@ -214,6 +218,9 @@ class Statistics:
     watched_paths: Iterable[tuple[int, str]]
     """Each path with a session that watches it, grouped by session. Several watches of a session on the same path are
     listed once."""
+
+    stranger: Viewer
+    """Tells which of these paths a client without credentials may see."""
 
     sessions: Iterable[SessionStatistics]
     running_out: int

@@ -24,6 +24,9 @@ default list contains the words that monitoring tools and clients need, and that
 data: `stat`, `cons` and `dump` show addresses, `dump`, `wchc` and `wchp` show paths, `conf` shows directories, and
 `srst` and `crst` reset counters. While no leader is known, words that ZooKeeper does not answer then get an error text.
 
+A word carries no credentials. So `dump`, `wchc` and `wchp` show only the paths that every client may see
+(`coord.replica.frontend.visibility`). Operators get all paths from the HTTP commands.
+
 For differences from ZooKeeper's answers see `_at_length` for connections and `monitored` for mntr. Long lists are
 truncated (`coord.admin.facts`).
 """
@@ -312,7 +315,7 @@ def _dump(now: Statistics) -> str:
     else:
         lines = [f"{each.id:#x}\t{each.timeout_ms}ms\n" for each in sessions]
         expiring = f"Global Sessions({len(lines)}):\n{''.join(lines)}"
-    paths, has_more_paths = first_paths(now.ephemeral_paths)
+    paths, has_more_paths = first_paths(now.ephemeral_paths, now.stranger)
     connections, has_more_connections = first_of(now.connections)
     owners = group(paths)
     clients = _by_expiry(
@@ -343,13 +346,13 @@ def _wchs(now: Statistics) -> str:
 
 
 def _wchc(now: Statistics) -> str:
-    watched, has_more = first_paths(now.watched_paths)
+    watched, has_more = first_paths(now.watched_paths, now.stranger)
     sessions = {f"{session:#x}": paths for session, paths in group(watched).items()}
     return f"{_listed(sessions)}{_AND_MORE if has_more else ''}\n"
 
 
 def _wchp(now: Statistics) -> str:
-    watched, has_more = first_paths(now.watched_paths)
+    watched, has_more = first_paths(now.watched_paths, now.stranger)
     paths = group((path, f"{session:#x}") for session, path in watched)
     return f"{_listed(paths)}{_AND_MORE if has_more else ''}\n"
 

@@ -9,10 +9,13 @@
 Each connection has one request, and only a few connections are open at a time: this is for administrators, health
 checks and monitoring. h11 implements the protocol.
 
-As in ZooKeeper, there is no authentication: any client that reaches the port can read paths, addresses and statistics,
-but no data. Unlike ZooKeeper's, this server is off by default, because port 8080 is often used by other programs.
+Only metrics and health probes are open to all (`OPEN_PATHS`). Every other path needs the password of the superuser, as
+`Authorization: digest super:PASSWORD` like in ZooKeeper, or as HTTP's basic authentication. Unlike ZooKeeper's, this
+server is off by default, because port 8080 is often used by other programs.
 """
 
+import base64
+import hmac
 from collections import Counter
 from collections.abc import Iterable
 from typing import NoReturn
@@ -23,6 +26,7 @@ import trio
 from coord.admin.commands import Commands, word_of
 from coord.admin.facts import FactsSource
 from coord.admin.metrics import CONTENT_TYPE, exposition
+from coord.tree.acl import digest_of
 
 MAX_CONNECTIONS = 50
 """Limit for the number of connections. At the limit, the address with the most connections loses its oldest one. A
@@ -42,10 +46,20 @@ ACCEPT_PAUSE = 0.1
 
 _ROOT = "/commands"
 
+OPEN_PATHS = ("/metrics", "/health/live", "/health/ready", f"{_ROOT}/ruok", f"{_ROOT}/monitor", f"{_ROOT}/mntr")
+"""Paths that need no credentials. Probes and monitoring tools that were written for ZooKeeper use the last three."""
+
+_ONLY_OPERATORS = (
+    "only for operators: give the server a super digest, and send its password with `curl --user super`, or as"
+    f" `Authorization: digest super:PASSWORD`; open to all are {', '.join(OPEN_PATHS)}\n"
+)
+
 
 class HttpServer:
-    def __init__(self, source: FactsSource) -> None:
+    def __init__(self, source: FactsSource, super_digest: str) -> None:
+        """`super_digest`: digest of the superuser; "" if there is none, so that only `OPEN_PATHS` are served."""
         self._source = source
+        self._super_digest = super_digest.encode()
         self._commands = Commands(source)
         self._connections: dict[trio.CancelScope, str] = {}
         """Address of each connection, oldest connection first."""
@@ -96,10 +110,7 @@ class HttpServer:
         else:
             if not isinstance(request, h11.Request):
                 return  # the client closed the connection or sent no complete request in time
-            path = request.target.partition(b"?")[0].decode("ascii").rstrip("/")
-            await self._source.refresh("mntr" if path == "/metrics" else word_of(path.removeprefix(f"{_ROOT}/")))
-            async with self._answering:  # at most one per turn of the server's main loop, which it blocks
-                answer = self._answer(request.method, path)
+            answer = await self._respond(request)
             has_body = request.method != b"HEAD"
         status, headers, body = answer
         head = h11.Response(
@@ -112,6 +123,19 @@ class HttpServer:
         for _ in range(MAX_IGNORED_READS):
             if not await stream.receive_some(READ_BYTES):
                 break
+
+    async def _respond(self, request: h11.Request) -> "Answer":
+        path = request.target.partition(b"?")[0].decode("ascii").rstrip("/")
+        if path not in OPEN_PATHS and not self._is_operator(request):
+            status, headers, body = _text(401, _ONLY_OPERATORS)
+            return status, [*headers, ("WWW-Authenticate", 'Basic realm="coord"')], body
+        await self._source.refresh("mntr" if path == "/metrics" else word_of(path.removeprefix(f"{_ROOT}/")))
+        async with self._answering:  # at most one per turn of the server's main loop, which it blocks
+            return self._answer(request.method, path)
+
+    def _is_operator(self, request: h11.Request) -> bool:
+        credentials = _credentials_of(dict(request.headers).get(b"authorization", b""))
+        return hmac.compare_digest(digest_of(credentials).encode(), self._super_digest)
 
     def _answer(self, method: bytes, path: str) -> "Answer":
         if method not in {b"GET", b"HEAD"}:
@@ -143,6 +167,19 @@ def _text(status: int, text: str) -> Answer:
 
 def _page(lines: Iterable[str]) -> Answer:
     return 200, [("Content-Type", "text/html; charset=utf-8")], "".join(lines).encode()
+
+
+def _credentials_of(authorization: bytes) -> bytes:
+    """Return USER:PASSWORD from the value of an Authorization header; empty if the value is invalid.
+
+    >>> _credentials_of(b"digest super:a b"), _credentials_of(b"Basic c3VwZXI6YQ=="), _credentials_of(b"Basic c")
+    (b'super:a b', b'super:a', b'')
+    """
+    scheme, _, value = authorization.partition(b" ")
+    try:
+        return base64.b64decode(value) if scheme.lower() == b"basic" else value if scheme.lower() == b"digest" else b""
+    except ValueError:
+        return b""
 
 
 def _host_of(stream: trio.SocketStream) -> str:

@@ -108,6 +108,9 @@ class ClusterOptions:
     timeout: float = DEFAULT_TIMEOUT
     """Seconds to find a server, and again to get the answers."""
 
+    list_timeout: float | None = None
+    """Seconds to get all pages of a list. No limit unless the user gives one, because clients decide how long it is."""
+
     tls: SSLContext | None = None
     environment: Mapping[str, str] = field(default_factory=dict)
     """Variables with which `coord` in a child process reaches the same cluster. They contain no password."""
@@ -150,6 +153,7 @@ class ClusterOptions:
         *,
         writes: bool = False,
         endless: bool = False,
+        is_list: bool = False,
         read_only: bool = False,
         or_as_operator: bool = False,
     ) -> T:
@@ -157,12 +161,12 @@ class ClusterOptions:
 
         `writes`: the error message says whether the write may have happened. `endless`: only finding a server has a
         timeout. `read_only`: also use a server without a quorum. `or_as_operator`: if an ACL forbids the work, repeat
-        it on the server's operator socket.
+        it on the server's operator socket. `is_list`: the work reads a list of any length, within `list_timeout`.
         """
 
         async def in_session(client: Client) -> T:
             try:
-                with anyio.move_on_after(None if endless else self.timeout):
+                with anyio.move_on_after(None if endless else self.list_timeout if is_list else self.timeout):
                     return await (as_operator(client, work) if or_as_operator else work(client))
             except NoNode as error:
                 if similar := await similar_path(client, error.path):
@@ -259,11 +263,13 @@ def cluster_options(command: Callable[..., T]) -> Callable[..., T]:
     @connection_options
     @click.option(
         "--timeout", type=click.FloatRange(min=0, min_open=True),
-        help=f"Seconds to find a server, and again to get the answers.  [default: {DEFAULT_TIMEOUT:g}]",
+        help=f"Seconds to find a server, and again to get the answers.  [default: {DEFAULT_TIMEOUT:g}; none for lists]",
     )  # fmt: skip
     @wraps(command)
     def with_timeout(cluster: ClusterOptions, *args: Any, timeout: float | None, **kwargs: Any) -> T:
-        return command(replace(cluster, timeout=timeout or cluster.timeout), *args, **kwargs)
+        return command(
+            cluster if timeout is None else replace(cluster, timeout=timeout, list_timeout=timeout), *args, **kwargs
+        )
 
     return with_timeout
 

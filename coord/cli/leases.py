@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Sequence
+from functools import partial
 from typing import Any, Final, Literal
 
 import click
@@ -10,6 +11,7 @@ from coord.cli.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.exit_codes import ExitCode, Failure
 from coord.cli.parameters import Parsed
 from coord.cli.tables import plain_table, print_table
+from coord.cli.unfiltered import HIDDEN_BY_ACLS, read_unfiltered
 from coord.cli.znode_documents import data_document, format_id
 from coord.tui.words import duration
 from coord_client import Client, LeaseInfo
@@ -52,7 +54,7 @@ def lease() -> None:
 @cluster_options
 def list_leases(cluster: ClusterOptions, *, as_json: bool) -> None:
     """List all leases, the oldest first."""
-    _print_all(cluster.run(lambda client: client.leases("lease")), "lease", as_json=as_json)
+    _list(cluster, "lease", as_json=as_json)
 
 
 @lease.command()
@@ -64,7 +66,10 @@ def show(cluster: ClusterOptions, *, lease_id: int, as_json: bool) -> None:
 
     Exits with 1 if there is no lease or session with this id.
     """
-    info = cluster.run(lambda client: _look_up(client, lease_id))
+    look_up = partial(_look_up, lease_id=lease_id, with_znodes=True)
+    info = cluster.run(lambda client: read_unfiltered(client, look_up, lambda info: info.is_filtered), is_list=True)
+    if info.is_filtered:
+        click.echo(HIDDEN_BY_ACLS, err=True)
     if as_json:
         click.echo(json.dumps(_document(info)))
         return
@@ -109,11 +114,7 @@ def session() -> None:
 @cluster_options
 def list_sessions(cluster: ClusterOptions, *, as_json: bool) -> None:
     """List all sessions except the command's own, the oldest first."""
-
-    async def others(client: Client) -> list[LeaseInfo]:
-        return [info for info in await client.leases("session") if info.lease_id != client.session_id]
-
-    _print_all(cluster.run(others), "session", as_json=as_json)
+    _list(cluster, "session", as_json=as_json)
 
 
 @session.command()
@@ -128,6 +129,24 @@ def close(cluster: ClusterOptions, *, lease_id: int) -> None:
     _end(cluster, lease_id, "session")
 
 
+def _list(cluster: ClusterOptions, kind: Kind, *, as_json: bool) -> None:
+    """Print all leases or sessions, except the command's own sessions. Only JSON needs the paths of their znodes."""
+    own_sessions = set()
+
+    async def read(client: Client) -> list[LeaseInfo]:
+        own_sessions.add(client.session_id)
+        return [info for info in await client.leases(kind, with_znodes=as_json) if info.lease_id not in own_sessions]
+
+    infos = cluster.run(lambda client: read_unfiltered(client, read, _is_any_filtered), is_list=True)
+    if _is_any_filtered(infos):
+        click.echo(HIDDEN_BY_ACLS, err=True)
+    _print_all(infos, kind, as_json=as_json)
+
+
+def _is_any_filtered(infos: Sequence[LeaseInfo]) -> bool:
+    return any(info.is_filtered for info in infos)
+
+
 def _print_all(infos: Sequence[LeaseInfo], kind: Kind, *, as_json: bool) -> None:
     if as_json:
         click.echo(json.dumps([_document(info) for info in infos]))
@@ -140,7 +159,7 @@ def _print_all(infos: Sequence[LeaseInfo], kind: Kind, *, as_json: bool) -> None
         table = plain_table(*headings, numbers=4)
         for info in infos:
             times = [duration(info.ttl_ms / 1000), duration(info.remaining_ms / 1000)]
-            cells = [format_id(info.lease_id), *times, str(len(info.znodes)), info.name, info.address]
+            cells = [format_id(info.lease_id), *times, str(info.znode_count), info.name, info.address]
             table.add_row(*cells[: len(headings)])
         print_table(table)
 
@@ -159,10 +178,10 @@ def _document(info: LeaseInfo) -> dict[str, Any]:
     }
 
 
-async def _look_up(client: Client, lease_id: int) -> LeaseInfo:
+async def _look_up(client: Client, lease_id: int, *, with_znodes: bool) -> LeaseInfo:
     """Return a lease or session. Raises `Failure` if it does not exist."""
     try:
-        return await client.lease_info(lease_id)
+        return await client.lease_info(lease_id, with_znodes=with_znodes)
     except NoLease:
         raise Failure(f"{format_id(lease_id)}: no such lease or session", ExitCode.NO) from None
 
@@ -172,7 +191,7 @@ def _end(cluster: ClusterOptions, lease_id: int, kind: Kind) -> None:
     session."""
 
     async def end(client: Client) -> None:
-        found = (await _look_up(client, lease_id)).kind
+        found = (await _look_up(client, lease_id, with_znodes=False)).kind
         if found != kind:
             shown = format_id(lease_id)
             raise Failure(f"{shown} is a {found}: to end it, use {_COMMAND_TO_END[found]} {shown}", ExitCode.NO)

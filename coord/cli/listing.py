@@ -2,7 +2,9 @@
 
 import json
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import asdict, dataclass, field
+from functools import partial
 from typing import Final
 
 import click
@@ -32,32 +34,37 @@ def ls(cluster: ClusterOptions, *, path: str, is_long: bool, as_json: bool) -> N
     Exits with 1 if the znode does not exist.
     """
     if not is_long:
-        names = sorted(cluster.run(lambda client: client.get_children(path)))
+        names = sorted(cluster.run(lambda client: client.list_children(path), is_list=True))
         print_lines([json.dumps(names)] if as_json else names)
         return
-    children = cluster.run(lambda client: _children_with_stats(client, path))
+    children = cluster.run(lambda client: _children_with_stats(client, path), is_list=True)
     if as_json:
-        click.echo(json.dumps([{"name": name, **stat_document(stat)} for name, stat in children]))
+        click.echo(json.dumps([{"name": name, **(stat_document(stat) if stat else {})} for name, stat in children]))
     else:
         print_table(_table(children))
 
 
-async def _children_with_stats(client: Client, path: str) -> list[tuple[str, Stat]]:
-    names = await client.get_children(path)
-    found: dict[str, Stat] = {}
+async def _children_with_stats(client: Client, path: str) -> list[tuple[str, Stat | None]]:
+    """Return the children by name. The `Stat` is None if the child's ACL forbids reading it."""
+    found: dict[str, Stat | None] = {}
 
     async def look(name: str) -> None:
-        stat = await client.exists(join(path, name))
-        if stat is not None:  # None if it was deleted meanwhile
-            found[name] = stat
+        try:
+            if stat := await client.exists(join(path, name)):  # None if it was deleted meanwhile
+                found[name] = stat
+        except NoAuth:
+            found[name] = None
 
-    await for_each(names, look)
+    await for_each(await client.list_children(path), look)
     return sorted(found.items())
 
 
-def _table(children: list[tuple[str, Stat]]) -> Table:
+def _table(children: list[tuple[str, Stat | None]]) -> Table:
     shown = plain_table("version", "bytes", "children", "owner", "modified", "name", numbers=3)
     for name, stat in children:
+        if stat is None:
+            shown.add_row("?", "?", "?", "?", "(not permitted)", name)
+            continue
         owner = format_id(stat.ephemeral_owner) if stat.ephemeral_owner else "-"
         numbers = (str(stat.version), str(stat.data_length), str(stat.num_children))
         shown.add_row(*numbers, owner, iso_time(stat.mtime), name)
@@ -98,7 +105,7 @@ def tree(cluster: ClusterOptions, *, path: str, depth: int, most: int, as_json: 
 
     Exits with 1 if the znode does not exist.
     """
-    root = cluster.run(lambda client: grow(client, path, depth, most))
+    root = cluster.run(lambda client: grow(client, path, depth, most), is_list=True)
     if as_json:
         click.echo(json.dumps(asdict(root)))
     else:
@@ -106,34 +113,45 @@ def tree(cluster: ClusterOptions, *, path: str, depth: int, most: int, as_json: 
 
 
 async def grow(client: Client, path: str, depth: int, most: int) -> Branch:
-    """Return the tree below `path`. Raises `NoNode` if `path` does not exist."""
-    root = Branch(path, path)
-    level = [root]
-    left = most - 1
-    reached = 0
-    names = {path: await client.get_children(path)}
+    """Return the tree below `path`. Raises `NoNode` if `path` does not exist.
 
-    async def look(branch: Branch) -> None:
-        try:
-            names[branch.path] = await client.get_children(branch.path)
-        except NoNode:
-            names[branch.path] = []
-        except NoAuth:
-            branch.hidden = -1
-
-    while level:
-        below: list[Branch] = []
+    A znode is listed only if some of its children are shown. The number of the others is in its `Stat`.
+    """
+    stat = await client.exists(path)
+    if stat is None:
+        raise NoNode(path)
+    root = Branch(path, path, hidden=stat.num_children)
+    level, left = [root], most - 1
+    for _ in range(depth):
+        shares = []
         for branch in level:
-            found = sorted(names.pop(branch.path, ()))
-            shown = found[:left] if reached < depth else []
-            left -= len(shown)
-            branch.hidden = branch.hidden or len(found) - len(shown)
-            branch.children = [Branch(name, join(branch.path, name)) for name in shown]
-            below += branch.children
-        reached += 1
-        await for_each(below, look)
-        level = below
+            if (share := min(branch.hidden, left)) > 0:
+                shares.append((branch, share))
+                left -= share
+        await for_each(shares, lambda pair: _add_children(client, *pair))
+        level = [child for branch in level for child in branch.children]
+        await for_each(level, partial(_count_children, client))
     return root
+
+
+async def _add_children(client: Client, branch: Branch, most: int) -> None:
+    names = []
+    try:
+        with suppress(NoNode):
+            names = sorted(await client.list_children(branch.path))
+    except NoAuth:  # older ZooKeepers show the `Stat` to all clients
+        branch.hidden = -1
+        return
+    branch.children = [Branch(name, join(branch.path, name)) for name in names[:most]]
+    branch.hidden = len(names) - len(branch.children)
+
+
+async def _count_children(client: Client, branch: Branch) -> None:
+    try:
+        stat = await client.exists(branch.path)
+        branch.hidden = 0 if stat is None else stat.num_children
+    except NoAuth:
+        branch.hidden = -1
 
 
 def _lines(branch: Branch, indent: str) -> Iterator[str]:

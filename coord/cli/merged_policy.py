@@ -75,10 +75,9 @@ async def _unfinished(cluster: ClusterOptions, path: str = "", closed_at: int = 
 
 
 def _has_merged(status: ServerStatus, path: str, closed_at: int) -> bool:
-    """A status always lists closed subtrees, unless there are very many."""
-    return status.applied_index >= closed_at and any(
-        subtree.path == path and not subtree.unmerged for subtree in status.subtrees
-    )
+    """If the status omits the subtree, because of an ACL or of many others, all subtrees must be merged."""
+    unmerged = next((subtree.unmerged for subtree in status.subtrees if subtree.path == path), status.unmerged)
+    return status.applied_index >= closed_at and not unmerged
 
 
 async def write_texts(client: Client, path: str) -> None:
@@ -87,7 +86,7 @@ async def write_texts(client: Client, path: str) -> None:
     while paths:
         each = paths.pop()
         try:
-            paths += [join(each, name) for name in await client.get_children(each)]
+            paths += [join(each, name) for name in await client.list_children(each)]
             data, stat = await client.get(each)
             if data:
                 await client.set(each, Texts.of(data).shown(), stat.version)

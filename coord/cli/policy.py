@@ -74,7 +74,7 @@ def set_(cluster: ClusterOptions, *, path: str, settings: tuple[str, ...]) -> No
 def list_(cluster: ClusterOptions, *, as_json: bool) -> None:
     """List the subtrees that have a policy."""
     _check_path(cluster)
-    found = cluster.run(_read_all, or_as_operator=True)
+    found = cluster.run(_read_all, is_list=True, or_as_operator=True)
     if as_json:
         click.echo(json.dumps([{"path": path, **_settings_of(text)} for path, text in found]))
     elif found:
@@ -148,7 +148,7 @@ async def _read_all(client: Client) -> list[tuple[str, str]]:
     while paths:
         path = paths.pop()
         try:
-            data, names = (await client.get(path)).data, await client.get_children(path)
+            data, names = (await client.get(path)).data, await client.list_children(path)
         except NoNode:
             continue
         paths += [f"{path}/{name}" for name in names]

@@ -9,6 +9,7 @@ import click
 from coord.cli.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.exit_codes import ExitCode, Failure
 from coord.cli.tables import plain_table, print_table
+from coord.cli.unfiltered import read_unfiltered
 from coord.cli.znode_paths import path_argument
 from coord.tree.quotas import LIMITS, QUOTA_PATH, STATS, parse_quota
 from coord_client import Client, Create, Delete, Set
@@ -63,7 +64,13 @@ def set_(cluster: ClusterOptions, *, path: str, **limits: int | None) -> None:
 def list_(cluster: ClusterOptions, *, as_json: bool) -> None:
     """List the subtrees that have a quota, with their use and their limits."""
     _refuse_chroot(cluster)
-    rows = cluster.run(_read_all, or_as_operator=True)
+    rows, refusals = cluster.run(
+        lambda client: read_unfiltered(client, _read_all, lambda found: bool(found[1])),
+        is_list=True,
+        or_as_operator=True,
+    )
+    for error in refusals:
+        click.echo(f"warning: {error}", err=True)
     if as_json:
         click.echo(json.dumps([dict(zip(COLUMNS, (path, *numbers), strict=True)) for path, numbers in rows]))
     elif rows:
@@ -115,14 +122,15 @@ async def _change(client: Client, path: str, changes: list[Op]) -> None:
         raise NoAuth(path, "a change of its quota requires ADMIN permission; see --auth") from None
 
 
-async def _read_all(client: Client) -> list[tuple[str, list[int | None]]]:
-    """Return the values of `COLUMNS` for each quota, in the order of the paths. None: no limit, or not counted."""
-    rows = {}
+async def _read_all(client: Client) -> tuple[list[tuple[str, list[int | None]]], list[NoAuth]]:
+    """Return the values of `COLUMNS` for each quota, in the order of the paths, and the errors for the quotas that
+    ACLs hide. None: no limit, or not counted."""
+    rows, refusals = {}, []
     directories = [QUOTA_PATH]
     while directories:
         directory = directories.pop()
         try:
-            names = {f"/{name}" for name in await client.get_children(directory)}
+            names = {f"/{name}" for name in await client.list_children(directory)}
             directories += [directory + name for name in names - {LIMITS, STATS}]
             if LIMITS not in names or directory == QUOTA_PATH:
                 continue
@@ -133,9 +141,9 @@ async def _read_all(client: Client) -> list[tuple[str, list[int | None]]]:
         except NoAuth as error:
             if directory == QUOTA_PATH:
                 raise
-            click.echo(f"warning: {error}", err=True)
+            refusals.append(error)
             continue
         znodes = (used.znodes, limits.znodes, limits.hard_znodes)
         sizes = (used.data_bytes, limits.data_bytes, limits.hard_data_bytes)
         rows[directory.removeprefix(QUOTA_PATH)] = [None if number < 0 else number for number in (*znodes, *sizes)]
-    return sorted(rows.items())
+    return sorted(rows.items()), refusals

@@ -12,13 +12,12 @@ from coord.cli.side_by_side import for_each
 from coord.cli.znode_paths import ZnodePath
 from coord_client import Client, Delete
 from coord_client.transaction import Op
-from coord_protocol.errors import CoordError, NoNode, NotEmpty
+from coord_protocol.errors import NoNode, NotEmpty
 from coord_protocol.paths import join
 from coord_protocol.requests import ANY_VERSION
 
 BATCH: Final = 500  # deletes per transaction
 BATCH_BYTES: Final = 256 * 1024  # bytes of paths per transaction, well below the largest request that servers accept
-MOST: Final = 1_000_000  # znodes per call; more are probably a mistake, or should be deleted in parts
 ROUNDS: Final = 10  # retries when other clients create or delete znodes meanwhile
 
 
@@ -86,7 +85,7 @@ def _ask(cluster: ClusterOptions, paths: Sequence[str]) -> None:
         total = 0
         for path in paths:
             try:
-                total += len(await _subtree(client, path))
+                total += 1 + await client.count_descendants(path)
             except NoNode:
                 continue
         return total
@@ -120,19 +119,17 @@ async def remove_subtree(client: Client, path: str, removed: list[str]) -> None:
 async def _subtree(client: Client, path: str) -> list[str]:
     """`path` and everything below it, parents before children. Raises `NoNode` if `path` does not exist."""
     found = [path]
-    level = {path: await client.get_children(path)}
+    level = {path: await client.list_children(path)}
 
     async def look(each: str) -> None:
         try:
-            below[each] = await client.get_children(each)
+            below[each] = await client.list_children(each)
         except NoNode:
             below[each] = []
 
     while level:
         names = [join(parent, name) for parent, children in level.items() for name in children]
         found += names
-        if len(found) > MOST:
-            raise CoordError(f"{path}: more than {MOST:,} znodes; remove them in parts")
         below: dict[str, list[str]] = {}
         await for_each(names, look)
         level = below

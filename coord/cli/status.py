@@ -15,8 +15,10 @@ from rich.text import Text
 from coord.cli.cluster import ClusterOptions, connection_options
 from coord.cli.lines import print_lines
 from coord.cli.tables import plain_table, print_table
+from coord.cli.unfiltered import read_unfiltered
 from coord.tui.readers import state_of
 from coord.tui.subtrees import subtree_rows
+from coord_client import Client
 from coord_client.members import member_addresses, members_to_ask
 from coord_protocol.address import Address
 from coord_protocol.errors import CoordError, OperationTimeout
@@ -114,7 +116,7 @@ async def _ask(cluster: ClusterOptions, answer: StatusAnswer, all_have_answered:
             answer.status = await client.status()
             answer.is_here.set()
             await all_have_answered.wait()
-            answer.status = await client.status()
+            answer.status = await read_unfiltered(client, Client.status, lambda status: status.is_filtered)
     except OperationTimeout as error:
         answer.problem = str(error)
         if await cluster.is_up(answer.address):

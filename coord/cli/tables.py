@@ -2,6 +2,7 @@
 
 from typing import Any, Final
 
+import click
 from rich import box
 from rich.console import Console, RenderableType
 from rich.table import Table
@@ -10,6 +11,8 @@ from rich.text import Text
 from coord_protocol.printable import printable
 
 WIDTH: Final = 120  # columns; on a narrower terminal lines wrap, because truncated values could not be copied
+
+MAX_LAID_OUT_ROWS: Final = 500  # rich takes a millisecond for each row, and clients can create 400,000 sessions
 
 
 class PlainTable(Table):
@@ -29,7 +32,11 @@ def plain_table(*headings: str, numbers: int = 0) -> PlainTable:
 
 
 def print_table(table: Table) -> None:
-    """Print a table on stdout."""
+    """Print a table on stdout. A long table is printed as lines whose cells are separated by tabs."""
+    if table.row_count > MAX_LAID_OUT_ROWS:
+        rows = zip(*([column.header, *column.cells] for column in table.columns), strict=True)
+        click.echo("\n".join("\t".join(map(str, row)) for row in rows))
+        return
     console = Console(highlight=False)
     console.width = max(console.width, WIDTH)
     console.print(table)

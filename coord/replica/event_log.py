@@ -8,9 +8,10 @@ Events are kept in two bounded parts, so that a thousand expiries do not push ou
 """
 
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import replace
 from operator import attrgetter
-from typing import Final
+from typing import Final, NamedTuple
 
 from coord.raft.ready import (
     BecameFollower,
@@ -24,10 +25,25 @@ from coord.raft.ready import (
     TransferStarted,
 )
 from coord.raft.types import Integrity, MemberId, Term
+from coord.replica.frontend.visibility import Viewer
 from coord.tree.leases import End, EndedLease
+from coord.tree.znode import Znode
+from coord_protocol.paths import parent_of
 from coord_protocol.status import EventKind, ServerEvent
 
 KEPT: Final = 50  # events of each part
+
+MAX_QUOTED: Final = 200
+"""Number of characters of a name or path in an event. Clients choose them, and all events must fit into one reply."""
+
+
+class _LeaseEvent(NamedTuple):
+    """The end of a session or lease."""
+
+    for_operators: ServerEvent
+
+    for_others: ServerEvent
+    """The same without the paths that not every client could see at that time. Their ACLs may be deleted later."""
 
 
 class EventLog:
@@ -35,7 +51,7 @@ class EventLog:
         self._member = member
         self._noted = 0
         self._of_members: deque[ServerEvent] = deque(maxlen=KEPT)
-        self._of_leases: deque[ServerEvent] = deque(maxlen=KEPT)
+        self._of_leases: deque[_LeaseEvent] = deque(maxlen=KEPT)
         self._led_by: tuple[Term, MemberId] | None = None
         """Term and member id of the last leader that was reported."""
         self._cause = ""
@@ -47,9 +63,14 @@ class EventLog:
         self.on_ended: Callable[[Sequence[EndedLease], int], None] = lambda ended, at_ms: None
         """Called with all ends that `ended` records, including those for which there is no room here."""
 
-    def events(self) -> tuple[ServerEvent, ...]:
-        """Return the events, oldest first."""
-        return tuple(sorted((*self._of_members, *self._of_leases), key=attrgetter("id")))
+    def events(self, viewer: Viewer) -> tuple[ServerEvent, ...]:
+        """Return the events as `viewer` may see them, oldest first."""
+        of_leases = [
+            whole if whole is public or viewer.sees_as_operator() else public
+            for whole, public in self._of_leases
+            if viewer.sees_leases()
+        ]
+        return tuple(sorted((*self._of_members, *of_leases), key=attrgetter("id")))
 
     # Called by the replica.
 
@@ -95,20 +116,24 @@ class EventLog:
             case _:
                 pass  # interesting only for the server's log
 
-    def ended(self, ended: Iterable[EndedLease], at_ms: int) -> None:
+    def ended(self, ended: Iterable[EndedLease], at_ms: int, znodes: Mapping[str, Znode]) -> None:
         """Record sessions and leases that an entry batch ended. Closed sessions are recorded only if they had ephemeral
         znodes."""
         worth_telling = [one for one in ended if one.how is not End.CLOSED or one.deleted]
         self.on_ended(worth_telling, at_ms)
         self._noted += max(0, len(worth_telling) - KEPT)
+        everyone = Viewer(znodes)
         for lease, how, deleted, paths in worth_telling[-KEPT:]:
-            name = f' "{lease.name}"' if lease.name else f" from {lease.address}" if lease.address else ""
-            text = f"{lease.kind} {lease.id:#x}{name} {how}{_with_znodes(deleted, paths)}"
+            name = f' "{_quoted(lease.name)}"' if lease.name else f" from {lease.address}" if lease.address else ""
+            text = f"{lease.kind} {lease.id:#x}{name} {how}"
             why = f"no sign of life for {lease.ttl_ms / 1000:g} s" if how is End.EXPIRED else ""
             self._noted += 1
             what = EventKind(f"{lease.kind}-{how}")
-            event = ServerEvent(id=self._noted, at_ms=at_ms, what=what, text=text, why=why, lease=lease.id)
-            self._of_leases.append(event)
+            whole = text + _with_znodes(deleted, paths)
+            event = public = ServerEvent(id=self._noted, at_ms=at_ms, what=what, text=whole, why=why, lease=lease.id)
+            if not all(not everyone.is_spent and parent_of(path) in znodes and everyone.sees(path) for path in paths):
+                public = replace(event, text=text + _with_znodes(deleted, ()))
+            self._of_leases.append(_LeaseEvent(event, public))
 
     # Internal.
 
@@ -140,8 +165,14 @@ def _with_znodes(deleted: int, paths: Sequence[str]) -> str:
     """
     >>> _with_znodes(0, []), _with_znodes(1, ["/a"]), _with_znodes(3, ["/a", "/b"])
     ('', ', with it /a', ', with it /a, /b and 1 more')
+    >>> _with_znodes(3, [])
+    ', with it 3 znodes'
     """
-    if not deleted:
-        return ""
+    if not paths:
+        return f", with it {deleted} znode{'s' if deleted > 1 else ''}" if deleted else ""
     more = deleted - len(paths)
-    return f", with it {', '.join(paths)}" + (f" and {more} more" if more else "")
+    return f", with it {', '.join(map(_quoted, paths))}" + (f" and {more} more" if more else "")
+
+
+def _quoted(text: str) -> str:
+    return text if len(text) <= MAX_QUOTED else f"{text[:MAX_QUOTED]}..."

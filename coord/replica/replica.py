@@ -44,6 +44,7 @@ from coord.replica.frontend.passwords import SECRET_BYTES
 from coord.replica.frontend.reads import Reads
 from coord.replica.frontend.replica_requests import ReplicaRequests
 from coord.replica.frontend.requests import Frontend
+from coord.replica.frontend.visibility import Viewer
 from coord.replica.inputs import (
     Closed,
     ClusterKnown,
@@ -97,6 +98,7 @@ from coord.tree.machine import Machine, Origin
 from coord.tree.snapshots import Loader, ReplicatedState
 from coord.tree.watches import Watches
 from coord.version import __version__
+from coord_protocol.policies import policy_path
 from coord_protocol.status import (
     ChainPhase,
     ChainStatus,
@@ -460,13 +462,15 @@ class Replica:
             return Role.CANDIDATE
         return Role.RECOVERING if raft.integrity else Role.FOLLOWER
 
-    def status(self) -> ServerStatus:
-        """Return the status for the status request, the four-letter words and the HTTP commands."""
+    def status(self, viewer: Viewer | None = None) -> ServerStatus:
+        """Return the status as `viewer` may see it; by default, as every client may see it."""
         raft, machine = self.raft, self.machine
+        viewer = viewer or Viewer(machine.znodes)
         levels, cluster = machine.levels, machine.cluster
         sessions, leases, znodes = machine.leases.count()
         received, sent = self.connections.count_traffic()
-        subtrees, more_subtrees = self._subtree_statuses()
+        subtrees, more_subtrees = self._subtree_statuses(viewer)
+        events = self.event_log.events(viewer)
         return ServerStatus(
             member=raft.member,
             role=self.role,
@@ -502,22 +506,24 @@ class Replica:
                 failure=machine.members.failure,
                 index=machine.members.membership.index,
             ),
-            events=self.event_log.events(),
+            events=events,
             operator_socket=self.config.operator_socket,
             subtrees=subtrees,
             more_subtrees=more_subtrees,
             unmerged=self.background.pending.count_entries(),
             chain=self._chain_status(),
+            is_filtered=viewer.refusals > 0,
         )
 
-    def _subtree_statuses(self) -> tuple[tuple[SubtreeStatus, ...], int]:
-        """Return the first subtrees with a policy, and the number of the others."""
+    def _subtree_statuses(self, viewer: Viewer) -> tuple[tuple[SubtreeStatus, ...], int]:
+        """Return the first subtrees with a policy that `viewer` sees, and the number of the others."""
         policies, pending = self.machine.tree.policies, self.background.pending
         if policies is None:
             return (), 0
         subtrees = [
             SubtreeStatus(path=path, policy=str(policies.policy_of(path)), unmerged=pending.count_entries(path))
             for path in sorted(policies.first(MAX_SUBTREES))
+            if not viewer.is_spent and viewer.sees(path) and viewer.sees_data(policy_path(path))
         ]
         return tuple(subtrees), len(policies.reads) - len(subtrees)
 
@@ -686,7 +692,7 @@ class Replica:
         machine = self.machine
         self.connections.close_departed()
         if machine.ended:
-            self.event_log.ended(machine.ended, machine.wall_ms)
+            self.event_log.ended(machine.ended, machine.wall_ms, machine.znodes)
             machine.ended.clear()
 
     def _on_applied(self, batch: EntryBatch) -> bool:

@@ -232,7 +232,8 @@ class _Server:
                 from coord.admin.http import HttpServer  # noqa: PLC0415 - takes 0.3 MB
 
                 log.info("answers HTTP on http://%s: /metrics, /health/ready, /commands", address_of(listeners.http))
-                nursery.start_soon(HttpServer(self._monitor).run, SparingListener(listeners.http))
+                http = HttpServer(self._monitor, self._replica.config.super_digest)
+                nursery.start_soon(http.run, SparingListener(listeners.http))
             await until(settings.client)
             self._hub.stop_listening(listeners.clients)
             if listeners.tls_clients is not None:

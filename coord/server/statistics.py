@@ -26,6 +26,7 @@ from coord.raft.ready import BecameFollower, BecameLeader, ElectionStarted, Quor
 from coord.replica.durations import Durations
 from coord.replica.frontend.connection import Connection
 from coord.replica.frontend.connections import Connections
+from coord.replica.frontend.visibility import Viewer
 from coord.replica.inputs import Event
 from coord.replica.replica import Replica
 from coord.server.audit_log import AuditLog
@@ -104,6 +105,7 @@ class Monitor:
             ephemeral_paths=((lease.id, path) for lease in machine.leases.table.values() for path in lease.znodes),
             count_watches=replica.watches.count,
             watched_paths=watched_paths_of(replica.connections, replica.watches),
+            stranger=Viewer(machine.znodes),
             sessions=_sessions(replica),
             running_out=len(machine.tree.near_overflow),
             long_replies=replica.reads.long_replies,
@@ -145,8 +147,8 @@ class Monitor:
         self._replica.connections.restart_counts()
         self.recent.clear()
 
-    def _status(self) -> ServerStatus:
-        return self._replica.status()
+    def _status(self, viewer: Viewer | None = None) -> ServerStatus:
+        return self._replica.status(viewer)
 
     def _directories(self) -> Directories:
         told = self._configuration
@@ -217,10 +219,9 @@ def _leading(replica: Replica) -> Leading | None:
 
 def _sessions(replica: Replica) -> Iterator[SessionStatistics]:
     machine = replica.machine
-    for lease in machine.leases.table.values():
-        if lease.is_session:
-            expires_ms = replica.wall_ms + lease.deadline_ms - machine.clock_ms
-            yield SessionStatistics(id=lease.id, timeout_ms=lease.ttl_ms, expires_ms=expires_ms)
+    for lease in machine.leases.after(0, "session"):
+        expires_ms = replica.wall_ms + lease.deadline_ms - machine.clock_ms
+        yield SessionStatistics(id=lease.id, timeout_ms=lease.ttl_ms, expires_ms=expires_ms)
 
 
 def watched_paths_of(connections: Connections, watches: Watches) -> Iterator[tuple[int, str]]:

@@ -24,6 +24,7 @@ from typing import Final, NamedTuple, TypeVar
 
 from coord.tree.acl import Identity
 from coord.tree.sizes import compact
+from coord.tree.sorted_ids import SortedIds
 from coord_protocol.extensions import LeaseInfo
 
 _Item = TypeVar("_Item")
@@ -156,7 +157,7 @@ class Lease:
         return LEASE_BYTES + len(self.meta) + _size_of(self.name) + _size_of_identities(self.identities)
 
     def info(self, clock_ms: int) -> LeaseInfo:
-        """Return the public description of the lease."""
+        """Return the description of the lease, without its znodes."""
         return LeaseInfo(
             lease_id=self.id,
             kind=self.kind,
@@ -164,9 +165,12 @@ class Lease:
             ttl_ms=self.ttl_ms,
             # What the client may rely on, so without the grace.
             remaining_ms=max(0, self.deadline_ms - clock_ms - (self.span_ms - self.ttl_ms)),
-            znodes=self.znodes_in_order(),
+            znodes=[],
             meta=self.meta,
             address=self.address,
+            znode_count=len(self.znodes),
+            older_znodes=0,
+            is_filtered=False,
         )
 
 
@@ -210,6 +214,9 @@ class Leases:
         self.table: dict[int, Lease] = {}
         """By id, which is also the order in which they were added."""
 
+        self._ids = {"session": SortedIds(), "lease": SortedIds()}
+        """The keys of `table` by kind. Derived."""
+
         self.bound_ms = NEVER_MS
         """Lower bound of all deadlines. Not replicated: members may have different bounds."""
 
@@ -235,6 +242,11 @@ class Leases:
         """Return the plain lease, or None for a session: lease requests must not renew or end sessions."""
         lease = self.table.get(lease_id)
         return lease if lease is not None and not lease.epoch else None
+
+    def after(self, lease_id: int, kind: str = "") -> Iterator[Lease]:
+        """Yield the leases of a kind, or with "" of both kinds, with ids above `lease_id`, in ascending order."""
+        ids = merge(*(ids.after(lease_id) for its_kind, ids in self._ids.items() if kind in ("", its_kind)))
+        return map(self.table.__getitem__, ids)
 
     def count(self) -> tuple[int, int, int]:
         """Return the number of sessions, of plain leases, and of the znodes of both."""
@@ -276,6 +288,7 @@ class Leases:
         if not self._takes(lease, lease.size):
             return False
         self.table[lease.id] = lease
+        self._ids[lease.kind].add(lease.id)
         self._sessions += lease.is_session
         self.renew(lease, lease.ttl_ms, clock_ms)
         return True
@@ -310,6 +323,7 @@ class Leases:
         orders = lease.znodes.values()
         lease.is_shuffled = not all(map(lt, orders, islice(orders, 1, None)))
         self.table[lease.id] = lease
+        self._ids[lease.kind].add(lease.id)
         self.held[lease.is_session] += lease.size
         self._sessions += lease.is_session
         self._znodes += len(lease.znodes)
@@ -320,6 +334,7 @@ class Leases:
         """Remove an ended lease. The caller deletes its znodes."""
         assert self.table[lease.id] is lease, "a lease ends once"
         del self.table[lease.id]
+        self._ids[lease.kind].remove(lease.id)
         self.held[lease.is_session] -= lease.size
         self._sessions -= lease.is_session
         self._znodes -= len(lease.znodes)

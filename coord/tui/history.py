@@ -59,6 +59,12 @@ def _own_requests(status: ServerStatus) -> int:
     return status.requests.received - sum(reader.requests for reader in status.readers)
 
 
+def _why_incomplete(sample: Sample) -> str:
+    if sample.is_cut_short:
+        return "too long, see `coord session list`"
+    return "ACLs hide some" if any(right.is_filtered for right in sample.rights or ()) else ""
+
+
 class SampleHistory:
     """Samples so far, reduced to the data that is still needed."""
 
@@ -76,11 +82,14 @@ class SampleHistory:
         statuses = [answer.status for answer in sample.answers if answer.status is not None and not answer.excuse]
         self._wall_ms = max([self._wall_ms, *(status.wall_ms for status in statuses)])
         self._add_rates(sample.answers)
+        has_unfiltered = not all(status.is_filtered for status in statuses)
         for status in statuses:
-            self._events.add_reports(status.events)
+            # All members report the ends of leases, but a filtered status has other texts for them.
+            omits_leases = has_unfiltered and status.is_filtered
+            self._events.add_reports(event for event in status.events if not (omits_leases and event.lease))
         if sample.rights is not None:
             claims = claims_of(sample.rights, {path: detail.data for path, detail in sample.details.items()})
-            for event in hand_overs(self._claims, claims, self._wall_ms):
+            for event in () if sample.is_cut_short else hand_overs(self._claims, claims, self._wall_ms):
                 self._events.add(event)
             self._claims = claims
         model = ClusterView(
@@ -91,6 +100,7 @@ class SampleHistory:
             watches=sum(status.watches for status in statuses),
             claims=self._claims,
             are_claims_old=sample.rights is None,
+            why_incomplete=_why_incomplete(sample),
             requests=tuple(self._requests),
             latency_ms=tuple(self._latency_ms),
             events=self._events.newest(),

@@ -62,7 +62,9 @@ def _columns(shown: Sequence[Holding], selected: Holding | None, width: int) -> 
 
 def _list_heading(model: ClusterView, screen: Screen, matching: int, width: int) -> Line:
     what = "LAST KNOWN" if model.are_claims_old else "HELD"
-    style = TROUBLE if model.are_claims_old else TITLE
+    if model.why_incomplete:
+        what += f" (incomplete: {model.why_incomplete})"
+    style = TROUBLE if model.are_claims_old or model.why_incomplete else TITLE
     listed = len(rows_of(model.claims, Screen(shows_idle=screen.shows_idle))) if screen.filter else matching
     number = count(matching) if matching == listed else f"{count(matching)} of {count(listed)}"
     order = "the longest queue first" if screen.sort is Sort.WAITING else f"by {screen.sort}"

@@ -60,6 +60,9 @@ class Sample:
     details: Mapping[str, Detail] = field(default_factory=dict)
     """Details by znode, for `paths_to_read` and for the claim that the user has opened."""
 
+    is_cut_short: bool = False
+    """Whether `rights` lacks leases or znodes, because reading all of them would have taken too long."""
+
 
 class ClusterEvent(NamedTuple):
     """An event, merged from the reports of all members that observed it."""
@@ -126,6 +129,9 @@ class ClusterView:
 
     are_claims_old: bool = False
     """No server could return the claims; these are the last known ones."""
+
+    why_incomplete: str = ""
+    """Reason why claims or contenders are missing; "" if the list is complete."""
 
     requests: Series = ()
     """Requests per second of all members together."""

@@ -17,8 +17,10 @@ from coord.tui.model import OWN_NAME, Sample, ServerAnswer
 from coord.tui.reading import DetailReader
 from coord_client import Client
 from coord_client.members import members_to_ask
+from coord_client.operators import as_operator
+from coord_client.pages import add_older_znodes, read_leases
 from coord_protocol.address import Address
-from coord_protocol.errors import CoordError, ExtensionUnavailable
+from coord_protocol.errors import CoordError, ExtensionUnavailable, NotOperator
 from coord_protocol.extensions import LeaseInfo
 from coord_protocol.status import Role
 
@@ -63,6 +65,10 @@ class ServerPoller:
         self.is_settled = False
         """The server has answered once, or has failed to."""
         self.is_late = False
+        self.is_operator = False
+        """Whether `client` uses the server's operator socket."""
+        self.needs_operator_rights = False
+        """ACLs have hidden something. `run` then tries the operator socket, once for each session."""
         self._is_stopped = False
         self._asked = trio.Event()
         self._done = trio.Event()
@@ -86,12 +92,11 @@ class ServerPoller:
                     connect_timeout=CONNECT_TIMEOUT,
                     name=OWN_NAME,
                 ) as client:
-                    self.client = client
-                    await self._answer_questions(client)
+                    await self._answer_with_best_rights(client)
             except CoordError as error:
-                # Only reached without a first connection. After that, the client itself reconnects.
+                # Only reached without a first connection, or from the operator socket. Other clients reconnect.
                 await self._fail(error)
-            self.client = None
+            self.client, self.is_operator = None, False
             if not self._is_stopped:
                 await trio.sleep(PAUSE)
 
@@ -110,16 +115,31 @@ class ServerPoller:
             self.is_late = True
             self._excuse(LATE)
 
-    async def _answer_questions(self, client: Client) -> None:
+    async def _answer_with_best_rights(self, client: Client) -> None:
+        async def answer(best: Client) -> None:
+            self.client, self.is_operator = best, best is not client
+            await self._answer_questions(best, may_ask_for_rights=best is client)
+
+        try:
+            await as_operator(client, answer)
+        except NotOperator:
+            await self._answer_questions(client, may_ask_for_rights=False)
+
+    async def _answer_questions(self, client: Client, *, may_ask_for_rights: bool) -> None:
+        """Answer queries until stopped. With `may_ask_for_rights`, raise `NotOperator` if ACLs hide something."""
         while not self._is_stopped:
             try:
                 status = await client.status()
+                if may_ask_for_rights and (status.is_filtered or self.needs_operator_rights):
+                    raise NotOperator
                 self.answer = ServerAnswer(str(self.address), status)
                 self.problem = ""
             except ExtensionUnavailable as error:
                 self.problem = f"{self.address}: {error}"
                 self._excuse(NOT_COORD)
             except CoordError as error:
+                if self.is_operator or isinstance(error, NotOperator):
+                    raise
                 await self._fail(error)
             self.is_settled = True
             self.is_late = False
@@ -182,18 +202,22 @@ class ClusterPoller:
                 asking.start_soon(source.ask)
         if all(source.is_settled for source in self.sources):
             self._learn()
-        rights = None
+        rights, is_cut_short = None, False
         for client in self.clients:
-            rights = await _rights_within_patience(client)
+            rights, is_cut_short = await _rights_within_patience(client)
             if rights is not None:
                 with trio.move_on_after(PATIENCE):
                     await self._reader.update(client, rights, looked_at)
                 break
-        return Sample(trio.current_time(), [source.answer for source in self.sources], rights, self._reader.details)
+        if any(right.is_filtered for right in rights or ()):
+            for source in self.sources:
+                source.needs_operator_rights = True
+        answers = [source.answer for source in self.sources]
+        return Sample(trio.current_time(), answers, rights, self._reader.details, is_cut_short)
 
     @property
     def clients(self) -> list[Client]:
-        """Clients of the answering servers, the leader's first."""
+        """Clients of the answering servers: first those with operator rights, then the leader's."""
         return [source.client for source in self._most_up_to_date() if source.client is not None]
 
     @property
@@ -214,17 +238,27 @@ class ClusterPoller:
         return bool(new)
 
     def _most_up_to_date(self) -> Iterable[ServerPoller]:
-        """Return the answering servers, the leader first: it knows all leases and their remaining time."""
+        """Return the answering servers, the best first: operators see all leases, the leader knows their times."""
 
-        def freshness(source: ServerPoller) -> tuple[bool, int]:
+        def freshness(source: ServerPoller) -> tuple[bool, bool, int]:
             status = source.answer.status
-            return (False, 0) if status is None else (status.role is Role.LEADER, status.applied_index)
+            if status is None:
+                return False, False, 0
+            return source.is_operator, status.role is Role.LEADER, status.applied_index
 
         return sorted((source for source in self.sources if source.is_answering), key=freshness, reverse=True)
 
 
-async def _rights_within_patience(client: Client) -> list[LeaseInfo] | None:
-    """Return all sessions and leases, or None if the server does not return them in time."""
+async def _rights_within_patience(client: Client) -> tuple[list[LeaseInfo] | None, bool]:
+    """Return the sessions and leases that the server returns in time, or None, and whether some pages are missing.
+
+    Sessions come first, and long lists of znodes last, so that one client's flood displaces as little as possible.
+    """
+    rights: list[LeaseInfo] = []
     with trio.move_on_after(PATIENCE), suppress(CoordError):
-        return await client.leases()
-    return None
+        for kind in ("session", "lease"):
+            await read_leases(client.session, kind, rights, with_znodes=True)
+        for right in sorted(rights, key=lambda right: right.older_znodes):
+            await add_older_znodes(client.session, right)
+        return rights, False
+    return rights or None, bool(rights)

@@ -27,7 +27,7 @@ def question(model: ClusterView, target: QueuedZnode, width: int, room: int) -> 
     if target.znode and target.znode not in znodes:
         lines.append([(" it no longer has the selected znode", TROUBLE)])
     lines.append([(" its client may not stop at once", "")])
-    lines.append([(f" znodes that will be deleted: {count(len(znodes))}", "")])
+    lines.append([(f" znodes that will be deleted: {count(current.znode_count)}", "")])
     fitting = max(room - len(lines), 1)
     lines += [[("   " + shortened(znode, width - 3), "")] for znode in znodes[:fitting]]
     if len(znodes) > fitting:

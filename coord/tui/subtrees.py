@@ -22,7 +22,7 @@ class SubtreeRow(NamedTuple):
 
 def subtree_rows(statuses: Sequence[ServerStatus]) -> tuple[list[SubtreeRow], int]:
     """Return the subtrees that the servers list, and the number of others."""
-    newest = max(statuses, key=lambda status: status.applied_index, default=None)
+    newest = max(statuses, key=lambda status: (not status.is_filtered, status.applied_index), default=None)
     if newest is None:
         return [], 0
     chain = _chain(statuses)

@@ -18,6 +18,7 @@ from kazoo.client import KazooClient
 
 from coord.local.ports import free_ports
 from coord_client.four_letter_words import ask
+from tests.admin.test_http import OPERATOR, SUPER_DIGEST
 from tests.conftest import serving, zookeeper_command
 
 pytestmark = [pytest.mark.e2e, pytest.mark.needs("zookeeper")]
@@ -61,7 +62,8 @@ class Served:
     admin: str
 
     def get(self, name: str) -> dict[str, Any]:
-        with urllib.request.urlopen(f"http://{self.admin}/commands/{name}", timeout=5.0) as answer:
+        request = urllib.request.Request(f"http://{self.admin}/commands/{name}", headers={"Authorization": OPERATOR})
+        with urllib.request.urlopen(request, timeout=5.0) as answer:
             document = json.loads(answer.read())
         assert isinstance(document, dict)
         return document
@@ -80,7 +82,9 @@ def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pair]:
     directory = tmp_path_factory.mktemp("zookeeper")
     command = _with_everything(zookeeper_command(directory, theirs.address), directory, theirs.admin)
     own = tmp_path_factory.mktemp("coord")
-    options = ("--client", ours.address, "--admin", ours.admin, "--data", str(own / "data"), "--four-letter-words", "*")
+    options = ["--client", ours.address, "--admin", ours.admin, "--data", str(own / "data"), "--four-letter-words", "*"]
+    (digest_file := own / "super").write_text(SUPER_DIGEST)
+    options += ["--super-digest-file", str(digest_file)]
     with (
         serving(command, theirs.address, directory),
         serving([sys.executable, "-m", "coord", "serve", *options], ours.address, own),

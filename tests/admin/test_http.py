@@ -16,16 +16,20 @@ from coord.server.listeners import CannotListen
 from coord.server.server import serve
 from coord.server.settings import Settings
 from coord.storage.memory import MemoryFiles
+from coord.tree.acl import digest_of
 from coord_protocol.address import Address
 from tests.admin.example import Told
 
+SUPER_DIGEST = digest_of(b"super:test")
+OPERATOR = "digest super:test"
+
 
 @asynccontextmanager
-async def serving() -> AsyncIterator[int]:
+async def serving(super_digest: str = SUPER_DIGEST) -> AsyncIterator[int]:
     """Run an HTTP server and yield its port."""
     async with trio.open_nursery() as nursery:
         (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
-        nursery.start_soon(HttpServer(Told()).run, listener)
+        nursery.start_soon(HttpServer(Told(), super_digest).run, listener)
         yield listener.socket.getsockname()[1]
         nursery.cancel_scope.cancel()
 
@@ -38,11 +42,15 @@ async def say(port: int, request: bytes) -> bytes:
             return b"".join([part async for part in stream])
 
 
-async def get(port: int, path: str, method: str = "GET", body: bytes | None = None) -> tuple[int, str, bytes]:
+async def get(
+    port: int, path: str, method: str = "GET", body: bytes | None = None, *, authorization: str = ""
+) -> tuple[int, str, bytes]:
     """Send a request with urllib, as scripts do. Return status, content type and body."""
 
     def ask() -> tuple[int, str, bytes]:
         request = urllib.request.Request(f"http://127.0.0.1:{port}{path}", method=method, data=body)
+        if authorization:
+            request.add_header("Authorization", authorization)
         try:
             with urllib.request.urlopen(request, timeout=5.0) as answer:
                 return answer.status, answer.headers["Content-Type"], answer.read()
@@ -62,9 +70,35 @@ async def test_health_check_finds_error_and_null_in_one_line() -> None:
     assert [line for line in body.splitlines() if b"error" in line and b"null" in line]
 
 
+@pytest.mark.parametrize(
+    ("authorization", "expected"),
+    [
+        (OPERATOR, 200),
+        ("Basic c3VwZXI6dGVzdA==", 200),
+        ("", 401),
+        ("digest super:guess", 401),
+        (f"digest {SUPER_DIGEST}", 401),
+        ("digest ann:test", 401),
+        ("Basic \xff", 401),
+    ],
+)
+async def test_command_needs_the_password_of_the_superuser(authorization: str, expected: int) -> None:
+    async with serving() as port:
+        status, _, body = await get(port, "/commands/dump", authorization=authorization)
+
+    assert status == expected
+    assert (b"/four/e" if expected == 200 else b"curl --user super") in body
+
+
+@pytest.mark.parametrize("authorization", ["", "digest", "digest :"])
+async def test_server_without_a_super_digest_has_no_operator(authorization: str) -> None:
+    async with serving(super_digest="") as port:
+        assert (await get(port, "/commands/dump", authorization=authorization))[0] == 401
+
+
 async def test_all_commands_are_linked() -> None:
     async with serving() as port:
-        status, _, body = await get(port, "/commands")
+        status, _, body = await get(port, "/commands", authorization=OPERATOR)
 
     assert status == 200
     assert b'<a href="/commands/watch_summary">watch_summary</a>' in body
@@ -72,7 +106,7 @@ async def test_all_commands_are_linked() -> None:
 
 async def test_other_paths_are_not_found() -> None:
     async with serving() as port:
-        status, _, body = await get(port, "/")
+        status, _, body = await get(port, "/", authorization=OPERATOR)
 
     assert status == 404
     assert b"/commands" in body

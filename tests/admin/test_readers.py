@@ -24,7 +24,7 @@ from coord.server.readers.reporter import Figures
 from coord_client import Client, connect
 from coord_client.four_letter_words import ask
 from coord_protocol.status import ReaderState, ServerStatus
-from tests.admin.test_http import get
+from tests.admin.test_http import OPERATOR, SUPER_DIGEST, get
 from tests.admin.test_metrics import samples, scrape_until
 from tests.certificates import Authority
 from tests.e2e.clusters import PATIENCE
@@ -54,7 +54,8 @@ async def serving(directory: Path) -> AsyncIterator[Server]:
     authority = Authority(directory)
     papers = authority.issue("127.0.0.1")
     options = ["--readers", "2", "--admin", f"127.0.0.1:{port}", "--four-letter-words", "*"]
-    options += ["--tls-cert", str(papers.cert), "--tls-key", str(papers.key)]
+    (digest_file := directory / "super").write_text(SUPER_DIGEST)
+    options += ["--super-digest-file", str(digest_file), "--tls-cert", str(papers.cert), "--tls-key", str(papers.key)]
     async with running(directory, 1, options) as cluster, AsyncExitStack() as stack:
         stack.enter_context(trio.fail_after(3 * PATIENCE))
         server = Server(cluster.servers, port, authority.client_context())
@@ -81,7 +82,8 @@ async def test_numbers_and_lists_include_the_clients_of_readers(tmp_path: Path) 
         assert f"/new\n\t{clients[1].session_id:#x}\n" in await server.word("wchp")
         assert await server.word("wchs") == "3 connections watching 2 paths\nTotal watches:4\n"
         await clients[2].exists_and_watch("/newer")
-        assert "/newer" in json.loads((await get(server.port, "/commands/watches_by_path"))[2])["path_to_session_ids"]
+        _, _, by_path = await get(server.port, "/commands/watches_by_path", authorization=OPERATOR)
+        assert "/newer" in json.loads(by_path)["path_to_session_ids"]
         assert (await server.word("dump")).count("sessionId") == 4
 
         await server.word("crst")

@@ -207,7 +207,7 @@ def lists_of_sessions(address: Address, share: float) -> Iterator[None]:
     with clients(address, int(3000 * share)) as crowd:
         yield
         for _ in range(100):
-            crowd[0].ask(OpCode.LEASE_LIST, LeaseListRequest(""))
+            crowd[0].ask(OpCode.LEASE_LIST, LeaseListRequest("", 0, False))
 
 
 ATTACKS: Final[tuple[Attack, ...]] = (

@@ -70,7 +70,7 @@ class LeaseOffice:
                     raise NoLease
                 return found[0].encode()
             case LeaseListRequest():
-                return LeaseListResponse([i for i in self._infos() if request.kind in ("", i.kind)]).encode()
+                return LeaseListResponse([i for i in self._infos() if request.kind in ("", i.kind)], False).encode()
             case EndLeaseRequest():
                 self._end_for_operator(request.lease_id)
             case _:
@@ -127,13 +127,13 @@ class LeaseOffice:
     def _infos(self) -> list[LeaseInfo]:
         now = anyio.current_time()
         sessions = [
-            LeaseInfo(number, "session", each.name, round(each.timeout * 1000), 0, [], None, "127.0.0.1")
+            LeaseInfo(number, "session", each.name, round(each.timeout * 1000), 0, [], None, "127.0.0.1", 0, 0, False)
             for number, each in self._keeper.sessions.items()
         ]
         leases = [
             LeaseInfo(
                 number, "lease", each.name, round(each.ttl * 1000), round((each.ends_at - now) * 1000),
-                self._keeper.owned_by(number), each.meta, "",
+                self._keeper.owned_by(number), each.meta, "", len(self._keeper.owned_by(number)), 0, False,
             )
             for number, each in self.table.items()
         ]  # fmt: skip

@@ -4,6 +4,7 @@ from typing import Final
 
 from coord_protocol.extensions import (
     ChangeMembersRequest,
+    ChildrenPageRequest,
     CreateWithLeaseRequest,
     EndLeaseRequest,
     FreshnessRequest,
@@ -104,6 +105,7 @@ REQUESTS: Final[dict[OpCode, type[Record]]] = {
     OpCode.HISTORY: HistoryRequest,
     OpCode.MERGED: MergedRequest,
     OpCode.FRESHNESS: FreshnessRequest,
+    OpCode.CHILDREN_PAGE: ChildrenPageRequest,
 }
 
 RESPONSES: Final[dict[OpCode, type[Record]]] = {

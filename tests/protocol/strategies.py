@@ -33,6 +33,8 @@ def values_of(hint: Any) -> st.SearchStrategy[Any]:
         return st.lists(values_of(get_args(hint)[0]), max_size=4)
     if hint is requests.OptionalFlag:
         return st.sampled_from([None, False, True])
+    if hint is extensions.Cursor:
+        return NUMBERS["q"]
     if hint in (records.AclsField, records.RequestAclsField):
         return ACLS
     if get_origin(hint) is not Annotated:

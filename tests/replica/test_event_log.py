@@ -2,6 +2,7 @@
 
 from coord.raft.types import MemberId
 from coord.replica.event_log import KEPT, EventLog
+from coord.replica.frontend.visibility import Viewer
 from coord.replica.inputs import HandOver, PeerLost, PeerUp
 from coord.replica.replica import Replica
 from coord.tree.leases import End, EndedLease, Lease
@@ -13,7 +14,7 @@ from tests.replica.world import World
 
 
 def told_by(replica: Replica, what: EventKind) -> list[tuple[str, str]]:
-    return [(event.text, event.why) for event in replica.event_log.events() if event.what is what]
+    return [(event.text, event.why) for event in replica.status().events if event.what is what]
 
 
 def followers_of(world: World) -> list[Replica]:
@@ -102,7 +103,7 @@ def test_all_members_report_an_expired_session_with_its_znodes() -> None:
     told = [told_by(replica, EventKind.SESSION_EXPIRED) for replica in world.replicas.values()]
     text = f'session {session:#x} "worker 7" expired, with it /lock'
     assert told == [[(text, "no sign of life for 6 s")]] * 3
-    stamps = {replica.event_log.events()[-1].at_ms for replica in world.replicas.values()}
+    stamps = {replica.status().events[-1].at_ms for replica in world.replicas.values()}
     assert len(stamps) == 1
 
 
@@ -126,9 +127,9 @@ def test_many_expiries_do_not_push_out_other_events() -> None:
     event_log = EventLog(MemberId(1))
     event_log.peer_lost(MemberId(2), 5)
 
-    event_log.ended([EndedLease(Lease(number, 1000), End.EXPIRED) for number in range(1000)], 7)
+    event_log.ended([EndedLease(Lease(number, 1000), End.EXPIRED) for number in range(1000)], 7, {})
 
-    told = event_log.events()
+    told = event_log.events(Viewer({}))
     assert told[0].what is EventKind.MEMBER_LOST
     assert len(told) == KEPT + 1
     assert [each.id for each in told] == [1, *range(1002 - KEPT, 1002)]

@@ -22,8 +22,6 @@ from coord_protocol.extensions import (
     ExtensionFailure,
     LeaseGrantRequest,
     LeaseGrantResponse,
-    LeaseInfoRequest,
-    LeaseListRequest,
     LeaseRevokeRequest,
     NameSessionRequest,
 )
@@ -344,7 +342,6 @@ def requests_with_long_answers() -> dict[OpCode, Record | bytes]:
     return {
         OpCode.MULTI_READ: encode_multi_request([read] * 1000),
         OpCode.GET_EPHEMERALS: GetEphemeralsRequest("/"),
-        OpCode.LEASE_LIST: LeaseListRequest(""),
     }
 
 
@@ -358,16 +355,6 @@ def test_request_with_a_too_long_answer_is_refused(opcode: OpCode) -> None:
 
     assert client.ask(opcode, requests_with_long_answers()[opcode])[0] == Code.BAD_ARGUMENTS
     assert limits_reached(world) == [f"limits.max_frame_bytes = {MAX_FRAME_BYTES}"]
-
-
-def test_lease_info_with_too_many_paths_is_refused() -> None:
-    world = World()
-    client = world.client()
-    session = client.connect().session_id
-    for number in range(300):
-        client.ask(OpCode.CREATE, CreateRequest(f"/{number}{'a' * 4000}", b"", OPEN, CreateMode.EPHEMERAL))
-
-    assert client.ask(OpCode.LEASE_INFO, LeaseInfoRequest(session))[0] == Code.BAD_ARGUMENTS
 
 
 LIMITS = "coord.tree.leases"

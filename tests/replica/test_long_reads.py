@@ -8,7 +8,6 @@ import pytest
 from coord.replica.frontend import listings, reads
 from coord.tree.acl import OPEN
 from coord_protocol.errors import Code
-from coord_protocol.extensions import LeaseGrantRequest, LeaseListRequest, LeaseListResponse
 from coord_protocol.jute import Record
 from coord_protocol.multi import decode_multi_response, encode_multi_request
 from coord_protocol.records import EventType, WatcherEvent
@@ -37,7 +36,6 @@ TURNS = 5
 def world(monkeypatch: pytest.MonkeyPatch) -> World:
     monkeypatch.setattr(reads, "MIN_CACHED_CHILDREN", 5)
     monkeypatch.setattr(reads, "MAX_COMPARED", 10)
-    monkeypatch.setattr(reads, "LIKE_COMPARISONS", 1)
     monkeypatch.setattr(listings, "CHUNK", 5)
     monkeypatch.setattr(listings, "MAX_ENCODED", 10)
     return World(stopwatch=count().__next__)
@@ -45,13 +43,12 @@ def world(monkeypatch: pytest.MonkeyPatch) -> World:
 
 @pytest.fixture
 def client(world: World) -> Client:
-    """A client that has created `/a` with `MANY` ephemeral children, and as many leases."""
+    """A client that has created `/a` with `MANY` ephemeral children."""
     client = world.client()
     client.connect()
     client.ask(OpCode.CREATE, CreateRequest("/a", b"", OPEN, 0))
     for number in range(MANY):
         client.request(OpCode.CREATE, CreateRequest(f"/a/{number}", b"", OPEN, CreateMode.EPHEMERAL))
-        client.request(OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, f"{number}", b"", 0))
     world.settle()
     client.frames.clear()
     return client
@@ -82,11 +79,6 @@ READS: list[tuple[OpCode, Record | bytes, Callable[[bytes], set[str]]]] = [
         OpCode.GET_EPHEMERALS,
         GetEphemeralsRequest("/a/"),
         lambda body: {path[3:] for path in GetEphemeralsResponse.decode(body).ephemerals},
-    ),
-    (
-        OpCode.LEASE_LIST,
-        LeaseListRequest("lease"),
-        lambda body: {lease.name for lease in LeaseListResponse.decode(body).leases},
     ),
 ]
 

@@ -24,6 +24,7 @@ FOR_ALL: Final = {
     OpCode.HISTORY,
     OpCode.MERGED,
     OpCode.FRESHNESS,
+    OpCode.CHILDREN_PAGE,
 }
 """Extensions that any client may use. A new one requires operator rights unless it is listed here."""
 

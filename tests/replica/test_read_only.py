@@ -105,7 +105,7 @@ def test_read_only_session_id_differs_from_all_real_ones() -> None:
         (OpCode.SYNC, SyncRequest("/a").encode()),
         (OpCode.RECONFIG, b""),
         (OpCode.LEASE_GRANT, LeaseGrantRequest(5000, "", b"", 0).encode()),
-        (OpCode.LEASE_LIST, LeaseListRequest("").encode()),
+        (OpCode.LEASE_LIST, LeaseListRequest("", 0, False).encode()),
     ],
 )
 def test_requests_that_need_a_quorum_are_refused(opcode: OpCode, request_: bytes) -> None:

@@ -411,7 +411,7 @@ def test_lease_outlives_its_connection(size: int) -> None:
     made = CreateWithLeaseRequest("/k", b"v", OPEN, 0, lease.lease_id, lease.secret)
     created = client.call(OpCode.CREATE_WITH_LEASE, made, Create2Response)
     assert created.stat.ephemeral_owner == lease.lease_id
-    info = client.call(OpCode.LEASE_INFO, LeaseInfoRequest(lease.lease_id), LeaseInfo)
+    info = client.call(OpCode.LEASE_INFO, LeaseInfoRequest(lease.lease_id, 0, False), LeaseInfo)
     assert (info.kind, info.name, info.ttl_ms, info.znodes, info.meta) == ("lease", "backup", 2000, ["/k"], b"meta")
     assert 1900 <= info.remaining_ms <= 2000
     client.ask(OpCode.CLOSE_SESSION)
@@ -443,7 +443,7 @@ def test_lease_requires_its_secret() -> None:
     keep = LeaseKeepAliveRequest([LeaseAndSecret(lease.lease_id, wrong)])
     assert client.call(OpCode.LEASE_KEEP_ALIVE, keep, LeaseKeepAliveResponse).remaining_ms == [-1]
     assert client.ask(OpCode.LEASE_REVOKE, LeaseRevokeRequest(lease.lease_id, lease.secret)) == (0, b"")
-    assert client.ask(OpCode.LEASE_INFO, LeaseInfoRequest(lease.lease_id))[0] == Code.NO_LEASE
+    assert client.ask(OpCode.LEASE_INFO, LeaseInfoRequest(lease.lease_id, 0, False))[0] == Code.NO_LEASE
 
 
 @pytest.mark.parametrize(("ttl_ms", "lease_id"), [(999, 0), (0, 0), (-5, 0), (1 << 60, 0), (2000, 7)])
@@ -461,12 +461,12 @@ def test_leases_and_sessions_are_listed() -> None:
     assert client.ask(OpCode.NAME_SESSION, NameSessionRequest("worker-7")) == (0, b"")
     client.ask(OpCode.CREATE, create("/lock", flags=1))
     grant(client, name="nightly")
-    listed = client.call(OpCode.LEASE_LIST, LeaseListRequest(""), LeaseListResponse).leases
+    listed = client.call(OpCode.LEASE_LIST, LeaseListRequest("", 0, False), LeaseListResponse).leases
     assert [(one.kind, one.name, one.znodes) for one in listed] == [
         ("session", "worker-7", ["/lock"]),
         ("lease", "nightly", []),
     ]
-    only = client.call(OpCode.LEASE_LIST, LeaseListRequest("lease"), LeaseListResponse).leases
+    only = client.call(OpCode.LEASE_LIST, LeaseListRequest("lease", 0, False), LeaseListResponse).leases
     assert [one.name for one in only] == ["nightly"]
 
 

@@ -187,7 +187,7 @@ def test_many_ended_leases_are_handled_over_several_turns(monkeypatch: pytest.Mo
         most = max(most, len(machine.ended))
 
     assert most <= 10 + STEP
-    noted = [event.id for event in world.leader.event_log.events() if event.what is EventKind.LEASE_EXPIRED]
+    noted = [event.id for event in world.leader.status().events if event.what is EventKind.LEASE_EXPIRED]
     assert noted[-1] >= MANY
 
 

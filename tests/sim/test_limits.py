@@ -28,7 +28,6 @@ NOT_DRAWN = {
         "replica.frontend.authentication._NONCE_BYTES",
         "replica.frontend.passwords.PASSWORD_BYTES",
         "replica.frontend.passwords.SECRET_BYTES",
-        "replica.frontend.reads._MIN_LEASE_BYTES",
         "replica.frontend.reads._MIN_NAME_BYTES",
         "replica.frontend.reply_encoding.HEAD_BYTES",
         "replica.frontend.reply_encoding._STAT_REPLY_BYTES",

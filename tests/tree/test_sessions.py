@@ -379,7 +379,7 @@ def test_info_shows_name_remaining_time_and_znodes(world: World, client: Client)
     client.set_data("/b")
     world.pass_time(1_500)
 
-    assert info_of(world, lease) == LeaseInfo(lease, "lease", "backup", 5_000, 3_500, ["/b", "/a"], b"\0\1", "")
+    assert info_of(world, lease) == LeaseInfo(lease, "lease", "backup", 5_000, 3_500, [], b"\0\1", "", 2, 0, False)
 
 
 def test_remaining_time_excludes_grace(world: World, client: Client) -> None:

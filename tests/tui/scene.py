@@ -82,7 +82,9 @@ def right(
 ) -> LeaseInfo:
     """Return a session or lease. Times are in seconds."""
     address = f"10.0.1.{lease_id % 250}" if kind == "session" else ""
-    return LeaseInfo(lease_id, kind, name, round(ttl * 1000), round(remaining * 1000), list(keys), b"", address)
+    return LeaseInfo(
+        lease_id, kind, name, round(ttl * 1000), round(remaining * 1000), list(keys), b"", address, len(keys), 0, False
+    )
 
 
 def kazoo(path: str, number: int, pattern: str = "__lock__") -> str:

@@ -9,9 +9,12 @@ import trio
 
 from coord.cli.cluster import ClusterOptions
 from coord.local.cluster import LocalCluster, running
+from coord.replica.frontend import pages
+from coord.tui import poll
+from coord.tui.history import SampleHistory
 from coord.tui.model import Sample, ServerAnswer
 from coord.tui.poll import LATE, NO_ANSWER, NO_LEADER, NOT_COORD, PATIENCE, ClusterPoller, following
-from coord_client import connect
+from coord_client import Create, connect
 from coord_protocol.address import Address
 from tests.e2e.clusters import PATIENCE as TEST_PATIENCE
 from tests.e2e.clusters import paused
@@ -54,6 +57,19 @@ async def test_members_are_found_through_one_member(tmp_path: Path) -> None:
             assert all(not answer.excuse and answer.status for answer in sample.answers)
             assert [right.name for right in sample.rights or ()] == ["coord top"] * 3
         assert await sessions_of(servers) == [], "sessions end with the scope, and need not expire"
+
+
+async def test_list_that_takes_too_long_is_shown_in_part(coord_address: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """With one path in each page, the znodes of the flood need thousands of round trips."""
+    async with connect(coord_address) as flood, connect(coord_address) as holder, holder.lock("/lock"):
+        await flood.multi([Create(f"/{number}", ephemeral=True) for number in range(4000)])
+        async with asking(coord_address) as cluster:
+            monkeypatch.setattr(pages, "MAX_PAGE_ITEMS", 1)
+            monkeypatch.setattr(poll, "PATIENCE", 0.2)
+            model = SampleHistory().observe(await cluster.sample(()))
+
+    assert "/lock" in [claim.path for claim in model.claims]
+    assert "coord session list" in model.why_incomplete
 
 
 async def test_server_with_two_names_is_queried_once(tmp_path: Path) -> None:

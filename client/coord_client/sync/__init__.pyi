@@ -236,6 +236,7 @@ class Client:
 
     name: str | None
     default_acl: tuple[ACL, ...]
+    may_use_operator_socket: bool
     receipts: Any
 
     @property
@@ -321,6 +322,14 @@ class Client:
     def get_children(self, path: str) -> list[str]:
         """Return the names of the children, in no defined order. Raises `NoNode`."""
 
+    def list_children(self, path: str) -> list[str]:
+        """Like `get_children`, but in pages, for a list of any length. The names may come from several states.
+
+        A ZooKeeper has no pages, and sends the whole list."""
+
+    def count_descendants(self, path: str) -> int:
+        """Return the number of znodes below `path`, at any depth, without listing them. Raises `NoNode`."""
+
     def get_children_and_stat(self, path: str) -> tuple[list[str], Stat]:
         """Return the names of the children, and the `Stat` of `path`."""
 
@@ -383,12 +392,13 @@ class Client:
 
         It was detached, or its holder has died. Raises `NoLease` if it has ended."""
 
-    def leases(self, kind: Literal["", "lease", "session"] = "") -> list[LeaseInfo]:
-        """List all leases and sessions, or one kind, with name, znodes and remaining time.
+    def leases(self, kind: Literal["", "lease", "session"] = "", *, with_znodes: bool = True) -> list[LeaseInfo]:
+        """List all leases and sessions, or one kind, with name, znodes and remaining time, read in pages.
 
-        `znodes` are paths on the server, without regard to the chroot, as some may be outside of it."""
+        `znodes` are paths on the server, without regard to the chroot, as some may be outside of it. ACLs may hide
+        paths and names: see `LeaseInfo`. Without `with_znodes`, the znodes are only counted."""
 
-    def lease_info(self, lease_id: int) -> LeaseInfo:
+    def lease_info(self, lease_id: int, *, with_znodes: bool = True) -> LeaseInfo:
         """Return one lease or session, as `leases` does. Raises `NoLease`."""
 
     def revoke_lease(self, key: LeaseKey) -> None:

@@ -16,15 +16,16 @@ from typing import Final
 from coord.replica.frontend import reply_encoding
 from coord.replica.frontend.connection import BODY, MAX_QUEUED_BYTES, Connection, Local, Steps
 from coord.replica.frontend.listings import MIN_CACHED_CHILDREN, Listings, encode_names
+from coord.replica.frontend.pages import Page
 from coord.replica.frontend.reply_encoding import HEAD_BYTES, pack_head
+from coord.replica.frontend.visibility import Viewer
 from coord.replica.inputs import Event, ReplyTooLong
 from coord.tree.acl import ADMIN, OPEN, READ, permits, shown_to
-from coord.tree.leases import Lease
 from coord.tree.machine import Machine
 from coord.tree.watches import Watches
 from coord.tree.znode import Znode
 from coord_protocol.errors import Code, MarshallingError
-from coord_protocol.extensions import LeaseInfo, LeaseInfoRequest, LeaseListRequest, StatusResponse
+from coord_protocol.extensions import ChildrenPageRequest, LeaseInfoRequest, LeaseListRequest, StatusResponse
 from coord_protocol.frames import LENGTH
 from coord_protocol.jute import Record, encode_texts
 from coord_protocol.multi import END, decode_multi_read_request, encode_error_result, encode_result
@@ -63,10 +64,7 @@ _WATCHES_IN_STEP: Final = 200
 """Number of watches of a setWatches request that are set between two checks of the budget."""
 
 MAX_COMPARED: Final = 10_000
-"""Number of leases, or of ephemeral znodes, that one turn compares with a request: one or two milliseconds."""
-
-LIKE_COMPARISONS: Final = 50
-"""Number of comparisons that take as long as encoding one lease."""
+"""Number of ephemeral znodes that one turn compares with a request: one or two milliseconds."""
 
 MAX_RESTARTS: Final = 3
 """Number of times a multiRead is restarted before it continues without pauses."""
@@ -85,7 +83,6 @@ _SMALL_DATA: Final = 1024
 
 _GET_DATA: Final = int(OpCode.GET_DATA)
 _SMALL: Final = frozenset(map(int, (OpCode.EXISTS, OpCode.ADD_WATCH, OpCode.REMOVE_WATCHES, OpCode.CHECK_WATCHES)))
-_MIN_LEASE_BYTES: Final = len(LeaseInfo(0, "lease", "", 0, 0, [], b"", "").encode())
 
 _MIN_NAME_BYTES: Final = LENGTH.size + 1
 """Minimum length of a name or path in a reply."""
@@ -98,6 +95,7 @@ _OF_ONE_ZNODE: Final = frozenset(
             OpCode.EXISTS,
             OpCode.GET_CHILDREN,
             OpCode.GET_CHILDREN2,
+            OpCode.CHILDREN_PAGE,
             OpCode.GET_ACL,
             OpCode.GET_ALL_CHILDREN_NUMBER,
         ),
@@ -127,7 +125,7 @@ class Reads:
         self,
         machine: Machine,
         watches: Watches,
-        status: Callable[[], ServerStatus],
+        status: Callable[[Viewer], ServerStatus],
         max_reply_bytes: int,
         on_event: Callable[[Event], None],
     ) -> None:
@@ -146,6 +144,7 @@ class Reads:
             OpCode.EXISTS: self._exists,
             OpCode.GET_CHILDREN: partial(self._list, has_stat=False),
             OpCode.GET_CHILDREN2: partial(self._list, has_stat=True),
+            OpCode.CHILDREN_PAGE: self._list_page,
             OpCode.GET_ACL: self._get_acl,
             OpCode.GET_ALL_CHILDREN_NUMBER: self._get_all_children_number,
             OpCode.GET_EPHEMERALS: self._get_ephemerals,
@@ -257,6 +256,14 @@ class Reads:
                 return found, listing.encoded()
             yield
         raise AssertionError("unreachable")
+
+    def _list_page(self, connection: Connection, xid: int, frame: bytes) -> bytes:
+        request = ChildrenPageRequest.decode(frame, BODY)
+        path = request.path or "/"
+        found = self._look_up(connection, path, READ)
+        if isinstance(found, int):
+            return self._error(xid, found)
+        return self._ok(xid, Page(self._machine, connection).children(path, found, request.before))
 
     def _get_acl(self, connection: Connection, xid: int, frame: bytes) -> bytes:
         found = self._look_up(connection, GetACLRequest.decode(frame, BODY).path, READ | ADMIN)
@@ -389,46 +396,24 @@ class Reads:
         )
 
     def _tell_status(self, connection: Connection, xid: int, frame: bytes) -> bytes:
-        return self._ok(xid, StatusResponse(encode_json(self.status())))
+        return self._ok(xid, StatusResponse(encode_json(self.status(Viewer.of(connection, self._machine.znodes)))))
 
     # Leases
 
     def _lease_info(self, connection: Connection, xid: int, frame: bytes) -> bytes:
-        lease = self._machine.leases.table.get(LeaseInfoRequest.decode(frame, BODY).lease_id)
+        request = LeaseInfoRequest.decode(frame, BODY)
+        lease = self._machine.leases.table.get(request.lease_id)
         if lease is None:
             return self._error(xid, int(Code.NO_LEASE))
-        self._check_lease(0, lease, "leaseInfo")
-        info = lease.info(self._machine.clock_ms).encode()
-        self._check_length(len(info), "leaseInfo")
-        return reply_encoding.ok(xid, self._machine.applied_index, info)
+        page = Page(self._machine, connection)
+        return self._ok(xid, page.lease(lease, request.before, with_znodes=not request.omits_znodes))
 
-    def _lease_list(self, connection: Connection, xid: int, frame: bytes) -> Steps:
-        """List leases. Each is shown as of its step; leases that ended before it are left out."""
-        kind = LeaseListRequest.decode(frame, BODY).kind
-        if kind not in ("", "lease", "session"):
-            raise MarshallingError(detail=f'kind {kind!r}: expected "lease", "session" or "" for both')
-        table = self._machine.leases.table
-        found: list[bytes] = []
-        size = work = 0
-        for lease in list(table.values()):
-            if work > MAX_COMPARED:
-                yield
-                work = 0
-            work += 1
-            if (not kind or lease.kind == kind) and lease.id in table:
-                self._check_lease(size, lease, "leaseList")
-                found.append(lease.info(self._machine.clock_ms).encode())
-                size += len(found[-1])
-                self._check_length(size, "leaseList")
-                work += LIKE_COMPARISONS
-        return reply_encoding.ok(xid, self._machine.applied_index, LENGTH.pack(len(found)), b"".join(found))
-
-    def _check_lease(self, size: int, lease: Lease, request: str) -> None:
-        """Raise `TooMuch` if the lease's `LeaseInfo` would be too long after `size` bytes. Called before it is
-        encoded."""
-        size += _MIN_LEASE_BYTES + len(lease.meta) + len(lease.name) + _MIN_NAME_BYTES * len(lease.znodes)
-        self._check_length(size, request)
-        self._check_length(size + sum(map(len, lease.znodes)) - len(lease.znodes), request)
+    def _lease_list(self, connection: Connection, xid: int, frame: bytes) -> bytes:
+        request = LeaseListRequest.decode(frame, BODY)
+        if request.kind not in ("", "lease", "session"):
+            raise MarshallingError(detail=f'kind {request.kind!r}: expected "lease", "session" or "" for both')
+        page = Page(self._machine, connection)
+        return self._ok(xid, page.leases(request.kind, request.after, with_znodes=not request.omits_znodes))
 
     def _check_length(self, size: int, request: str) -> None:
         """Refuse a request as soon as its answer is longer than clients accept."""

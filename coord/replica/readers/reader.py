@@ -14,6 +14,7 @@ from coord.replica.config import ReplicaConfig
 from coord.replica.frontend.connections import Connections
 from coord.replica.frontend.reads import Reads
 from coord.replica.frontend.requests import Frontend
+from coord.replica.frontend.visibility import Viewer
 from coord.replica.inputs import Closed, ConnectionId, Event, Input, Opened, Received, Replies
 from coord.replica.read_index import ReadIndexWaiters
 from coord.replica.readers.messages import (
@@ -291,5 +292,5 @@ def _encode_block(member: int, incarnation: int, first: int, commands: list[byte
     return Commands(commands).encode()
 
 
-def _no_status() -> NoReturn:
+def _no_status(viewer: Viewer) -> NoReturn:
     raise AssertionError("the status request is delegated")

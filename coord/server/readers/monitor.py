@@ -8,6 +8,7 @@ from typing import Any
 import trio
 
 from coord.admin.facts import Statistics
+from coord.replica.frontend.visibility import Viewer
 from coord.replica.readers.member import ReplicaWithReaders
 from coord.server.readers.hubs import MemberHub
 from coord.server.readers.reporter import Counters, path_hashes
@@ -50,9 +51,9 @@ class MemberMonitor(Monitor):
         super().restart_connections()
         self._hub().survey.reset_connections()
 
-    def _status(self) -> ServerStatus:
+    def _status(self, viewer: Viewer | None = None) -> ServerStatus:
         """Latency and outstanding writes need no sum: the member has the readers' samples and commands."""
-        own, records = super()._status(), self._hub().survey.records
+        own, records = super()._status(viewer), self._hub().survey.records
         readers = tuple(record.status() for record in records)
         counters = Counters.total(record.counters for record in records)
         received, sent = own.requests.received + counters.received, own.requests.sent + counters.sent

@@ -1,0 +1,68 @@
+"""Lists that a server sends in pages, so that no client can make them too long for a reply.
+
+Such a list does not show one state. It has each item that existed during the whole call, and each item once.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from coord_client.connection import ANSWER_OFFSET, Request
+from coord_protocol.errors import NoLease
+from coord_protocol.extensions import (
+    ChildrenPage,
+    ChildrenPageRequest,
+    LeaseInfo,
+    LeaseInfoRequest,
+    LeaseListRequest,
+    LeaseListResponse,
+)
+from coord_protocol.requests import OpCode
+
+if TYPE_CHECKING:
+    from coord_client.session import Session
+
+
+async def read_children(session: Session, full: str) -> list[str]:
+    """Return the names of the children of the znode `full`, a path on the server."""
+    names: set[str] = set()
+    before = 0
+    while True:
+        request = Request(OpCode.CHILDREN_PAGE, ChildrenPageRequest(full, before).encode(), full, is_repeatable=True)
+        page = ChildrenPage.decode((await session.call_extension(request)).frame, ANSWER_OFFSET)
+        names.update(page.names)
+        if not (before := page.older):
+            return list(names)
+
+
+async def read_leases(session: Session, kind: str, found: list[LeaseInfo], *, with_znodes: bool) -> None:
+    """Append all leases of a kind to `found`, each with at most one page of its znodes. A cancelled call keeps the
+    pages that it has read."""
+    after = 0
+    while True:
+        body = LeaseListRequest(kind, after, not with_znodes).encode()
+        answer = await session.call_extension(Request(OpCode.LEASE_LIST, body, is_repeatable=True))
+        page = LeaseListResponse.decode(answer.frame, ANSWER_OFFSET)
+        found += page.leases
+        if not page.has_more or not page.leases:
+            return
+        after = page.leases[-1].lease_id
+
+
+async def read_lease(session: Session, lease_id: int, before: int = 0, *, with_znodes: bool) -> LeaseInfo:
+    """Return a lease with at most one page of its znodes. Raises `NoLease`."""
+    request = Request(
+        OpCode.LEASE_INFO, LeaseInfoRequest(lease_id, before, not with_znodes).encode(), is_repeatable=True
+    )
+    return LeaseInfo.decode((await session.call_extension(request)).frame, ANSWER_OFFSET)
+
+
+async def add_older_znodes(session: Session, info: LeaseInfo) -> None:
+    """Complete `info.znodes`. If the lease ends meanwhile, or the call is cancelled, `info` stays as it is."""
+    pages = [info]
+    with suppress(NoLease):
+        while before := pages[-1].older_znodes:
+            pages.append(await read_lease(session, info.lease_id, before, with_znodes=True))
+        info.znodes = list(dict.fromkeys(path for page in reversed(pages) for path in page.znodes))
+        info.older_znodes, info.is_filtered = 0, any(page.is_filtered for page in pages)

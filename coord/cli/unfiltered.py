@@ -1,0 +1,32 @@
+"""Reads whose answers ACLs may filter, repeated with operator rights if this process has them."""
+
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Final, TypeVar
+
+from coord_client import Client
+from coord_client.operators import as_operator
+from coord_protocol.errors import NotOperator
+
+T = TypeVar("T")
+
+HIDDEN_BY_ACLS: Final = (
+    "note: ACLs hide some paths or names; to see all, run this on a server's machine as its user or root, or set"
+    " COORD_AUTH=digest:super:PASSWORD"
+)
+
+
+async def read_unfiltered(
+    client: Client, read: Callable[[Client], Awaitable[T]], is_filtered: Callable[[T], bool]
+) -> T:
+    """Return the result of `read`. It is filtered only if this process cannot be an operator."""
+    results: list[T] = []
+
+    async def read_all(reader: Client) -> None:
+        results.append(await read(reader))
+        if is_filtered(results[-1]):
+            raise NotOperator
+
+    with suppress(NotOperator):
+        await as_operator(client, read_all)
+    return results[-1]

@@ -1,0 +1,150 @@
+"""A client without credentials sends everything that a server answers, and learns nothing that ACLs protect."""
+
+import socket
+from contextlib import AsyncExitStack, suppress
+from pathlib import Path
+from typing import Final
+
+import pytest
+import trio
+
+from coord.admin.commands import Commands
+from coord.admin.four_letter_words import WORDS
+from coord.admin.http import OPEN_PATHS
+from coord.local.cluster import running
+from coord.local.ports import free_ports
+from coord.tree.acl import digest_of
+from coord_client import ACL, OPEN_ACL_UNSAFE, Client, connect
+from coord_client.four_letter_words import ask
+from coord_protocol.address import Address
+from coord_protocol.extensions import EXTENSIONS_VERSION
+from coord_protocol.frames import LENGTH, REQUEST_HEADER, frame
+from coord_protocol.policies import policy_path
+from coord_protocol.requests import AddWatchMode, AddWatchRequest, AuthPacket, ConnectRequest, OpCode
+from tests.admin.example import Told
+from tests.admin.test_http import OPERATOR, SUPER_DIGEST, get
+from tests.replica.every_request import bodies_of
+
+pytestmark = pytest.mark.e2e
+
+SECRET: Final = b"private"
+CLOSED: Final = (ACL(31, "digest", digest_of(b"ann:a")),)
+KNOWN_PATHS: Final = ("", "/", "/closed", "/closed/guess", "/zookeeper/quota", "/zookeeper/policy")
+HTTP_PATHS: Final = {
+    *OPEN_PATHS,
+    "/",
+    "/commands",
+    *(f"/commands/{name}" for name in (*Commands(Told()).names, *WORDS)),
+}
+
+FOR_OPERATORS: Final = (
+    *(OpCode.GET_DATA, OpCode.GET_CHILDREN, OpCode.CHILDREN_PAGE, OpCode.MULTI_READ),
+    *(OpCode.STATUS, OpCode.LEASE_INFO, OpCode.LEASE_LIST),
+)
+"""Requests that show secrets to an operator. They prove that the test's requests and its search can find one."""
+
+
+class RawClient:
+    """A session that returns the bytes of its replies."""
+
+    def __init__(self, server: str, password: bytes = b"") -> None:
+        self._socket = socket.create_connection(Address.parse(server), 10)
+        self._file = self._socket.makefile("rb")
+        self._socket.sendall(frame(ConnectRequest(EXTENSIONS_VERSION, 0, 30_000, 0, bytes(16), False).encode()))
+        self._read_frame()
+        if password:
+            self.ask(OpCode.AUTH, AuthPacket(0, "digest", password).encode())
+
+    def ask(self, opcode: OpCode, body: bytes) -> bytes:
+        """Return the reply and the watch events before it; empty if the server has closed the connection."""
+        received = b""
+        with suppress(ConnectionError):
+            self._socket.sendall(frame(REQUEST_HEADER.pack(1, opcode) + body))
+            while (reply := self._read_frame()).startswith(LENGTH.pack(-1)):
+                received += reply
+            received += reply
+        return received
+
+    def close(self) -> None:
+        self._file.close()
+        self._socket.close()
+
+    def _read_frame(self) -> bytes:
+        length = self._file.read(LENGTH.size)
+        return length and self._file.read(LENGTH.unpack(length)[0])
+
+
+def replies_to(server: str, opcode: OpCode, ids: list[int], password: bytes = b"") -> bytes:
+    client, replies = RawClient(server, password), []
+    for body in bodies_of(opcode, KNOWN_PATHS, ids):
+        replies.append(client.ask(opcode, body))
+        if not replies[-1]:  # the previous request has ended the connection
+            client.close()
+            client = RawClient(server, password)
+            replies.append(client.ask(opcode, body))
+    client.close()
+    return b"".join(replies)
+
+
+async def store_secrets(stack: AsyncExitStack, server: str, *, closes_root: bool) -> list[int]:
+    """Store secrets in every kind of object, and return the ids of the objects' session and lease."""
+    name = "private name" if closes_root else "public name"
+
+    async def session() -> Client:
+        return await stack.enter_async_context(
+            connect(server, auth=[("digest", "ann:a")], default_acl=CLOSED, name=name, session_timeout=60)
+        )
+
+    owner, ended = await session(), await session()
+    await owner.create("/closed", b"private data")
+    await owner.create("/closed/private-directory")
+    await owner.create("/closed/private-directory/ephemeral", ephemeral=True)
+    await owner.set_acl("/closed/private-directory", OPEN_ACL_UNSAFE)
+    await owner.exists_and_watch("/closed/private-watch")
+    await owner.put(
+        policy_path("/closed/private-policy"), b"reads=linearizable", acl=OPEN_ACL_UNSAFE, make_parents=True
+    )
+    quota = "/zookeeper/quota/closed/private-directory"
+    await owner.create(f"{quota}/zookeeper_limits", b"count=1", acl=OPEN_ACL_UNSAFE, make_parents=True)
+    await owner.create(f"{quota}/zookeeper_stats", acl=OPEN_ACL_UNSAFE)
+    lease = await stack.enter_async_context(owner.lease(60, meta=name.encode()))
+    await lease.create("/closed/private-of-lease")
+    await ended.create("/gone")
+    await ended.create("/gone/private-of-ended-session", ephemeral=True)
+    await owner.end_lease(ended.session_id)
+    await owner.delete("/gone")
+    if closes_root:
+        await owner.set_acl("/", CLOSED)
+    return [owner.session_id, lease.id]
+
+
+@pytest.mark.parametrize(("readers", "closes_root"), [(0, False), pytest.param(2, True, marks=pytest.mark.ci)])
+async def test_no_reply_shows_a_stranger_what_acls_protect(tmp_path: Path, readers: int, closes_root: bool) -> None:
+    """If a new request, word or HTTP command fails here, let it show paths through a `Viewer`."""
+    (port,) = free_ports(1)
+    (digest_file := tmp_path / "super").write_text(SUPER_DIGEST)
+    options = [f"--admin=127.0.0.1:{port}", "--four-letter-words=*", f"--super-digest-file={digest_file}"]
+    async with running(tmp_path, 1, [*options, f"--readers={readers}"]) as cluster, AsyncExitStack() as stack:
+        server, run = cluster.servers, trio.to_thread.run_sync
+        watcher = RawClient(server)
+        stack.callback(watcher.close)
+        watcher.ask(OpCode.ADD_WATCH, AddWatchRequest("/closed", AddWatchMode.PERSISTENT_RECURSIVE).encode())
+        ids = [0, *await store_secrets(stack, server, closes_root=closes_root)]
+
+        seen = {"watch events": watcher.ask(OpCode.WHO_AM_I, b"")}
+        seen |= {word: (await run(ask, server, word, 10)).encode() for word in WORDS}
+        pages = {path: await get(port, path) for path in HTTP_PATHS}
+        seen |= {path: body for path, (_, _, body) in pages.items()}
+        seen |= {opcode.name: await run(replies_to, server, opcode, ids) for opcode in OpCode}
+        control = {op.name: await run(replies_to, server, op, ids, b"super:test") for op in FOR_OPERATORS}
+        for path in ("/commands/dump", "/commands/watches", "/commands/watches_by_path"):
+            control[path] = (await get(port, path, authorization=OPERATOR))[2]
+
+    assert all(reply for request, reply in seen.items() if request != "hash"), "each request was answered"
+    assert [request for request, reply in seen.items() if SECRET in reply] == []
+    assert {path for path, (status, _, _) in pages.items() if status != 401} == {
+        *("/metrics", "/commands/monitor", "/commands/mntr", "/health/live", "/health/ready", "/commands/ruok")
+    }
+    assert [request for request, reply in control.items() if SECRET not in reply] == []
+    assert b"private-of-ended-session" in control["STATUS"]
+    assert b"private-policy" in control["STATUS"]

@@ -1,0 +1,48 @@
+"""Requests with every opcode, made from the declarations of their records, so that a new request is not forgotten."""
+
+from collections.abc import Iterator, Sequence
+from itertools import product
+from typing import Any, get_args, get_origin
+
+from coord.tree.acl import OPEN
+from coord_protocol.jute import Counted, Fixed, Record
+from coord_protocol.multi import encode_multi_request
+from coord_protocol.records import AclsField, RequestAclsField
+from coord_protocol.requests import OpCode, OptionalFlag
+from tests.protocol.records import REQUESTS
+
+_PARTS = {
+    OpCode.MULTI: (OpCode.CREATE, OpCode.DELETE, OpCode.SET_DATA, OpCode.CHECK),
+    OpCode.MULTI_READ: (OpCode.GET_DATA, OpCode.GET_CHILDREN),
+}
+
+
+def bodies_of(opcode: OpCode, texts: Sequence[str], ids: Sequence[int]) -> list[bytes]:
+    """Return requests whose text fields have each of `texts`, and whose fields of 64 bits have each of `ids`."""
+    return list(dict.fromkeys(body for text, id_ in product(texts, ids) for body in _bodies(opcode, text, id_)))
+
+
+def _bodies(opcode: OpCode, text: str, id_: int) -> Iterator[bytes]:
+    for part in _PARTS.get(opcode, ()):
+        yield encode_multi_request([(part, _value(REQUESTS[part], text, id_))])
+    yield _value(REQUESTS[opcode], text, id_).encode() if opcode in REQUESTS else b""
+
+
+def _value(hint: Any, text: str, id_: int) -> Any:
+    if get_origin(hint) is list:
+        return [_value(get_args(hint)[0], text, id_)]
+    if hint in (AclsField, RequestAclsField):
+        return OPEN
+    if hint is OptionalFlag:
+        return False
+    if isinstance(hint, type) and issubclass(hint, Record):
+        return hint(*(_value(field, text, id_) for field in hint.wire_fields.values()))
+    match hint.__metadata__[0]:
+        case Counted(text=is_text):
+            return text if is_text else None
+        case Fixed(code="q"):
+            return id_
+        case Fixed(code="?"):
+            return True
+        case _:
+            return 0
