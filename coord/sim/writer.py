@@ -86,7 +86,8 @@ class VirtualDisk:
         for item in items:
             process.server.world.observer.on_snapshot_work(process.server, item)
             if isinstance(item, CutLog):
-                self.store.cut_log(item.before)  # not settled here, as in `adopt_cluster`
+                self.store.cut_log(item.before)
+                process.server.world.timeline.after(process.server.disk_delay, self._finish_cut)
                 process.reach("cut")
                 continue
             if isinstance(item, ReadChain):
@@ -102,6 +103,11 @@ class VirtualDisk:
                 self._queue.append(item)
                 if len(self._queue) == 1:
                     self._tell_summaries()
+
+    def _finish_cut(self) -> None:
+        """Let the deletions of a cut reach the disk. If a write is under way, they reach it with that write."""
+        if not self._process.is_over and not self._under_way:
+            self.files.settle()
 
     def _tell_summaries(self) -> None:
         """Pass the log's hashes to all snapshots that start here, before more is written."""
