@@ -29,6 +29,11 @@ ancestors."""
 MAX_SUBTREE_LENGTH: Final = 512
 """Maximum number of characters in the path of a subtree with a policy or a quota."""
 
+_SYSTEM_RULE: Final = (
+    "/zookeeper holds only policies and quotas, as persistent znodes, for paths of up to"
+    f" {MAX_SUBTREE_DEPTH} components and {MAX_SUBTREE_LENGTH} characters"
+)
+
 
 class ReadLevel(StrEnum):
     """Guarantee for the reads of one subtree."""
@@ -115,15 +120,14 @@ def reason_for(code: int, path: str) -> str:
     if not path.startswith("/zookeeper/"):
         return ""
     reasons: dict[int, str] = {
-        Code.BAD_ARGUMENTS: (
-            "only valid policies and quotas can be stored below /zookeeper, as persistent znodes, for paths of up to"
-            f" {MAX_SUBTREE_DEPTH} components and {MAX_SUBTREE_LENGTH} characters"
-        ),
+        Code.BAD_ARGUMENTS: _SYSTEM_RULE,
         Code.QUOTA_EXCEEDED: "there are too many policies or quotas; see `coord policy list` and `coord quota list`",
     }
     if path.startswith(f"{POLICY_PATH}/"):
         subtree = path.removeprefix(POLICY_PATH)
-        reasons[Code.BAD_ARGUMENTS] += "; some policies are not possible inside a merged or chained subtree"
+        reasons[Code.BAD_ARGUMENTS] = (
+            f"no valid policy, or one that {subtree} cannot have inside a merged or chained subtree; {_SYSTEM_RULE}"
+        )
         reasons[Code.NOT_EMPTY] = f"the subtree {subtree} must be empty before it is merged or chained"
         reasons[Code.NO_NODE] = f"create {subtree} first, and the policy znode"
     return reasons.get(code, "")

@@ -1,7 +1,8 @@
 """`coord quota`: limits for subtrees, in the same znodes as those of zkCli (`coord.tree.quotas`)."""
 
 import json
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from typing import Final
 
 import click
@@ -17,7 +18,7 @@ from coord_client.transaction import Op
 from coord_protocol.errors import NoAuth, NoNode, NotEmpty
 from coord_protocol.paths import parent_of
 
-LIMIT: Final = click.IntRange(0, 10**18 - 1)  # servers ignore longer numbers
+LIMIT: Final = click.IntRange(0, 2**63 - 1)  # a Java long, as in ZooKeeper
 COLUMNS: Final = ("path", "znodes", "warn_znodes", "max_znodes", "bytes", "warn_bytes", "max_bytes")
 
 
@@ -25,8 +26,11 @@ COLUMNS: Final = ("path", "znodes", "warn_znodes", "max_znodes", "bytes", "warn_
 def quota() -> None:
     """Limit the number of znodes in a subtree, its root included, and the bytes of their data.
 
-    Only clients with ADMIN permission on the subtree may change a quota with a maximum. ZooKeeper servers enforce a
-    maximum only with enforceQuota.
+    A maximum also limits the memory for paths, ACLs and the znodes themselves: to 1 MiB, plus --max-bytes, plus 2 KiB
+    for each of --max-znodes.
+
+    Only clients with ADMIN permission on the subtree may change its quota. ZooKeeper servers enforce a maximum only
+    with enforceQuota.
     """
 
 
@@ -48,12 +52,14 @@ def set_(cluster: ClusterOptions, *, path: str, **limits: int | None) -> None:
     async def write(client: Client) -> None:
         if await client.exists(path) is None:
             raise NoNode(path)
-        await client.ensure_path(directory)
+        with _needing_admin(path):
+            await client.ensure_path(directory)
         znode = directory + LIMITS
         changes: list[Op] = [Set(znode, text) if await client.exists(znode) else Create(znode, text)]
         if await client.exists(directory + STATS) is None:
             changes.append(Create(directory + STATS, b"count=0,bytes=0"))
-        await _change(client, path, changes)
+        with _needing_admin(path):
+            await client.multi(changes)
 
     cluster.run(write, writes=True, or_as_operator=True)
 
@@ -91,7 +97,8 @@ def clear(cluster: ClusterOptions, *, path: str) -> None:
         znodes = [directory + name for name in (LIMITS, STATS) if await client.exists(directory + name)]
         if not znodes:
             raise Failure(f"{path}: has no quota of its own; see `coord quota list`", ExitCode.NO)
-        await _change(client, path, [Delete(znode) for znode in znodes])
+        with _needing_admin(path):
+            await client.multi([Delete(znode) for znode in znodes])
         empty = directory
         with suppress(NotEmpty, NoNode, NoAuth):
             while empty != QUOTA_PATH:
@@ -115,9 +122,11 @@ def _directory_of(cluster: ClusterOptions, path: str) -> str:
     return QUOTA_PATH + path
 
 
-async def _change(client: Client, path: str, changes: list[Op]) -> None:
+@contextmanager
+def _needing_admin(path: str) -> Iterator[None]:
+    """Replace a `NoAuth` about a system znode by one that names the subtree and the permission."""
     try:
-        await client.multi(changes)
+        yield
     except NoAuth:
         raise NoAuth(path, "a change of its quota requires ADMIN permission; see --auth") from None
 

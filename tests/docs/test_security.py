@@ -8,8 +8,8 @@ from dataclasses import asdict
 
 from coord.server.admission import MAX_HANDSHAKES
 from coord.server.settings import Limits
-from coord.tree import acl, commands, leases
-from coord_protocol import multi, paths, records
+from coord.tree import acl, commands, leases, system
+from coord_protocol import multi, paths, policies, records
 from tests.docs.reader import BLOCK, ROOT
 
 PAGE = BLOCK.sub("", (ROOT / "coord" / "SECURITY.md").read_text())
@@ -55,7 +55,7 @@ def test_table_of_limits_matches_the_code() -> None:
     """The table has each setting of `[limits]`."""
     settings = {f"limits.{name}": value for name, value in asdict(Limits()).items()}
     limits = settings | {"MAX_HANDSHAKES": MAX_HANDSHAKES}
-    for module in acl, commands, leases, multi, paths, records:
+    for module in acl, commands, leases, multi, paths, policies, records, system:
         limits |= vars(module)
     table = PAGE.partition("\n## Limits\n")[2].partition("\n#")[0]
     rows = re.findall(r"^\|[^|]+\| ([\d,]+) ?(\w*) \| `([\w.]+)` \|", table, re.MULTILINE)

@@ -1,0 +1,38 @@
+"""A server at the limit of the state: the client library, the metrics and the log."""
+
+from pathlib import Path
+
+import pytest
+import trio
+
+from coord.local.cluster import running
+from coord.local.ports import free_ports
+from coord_client import connect
+from coord_protocol.errors import QuotaExceeded
+from tests.admin.test_metrics import samples, scrape_until
+
+pytestmark = pytest.mark.e2e
+
+LIMIT = 1_000_000
+
+
+async def test_full_state_shows_in_metrics_and_log_and_lets_clients_release_locks(tmp_path: Path) -> None:
+    (port,) = free_ports(1)
+    options = ["--admin", f"127.0.0.1:{port}", "--max-state-bytes", str(LIMIT)]
+    async with running(tmp_path, 1, options) as cluster, connect(cluster.servers) as client:
+        await scrape_until(port, f"coord_state_limit_bytes {LIMIT}")
+        async with client.lock("/lock"):
+            room = LIMIT - int(samples(await scrape_until(port, "ephemerals_count 1"))["coord_state_bytes"])
+            await client.create("/data", bytes(room - 700))
+
+            with pytest.raises(QuotaExceeded):
+                await client.create("/more")
+
+            async with connect(cluster.servers) as other:
+                assert len(await other.get_children("/lock")) == 1
+        assert await client.get_children("/lock") == []
+        await client.delete("/data")
+        await client.create("/more")
+        with trio.fail_after(10):
+            while f"limits.max_state_bytes = {LIMIT}" not in cluster.log_tail(1):
+                await trio.sleep(0.02)
