@@ -40,7 +40,7 @@ def open_file_descriptors() -> int:
 
 
 def _list_descriptors() -> list[int]:
-    """Return the open descriptors, including that of the listing; an empty list if the kernel does not tell."""
+    """Return the open descriptors, or an empty list if the kernel does not tell. One of them reads the list."""
     for directory in ("/proc/self/fd", "/dev/fd"):
         with suppress(OSError):
             listed = [int(name) for name in os.listdir(directory)]

@@ -111,7 +111,7 @@ def file_system_of(place: Path) -> str | None:
     for mount in mounts:
         _, point, kind, *_ = mount.split()
         mounted = Path(point.replace("\\040", " "))
-        # Of several mounts at one path, the last one is visible.
+        # If a path has several mounts, the last mount is visible.
         if resolved.is_relative_to(mounted) and (found is None or len(mounted.parts) >= found[0]):
             found = len(mounted.parts), kind
     return found[1] if found is not None else None

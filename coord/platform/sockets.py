@@ -73,7 +73,7 @@ def queued_bytes(sock: socket.socket) -> int:
 
 
 def packet_pair(size: int) -> tuple[socket.socket, socket.socket]:
-    """Return two connected sockets for packets of up to `size` bytes. One of them may not notice that the other one is
+    """Return two connected sockets for packets of up to `size` bytes. A socket may not notice that its peer is
     closed. Raises `OSError`."""
     if kind := getattr(socket, "SOCK_SEQPACKET", None):
         with suppress(OSError):  # macOS has the constant, but not for Unix sockets

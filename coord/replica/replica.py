@@ -336,7 +336,7 @@ class Replica:
         are of this kind: the disk's answer on each member, and the second follower's answer on the leader. There is
         nothing to propose, write or apply, so they end without `take_ready` and `apply`.
 
-        These inputs are then the first ones of the next full turn. So a wrong decision here can delay work until
+        The next full turn then handles these inputs first. So a wrong decision here can delay work until
         `next_deadline`, but cannot lose it.
         """
         for item in batch:

@@ -1,6 +1,6 @@
 """Invariants that must hold in every turn of a simulated cluster.
 
-Those of Raft are in `coord.sim.consensus`. The others are here:
+Raft's invariants are in `coord.sim.consensus`. This module checks the other invariants:
 
 - States at the same index have the same digest, in members and readers (see also `reader_checks`).
 - Every ephemeral znode has a living owner.

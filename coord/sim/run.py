@@ -507,7 +507,7 @@ def _play(simulation: Simulation) -> RunResult:
         if simulation.heir is not None:
             trio.run(simulation.heir.play)
     except Exception as error:
-        # The state machine wraps each error of a command, also that of a checker.
+        # The state machine wraps each error of a command, also a checker's error.
         cause = (error.__cause__ or error) if isinstance(error, CannotApply) else error
         if isinstance(cause, Violation):
             failure, rule = str(cause), cause.rule

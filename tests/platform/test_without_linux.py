@@ -1,4 +1,4 @@
-"""Real processes work without the features of Linux, and the client without those of Unix."""
+"""Real processes work without the features of Linux, and the client without the features of Unix."""
 
 import os
 import subprocess
