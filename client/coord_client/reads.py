@@ -122,10 +122,18 @@ class Reads:
             except NotLeader as error:
                 if anyio.current_time() > give_up_at:
                     raise
-                if error.leader_hint:
-                    await self._session.move_to(Address.parse(error.leader_hint))
-                else:
-                    await anyio.sleep(PAUSE)
+                await self._look_for_leader(error)
                 continue
             checked = Freshness.decode(check.frame, ANSWER_OFFSET)
             return Answer(request.frame, request.zxid, None if checked.age_ms < 0 else checked.age_ms, checked.member)
+
+    async def _look_for_leader(self, error: NotLeader) -> None:
+        """Move to the leader that a server has named. Credentials are sent only to the servers in the client's list."""
+        session, listed = self._session, self._session.itinerary.addresses
+        leader = Address.parse(error.leader_hint) if error.leader_hint else None
+        if leader is not None and (leader in listed or not session.credentials):
+            await session.move_to(leader)
+            return
+        if leader is not None:
+            await session.leave_server("the leader is needed, and may be in the list under another name")
+        await anyio.sleep(PAUSE)

@@ -16,18 +16,18 @@ _is_hashed = re.compile(r"[^:]*:[A-Za-z0-9+/]{27}=").fullmatch
 
 
 def parse_acl(text: str) -> ACL:
-    """Parse an entry; the id may contain colons. Raises ValueError.
+    """Parse an entry; the id may contain colons. Raises ValueError, without the text: it may contain a password.
 
     >>> parse_acl("ip:10.0.0.0/8:rw")
     ACL(perms=3, scheme='ip', id='10.0.0.0/8')
     """
     match = re.fullmatch("([^:]+):(.*):([cdrwa]+)", text, re.DOTALL)
     if match is None:
-        raise ValueError(f"{text!r}: expected SCHEME:ID:PERMISSIONS with permissions of cdrwa, like world:anyone:r")
+        raise ValueError("expected SCHEME:ID:PERMISSIONS with permissions of cdrwa, like world:anyone:r")
     scheme, name, letters = match.groups()
     if scheme == "digest" and not _is_hashed(name):
         raise ValueError(
-            f"{text}: expected digest:USER:HASH:PERMISSIONS; use auth::PERMISSIONS with --auth"
+            "expected digest:USER:HASH:PERMISSIONS; use auth::PERMISSIONS with --auth"
             " digest:USER:PASSWORD, or make USER:HASH with `coord digest USER`"
         )
     return ACL(sum(LETTERS[letter] for letter in set(letters)), scheme, name)

@@ -5,13 +5,14 @@
     def sync(cluster: ClusterOptions) -> None:
         cluster.run(lambda client: client.sync())
 
-Commands connect only through `ClusterOptions`, so that each connection has the user's TLS settings and credentials.
+Commands connect only through `ClusterOptions`, so that each connection has the user's TLS settings, and so that the
+user's credentials and operator rights are used only at the cluster for which they are meant.
 """
 
 import os
 import sys
-from collections.abc import Awaitable, Callable, Mapping
-from contextlib import AbstractAsyncContextManager
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import wraps
 from pathlib import Path
@@ -33,7 +34,7 @@ from coord_client.four_letter_words import ask, monitor
 from coord_client.host_provider import parse_hosts
 from coord_client.operators import as_operator
 from coord_protocol.address import Address
-from coord_protocol.errors import LocalProtocolError, NoNode, OperationTimeout
+from coord_protocol.errors import CoordError, LocalProtocolError, NoNode, OperationTimeout
 
 if TYPE_CHECKING:
     from anyio.from_thread import BlockingPortal
@@ -118,6 +119,12 @@ class ClusterOptions:
     session: SharedSession | None = None
     """Open session that `run` uses; None outside of `coord shell`."""
 
+    named: tuple[Address, ...] = ()
+    """Servers that the user has named, if these options come from `at`. Other addresses were learned from a server."""
+
+    cluster_ids: set[str | None] = field(default_factory=set, compare=False)
+    """Clusters of the named servers that were reached through `at`. Shared by all results of `at`."""
+
     @property
     def addresses(self) -> list[Address]:
         return parse_hosts(self.servers)[0]
@@ -129,11 +136,34 @@ class ClusterOptions:
 
     def at(self, *addresses: Address) -> "ClusterOptions":
         """Return the options for a separate session with one of these servers, without a chroot."""
-        return replace(self, servers=",".join(map(str, addresses)), session=None)
+        named = self.named or tuple(self.addresses)
+        return replace(self, servers=",".join(map(str, addresses)), session=None, named=named)
 
-    def connect(self, **options: Any) -> AbstractAsyncContextManager[Client]:
+    @asynccontextmanager
+    async def connect(self, **options: Any) -> AsyncIterator[Client]:
         """Open a new session. `options` are those of `coord_client.connect`."""
-        return connect(self.servers, auth=self.auth, tls=self.tls, **options)
+        is_learned = bool(self.named) and not set(self.addresses) <= set(self.named)
+        async with connect(self.servers, auth=() if is_learned else self.auth, tls=self.tls, **options) as client:
+            if is_learned:
+                await self._trust_if_same_cluster(client)
+            elif self.named and self.auth:
+                with suppress(CoordError):  # a plain ZooKeeper has no status, and names no other servers
+                    self.cluster_ids.add((await client.status()).cluster_id)
+            yield client
+
+    async def _trust_if_same_cluster(self, client: Client) -> None:
+        """Give a session at a learned address the user's credentials and rights, if they are meant for its server.
+
+        A member may advertise an address, such as 127.0.0.1, that leads to another cluster on this machine. The cluster
+        id shows that. A hostile server can copy the id, but it has the credentials already. It does not have the user's
+        operator rights, so for these the learned server must also list a named server as a member.
+        """
+        status = await client.status()
+        members = {member.client for member in status.members.values()}
+        client.may_use_operator_socket = not members.isdisjoint(map(str, self.named))
+        if status.cluster_id in self.cluster_ids:
+            for scheme, credentials in self.auth:
+                await client.add_auth(scheme, credentials)
 
     async def is_up(self, address: Address) -> bool:
         """Return whether a server runs. Without a leader it accepts no sessions, but answers four-letter words."""
@@ -201,36 +231,56 @@ def cluster_of(context: click.Context) -> ClusterOptions:
     used = typed if "profile" in typed else _NAMES
     given = {name: context.params[name] for name in used if context.params.get(name)}
     profile = read_profile(context, context.params.get("profile"))
-    if _has_other_servers(given, profile):  # its password is not meant for them
-        if "profile" not in given:
-            _refuse_downgrade(given, profile)
-            profile = {}
-        elif "servers" in typed and "profile" not in typed:
-            profile.pop("auth", None)
-            given["profile"] = ""  # nor may a child process find it
+    if "profile" not in given and _is_elsewhere(given.get("servers"), profile.get("servers")):
+        _refuse_downgrade(given, profile)
+        profile = {}
     values: dict[str, Any] = {"servers": DEFAULT_SERVERS} | profile | given
+    stray = _stray_sources(values["servers"], typed, given, profile)
+    source = "auth" if "auth" in given else "profile"
+    if source in stray and "auth" not in typed and values.pop("auth", ()):
+        click.echo(
+            f"warning: the credentials are meant for {stray[source]}, and are not sent to {values['servers']}; to send"
+            " them there, set both COORD_SERVERS and COORD_AUTH",
+            err=True,
+        )
     ignored = [variable for name in _NAMES if name not in used and (variable := _variable(name)) in os.environ]
     passed_on = {
         _variable(name): os.path.abspath(value) if name in FILE_KEYS else value
         for name, value in values.items()
         if name != "auth"
     }
+    # A child process gets our servers, so it must not inherit credentials that are meant for other servers.
+    withheld = [_variable(name) for name in stray]
     return ClusterOptions(
         values["servers"],
         values.get("auth", ()),
         tls=client_context(values.get("tls_ca"), values.get("tls_cert"), values.get("tls_key")),
-        environment=dict.fromkeys(ignored, "") | passed_on,
+        environment=dict.fromkeys(ignored, "") | passed_on | dict.fromkeys(withheld, ""),
     )
+
+
+def _stray_sources(
+    servers: str, typed: Collection[str], given: Mapping[str, Any], profile: Mapping[str, Any]
+) -> dict[str, str]:
+    """Return the sources of credentials ("auth", "profile") that are meant for other servers, with those servers."""
+    ambient = "" if "profile" in typed else os.environ.get(_variable("servers"), "")
+    of_profile = profile.get("servers") or (ambient if "profile" in given else DEFAULT_SERVERS)
+    meant = {"auth": ambient or profile.get("servers", ""), "profile": of_profile if "auth" in profile else ""}
+    return {source: theirs for source, theirs in meant.items() if _is_elsewhere(servers, theirs)}
 
 
 def _variable(name: str) -> str:
     return f"COORD_{name.upper()}"
 
 
-def _has_other_servers(given: Mapping[str, Any], profile: Mapping[str, Any]) -> bool:
-    if "servers" not in given or "servers" not in profile:
+def _is_elsewhere(servers: str | None, meant: str | None) -> bool:
+    """Return whether both lists are given, and `servers` has a server that is not in `meant`."""
+    if not servers or not meant:
         return False
-    return not set(parse_hosts(given["servers"])[0]) <= set(parse_hosts(profile["servers"])[0])
+    try:
+        return not set(parse_hosts(servers)[0]) <= set(parse_hosts(meant)[0])
+    except LocalProtocolError:  # an invalid COORD_SERVERS, which --servers replaces
+        return True
 
 
 def _refuse_downgrade(given: Mapping[str, Any], profile: Mapping[str, Any]) -> None:

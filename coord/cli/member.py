@@ -168,7 +168,9 @@ def transfer(cluster: ClusterOptions, *, to: int | None) -> None:
     if to == leader:
         click.echo(f"member {leader} leads already")
         return
-    address = member_addresses(statuses_of(answers))[leader]
+    # The servers that the user has named come first, and the user's operator rights always hold there.
+    reached = (answer.address for answer in answers if answer.status is not None and answer.status.member == leader)
+    address = next(reached, None) or member_addresses(statuses_of(answers))[leader]
 
     async def hand_over(client: Client) -> int:
         await client.transfer_leadership(to or 0)

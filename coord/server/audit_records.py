@@ -3,20 +3,21 @@
 A record contains no data of znodes, no secret of a lease, and no digest of a password.
 """
 
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, Final
 
 from coord.replica.frontend.audit import AUDITED, opcode_of
 from coord.replica.frontend.connection import BODY
 from coord.replica.inputs import Audited
-from coord.tree.acl import digest_of
+from coord.tree.acl import is_admissible, without_passwords
 from coord.tree.leases import EndedLease
 from coord_protocol.errors import Code, MarshallingError
 from coord_protocol.extensions import ChangeMembersRequest, LeaseGrantResponse, MergedRequest
 from coord_protocol.frames import LENGTH, REPLY_HEADER
 from coord_protocol.jute import Record
 from coord_protocol.multi import culprit_of, decode_multi_request, decode_multi_response
-from coord_protocol.records import Permission
+from coord_protocol.records import ACL, Permission
 from coord_protocol.requests import CreateMode, CreateResponse, OpCode
 
 Fields = dict[str, Any]
@@ -97,7 +98,7 @@ def _arguments(request: Record) -> Fields:
     if hasattr(request, "flags"):
         fields["mode"] = _MODES.get(request.flags, "invalid")
     if hasattr(request, "acl"):
-        fields["acl"] = [f"{_user(scheme, id_)}:{_letters(perms)}" for perms, scheme, id_ in request.acl]
+        fields["acl"] = _acl(request.acl)
     if hasattr(request, "lease_id"):
         fields["lease"] = hex(request.lease_id)
     if hasattr(request, "member"):
@@ -108,17 +109,21 @@ def _arguments(request: Record) -> Fields:
     return fields
 
 
-def _user(scheme: str, id_: str) -> str:
-    """Return an identity without a password or its digest. Clients often put a password into the id of `auth`.
+def _acl(acl: Sequence[ACL]) -> list[str]:
+    """Return the entries as the log has them. An invalid ACL may have a password in any place, so it has no entries."""
+    entries = without_passwords(acl) if is_admissible(acl) else ()
+    return [f"{_user(scheme, id_)}:{_letters(perms)}" for perms, scheme, id_ in entries]
 
-    >>> _user("digest", "alice:aYXlLOpEooaV1cRAvUL1fp9Qt7E="), _user("ip", "::1")
-    ('digest:alice', 'ip:::1')
+
+def _user(scheme: str, id_: str) -> str:
+    """Return an identity without the digest of its password.
+
+    >>> _user("digest", "alice:aYXlLOpEooaV1cRAvUL1fp9Qt7E="), _user("ip", "::1"), _user("auth", "0")
+    ('digest:alice', 'ip:::1', 'auth:')
     """
     if scheme in _PUBLIC_SCHEMES:
         return f"{scheme}:{id_}"
-    name, colon, _ = id_.partition(":")
-    is_password = not colon or id_ == digest_of(name.encode())  # credentials without a colon become the name
-    return f"{scheme}:{'' if is_password else _shortened(name)}"
+    return f"{scheme}:{_shortened(id_.partition(':')[0]) if scheme == 'digest' else ''}"
 
 
 def _shortened(name: str) -> str:

@@ -16,7 +16,7 @@ import base64
 import hashlib
 import ipaddress
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from functools import lru_cache
 from typing import Final
 
@@ -222,11 +222,38 @@ def _is_valid_id(scheme: str, name: str) -> bool:
 def digest_of(credentials: bytes) -> str:
     """Return the identity that `USER:PASSWORD` has in the scheme `digest`.
 
-    >>> digest_of(b"super:test")
-    'super:D/InIHSb7yEEbrWz8b9l71RjZJU='
+    Credentials without a colon are all secret, so their identity has no user name. ZooKeeper takes them as the name.
+
+    >>> digest_of(b"super:test"), digest_of(b"test")
+    ('super:D/InIHSb7yEEbrWz8b9l71RjZJU=', ':qUqP5cyxm6YcTAhz05Hph5gvu9M=')
     """
-    name = credentials.split(b":", 1)[0].decode(errors="replace")
-    return f"{name}:{base64.b64encode(hashlib.sha1(credentials).digest()).decode()}"
+    name, colon, _ = credentials.partition(b":")
+    return f"{name.decode(errors='replace') if colon else ''}:{_hash_of(credentials)}"
+
+
+def without_passwords(acl: Iterable[tuple[int, str, str]]) -> Acl:
+    """Return an ACL with the same effect, and without the passwords that ZooKeeper's clients put into ids.
+
+    The id of `auth` has no meaning, but people write `auth:USER:PASSWORD`. It is replaced by a number, because entries
+    that differ are not duplicates. A digest of credentials without a colon has these credentials as its user name.
+
+    >>> [id_ for _, _, id_ in without_passwords([(1, "auth", "a:b"), (1, "digest", "a:hvfkN/qlp/zhXR3cuerq6jd2Z7g=")])]
+    ['0', ':hvfkN/qlp/zhXR3cuerq6jd2Z7g=']
+    """
+    numbers: dict[str, str] = {"": ""}
+    entries = []
+    for perms, scheme, name in acl:
+        if scheme == "auth":
+            entries.append(ACL(perms, scheme, numbers.setdefault(name, str(len(numbers) - 1))))
+            continue
+        user, _, hashed = name.partition(":")
+        is_password = scheme == "digest" and hashed == _hash_of(user.encode())
+        entries.append(ACL(perms, scheme, f":{hashed}" if is_password else name))
+    return tuple(entries)
+
+
+def _hash_of(credentials: bytes) -> str:
+    return base64.b64encode(hashlib.sha1(credentials).digest()).decode()
 
 
 def _is_digest(name: str) -> bool:

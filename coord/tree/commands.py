@@ -55,7 +55,7 @@ from enum import IntEnum
 from functools import lru_cache
 from typing import Final
 
-from coord.tree.acl import MAX_ID_LENGTH, OPEN, Acl, is_admissible
+from coord.tree.acl import MAX_ID_LENGTH, OPEN, Acl, is_admissible, without_passwords
 from coord_protocol.errors import CoordError, MarshallingError
 from coord_protocol.records import ACL
 
@@ -478,12 +478,13 @@ def _bytes(data: bytes) -> bytes:
 
 def _encode_acl(acl: Sequence[tuple[int, str, str]]) -> bytes:
     """Encode an ACL. An ACL that cannot be stored is encoded without entries: this is invalid as well, and fast to
-    check."""
+    check. Every ACL enters the log through this function, so it removes the passwords."""
     if len(acl) == 1 and acl[0] == OPEN[0]:
         return b""
     if not is_admissible(acl):
         return NO_ENTRIES
-    return b"".join([_PERMS.pack(perms) + _text(scheme) + _text(name) for perms, scheme, name in acl]) or NO_ENTRIES
+    entries = [_PERMS.pack(perms) + _text(scheme) + _text(name) for perms, scheme, name in without_passwords(acl)]
+    return b"".join(entries) or NO_ENTRIES
 
 
 # Decoders take the data of the entry batch, the start of the body, and its end unless the content determines it.

@@ -7,6 +7,7 @@ offset of damage matters.
 from struct import Struct
 from typing import Final
 
+from coord.tree.acl import without_passwords
 from coord_protocol.errors import MarshallingError
 from coord_protocol.records import ACL, decode_acls
 
@@ -84,4 +85,4 @@ class Fields:
             raise NotWhatZooKeeperWrites(begin, str(error)) from None
         if self.offset > self.end:
             raise NotWhatZooKeeperWrites(begin, "an ACL that does not end")
-        return acl
+        return without_passwords(acl)  # as in a request, or the entries would not match the identities of clients

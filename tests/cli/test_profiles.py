@@ -11,13 +11,16 @@ from coord.cli.cluster import ClusterOptions, connection_options
 PROFILES = b"""
 default = {servers = "a,b", auth = "digest:first"}
 other = {servers = "c", auth = ["digest:second one"]}
+anywhere = {auth = "digest:fourth"}
 """
 
 
 @click.command()
 @connection_options
-def show(cluster: ClusterOptions) -> None:
-    click.echo(" ".join([cluster.servers, *(secret for _, secret in cluster.auth)]), nl=False)
+@click.option("--passed-on", is_flag=True, help="Show the variables of a child process.")
+def show(cluster: ClusterOptions, *, passed_on: bool) -> None:
+    variables = [f"{name}={value}" for name, value in cluster.environment.items()]
+    click.echo(" ".join(variables if passed_on else [cluster.servers, *(word for _, word in cluster.auth)]), nl=False)
 
 
 def run(directory: Path, profiles: bytes, line: str, mode: int = 0o600) -> Result:
@@ -40,19 +43,54 @@ def run(directory: Path, profiles: bytes, line: str, mode: int = 0o600) -> Resul
         ("COORD_PROFILE=other", "c second one"),
         ("COORD_PROFILE=other COORD_AUTH=digest:third", "c third"),
         ("COORD_SERVERS=x COORD_AUTH=digest:third --profile other", "c second one"),
-        ("--profile other --servers y", "y second one"),
+        ("--profile other --servers y", "y"),
+        ("COORD_PROFILE=other COORD_SERVERS=y", "y"),
+        ("COORD_PROFILE=other COORD_AUTH=digest:third --servers y", "y"),
+        ("COORD_SERVERS=x,y COORD_AUTH=digest:third --servers y", "y third"),
+        ("COORD_SERVERS=x COORD_AUTH=digest:third --servers y", "y"),
+        ("COORD_SERVERS=x COORD_AUTH=digest:third --servers y --auth digest:typed", "y typed"),
+        ("COORD_AUTH=digest:third --servers y", "y third"),
         ("COORD_PROFILE=other --servers y", "y"),
         ("COORD_PROFILE=other --servers c", "c second one"),
     ],
 )
 def test_precedence(tmp_path: Path, line: str, expected: str) -> None:
-    assert run(tmp_path, PROFILES, line).output == expected
+    assert run(tmp_path, PROFILES, line).stdout == expected
+
+
+def test_default_profile_without_servers_is_for_the_default_server(tmp_path: Path) -> None:
+    profiles = b"default.auth = 'digest:first'"
+    elsewhere = run(tmp_path, profiles, "--servers x")
+
+    assert run(tmp_path, profiles, "").stdout == "127.0.0.1:2181 first"
+    assert elsewhere.stdout == "x"
+    assert "the credentials are meant for 127.0.0.1:2181, and are not sent to x" in elsewhere.stderr
+
+
+@pytest.mark.parametrize(
+    ("variables", "options", "expected"),
+    [
+        ("COORD_SERVERS=x COORD_AUTH=digest:third", "", "x third"),
+        ("COORD_SERVERS=x COORD_AUTH=digest:third", "--servers y", "y"),
+        ("COORD_SERVERS=x COORD_AUTH=digest:third", "--servers y --auth digest:typed", "y"),
+        ("COORD_SERVERS=x COORD_AUTH=digest:third", "--profile other", "c second one"),
+        ("COORD_PROFILE=other", "--servers y", "y"),
+        ("COORD_SERVERS=x COORD_PROFILE=anywhere", "", "x fourth"),
+        ("COORD_SERVERS=x COORD_PROFILE=anywhere", "--servers y", "y"),
+    ],
+)
+def test_child_process_gets_no_credentials_of_another_cluster(
+    tmp_path: Path, variables: str, options: str, expected: str
+) -> None:
+    passed_on = run(tmp_path, PROFILES, f"{variables} {options} --passed-on").stdout
+
+    assert run(tmp_path, PROFILES, f"{variables} {passed_on}").stdout == expected
 
 
 @pytest.mark.parametrize(
     ("profiles", "message"),
     [
-        (PROFILES, "no profile [p]; it has: default, other"),
+        (PROFILES, "no profile [p]; it has: default, other, anywhere"),
         (b"[p", "invalid TOML"),
         (b"\xff", "invalid TOML"),
         (b"servers = 'a'", "servers is outside of a profile"),

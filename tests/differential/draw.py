@@ -44,7 +44,7 @@ _ODD_PATHS: Final = (
     *("", "/", "//", "a", "~/", "~//a", "~/a/", "~/a//b", "~/.", "~/..", "~/a/./b", "~/..a", "~/a/../b"),
     *("~/\0", "~/a\x01", "~/\x7f", "~/\x9f", "~/\ue000", "~/\ufff0", "~/\uffff", "~/\U0001f600", "~/é", "~/a b", "~/%"),
 )
-_DIGESTS: Final = ("bob:pw", "eve:secret", "stranger", ":", "a:b:c", "")
+_DIGESTS: Final = ("bob:pw", "eve:secret", "stranger:", ":", "a:b:c", "")
 _IDENTITIES: Final = (
     *(("world", "anyone"), ("auth", ""), ("digest", "bob:ikIaKsbtGweaHnb/jKn7OHqbunM="), ("ip", "127.0.0.1")),
     *(("ip", "10.0.0.0/8"), ("ip", "127.0.0.0/8"), ("world", "anyone"), ("auth", "anything")),

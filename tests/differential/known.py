@@ -52,6 +52,8 @@ AVOIDED: Final = {
     "one path, watches of two modes": "in 3.8 the mode of a connection's latest watch of a path counts for all of its "
     "watches there; since 3.9.0 each counts for itself (ZOOKEEPER-4466)",
     "addresses of IPv6 in an ACL": "3.8 refuses them as invalid; later releases and coord know them",
+    "digest credentials without a colon": "ZooKeeper stores them as the user's name, and shows them to all readers of "
+    "an ACL; coord's identity has the same hash and no name",
     "a longer session": "coord allows 60 s by default, ZooKeeper 40: the server under test is started with 40",
     "a wrong password disturbs no client": "ZooKeeper drops the session's connection before it looks at the password",
 }

@@ -82,7 +82,7 @@ def test_client_that_disconnects_at_once_is_recorded_without_its_secrets() -> No
     (record,) = take_records(world)
     assert (record["ip"], record["users"], record["result"]) == ("10.1.2.3", ["digest:alice"], "ok")
     assert world.leader.machine.znodes[record["path"]].czxid == record["zxid"]
-    assert record["acl"] == ["digest:bob:rw", "auth:alice:cdrwa"]
+    assert record["acl"] == ["digest:bob:rw", "auth::cdrwa"]
     assert "secret" not in str(record)
 
 

@@ -11,8 +11,11 @@ from coord.replica.frontend.digest_md5 import REALM, InvalidProof, parse
 from coord_protocol.errors import Code
 from coord_protocol.records import ACL
 from coord_protocol.requests import (
+    AuthPacket,
     CreateRequest,
     CreateResponse,
+    GetACLRequest,
+    GetACLResponse,
     GetDataRequest,
     GetSASLRequest,
     OpCode,
@@ -138,3 +141,26 @@ def test_challenge_offers_supported_options() -> None:
     assert re.fullmatch(
         rb'realm="zk-sasl-md5",nonce="[A-Za-z0-9+/=]+",qop="auth",charset=utf-8,algorithm=md5-sess', token
     )
+
+
+def test_credentials_without_a_colon_match_the_digest_that_zookeeper_makes() -> None:
+    """ZooKeeper's clients compute `secret:HASH` for the credentials `secret`."""
+    world = World()
+    owner, stranger = connected(world), connected(world)
+    owner.ask(OpCode.AUTH, AuthPacket(0, "digest", b"secret"), -4)
+    hashed = "5en6G6MezRroT3XKqkdPOmY/BfQ="
+
+    owner.call(OpCode.CREATE, CreateRequest("/a", b"", (ACL(31, "digest", f"secret:{hashed}"),), 0), CreateResponse)
+
+    assert list(owner.call(OpCode.GET_ACL, GetACLRequest("/a"), GetACLResponse).acl) == [(31, "digest", f":{hashed}")]
+    assert stranger.ask(OpCode.GET_DATA, GetDataRequest("/a", False))[0] == Code.NO_AUTH
+
+
+def test_password_in_place_of_a_hash_is_stored() -> None:
+    """ZooKeeper accepts any text as the hash, and returns it."""
+    world = World()
+    acl = ACL(31, "world", "anyone"), ACL(31, "digest", "ann:password")
+
+    connected(world).call(OpCode.CREATE, CreateRequest("/a", b"", acl, 0), CreateResponse)
+
+    assert world.leader.machine.znodes["/a"].acl == acl

@@ -57,7 +57,7 @@ def test_client_of_the_operator_socket_passes_every_acl_until_its_session_moves(
     world = World()
     operator = world.client(is_operator=True)
     session = operator.connect()
-    close_root = SetACLRequest("/", [ACL(31, "sasl", "ann")], -1)
+    close_root = SetACLRequest("/", (ACL(31, "sasl", "ann"),), -1)
     assert operator.ask(OpCode.SET_ACL, close_root)[0] == Code.OK
 
     assert operator.ask(OpCode.GET_DATA, GetDataRequest("/", False))[0] == Code.OK
