@@ -23,6 +23,7 @@ def acl() -> None:
 
     \b
         world:anyone:r            all clients may read
+        world:anyone:             no permissions: only operators have access
         auth::cdrwa               the identity given by --auth may do everything
         ip:10.0.0.0/8:rw          by address
         digest:ann:HASH:cdrwa     by password

@@ -21,7 +21,7 @@ def parse_acl(text: str) -> ACL:
     >>> parse_acl("ip:10.0.0.0/8:rw")
     ACL(perms=3, scheme='ip', id='10.0.0.0/8')
     """
-    match = re.fullmatch("([^:]+):(.*):([cdrwa]+)", text, re.DOTALL)
+    match = re.fullmatch("([^:]+):(.*):([cdrwa]*)", text, re.DOTALL)
     if match is None:
         raise ValueError("expected SCHEME:ID:PERMISSIONS with permissions of cdrwa, like world:anyone:r")
     scheme, name, letters = match.groups()

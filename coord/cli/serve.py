@@ -46,6 +46,7 @@ FLAGS: Final = {
     "advertise_client HOST:PORT": "Address that clients are told, if it differs from --client.",
     "super_digest_file FILE": "File with super:BASE64, the digest of super:PASSWORD, which bypasses all ACLs. Or set "
     "COORD_SUPER_DIGEST.",
+    "closed_root": "In a new cluster, only operators may change the root and the system znodes.  [default: no]",
     "sasl_users FILE": "JSON file with the passwords of SASL users by name.",
     "four_letter_words stat,mntr,…": "Enabled four-letter words, as in ZooKeeper's whitelist; * for all.  "
     f"[default: {','.join(DEFAULT_WORDS)}]",

@@ -91,6 +91,9 @@ class ReplicaConfig:
     """`super:base64(sha1("super:password"))`. A client that proves to know the password passes every ACL and is an
     operator (`coord.replica.frontend.operators`). Empty: no client can."""
 
+    closed_root: bool = False
+    """Whether a new cluster begins with a closed root, if this member is its first leader (`Tree.close_root`)."""
+
     sasl_users: Mapping[str, str] = field(default_factory=dict)
     """Passwords of the users that may authenticate with SASL, by user name. Empty: SASL is off."""
 

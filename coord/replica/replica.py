@@ -672,7 +672,9 @@ class Replica:
         proposer = self._proposer = Proposer(self.config, self.raft, self.machine, self.snapshots, self.now)
         if self.machine.cluster is None:
             cluster_id = int.from_bytes(self._entropy(8), "big") >> 1 | 1
-            command = commands.init_cluster(cluster_id, self._entropy(SECRET_BYTES))
+            command = commands.init_cluster(
+                cluster_id, self._entropy(SECRET_BYTES), closed_root=self.config.closed_root
+            )
             # Member 0 does not exist. With the term as incarnation, each leader that finds no cluster is a new sender.
             proposer.accept(commands.block(0, self.raft.term, 1, [command]))
         for block in self._early:

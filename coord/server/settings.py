@@ -169,6 +169,9 @@ class Settings:
     """`super:BASE64`, the digest of `super:PASSWORD`: clients with that password pass every ACL and are operators."""
     super_digest_file: Path | None = None
     """File that contains the super digest, instead of `super_digest`."""
+    closed_root: bool = False
+    """Whether a new cluster begins with ACLs that leave the root and the system znodes to the operators. All its
+    initial members need the setting. It has no effect on an existing cluster."""
     sasl_users: Path | None = None
     """File with the users that may authenticate with SASL: see `coord.server.users`."""
     reconfig: bool = False
@@ -261,6 +264,7 @@ class Settings:
             max_watch_bytes=self.limits.max_watch_bytes,
             max_state_bytes=self.limits.max_state_bytes,
             super_digest=self.super_digest,
+            closed_root=self.closed_root,
             sasl_users=sasl_users,
             reconfig=self.reconfig,
             audit=self.audit_log is not None,

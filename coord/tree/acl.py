@@ -34,6 +34,7 @@ ADMIN: Final = 16
 
 OPEN: Final[Acl] = OPEN_ACL_UNSAFE
 READ_ONLY: Final[Acl] = (ACL(READ, "world", "anyone"),)
+CLOSED: Final[Acl] = (ACL(0, "world", "anyone"),)
 SUPER: Final[Identity] = ("super", "")
 """A session with this identity passes every check."""
 

@@ -34,7 +34,7 @@ Body by kind; `text` and `bytes` are a u32 length followed by that many bytes, t
     CREATE_SESSION    timeout_ms i64 · address text · name text
     ATTACH_SESSION    session i64 · timeout_ms i64 · address text
     KEEP_ALIVE        (session i64 · epoch i64) …
-    INIT_CLUSTER      id u64 · secret bytes
+    INIT_CLUSTER      id u64 · secret bytes · one more byte if the root is closed
     ANNOUNCE          member u32 · directory u64 · client address text · peer address text · level u32
     GIVE_UP_CHANGE    index i64 of its CHANGE_MEMBERS · reason text
     RAISE_LEVEL       level u32 · members that know it u32 …
@@ -405,9 +405,11 @@ def keep_alive(touches: Sequence[tuple[int, int]]) -> bytes:
     return _command(CommandKind.KEEP_ALIVE, 0, 0, *[_TWO_NUMBERS.pack(session, epoch) for session, epoch in touches])
 
 
-def init_cluster(cluster_id: int, secret: bytes) -> bytes:
-    """Return a command that sets cluster id and secret. Only the first one in the log has an effect."""
-    return _command(CommandKind.INIT_CLUSTER, 0, 0, _CLUSTER_ID.pack(cluster_id), _bytes(secret))
+def init_cluster(cluster_id: int, secret: bytes, *, closed_root: bool = False) -> bytes:
+    """Return a command that sets cluster id and secret, and may close the root (`Tree.close_root`). Only the first one
+    in the log has an effect. It precedes all commands of clients."""
+    flag = b"\1" if closed_root else b""
+    return _command(CommandKind.INIT_CLUSTER, 0, 0, _CLUSTER_ID.pack(cluster_id), _bytes(secret), flag)
 
 
 def announce(member: int, client_address: str, peer_address: str = "", directory: int = 0, level: int = 1) -> bytes:
@@ -564,9 +566,10 @@ def decode_bytes(data: bytes, offset: int) -> tuple[bytes, int]:
     return data[start:end], end
 
 
-def decode_cluster(data: bytes, offset: int) -> tuple[int, bytes]:
-    """Return cluster id and secret."""
-    return _CLUSTER_ID.unpack_from(data, offset)[0], decode_bytes(data, offset + _CLUSTER_ID.size)[0]
+def decode_cluster(data: bytes, offset: int, end: int) -> tuple[int, bytes, bool]:
+    """Return cluster id, secret, and whether the root is closed."""
+    secret, after = decode_bytes(data, offset + _CLUSTER_ID.size)
+    return _CLUSTER_ID.unpack_from(data, offset)[0], secret, data[after:end].startswith(b"\1")
 
 
 def decode_announcement(data: bytes, offset: int) -> tuple[int, int, str, str, int]:

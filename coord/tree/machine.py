@@ -550,7 +550,10 @@ class Machine:
 
     def _init_cluster(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
         if self.cluster is None:
-            self.cluster = ClusterIdentity(*decode_cluster(data, offset))
+            cluster_id, secret, closed_root = decode_cluster(data, offset, end)
+            self.cluster = ClusterIdentity(cluster_id, secret)
+            if closed_root:
+                self.tree.close_root()
         return None
 
     def _announce(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:

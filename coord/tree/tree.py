@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from coord.tree.acl import OPEN, READ_ONLY, Acl
+from coord.tree.acl import CLOSED, OPEN, READ_ONLY, Acl
 from coord.tree.alerts import Alert, RunningOut, WritesRefused
 from coord.tree.policies import Policies
 from coord.tree.quotas import QUOTA_PATH, Quotas
@@ -233,6 +233,13 @@ class Tree:
             self.quotas.changed(path)
         if self.policies is not None:
             self.policies.changed(path, znode.data)
+
+    def close_root(self) -> None:
+        """Leave the root and the system znodes to the operators. All clients may still list the root."""
+        for path, acl in (ROOT, READ_ONLY), ("/zookeeper", CLOSED), (QUOTA_PATH, CLOSED):
+            old = self.znodes[path]
+            self.znodes[path] = znode = replace(old, acl=acl, body=None)
+            self.changed(path, old, znode)
 
     def undo_add(self, path: str, parent_path: str, parent: Znode) -> None:
         """Undo `add`. `parent` is the same value that was passed to it."""

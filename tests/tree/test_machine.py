@@ -196,6 +196,14 @@ def test_only_first_cluster_identity_counts() -> None:
     assert (cluster.id, cluster.secret) == (2**64 - 1, b"s" * 32)
 
 
+def test_root_of_an_existing_cluster_is_not_closed() -> None:
+    world = World()
+
+    world.apply(commands.init_cluster(1, b"secret"), commands.init_cluster(2, b"secret", closed_root=True))
+
+    assert world.znode("/").acl == ((31, "world", "anyone"),)
+
+
 def test_announcements_define_configuration_znode() -> None:
     """The text has a line for each member, then the version in hexadecimal without a newline. version and aversion are
     -1."""
