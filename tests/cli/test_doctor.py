@@ -8,14 +8,20 @@ from typing import Any
 import pytest
 import trio
 
+import coord
+from coord.cli.acl_option import parse_acl
 from coord.cli.doctor import machine
+from coord.cli.doctor.acls import check_acls
 from coord.cli.doctor.configuration import check_configuration
 from coord.cli.doctor.findings import Finding, Verdict
 from coord.cli.doctor.machine import check_data, judge_syncs
 from coord.cli.doctor.servers import Probe, check_servers
 from coord.local.cluster import running
 from coord.local.ports import free_ports
+from coord_client.sync import connect
 from coord_protocol.address import Address
+from coord_protocol.errors import NoAuth
+from coord_protocol.policies import POLICY_PATH
 from coord_protocol.status import DurationStatistics, Role
 from tests import statuses
 from tests.certificates import Authority
@@ -243,6 +249,53 @@ def test_doctor_checks_real_server(coord_address: str) -> None:
     assert found["voters"] == told.document["verdict"] == "warn", "it is alone"
     assert any(line.startswith("ok    leader") for line in printed.lines)
     assert any(line.strip().startswith("→ run three") for line in printed.lines)
+
+
+@pytest.mark.parametrize(
+    ("acl", "is_open"),
+    [
+        *((f"world:anyone:{letter}", letter != "r") for letter in "cdrwa"),
+        ("world:anyone:", False),
+        ("ip:10.0.0.0/8:cdrwa", False),
+        ("ip:10.0.0.0/8:cdrwa ip:0.0.0.0/0:rc", True),
+    ],
+)
+def test_root_that_all_clients_can_change_is_reported(acl: str, is_open: bool) -> None:
+    (finding,) = check_acls({"/": [parse_acl(entry) for entry in acl.split()]})
+
+    assert (finding.check, finding.verdict) == (("ACL of /", Verdict.WARN) if is_open else ("ACLs", Verdict.OK))
+
+
+@pytest.mark.e2e
+def test_doctor_prints_the_commands_that_close_the_root_and_the_system_znodes() -> None:
+    def findings() -> dict[str, Any]:
+        found = Shell(f"{server.address}/app").ask("doctor", "--json").document["findings"]  # it ignores the chroot
+        return {finding["check"]: finding for finding in found if finding["check"].startswith("ACL")}
+
+    with coord.embedded() as server, connect(server.address) as client:
+        client.create(POLICY_PATH)
+        before = findings()
+        for finding in before.values():
+            assert Shell(server.address).ask(*finding["remedy"].partition(": coord ")[2].split()).code == 0
+
+        assert list(before) == [f"ACL of {path}" for path in ("/zookeeper", POLICY_PATH, "/zookeeper/quota", "/")]
+        assert [finding["says"] for finding in findings().values()] == ["the root and the system znodes are closed"]
+        for path in "/app", f"{POLICY_PATH}/app", "/zookeeper/quota/app":
+            with pytest.raises(NoAuth):
+                client.create(path)
+
+
+@pytest.mark.e2e
+def test_doctor_checks_a_cluster_whose_root_it_may_not_read() -> None:
+    with coord.embedded() as server:
+        shell = Shell(server.address)
+        for path in "/zookeeper", "/zookeeper/quota", "/":
+            assert shell.ask("acl", "set", path, "world:anyone:").code == 0
+        told = shell.ask("doctor", "--json")
+
+    found = {finding["check"]: finding for finding in told.document["findings"]}
+    assert found[f"server {server.address}"]["verdict"] == found["leader"]["verdict"] == "ok"
+    assert "may not read the ACL of the root" in found["ACLs"]["says"]
 
 
 @pytest.mark.needs("zookeeper")

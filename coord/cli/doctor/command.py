@@ -34,9 +34,10 @@ COLOURS: Final = {Verdict.OK: "green", Verdict.UNKNOWN: "white", Verdict.WARN: "
 def doctor(cluster: ClusterOptions, *, config: Path | None, data: Path | None, as_json: bool) -> None:
     """Check a cluster from here, or a machine on which a server is to run, and suggest remedies.
 
-    Checks of the servers: reachability, TLS, leader, versions, lag, disks, clocks. Checks of this machine: Python and
-    its limits; with --config, the configuration file; with --data, the directory, in which 400 writes of 4 KiB are
-    synced and then removed. With these two options, servers are checked only if --servers or --profile names them.
+    Checks of the servers: reachability, TLS, leader, versions, lag, disks, clocks, and the ACLs of the root and the
+    system znodes. Checks of this machine: Python and its limits; with --config, the configuration file; with --data,
+    the directory, in which 400 writes of 4 KiB are synced and then removed. With these two options, servers are
+    checked only if --servers or --profile names them.
 
     Exits with 1 if any finding is BAD; a warning does not change the exit code.
     """

@@ -3,6 +3,7 @@
 import statistics
 import time
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
@@ -10,16 +11,17 @@ from typing import Final
 import trio
 
 from coord.cli.cluster import ClusterOptions
+from coord.cli.doctor.acls import check_acls, read_acls
 from coord.cli.doctor.configuration import check_voters
 from coord.cli.doctor.findings import Finding, bad, ok, unknown, warn
 from coord.cli.doctor.handshake import check_handshake
 from coord.cli.doctor.machine import judge_syncs
 from coord.cli.side_by_side import for_each
 from coord.version import __version__
-from coord_client import Client
+from coord_client import ACL, Client
 from coord_client.members import members_to_ask
 from coord_protocol.address import Address
-from coord_protocol.errors import CoordError, ExtensionUnavailable
+from coord_protocol.errors import CoordError, ExtensionUnavailable, NoAuth
 from coord_protocol.status import Part, Role, ServerStatus
 
 PATIENCE: Final = 2.0  # seconds for each step with one server
@@ -52,6 +54,9 @@ class Probe:
 
     status: ServerStatus | None = None
     """Status of a coord server; None for a plain ZooKeeper."""
+
+    acls: dict[str, Sequence[ACL]] | None = None
+    """Result of `read_acls`; None if the server has not answered."""
 
     @property
     def version(self) -> str | None:
@@ -90,6 +95,8 @@ async def _probe(cluster: ClusterOptions, probe: Probe) -> None:
         async with cluster.at(probe.address).connect(session_timeout=2 * PATIENCE, connect_timeout=PATIENCE) as client:
             probe.round_trip = await _round_trip(client)
             with trio.fail_after(PATIENCE):
+                probe.acls = await read_acls(client)
+            with trio.fail_after(PATIENCE):
                 before = time.time()
                 probe.status = await client.status()
                 after = time.time()
@@ -107,7 +114,8 @@ async def _round_trip(client: Client) -> float:
     with trio.fail_after(PATIENCE):
         for _ in range(ROUND_TRIPS):
             begin = trio.current_time()
-            await client.exists("/")
+            with suppress(NoAuth):  # a refusal takes a round trip, too
+                await client.exists("/")
             taken.append(trio.current_time() - begin)
     return statistics.median(taken)
 
@@ -133,6 +141,8 @@ def check_servers(probes: Sequence[Probe]) -> Iterator[Finding]:
     for probe in probes:
         yield from _check_resources(probe)
     yield from _check_clocks(probes)
+    if answers := [probe.acls for probe in probes if probe.acls is not None]:
+        yield from check_acls(answers[0])
 
 
 def _check_reachability(probes: Sequence[Probe]) -> Iterator[Finding]:
