@@ -1,9 +1,12 @@
 """The Helm chart: rendered by helm, validated against the schemas of Kubernetes, and run as local processes."""
 
+import base64
 import re
+import shlex
 import shutil
 import subprocess
 from contextlib import ExitStack, closing
+from dataclasses import asdict
 from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
@@ -11,16 +14,25 @@ from typing import Any
 import pytest
 
 from coord.cli.client_tls import client_context
+from coord.server.settings import Limits
+from coord.tree.acl import digest_of
+from coord.tree.leases import MAX_SESSIONS_BYTES
 from coord.version import __version__
-from coord_client.sync import connect
+from coord_client import ACL
+from coord_client.sync import Client, connect
+from coord_protocol.errors import NoAuth, NoNode, QuotaExceeded
 from tests.certificates import Authority
 from tests.e2e.clusters import PATIENCE
+from tests.packaging.api_server import api_server
 from tests.packaging.processes import PACKAGING, Server, finished, new_network, started, without_init
+from tests.platform.processes import PROC
 
 pytestmark = pytest.mark.needs("helm", "ci group")
 
 CHART = PACKAGING / "helm"
 TLS = "peerSecret=,peerTlsSecret=members,tlsSecret=clients,tlsClientAuth=true"
+PASSWORD = "of-the-superuser"
+SINGLE = "replicas=1,founders=1"
 
 
 def helm(values: str, *command: str) -> subprocess.CompletedProcess[str]:
@@ -28,13 +40,21 @@ def helm(values: str, *command: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(["helm", *command, *arguments], capture_output=True, text=True, check=False)
 
 
-def render(values: str) -> list[Any]:
-    """Return the disruption budget, the service for clients, the headless service, and the StatefulSet."""
+def render(values: str, *options: str) -> list[Any]:
+    """Return the resources, sorted by kind and name. The StatefulSet is the last one."""
     import yaml  # the default tier collects this module without the group `ci`
 
-    done = helm(values, "template")
+    done = helm(values, "template", *options)
     assert done.returncode == 0, done.stderr
     return sorted(yaml.safe_load_all(done.stdout), key=lambda each: (each["kind"], each["metadata"]["name"]))
+
+
+def of_kind(kind: str, resources: list[Any]) -> list[Any]:
+    return [each for each in resources if each["kind"] == kind]
+
+
+def container_of(values: str) -> Any:
+    return render(values)[-1]["spec"]["template"]["spec"]["containers"][0]
 
 
 @pytest.mark.parametrize(
@@ -44,12 +64,12 @@ def render(values: str) -> list[Any]:
 def test_resources_are_valid_and_fit_together(values: str, kubernetes: str) -> None:
     from kubernetes_validate import validate
 
-    budget, clients, headless, stateful = resources = render(values)
+    _, budget, _, clients, headless, stateful = resources = render(values)
 
     for resource in resources:
         validate(resource, kubernetes, strict=True)
     spec = stateful["spec"]
-    selectors = [each["spec"]["selector"] for each in resources]
+    selectors = [each["spec"]["selector"] for each in (budget, clients, headless, stateful)]
     labels = spec["template"]["metadata"]["labels"]
     assert all(selector.get("matchLabels", selector).items() <= labels.items() for selector in selectors)
     assert (clients["metadata"]["name"], budget["spec"]["maxUnavailable"]) == ("zk-coord", 1)
@@ -79,10 +99,98 @@ def test_replicas_change_no_pod_and_founders_are_immutable() -> None:
         ("replicas=1", "less than founders"),
         ("founders=1", "cannot grow"),
         ("replicaCount=5", "replicaCount"),
+        ("resources.limits.memory=2Gi", "clients can fill 2560Mi: raise it"),
+        ("resources.limits.memory=4Gi,readers=1", "clients can fill 5120Mi: raise it"),
+        ("resources.limits.memory=4000000000", "give it in Mi or Gi"),
+        ("env[0].name=COORD_LIMITS_MAX_STATE_BYTES", "use the value limits.stateMiB"),
+        ("env[0].name=COORD_SUPER_DIGEST", "use the value superuserSecret"),
     ],
 )
 def test_dangerous_values_are_refused(values: str, expected: str) -> None:
     assert expected in helm(values, "template").stderr
+
+
+def sources_by_port(values: str) -> dict[int, list[Any]]:
+    """Return the sources that the NetworkPolicy allows for each port, and check that it applies to the members."""
+    policy, *_, stateful = render(values)
+    spec = policy["spec"]
+    assert spec["podSelector"]["matchLabels"].items() <= stateful["spec"]["template"]["metadata"]["labels"].items()
+    assert spec["policyTypes"] == ["Ingress"]
+    sources: dict[int, list[Any]] = {}
+    for rule in spec["ingress"]:
+        assert rule["from"], "a rule without sources allows all sources"
+        assert rule["ports"], "a rule without ports allows all ports"
+        for port in rule["ports"]:
+            sources.setdefault(port["port"], []).extend(rule["from"])
+    return sources
+
+
+def test_network_policy_opens_the_peer_port_only_to_members() -> None:
+    members = {"podSelector": {"matchLabels": {"app.kubernetes.io/name": "coord", "app.kubernetes.io/instance": "zk"}}}
+    namespace: Any = {"podSelector": {}}
+    office = {"ipBlock": {"cidr": "10.0.0.0/8"}}
+    custom = "networkPolicy.clientsFrom[0].ipBlock.cidr=10.0.0.0/8,networkPolicy.httpFrom=null"
+
+    assert sources_by_port("") == {2888: [members], 2181: [members, namespace], 8080: [namespace]}
+    assert sources_by_port(custom) == {2888: [members], 2181: [members, office]}
+    assert {port["containerPort"] for port in container_of("")["ports"]} == {2888, 2181, 8080}
+    assert of_kind("NetworkPolicy", render("networkPolicy.enabled=false")) == []
+
+
+def password_in(resources: list[Any]) -> bytes:
+    (secret,) = of_kind("Secret", resources)
+    return base64.b64decode(secret["data"]["password"])
+
+
+def test_each_installation_gets_its_own_password_or_an_existing_secret() -> None:
+    first, second = password_in(render("")), password_in(render(""))
+    existing = render("superuserSecret=mine")
+
+    assert first != second
+    assert len(first) == 32
+    assert of_kind("Secret", existing) == []
+    volumes = existing[-1]["spec"]["template"]["spec"]["volumes"]
+    assert [each["secret"]["secretName"] for each in volumes if each["name"] == "superuser"] == ["mine"]
+
+
+def test_upgrade_keeps_the_password(tmp_path: Path) -> None:
+    installed = render("")
+
+    with api_server(installed, "prod", tmp_path) as kubeconfig:
+        options = "--is-upgrade", "--dry-run=server", "--disable-openapi-validation", f"--kubeconfig={kubeconfig}"
+        upgraded = render("", *options)
+
+    assert password_in(upgraded) == password_in(installed)
+
+
+@pytest.mark.parametrize(
+    ("values", "state_mib", "memory"),
+    [
+        ("", 256, "2560Mi"),
+        ("limits.stateMiB=2048", 2048, "11520Mi"),
+        ("readers=2", 256, "7680Mi"),
+        ("resources.limits.memory=2.5Gi", 256, "2.5Gi"),
+        ("resources=null", 256, "2560Mi"),
+    ],
+)
+def test_memory_limit_follows_the_limit_of_the_state(values: str, state_mib: int, memory: str) -> None:
+    container = container_of(values)
+
+    assert f"--max-state-bytes={state_mib << 20}" in container["args"]
+    assert container["resources"]["limits"] == {"memory": memory}
+
+
+def test_memory_limit_covers_each_limit_of_memory() -> None:
+    """A new setting that limits memory must be set by the chart, or be listed here."""
+    within_others = {"max_frame_bytes", "max_output_bytes"}
+    container = container_of("")
+    flags = dict(argument.removeprefix("--").replace("-", "_").partition("=")[::2] for argument in container["args"])
+    limits = {name: int(flags[name]) for name in asdict(Limits()).keys() - within_others if name.endswith("_bytes")}
+
+    state = 2 * limits.pop("max_state_bytes") + MAX_SESSIONS_BYTES
+    needed = 2 * state + int(flags["max_state_bytes"]) + sum(limits.values()) + (512 << 20)
+
+    assert container["resources"]["limits"]["memory"] == f"{needed >> 20}Mi"
 
 
 class Pods(ExitStack):
@@ -105,10 +213,11 @@ class Pods(ExitStack):
             log = self._directory / f"{ordinal}.log"
             self.servers[ordinal] = self.enter_context(started(*self._inside(ordinal, command), log))
 
-    def execute(self, command: str) -> None:
-        """Run a command as `kubectl exec` does in the first pod."""
-        done = finished(*self._inside(0, command.split()))
+    def execute(self, command: str) -> str:
+        """Run a command as `kubectl exec` does in the first pod, and return its output."""
+        done = finished(*self._inside(0, shlex.split(command)))
         assert done.returncode == 0, done.stderr
+        return done.stdout
 
     def host(self, ordinal: int) -> str:
         return f"{self._network}.{ordinal + 1}"
@@ -137,16 +246,17 @@ class Pods(ExitStack):
         def local(text: str) -> str:
             text = text.replace("$(POD_NAME)", name).replace("0.0.0.0", self.host(ordinal))
             text = re.sub(rf"{self._name}-(\d+)\.{self._domain}", lambda found: self.host(int(found[1])), text)
-            return re.sub(r"(?<==)/\S+(?=/)", lambda found: str(mounts[found[0]]), text)
+            return re.sub(r"(?<=[=<])/\S+(?=/)", lambda found: str(mounts[found[0]]), text)
 
         variables = {each["name"]: local(each.get("value", name)) for each in self._container["env"]}
         return [local(word) for word in command], variables
 
 
 def write_secrets(directory: Path) -> None:
-    for secret in "peers", "members", "clients":
+    for secret in "peers", "members", "clients", "zk-coord-superuser":
         (directory / secret).mkdir()
     (directory / "peers" / "peers").write_text("0123456789abcdef")
+    (directory / "zk-coord-superuser" / "password").write_text(PASSWORD)
     for secret in "members", "clients":
         authority = Authority(directory / secret)
         papers = authority.issue("zk-coord")
@@ -214,3 +324,57 @@ def test_more_replicas_join_and_do_not_split_the_cluster(tmp_path: Path) -> None
             pods.execute(f"coord member remove {ordinal + 1}")
             pods.servers[ordinal].stop()
         pods.execute("coord create /after")
+
+
+@pytest.mark.e2e
+def test_closed_root_is_left_to_the_superuser_and_stays_as_the_superuser_sets_it(tmp_path: Path) -> None:
+    write_secrets(tmp_path)
+    chosen = [ACL(5, "world", "anyone")]
+    with Pods(tmp_path, render(f"{SINGLE},closedRoot=true")[-1]) as pods:
+        address = f"{pods.host(0)}:2181"
+        pods.start(0)
+        pods.until("startup", 0)
+        with connect(address, connect_timeout=PATIENCE) as first_client, pytest.raises(NoAuth):
+            first_client.set_acl("/", chosen)
+        notes = helm(f"{SINGLE},closedRoot=true", "install", "--dry-run=client").stdout
+        (create,) = re.findall(r" -- (sh -c .*)", notes)
+        assert pods.execute(create.replace("USER:DIGEST", digest_of(b"app:password"))) == "/APP\n"
+        with connect(address, auth=[("digest", f"super:{PASSWORD}")]) as superuser:
+            superuser.set_acl("/", chosen)
+
+        pods.servers[0].stop()
+        pods.start(0)
+
+        with connect(address, connect_timeout=PATIENCE) as client:
+            assert list(client.get_acl("/")[0]) == chosen
+
+
+def write_all(client: Client, batches: list[list[str]], data: bytes, *, are_new: bool) -> None:
+    for paths in batches:
+        transaction = client.transaction()
+        for path in paths:
+            transaction = transaction.create(path, data) if are_new else transaction.set(path, data)
+        transaction.commit()
+
+
+@pytest.mark.e2e
+@pytest.mark.slow
+@pytest.mark.needs_linux("/proc")
+def test_full_state_with_snapshots_fits_into_its_share_of_the_memory(tmp_path: Path) -> None:
+    """A client fills the state, and then overwrites all data twice, which causes snapshots."""
+    state_mib, others_mib = 128, 128  # `others_mib` is a quarter of the chart's fixed amount
+    write_secrets(tmp_path)
+    with Pods(tmp_path, render(f"{SINGLE},limits.stateMiB={state_mib}")[-1]) as pods:
+        pods.start(0)
+        pods.until("readiness", 0)
+        with connect(f"{pods.host(0)}:2181", session_timeout=PATIENCE) as client:
+            batches = [[f"/{batch}-{each}" for each in range(10)] for batch in range(4 * state_mib)]
+            for version in range(3):
+                with pytest.raises(NoNode if version else QuotaExceeded):
+                    write_all(client, batches, bytes(50_000), are_new=not version)
+        server = pods.servers[0]
+        status = Path(PROC, f"{server.process.pid}/status").read_text()
+
+    (peak_kib,) = re.findall(r"VmHWM:\s*(\d+) kB", status)
+    assert server.log.read_text().count("snapshot saved") >= 2
+    assert state_mib < int(peak_kib) >> 10 < 5 * state_mib + others_mib

@@ -14,6 +14,33 @@ tlsSecret: ""       # TLS for clients; keys: tls.crt, tls.key
 # Whether all clients need TLS and a certificate of the ca.crt in tlsSecret. Otherwise plain text is also accepted.
 tlsClientAuth: false
 
+# Name of an existing Secret with the password of the superuser `super`; key: password. By default the chart generates
+# the Secret, and upgrades keep its password. Name your own Secret if you render the chart without access to the cluster,
+# as `helm template` and Argo CD do: each rendering would generate another password.
+superuserSecret: ""
+
+# Whether a new cluster begins with ACLs that leave the root and the system znodes to the operators. An operator then
+# creates a subtree for each application. It has no effect on an existing cluster.
+closedRoot: false
+
+# Only members reach the peer port. The two lists have the form of `from` in a NetworkPolicy. The default allows the
+# pods of this namespace, and an empty list allows none.
+networkPolicy:
+  enabled: true
+  clientsFrom:
+    - podSelector: {}
+  # Metrics. The probes of Kubernetes need no rule.
+  httpFrom:
+    - podSelector: {}
+
+# Memory that clients may fill, in MiB. The chart derives the pod's memory limit from these values: see ../README.md.
+limits:
+  # Znodes and leases. Keep storage.size at ten times this value or more.
+  stateMiB: 256
+  watchesMiB: 128
+  waitingRequestsMiB: 64
+  unreadAnswersMiB: 64
+
 # More settings, as in a pod: [{name: COORD_TIMING_ELECTION, value: "1.0"}]
 env: []
 
@@ -24,6 +51,8 @@ storage:
 # Additional processes for clients in each pod. Request a core, and memory for a copy of the tree, for each.
 readers: 0
 
+# To keep a node that is short of memory from evicting a member, request as much memory as the member uses.
+# A value for limits.memory replaces the derived limit, and must not be lower.
 resources:
   requests:
     cpu: 250m

@@ -11,6 +11,32 @@ app.kubernetes.io/name: coord
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
+{{- define "coord.superuserSecret" -}}
+{{ .Values.superuserSecret | default (printf "%s-superuser" (include "coord.name" .)) }}
+{{- end }}
+
+{{- /* MiB that a pod needs if clients reach all limits. The README of the packaging explains the terms. */}}
+{{- define "coord.neededMiB" -}}
+{{- with .Values.limits }}
+{{- $process := add (mul 5 .stateMiB) .watchesMiB .waitingRequestsMiB .unreadAnswersMiB 1024 }}
+{{- mul $process (add1 $.Values.readers) }}
+{{- end }}
+{{- end }}
+
+{{- /* The value `resources` as JSON, with a memory limit that is enough for the value `limits`. */}}
+{{- define "coord.resources" -}}
+{{- $needed := include "coord.neededMiB" . | int }}
+{{- $resources := .Values.resources | default dict }}
+{{- $limit := dig "limits" "memory" (printf "%dMi" $needed) $resources | toString }}
+{{- if not (regexMatch "^[0-9]+(\\.[0-9]+)?[MG]i$" $limit) }}
+{{- fail (printf "resources.limits.memory is %s: give it in Mi or Gi, or leave it out" $limit) }}
+{{- end }}
+{{- if lt (mulf (regexFind "^[0-9.]+" $limit) (ternary 1024 1 (hasSuffix "Gi" $limit))) (float64 $needed) }}
+{{- fail (printf "resources.limits.memory is %s, but clients can fill %dMi: raise it, leave it out, or lower limits.stateMiB" $limit $needed) }}
+{{- end }}
+{{- merge (dict "limits" (dict "memory" $limit)) $resources | toJson }}
+{{- end }}
+
 {{- define "coord.check" }}
 {{- $replicas := int .Values.replicas }}
 {{- $founders := int .Values.founders }}
@@ -28,5 +54,20 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 {{- if and .Values.tlsClientAuth (not .Values.tlsSecret) }}
 {{- fail "tlsClientAuth needs certificates: set tlsSecret" }}
+{{- end }}
+{{- $managed := dict
+  "COORD_SUPER_DIGEST" "superuserSecret"
+  "COORD_SUPER_DIGEST_FILE" "superuserSecret"
+  "COORD_CLOSED_ROOT" "closedRoot"
+  "COORD_READERS" "readers"
+  "COORD_LIMITS_MAX_STATE_BYTES" "limits.stateMiB"
+  "COORD_LIMITS_MAX_WATCH_BYTES" "limits.watchesMiB"
+  "COORD_LIMITS_MAX_WAITING_BYTES" "limits.waitingRequestsMiB"
+  "COORD_LIMITS_MAX_TOTAL_OUTPUT_BYTES" "limits.unreadAnswersMiB"
+}}
+{{- range .Values.env }}
+{{- if hasKey $managed .name }}
+{{- fail (printf "env has %s, which the chart sets itself: use the value %s" .name (get $managed .name)) }}
+{{- end }}
 {{- end }}
 {{- end }}

@@ -6,6 +6,7 @@
 {{- $members = append $members (printf "%d=%s-%d.%s:2888" (add1 .) $name . $domain) }}
 {{- end }}
 {{- $secrets := dict "peer-secret" .Values.peerSecret "peer-tls" .Values.peerTlsSecret "tls" .Values.tlsSecret }}
+{{- $_ := set $secrets "superuser" (include "coord.superuserSecret" .) }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -60,6 +61,8 @@ spec:
               id=$((${POD_NAME##*-} + 1))
               cluster=--members={{ join "," $members }}
               [ "$id" -le {{ .Values.founders }} ] || cluster=--join={{ $name }}-0.{{ $domain }}:2888
+              COORD_SUPER_DIGEST=$(coord digest super </etc/coord/superuser/password)
+              export COORD_SUPER_DIGEST
               exec python -P -m coord.packaging.entrypoint --id="$id" "$cluster" "$@"
             - coord
           # Options, not variables: commands in `kubectl exec` would take COORD_TLS_CERT as their own certificate.
@@ -69,6 +72,13 @@ spec:
             - --peer={{ .Values.listenAddress }}:2888
             - --admin={{ .Values.listenAddress }}:8080
             - --advertise-client=$(POD_NAME).{{ $domain }}:2181
+            - --max-state-bytes={{ mul .Values.limits.stateMiB 1048576 }}
+            - --max-watch-bytes={{ mul .Values.limits.watchesMiB 1048576 }}
+            - --max-waiting-bytes={{ mul .Values.limits.waitingRequestsMiB 1048576 }}
+            - --max-total-output-bytes={{ mul .Values.limits.unreadAnswersMiB 1048576 }}
+            {{- if .Values.closedRoot }}
+            - --closed-root
+            {{- end }}
             {{- if .Values.peerSecret }}
             - --peer-secret-file=/etc/coord/peer-secret/peers
             {{- end }}
@@ -113,7 +123,7 @@ spec:
             httpGet: {path: /health/ready, port: admin}
             periodSeconds: 2
             timeoutSeconds: 2
-          resources: {{ toJson .Values.resources }}
+          resources: {{ include "coord.resources" . }}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
