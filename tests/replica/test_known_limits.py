@@ -8,7 +8,7 @@ import pytest
 from coord.raft.types import MemberId
 from coord.replica.chained import chained
 from coord.replica.chained.data import ZNODE_BYTES
-from coord.replica.inputs import Audited
+from coord.replica.inputs import Audited, SnapshotTaken
 from coord.tree.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.extensions import MergedRequest
@@ -79,6 +79,21 @@ def test_waiting_chained_write_is_stored_again_and_again() -> None:
     world.pass_time(3.0, step=0.05)
 
     assert len(world.replicas[client.member].background.chained.member.updates) > 3
+
+
+def test_chained_writes_cause_no_snapshot() -> None:
+    """Only a snapshot lets a member delete old files of its log."""
+    world = World(snapshot_log_bytes=100_000)
+    client = joined(world, 1)
+    for path, data in ("/c", b""), (POLICY_PATH, b""), (f"{POLICY_PATH}/c", b"kind=chain"):
+        assert create(client, path, data) == Code.OK
+    world.pass_time(3.0, step=0.05)
+
+    for path, has_snapshot in ("/c", False), ("/", True):
+        for _ in range(5):
+            assert client.ask(OpCode.SET_DATA, SetDataRequest(path, bytes(50_000), -1))[0] == Code.OK
+        world.pass_time(1.0, step=0.05)
+        assert any(isinstance(event, SnapshotTaken) for event in world.events) == has_snapshot
 
 
 def test_merged_znode_is_created_without_an_audit_record() -> None:

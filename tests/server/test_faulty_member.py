@@ -1,0 +1,29 @@
+"""A whole server, linked to a member that has a defect."""
+
+from pathlib import Path
+
+import pytest
+
+from coord.local.ports import LOOPBACK, free_ports
+from coord.raft.messages import NewerTerm
+from coord.raft.types import MAX_NUMBER, Term
+from coord.server.server import serve
+from coord.server.settings import Settings
+from coord_protocol.address import Address
+from tests.transport.test_links import TWO, member, running, until
+
+
+async def test_impossible_message_ends_the_link(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    """The message is well-formed, so only the replica can refuse it."""
+    address = Address(LOOPBACK, free_ports(1)[0])
+
+    async def misbehave(_: Address) -> None:
+        async with running(two, one=str(address)):
+            link = await two.next_link()
+            await link.send([NewerTerm(Term(MAX_NUMBER))])
+            await until(lambda: "closed the link to member 2: term" in caplog.text)
+            await two.next_link()
+
+    async with member(TWO) as two:
+        members = {1: address, 2: Address.parse(two.address)}
+        await serve(Settings(data=tmp_path / "data", client=Address(LOOPBACK, 0), members=members), misbehave)
