@@ -137,8 +137,8 @@ def _settings_of(text: str) -> dict[str, str]:
 
 def subtrees_of_kind(cluster: ClusterOptions, kind: str) -> list[str]:
     """Return the roots of the cluster's subtrees whose kind is "crdt" or "chain"."""
-    without_root = cluster.at(*cluster.addresses)
-    return [path for path, text in without_root.run(_read_all) if _settings_of(text).get("kind") == kind]
+    policies = cluster.at(*cluster.addresses).run(_read_all, is_list=True, or_as_operator=True)
+    return [path for path, text in policies if _settings_of(text).get("kind") == kind]
 
 
 async def _read_all(client: Client) -> list[tuple[str, str]]:

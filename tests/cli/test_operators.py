@@ -41,6 +41,20 @@ def test_operator_on_servers_machine_needs_no_password(tmp_path: Path) -> None:
         assert {command: shell.ask(*command).code for command in expected} == expected
 
 
+@pytest.mark.ci
+def test_operator_backs_up_a_closed_cluster_and_the_restored_one_is_closed(tmp_path: Path) -> None:
+    """The command reads the policies, to warn of subtrees that the backup lacks."""
+    backup, restored = str(tmp_path / "backup"), tmp_path / "restored"
+    with commands(tmp_path, "--closed-root") as (shell, _):
+        assert shell.ask("policy", "set", "/app", "reads=linearizable").code == 0
+
+        assert shell.ask("backup", backup).code == 0
+
+    assert shell.ask("restore", backup, "--data", str(restored / "data")).code == 0
+    with commands(restored) as (shell, _):
+        assert "the root and the system znodes are closed" in shell.ask("doctor").text
+
+
 def test_operator_without_socket_needs_super_password(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The server has no socket for operators here, because the path in TMPDIR is too long for one."""
     long = tmp_path / ("x" * 100)
