@@ -58,6 +58,15 @@ def after(directory: Path, *entries: bytes, base: bytes | None = None) -> Found:
     return read(written(directory, {"snapshot.0": base, "log.1": log_file(*entries)}))
 
 
+def test_digest_of_credentials_without_a_colon_loses_its_name(tmp_path: Path) -> None:
+    """The name is the password, and the identity that these credentials have in coord has no name."""
+    hashed = "5en6G6MezRroT3XKqkdPOmY/BfQ="
+
+    found = after(tmp_path, entry(1, CREATE, create("/a", b"", 1, entries=[(31, "digest", f"secret:{hashed}")])))
+
+    assert found.tree.znodes["/a"].acl == ((31, "digest", f":{hashed}"),)
+
+
 def test_files_of_3_4_are_read(tmp_path: Path) -> None:
     """They have no digests, and closeSession does not list the session's znodes."""
     found = after(
