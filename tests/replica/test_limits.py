@@ -433,5 +433,5 @@ def test_too_long_identity_is_refused(credentials: bytes) -> None:
     """Each byte that is not valid UTF-8 becomes one character."""
     client = connected(World())
 
-    assert client.ask(OpCode.AUTH, AuthPacket(0, "digest", credentials), -4)[0] == Code.MARSHALLING_ERROR
+    assert client.ask(OpCode.AUTH, AuthPacket(0, "digest", credentials + b":password"), -4)[0] == Code.MARSHALLING_ERROR
     assert client.ask(OpCode.EXISTS, ExistsRequest("/", False))[0] == Code.OK

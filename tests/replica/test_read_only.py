@@ -286,7 +286,7 @@ def test_identities_of_a_read_only_client_are_limited() -> None:
     """In this mode no command of the log limits them."""
     world = World(3, read_only_mode=True)
     client = reader(world, alone(world))
-    assert client.ask(OpCode.AUTH, AuthPacket(0, "digest", b"a" * 2000), -4)[0] == Code.MARSHALLING_ERROR
+    assert client.ask(OpCode.AUTH, AuthPacket(0, "digest", b"a" * 2000 + b":password"), -4)[0] == Code.MARSHALLING_ERROR
 
     for number in range(MAX_IDENTITIES):
         client.request(OpCode.AUTH, AuthPacket(0, "digest", b"%d:a" % number), -4)
