@@ -156,15 +156,18 @@ class LongAcl(tuple[ACL, ...]):
         self.memory = _memory_of_entries(entries)
         self._granted: dict[Identity, int] = {}
         """Permissions by identity, except for addresses."""
-        self._networks: list[tuple[int, int, int, int]] = []
-        """For each network: bits of an address, number of ignored bits, value of the other bits, permissions."""
+        self._networks: dict[tuple[int, int, int], int] = {}
+        """Permissions by network: bits of an address, number of ignored bits, value of the other bits."""
         for perms, scheme, name in entries:
             network = _network(name) if scheme == "ip" else None
             if network is not None:
                 bits, number, length = network
-                self._networks.append((bits, bits - length, number >> (bits - length), perms))
+                key = bits, bits - length, number >> (bits - length)
+                self._networks[key] = self._networks.get(key, 0) | perms
             else:
                 self._granted[scheme, name] = self._granted.get((scheme, name), 0) | perms
+        self._ignored = bytes({ignored for _, ignored, _ in self._networks})
+        """The different numbers of ignored bits. An address is looked up once for each."""
 
     def permits(self, perms: int, identities: tuple[Identity, ...]) -> bool:
         """Like the function `permits`."""
@@ -180,11 +183,8 @@ class LongAcl(tuple[ACL, ...]):
         found = _network(address)
         if found is None:
             return False
-        its_bits, its_number, _ = found
-        for bits, ignored, number, its_perms in self._networks:
-            if its_number >> ignored == number and bits == its_bits and its_perms & perms:
-                return True
-        return False
+        bits, number, _ = found
+        return any(self._networks.get((bits, ignored, number >> ignored), 0) & perms for ignored in self._ignored)
 
 
 @lru_cache(maxsize=_REMEMBERED_ACLS)

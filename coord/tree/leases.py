@@ -334,6 +334,7 @@ class Leases:
         """Remove an ended lease. The caller deletes its znodes."""
         assert self.table[lease.id] is lease, "a lease ends once"
         del self.table[lease.id]
+        compact(self.table)
         self._ids[lease.kind].remove(lease.id)
         self.held[lease.is_session] -= lease.size
         self._sessions -= lease.is_session

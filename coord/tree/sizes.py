@@ -134,7 +134,7 @@ def overhead_of(path: str, acl: Acl) -> int:
     return overhead if acl is OPEN else overhead + memory_of(acl)
 
 
-def compact(table: dict[str, Any]) -> None:
+def compact(table: dict[Any, Any]) -> None:
     """Free the room of deleted entries if it is most of a dictionary's memory.
 
     Python keeps that room. A client could create and delete thousands of children below each of its znodes, and so use

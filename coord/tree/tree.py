@@ -4,6 +4,7 @@ One flat dictionary maps whole paths to znodes: a look-up is one hash, whatever 
 by the same string objects, so a path is held in memory once.
 """
 
+from collections import OrderedDict
 from itertools import islice
 from typing import Final
 
@@ -54,8 +55,9 @@ class Tree:
         self.modes: frozenset[int] = frozenset()
         """Modes of creates that the active level allows (`coord.tree.levels`). Set by the machine."""
 
-        self.expirable: dict[str, None] = {}
-        """Paths of containers and znodes with a TTL. Derived."""
+        self.expirable: OrderedDict[str, None] = OrderedDict()
+        """Paths of containers and znodes with a TTL. Derived. The order is not replicated: the leader's search for
+        expired znodes rotates it."""
 
         self.near_overflow: dict[str, None] = {}
         """Paths of znodes that run out of versions or sequence numbers (`NEAR_OVERFLOW`). Derived."""

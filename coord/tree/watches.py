@@ -107,6 +107,8 @@ class Watches:
         self.deliver = deliver
         self._max_bytes = max_bytes
         self._size = 0
+        self._count = 0
+        """Number of watches of open connections."""
         self._tables: tuple[dict[str, dict[int, None]], ...] = ({}, {}, {}, {})
         self._data, self._child, self._persistent, self._recursive = self._tables
 
@@ -158,6 +160,7 @@ class Watches:
             assert own, "a connection without watches is not in the table"
             assert connection not in self.dropped, "connection ids never repeat"
             self.dropped[connection] = own
+            self._count -= len(own)
 
     def drop_some(self, most: int = 0) -> None:
         """Remove the next `most` watches of closed connections; 0 means `MAX_DROPPED`."""
@@ -245,8 +248,8 @@ class Watches:
         return missed
 
     def count(self) -> WatchCount:
-        """Return the current counts. Takes time in proportion to the number of connections with watches."""
-        return WatchCount(len(self.connections), sum(map(len, self._tables)), sum(map(len, self.connections.values())))
+        """Return the current counts."""
+        return WatchCount(len(self.connections), sum(map(len, self._tables)), self._count)
 
     def paths(self) -> Iterator[tuple[int, str]]:
         """Yield the paths that `count` counts, each after the number of its table."""
@@ -276,6 +279,7 @@ class Watches:
         own.size += size
         assert own.size <= self._size, "the memory of all watches includes that of each connection"
         own[table, path] = None
+        self._count += 1
         self.connections[connection] = own
         self._tables[table].setdefault(path, {})[connection] = None
 
@@ -291,6 +295,7 @@ class Watches:
         if own is None:
             own = self.dropped[connection]
         del own[table, path]
+        self._count -= not is_dropped
         size = _size_of(path)
         self._size -= size
         own.size -= size

@@ -29,6 +29,10 @@ from coord_protocol.requests import ConnectRequest, ConnectResponse
 MAX_CHUNKS = 300
 """Number of connections that receive data in one turn, and that are closed. A system call takes up to 20 µs."""
 
+MAX_WITHHELD = 250_000
+"""Number of watch events that ACLs may withhold from clients while the server answers no request: 0.3 s of work. No
+limit on output applies to these events, so one multi that thousands of strangers watch would stop it for minutes."""
+
 MAX_PINGS = 100
 """Number of pings of one client that are answered in one tick. Clients send a few per minute, and do not count the
 answers."""
@@ -68,6 +72,8 @@ class Connections:
         """Connections whose replies and events may not be sent at present (`Connection.is_covered`)."""
         self.held_bytes = 0
         """Bytes that were held since `Intake` last checked the limit."""
+        self.withheld = 0
+        """Number of watch events that ACLs have withheld since `Intake` could last serve requests."""
         self._closing: deque[tuple[Connection, bool]] = deque()
         """Connections to close, and whether their replies were held: those are never sent."""
         self.waiting: deque[Connection] = deque()
@@ -432,8 +438,14 @@ class Connections:
     def _notify(self, connection_id: int, event_type: int, path: str, zxid: int, acl: Acl) -> None:
         """Send a watch event to a client, unless it may not read the znode (CVE-2024-23944)."""
         connection = self.table.get(connection_id)  # type: ignore[call-overload]
-        if connection is not None and permits(self._machine.tree.acl_of(path, acl), READ, connection.identities):
+        if connection is None:
+            return
+        if permits(self._machine.tree.acl_of(path, acl), READ, connection.identities):
             self.say(connection, reply_encoding.notification(zxid, event_type, path))
+        elif self.withheld < MAX_WITHHELD:
+            self.withheld += 1
+        else:
+            self.close_at_limit(connection, f"it watches znodes that it may not read: MAX_WITHHELD = {MAX_WITHHELD}")
 
     @property
     def has_more(self) -> bool:

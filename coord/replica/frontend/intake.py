@@ -69,6 +69,8 @@ class Intake:
     def begin(self, is_held: bool) -> None:
         """Begin a turn. If `is_held`, a command is partly applied, and only pings are served."""
         self._is_spent = is_held
+        if not is_held:
+            self._connections.withheld = 0
         if self._connections.held_bytes:
             self.count_kept(self._connections.held_bytes)
             self._connections.held_bytes = 0

@@ -5,6 +5,7 @@ The leader looks for them and proposes a command that deletes them. When members
 The same is done in ZooKeeper, once a minute, but by the wall clock.
 """
 
+from itertools import islice
 from math import inf
 from typing import Final
 
@@ -26,8 +27,8 @@ class Expiry:
         self._machine = machine
         self._interval = interval
         self._look_at = now + interval
-        self._rest: list[str] = []
-        """Paths that the current search has not checked yet."""
+        self._rest = 0
+        """Number of znodes that the current search has not checked yet. They come first in `Tree.expirable`."""
 
     def next_deadline(self) -> float:
         return self._look_at if self._rest or self._machine.tree.expirable else inf
@@ -38,11 +39,14 @@ class Expiry:
         """
         if now < self._look_at:
             return None
-        if not self._rest:
-            self._rest = list(self._machine.tree.expirable)
-        paths = self._rest[-MAX_LOOKED_AT:]
-        del self._rest[-MAX_LOOKED_AT:]
+        # Not a copy of the paths: for a million of them, it would take longer than a turn may.
+        expirable = self._machine.tree.expirable
+        rest = min(self._rest or len(expirable), len(expirable))
+        paths = list(islice(expirable, min(rest, MAX_LOOKED_AT)))
+        for path in paths:
+            expirable.move_to_end(path)
+        self._rest = rest - len(paths)
         self._look_at = now + (PAUSE if self._rest else self._interval)
         znodes = self._machine.znodes
-        over = [path for path in paths if path in znodes and znodes[path].is_over(clock_ms)]
+        over = [path for path in paths if znodes[path].is_over(clock_ms)]
         return commands.prune(over) if over else None
