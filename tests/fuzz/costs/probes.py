@@ -1,0 +1,330 @@
+"""The work that is measured. A probe leaves the scene as it found it, so that it can run again.
+
+`test_costs.py` fails if an opcode or a kind of command occurs in no probe.
+"""
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from itertools import islice
+from random import Random
+from typing import Final
+
+from coord.chain.messages import encode
+from coord.crdt.contribution import Contribution, ContributionId
+from coord.crdt.entries import Sum
+from coord.replica.leadership.expiry import MAX_LOOKED_AT, Expiry
+from coord.tree import commands
+from coord.tree.commands import CommandKind
+from coord.tree.leases import Lease
+from coord.tree.levels import LEVEL
+from coord.tree.outcomes import MultiFailed
+from coord.tree.quotas import LIMITS, QUOTA_PATH, STATS
+from coord_protocol import extensions, requests
+from coord_protocol.errors import Code
+from coord_protocol.multi import encode_multi_request
+from coord_protocol.policies import POLICY_PATH
+from coord_protocol.records import OPEN_ACL_UNSAFE as OPEN
+from coord_protocol.requests import CreateMode, CreateRequest, DeleteRequest, OpCode, SetDataRequest, WatcherType
+from tests.fuzz.costs.scene import (
+    CHAINED,
+    COUNTERS,
+    DEEP,
+    EMPTY,
+    HARD_LIMITS,
+    NESTED,
+    NEW,
+    OWN,
+    PARENT,
+    REPEATS,
+    SET,
+    Request,
+    Scene,
+    Session,
+)
+
+Probe = Callable[[Scene], object]
+Operations = Callable[[Session], list[bytes]]
+
+MULTI_REPEATS: Final = 50
+"""Number of times that a long multi repeats its operations."""
+
+_DELETE: Final = OpCode.DELETE, DeleteRequest(NEW, -1)
+_NO_REQUESTS: Final = OpCode.ERROR, OpCode.NOTIFICATION, OpCode.CREATE_SESSION, OpCode.DELETE_CONTAINER, OpCode.CHECK
+_POLICIES: Final = b"kind=crdt type=set writes=off", b"reads=linearizable", b"kind=chain", b"", b"reads=session"
+
+
+def _asks(*asked: Request, code: int = 0) -> Probe:
+    return lambda scene: scene.ask(asked, code=code)
+
+
+def _operator_asks(*asked: Request, code: int = 0) -> Probe:
+    return lambda scene: scene.ask(asked, scene.operator, code=code)
+
+
+def _applies(command: Callable[[Scene], bytes]) -> Probe:
+    return lambda scene: scene.apply([command(scene) for _ in range(REPEATS)])
+
+
+# Requests that depend on earlier replies
+
+
+def _grant(scene: Scene) -> list[extensions.LeaseGrantResponse]:
+    replies = scene.ask([(OpCode.LEASE_GRANT, extensions.LeaseGrantRequest(60_000, "name", b"", 0))])
+    return [extensions.LeaseGrantResponse.decode(reply) for reply in replies]
+
+
+def _life_of_leases(scene: Scene) -> None:
+    asked: list[Request] = []
+    for lease in _grant(scene):
+        proof = lease.lease_id, lease.secret
+        asked += [
+            (OpCode.CREATE_WITH_LEASE, extensions.CreateWithLeaseRequest(NEW, b"", OPEN, 0, *proof)),
+            (OpCode.LEASE_KEEP_ALIVE, extensions.LeaseKeepAliveRequest([extensions.LeaseAndSecret(*proof)])),
+            (OpCode.LEASE_REVOKE, extensions.LeaseRevokeRequest(*proof)),
+        ]
+    scene.ask(asked, times=1)
+
+
+def _end_leases(scene: Scene) -> None:
+    asked = [(OpCode.END_LEASE, extensions.EndLeaseRequest(lease.lease_id)) for lease in _grant(scene)]
+    scene.ask(asked, scene.operator, times=1)
+
+
+def _lease_info(scene: Scene, *, omits_znodes: bool) -> None:
+    scene.ask([(OpCode.LEASE_INFO, extensions.LeaseInfoRequest(scene.other.ids[0], 0, omits_znodes))])
+
+
+def _life_of_connections(scene: Scene) -> None:
+    """Connect, create a watched ephemeral znode, move the session to another connection, and close it."""
+    for _ in range(2):
+        first, second = scene.world.client(), scene.world.client()
+        welcome = first.connect()
+        watch = OpCode.EXISTS, requests.ExistsRequest(NEW, True)
+        scene.ask([(OpCode.CREATE, CreateRequest(NEW, b"", OPEN, CreateMode.EPHEMERAL)), watch], first, times=1)
+        second.connect(welcome.session_id, welcome.password)
+        scene.ask([(OpCode.PING, b""), (OpCode.CLOSE_SESSION, b"")], second, times=1)
+
+
+def _no_requests(scene: Scene) -> None:
+    for opcode in _NO_REQUESTS:
+        client = scene.connect()
+        session = client.connection.session
+        scene.ask([(opcode, b"")], client, times=1, code=Code.UNIMPLEMENTED)
+        scene.apply([commands.close_session(session, session)])
+
+
+def _read_snapshot(scene: Scene) -> None:
+    zxid = extensions.SnapshotResponse.decode(scene.snapshot).zxid
+    scene.ask([(OpCode.READ_SNAPSHOT, extensions.ReadSnapshotRequest(zxid, 0, 0, 1000))], scene.operator)
+
+
+def _read_log(scene: Scene) -> None:
+    zxid = scene.machine.applied_index
+    scene.apply([commands.keep_alive([])])
+    scene.ask([(OpCode.READ_LOG, extensions.ReadLogRequest(zxid, scene.replica.raft.term, 1000))], scene.operator)
+
+
+def _add_element(scene: Scene) -> None:
+    paths = [f"{SET}/own-{next(scene.numbers)}" for _ in range(REPEATS)]
+    scene.ask([(OpCode.CREATE, CreateRequest(path, b"", OPEN, 0)) for path in paths], times=1)
+
+
+# Commands that are not requests, and the leader's periodic tasks
+
+
+def _merge(scene: Scene) -> bytes:
+    contribution = Contribution(ContributionId(3, 1, next(scene.numbers)), {f"{COUNTERS}/own": Sum(1, 1, 0)})
+    return commands.plain(CommandKind.MERGE, contribution.encode())
+
+
+def _life_of_sessions(scene: Scene) -> None:
+    later = []
+    for session in scene.apply([commands.create_session(10_000, "10.1.2.3")] * REPEATS):
+        assert isinstance(session, Lease)
+        later += [Session(session.id).create(NEW, mode=commands.EPHEMERAL), commands.close_session(*[session.id] * 2)]
+    scene.apply(later)
+
+
+def _prune(scene: Scene) -> None:
+    own = scene.own
+    container = [own.create(NEW, mode=commands.CONTAINER), own.create(f"{NEW}/a"), own.delete(f"{NEW}/a")]
+    scene.apply([*container, commands.prune([NEW])] * REPEATS)
+
+
+def _search_expired_znodes(scene: Scene) -> None:
+    """Do the first step of a search. A whole search looks at all containers and TTL znodes, in steps like this."""
+    expirable = scene.machine.tree.expirable
+    for _ in range(REPEATS):
+        Expiry(scene.machine, 0.0, 1.0).tick(1.0, scene.machine.clock_ms)
+        # The next step looks at the same znodes. Otherwise only the small scene would fit in the processor's cache.
+        for path in list(islice(reversed(expirable), MAX_LOOKED_AT)):
+            expirable.move_to_end(path, last=False)
+
+
+def _expire_leases(scene: Scene) -> None:
+    for _ in range(3):
+        (lease,) = scene.apply([commands.lease_grant(*scene.own.ids, 1, "", b"")])
+        assert isinstance(lease, Lease)
+        scene.apply([scene.own.create(NEW, lease=lease.id)])
+        scene.world.pass_time(0.003)
+        assert NEW not in scene.machine.znodes
+
+
+def _idle_turns(scene: Scene) -> None:
+    for _ in range(REPEATS):
+        scene.world.settle()
+
+
+# Operations that are measured as single commands, in a long multi, and in a long multi that is undone
+
+_OPERATIONS: Final[dict[str, Operations]] = {
+    "creates and deletes": lambda own: [own.create(NEW, b"data", commands.EPHEMERAL), own.delete(NEW)],
+    "deletes and creates": lambda own: [own.delete(f"{OWN}/child"), own.create(f"{OWN}/child")],
+    "writes": lambda own: [own.set_data(OWN, b"longer"), own.set_data(OWN, b"")],
+    "deep writes": lambda own: [own.create(f"{DEEP}/new", b"data"), own.delete(f"{DEEP}/new")],
+    "nested writes": lambda own: [own.create(f"{NESTED}/new", b"data"), own.delete(f"{NESTED}/new")],
+    "switches of a policy": lambda own: [own.set_data(POLICY_PATH + EMPTY, text) for text in _POLICIES],
+    "new policies": lambda own: [own.create(POLICY_PATH + OWN, b"reads=any"), own.delete(POLICY_PATH + OWN)],
+    "new parents of a policy": lambda own: [
+        own.create(f"{POLICY_PATH}{NEW}/a", b"reads=linearizable"),
+        own.delete(f"{POLICY_PATH}{NEW}/a"),
+        own.delete(POLICY_PATH + NEW),
+    ],
+    "new quotas": lambda own: [
+        own.create(QUOTA_PATH + PARENT + LIMITS, HARD_LIMITS),
+        own.create(QUOTA_PATH + PARENT + STATS),
+        own.set_data(QUOTA_PATH + PARENT + LIMITS, b"count=1,bytes=1"),
+        own.delete(QUOTA_PATH + PARENT + STATS),
+        own.delete(QUOTA_PATH + PARENT + LIMITS),
+    ],
+}
+
+
+def _singly(operations: Operations, scene: Scene) -> None:
+    scene.apply(operations(scene.own) * REPEATS)
+
+
+def _in_multi(operations: Operations, scene: Scene) -> None:
+    scene.apply([_multi(scene, operations(scene.own) * MULTI_REPEATS)])
+
+
+def _undone(operations: Operations, scene: Scene) -> None:
+    assert _is_accepted(scene, operations(scene.own) * MULTI_REPEATS)
+
+
+def _multi(scene: Scene, operations: Sequence[bytes]) -> bytes:
+    return commands.multi(*scene.own.ids, [(OpCode.CHECK, operation) for operation in operations])
+
+
+def _is_accepted(scene: Scene, operations: Sequence[bytes]) -> bool:
+    """Apply the operations in a multi that is undone at its end. Return whether all of them were accepted."""
+    (outcome,) = scene.attempt([_multi(scene, [*operations, scene.own.delete("/missing")])])
+    assert isinstance(outcome, MultiFailed)
+    return outcome.position == len(operations)
+
+
+def random_multi(random: Random, scenes: Sequence[Scene]) -> Probe:
+    """Return a probe with random operations on znodes, policies and quotas, all of which each scene accepts."""
+    subtrees = [PARENT, OWN, f"{OWN}/child", NEW, f"{NEW}/a", EMPTY, f"{EMPTY}/a", NESTED, f"{DEEP}/a"]
+    forms = ["{}", "{}", POLICY_PATH + "{}", QUOTA_PATH + "{}", QUOTA_PATH + "{}" + LIMITS, QUOTA_PATH + "{}" + STATS]
+    own = Session(0)  # the operations of a multi have its session
+    operations: list[bytes] = []
+    for _ in range(200):
+        path = random.choice(forms).format(random.choice(subtrees))
+        data = random.choice([b"", b"", HARD_LIMITS, *_POLICIES])
+        create = own.create(path, data, random.choice([0, 0, commands.EPHEMERAL, commands.CONTAINER]))
+        operation = random.choice([create, create, own.set_data(path, data), own.delete(path)])
+        if all(_is_accepted(scene, [*operations, operation]) for scene in scenes):
+            operations.append(operation)
+    return lambda scene: scene.attempt([_multi(scene, [*operations, own.delete("/missing")])] * 5)
+
+
+_MULTI: Final = encode_multi_request(
+    [
+        (OpCode.CHECK, requests.CheckVersionRequest(PARENT, -1)),
+        (OpCode.CREATE, CreateRequest(NEW, b"", OPEN, 0)),
+        (OpCode.SET_DATA, SetDataRequest(NEW, b"data", -1)),
+        _DELETE,
+    ]
+)
+_GET_DATA: Final = OpCode.GET_DATA, requests.GetDataRequest(OWN, False)
+_GET_CHILDREN: Final = OpCode.GET_CHILDREN, requests.GetChildrenRequest(OWN, False)
+_WATCHED: Final = f"{PARENT}/watched"
+_REMOVE_WATCH: Final = OpCode.REMOVE_WATCHES, requests.RemoveWatchesRequest(_WATCHED, WatcherType.ANY)
+
+PROBES: Final[dict[str, Probe]] = {
+    "create": _asks((OpCode.CREATE, CreateRequest(NEW, b"", OPEN, 0)), _DELETE),
+    "create2": _asks((OpCode.CREATE2, CreateRequest(NEW, b"", OPEN, CreateMode.EPHEMERAL)), _DELETE),
+    "createContainer": _asks((OpCode.CREATE_CONTAINER, CreateRequest(NEW, b"", OPEN, CreateMode.CONTAINER)), _DELETE),
+    "createTTL": _asks((OpCode.CREATE_TTL, requests.CreateTTLRequest(NEW, b"", OPEN, 5, 60_000)), _DELETE),
+    "setData": _asks((OpCode.SET_DATA, SetDataRequest(OWN, b"", -1))),
+    "setData of a policy": _asks((OpCode.SET_DATA, SetDataRequest(POLICY_PATH + EMPTY, b"reads=session", -1))),
+    "setACL": _asks((OpCode.SET_ACL, requests.SetACLRequest(f"{OWN}/child", OPEN, -1))),
+    "multi": _asks((OpCode.MULTI, _MULTI)),
+    "refused delete": _asks((OpCode.DELETE, DeleteRequest(PARENT, -1)), code=Code.NOT_EMPTY),
+    "exists": _asks((OpCode.EXISTS, requests.ExistsRequest(PARENT, False))),
+    "getData": _asks(_GET_DATA),
+    "getData at depth": _asks((OpCode.GET_DATA, requests.GetDataRequest(DEEP, False))),
+    "getData after a write": _asks((OpCode.SET_DATA, SetDataRequest(OWN, b"", -1)), _GET_DATA),
+    "getACL": _asks((OpCode.GET_ACL, requests.GetACLRequest(f"{OWN}/child"))),
+    "getChildren": _asks(_GET_CHILDREN),
+    "getChildren2": _asks((OpCode.GET_CHILDREN2, requests.GetChildrenRequest(OWN, False))),
+    "childrenPage": _asks((OpCode.CHILDREN_PAGE, extensions.ChildrenPageRequest(OWN, 0))),
+    "last childrenPage": _asks((OpCode.CHILDREN_PAGE, extensions.ChildrenPageRequest(PARENT, 1))),
+    "getAllChildrenNumber": _asks((OpCode.GET_ALL_CHILDREN_NUMBER, requests.GetAllChildrenNumberRequest("/"))),
+    "getEphemerals": _asks((OpCode.GET_EPHEMERALS, requests.GetEphemeralsRequest("/"))),
+    "multiRead": _asks((OpCode.MULTI_READ, encode_multi_request([_GET_DATA, *[_GET_CHILDREN] * 5]))),
+    "sync": _asks((OpCode.SYNC, requests.SyncRequest(PARENT))),
+    "freshness": _asks((OpCode.FRESHNESS, extensions.FreshnessRequest(extensions.CheckLevel.LINEARIZABLE, -1))),
+    "addWatch": _asks(
+        (OpCode.ADD_WATCH, requests.AddWatchRequest(_WATCHED, 1)),
+        (OpCode.CHECK_WATCHES, requests.CheckWatchesRequest(_WATCHED, WatcherType.ANY)),
+        _REMOVE_WATCH,
+    ),
+    "setWatches": _asks((OpCode.SET_WATCHES, requests.SetWatches(0, [PARENT], [_WATCHED], [PARENT])), _REMOVE_WATCH),
+    "setWatches2": _asks((OpCode.SET_WATCHES2, requests.SetWatches2(0, [], [], [], [_WATCHED], [])), _REMOVE_WATCH),
+    "auth": _asks((OpCode.AUTH, requests.AuthPacket(0, "digest", b"own:password"))),
+    "sasl": _asks((OpCode.SASL, requests.GetSASLRequest(b""))),
+    "whoAmI": _asks((OpCode.WHO_AM_I, b"")),
+    "nameSession": _asks((OpCode.NAME_SESSION, extensions.NameSessionRequest("name"))),
+    "connections": _life_of_connections,
+    "opcodes that are no requests": _no_requests,
+    "leases": _life_of_leases,
+    "endLease": _end_leases,
+    "leaseInfo": partial(_lease_info, omits_znodes=True),
+    "leaseInfo with znodes": partial(_lease_info, omits_znodes=False),
+    "leaseList": _asks((OpCode.LEASE_LIST, extensions.LeaseListRequest("lease", 0, False))),
+    "last page of leaseList": _asks((OpCode.LEASE_LIST, extensions.LeaseListRequest("", 1 << 62, False))),
+    "status": lambda scene: scene.ask([(OpCode.STATUS, b"")], times=3),
+    "history": _asks((OpCode.HISTORY, extensions.HistoryRequest(0, 0)), code=Code.PROOF_UNAVAILABLE),
+    "readSnapshot": _read_snapshot,
+    "readLog": _read_log,
+    "snapshot": lambda scene: scene.ask([(OpCode.SNAPSHOT, b"")], scene.operator, times=1),
+    "reconfig": _operator_asks((OpCode.RECONFIG, requests.ReconfigRequest("", "9", "", -1))),
+    "changeMembers": _operator_asks(
+        (OpCode.CHANGE_MEMBERS, extensions.ChangeMembersRequest([], [9], -1, None)), code=Code.CHANGE_REFUSED
+    ),
+    "transferLeadership": _operator_asks(
+        (OpCode.TRANSFER_LEADERSHIP, extensions.TransferLeadershipRequest(0)), code=Code.CHANGE_REFUSED
+    ),
+    "merged counter": _asks((OpCode.MERGED, extensions.MergedRequest(f"{COUNTERS}/own", b"+1", b"", 0, 0, b""))),
+    "merged set": _add_element,
+    "chained write": _asks((OpCode.SET_DATA, SetDataRequest(CHAINED, b"", -1))),
+    "chained read": _asks((OpCode.GET_DATA, requests.GetDataRequest(CHAINED, False))),
+    "sessions": _life_of_sessions,
+    "keepAlive": _applies(lambda scene: commands.keep_alive([scene.own.ids])),
+    "initCluster": _applies(lambda scene: commands.init_cluster(1, b"secret")),
+    "announce": _applies(lambda scene: commands.announce(1, f"host:{next(scene.numbers)}", "host1:2281", 1, LEVEL)),
+    "giveUpChange": _applies(lambda scene: commands.give_up_change(1, "reason")),
+    "raiseLevel": _applies(lambda scene: commands.raise_level(LEVEL, [1])),
+    "limitState": _applies(lambda scene: commands.limit_state(scene.machine.tree.max_bytes)),
+    "merge": _applies(_merge),
+    "arrange": _applies(lambda scene: commands.plain(CommandKind.ARRANGE, encode(scene.machine.chain))),
+    "prune": _prune,
+    "search for expired znodes": _search_expired_znodes,
+    "expiry of leases": _expire_leases,
+    "idle turns": _idle_turns,
+    **{name: partial(_singly, operations) for name, operations in _OPERATIONS.items()},
+    **{f"multi of {name}": partial(_in_multi, operations) for name, operations in _OPERATIONS.items()},
+    **{f"undone multi of {name}": partial(_undone, operations) for name, operations in _OPERATIONS.items()},
+}

@@ -1,0 +1,210 @@
+"""What other clients store. Each function adds `size` items of one kind to a scene, or as many as the limit allows."""
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from functools import partial
+from itertools import cycle, islice
+from typing import Final
+
+from coord.crdt.contribution import Contribution, ContributionId
+from coord.crdt.entries import Element
+from coord.tree import commands
+from coord.tree.acl import MAX_ID_LENGTH
+from coord.tree.commands import CommandKind
+from coord.tree.leases import Lease
+from coord.tree.outcomes import QUOTA_EXCEEDED
+from coord_protocol.frames import MAX_FRAME_BYTES
+from coord_protocol.policies import POLICY_PATH
+from coord_protocol.records import MAX_ACL_ENTRIES, OPEN_ACL_UNSAFE
+from coord_protocol.requests import CreateRequest, OpCode
+from tests.fuzz.costs.scene import (
+    CHAINED,
+    DEEP,
+    EMPTY,
+    NESTED,
+    OTHERS,
+    OWN,
+    PARENT,
+    SET,
+    Scene,
+    ancestors,
+)
+
+State = Callable[[Scene, int], None]
+
+_YEAR_MS: Final = commands.MAX_TTL_MS
+_MAX_CHAINED: Final = 4000
+"""Number of znodes that fill half of the chain."""
+_MAX_CONNECTIONS: Final = 3000
+
+
+def children(scene: Scene, size: int) -> None:
+    scene.apply(scene.other.create(f"{PARENT}/child-{number}", b"data") for number in range(size))
+
+
+def deep_paths(scene: Scene, size: int) -> None:
+    paths = (path for number in range(size) for path in ancestors(f"/deep-{number}{DEEP}"))
+    scene.apply(map(scene.other.create, islice(paths, size)))
+
+
+def large_data(scene: Scene, size: int) -> None:
+    data = bytes(min(100 * size, MAX_FRAME_BYTES - 1000))
+    scene.apply([scene.other.set_data(PARENT, data), scene.other.create(f"{PARENT}/large", data)])
+
+
+def long_acls(entry: Callable[[int], tuple[str, str]], scene: Scene, size: int) -> None:
+    """Give the client's znode and its parent an ACL whose last entry is the only one that permits anything to it."""
+    acl = [(31, *entry(number)) for number in range(min(size, MAX_ACL_ENTRIES - 1))] + [(31, "ip", "10.0.0.0/8")]
+    scene.apply(commands.set_acl(*scene.other.ids, path, acl, -1) for path in (PARENT, OWN, EMPTY))
+
+
+def expirable_znodes(scene: Scene, size: int) -> None:
+    modes = cycle([(commands.CONTAINER, 0), (commands.TTL_MODES[0], _YEAR_MS)])
+    scene.apply(scene.other.create(f"{PARENT}/expirable-{number}", b"", *next(modes)) for number in range(size))
+
+
+def ephemerals(scene: Scene, size: int) -> None:
+    scene.apply(scene.other.create(f"{PARENT}/ephemeral-{number}", mode=commands.EPHEMERAL) for number in range(size))
+
+
+def sessions(scene: Scene, size: int) -> None:
+    scene.apply(commands.create_session(_YEAR_MS - number, "10.9.9.9", "name") for number in range(size))
+
+
+def leases(scene: Scene, size: int) -> None:
+    scene.apply(commands.lease_grant(*scene.other.ids, _YEAR_MS - number, "name", b"meta") for number in range(size))
+
+
+def connections(scene: Scene, size: int) -> None:
+    for _ in range(min(size, _MAX_CONNECTIONS)):
+        scene.world.client().greet()
+    scene.world.settle()
+
+
+def watches(scene: Scene, size: int) -> None:
+    """Add watches of all kinds that no probe fires: many of one connection, and many on one path."""
+    table = scene.replica.watches
+    for add in table.add_data, table.add_child, table.add_persistent, table.add_recursive:
+        for number in range(1, size // 2 + 2):
+            add(-1, f"{PARENT}/watched-{number}")  # no real connection has a negative id
+            add(-number, f"{PARENT}/watched")
+
+
+def deleted_children(scene: Scene, size: int) -> None:
+    """Leave the tables that held many znodes, all but the client's child."""
+    paths = [f"{OWN}/deleted-{number}" for number in range(size)]
+    scene.apply(scene.other.create(path, mode=commands.CONTAINER) for path in paths)
+    scene.apply(map(scene.other.delete, paths))
+
+
+def undone_children(scene: Scene, size: int) -> None:
+    creates = [scene.other.create(f"{OWN}/undone-{number}", mode=commands.EPHEMERAL) for number in range(size)]
+    scene.attempt([commands.multi(*scene.other.ids, [(0, one) for one in (*creates, scene.other.delete("/missing"))])])
+
+
+def deleted_ephemerals(scene: Scene, size: int) -> None:
+    paths = [f"{OTHERS}/deleted-{number}" for number in range(size)]
+    scene.apply(scene.other.create(path, mode=commands.EPHEMERAL) for path in paths)
+    scene.apply(map(scene.other.delete, paths))
+
+
+def ended_leases(scene: Scene, size: int) -> None:
+    granted = scene.apply([commands.lease_grant(*scene.other.ids, _YEAR_MS, "", b"")] * size)
+    scene.apply(commands.lease_revoke(*scene.other.ids, one.id) for one in granted if isinstance(one, Lease))
+
+
+def policies(texts: Sequence[bytes], scene: Scene, size: int) -> None:
+    roots = [f"{OTHERS}/policy-{next(scene.numbers)}" for _ in range(size)]
+    other, text = scene.other, cycle(texts)
+    with _room_for_probes(scene):
+        _fill(scene, ([other.create(root), other.create(POLICY_PATH + root, next(text))] for root in roots))
+
+
+def policies_below_own(scene: Scene, size: int) -> None:
+    with _room_for_probes(scene):
+        _fill(scene, ([scene.other.create(f"{POLICY_PATH}{EMPTY}/{one}", b"reads=any")] for one in range(size)))
+
+
+def nested_policies(scene: Scene, size: int) -> None:
+    scene.apply(scene.other.create(POLICY_PATH + path, b"reads=any") for path in ancestors(NESTED)[:size])
+
+
+def quotas(scene: Scene, size: int) -> None:
+    with _room_for_probes(scene):
+        _fill(scene, (scene.other.create_quota(f"{OTHERS}/quota-{number}") for number in range(size)))
+
+
+def nested_quotas(scene: Scene, size: int) -> None:
+    scene.apply(command for path in ancestors(NESTED)[:size] for command in scene.other.create_quota(path))
+
+
+def merged_elements(scene: Scene, size: int) -> None:
+    entries = {f"{SET}/{number}": Element(1) for number in range(size)}
+    scene.apply([commands.plain(CommandKind.MERGE, Contribution(ContributionId(2, 1, 1), {**entries}).encode())])
+
+
+def chained_znodes(scene: Scene, size: int) -> None:
+    paths = [f"{CHAINED}/{number}" for number in range(min(size, _MAX_CHAINED))]
+    scene.ask([(OpCode.CREATE, CreateRequest(path, b"", OPEN_ACL_UNSAFE, 0)) for path in paths], times=1)
+
+
+def _fill(scene: Scene, items: Iterable[list[bytes]]) -> None:
+    """Apply the commands of each item, until the server refuses one because of a limit."""
+    remaining = iter(items)
+    while some := [command for item in islice(remaining, 500) for command in item]:
+        refusals = [outcome for outcome in scene.attempt(some) if isinstance(outcome, int)]
+        if refusals:
+            assert refusals[0] == QUOTA_EXCEEDED, f"refused with {refusals[0]}"
+            return
+
+
+@contextmanager
+def _room_for_probes(scene: Scene) -> Iterator[None]:
+    """Keep room for the policies and quotas that probes create, while others fill the limits."""
+    own = scene.own
+    subtrees = [f"{PARENT}/room-{number}" for number in range(4)]
+    for subtree in subtrees:
+        scene.apply([own.create(POLICY_PATH + subtree, b"reads=any"), *own.create_quota(subtree)])
+    yield
+    for subtree in subtrees:
+        scene.apply([own.delete(POLICY_PATH + subtree), *own.delete_quota(subtree)])
+
+
+_TEXTS: Final = (
+    b"reads=linearizable",
+    b"reads=any",
+    b"kind=crdt type=counter",
+    b"kind=crdt type=set writes=off",
+    b"kind=chain",
+)
+
+COMBINED: Final[dict[str, State]] = {
+    "children": children,
+    "deep paths": deep_paths,
+    "large data": large_data,
+    "long ACLs of networks": partial(long_acls, lambda number: ("ip", f"192.168.{number}.0/{8 + number % 25}")),
+    "containers and TTL znodes": expirable_znodes,
+    "ephemerals": ephemerals,
+    "sessions": sessions,
+    "leases": leases,
+    "watches": watches,
+    "deleted children": deleted_children,
+    "nested policies": nested_policies,
+    "policies of all kinds": partial(policies, _TEXTS),
+    "quotas": quotas,
+}
+"""States that one scene can hold together."""
+
+STATES: Final[dict[str, State]] = {
+    **COMBINED,
+    "long ACLs of users": partial(long_acls, lambda number: ("sasl", f"{number:0{MAX_ID_LENGTH}}")),
+    "connections": connections,
+    "undone children": undone_children,
+    "deleted ephemerals": deleted_ephemerals,
+    "ended leases": ended_leases,
+    **{f"policies {text.decode()}": partial(policies, [text]) for text in _TEXTS},
+    "policies below the client's subtree": policies_below_own,
+    "nested quotas": nested_quotas,
+    "elements of a merged set": merged_elements,
+    "chained znodes": chained_znodes,
+}

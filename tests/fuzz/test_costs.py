@@ -1,0 +1,154 @@
+"""The cost of a command does not depend on what other clients have stored (`tests.fuzz.costs`)."""
+
+from collections.abc import Callable, Sized
+from typing import Any, NamedTuple
+
+import pytest
+
+from coord.raft.types import Index
+from coord.replica.frontend import connections
+from coord.replica.frontend.reads import Reads
+from coord.replica.inputs import LimitReached
+from coord.tree import commands
+from coord.tree.commands import CommandKind
+from coord.tree.leases import Leases
+from coord.tree.policies import Policies
+from coord.tree.tree import Tree
+from coord_protocol.policies import ReadLevel
+from coord_protocol.requests import AddWatchMode, AddWatchRequest, OpCode
+from tests.fuzz.costs.growth import EXEMPTIONS, KNOWN_DEFECTS, Exemption, check_random_costs, find_growth, probes_for
+from tests.fuzz.costs.probes import PROBES
+from tests.fuzz.costs.scene import OWN, Scene
+from tests.fuzz.costs.states import COMBINED, STATES
+
+HUGE = 80_000
+"""Size of a state in the slow tier, where a scan is also found if it is a small part of a command's work."""
+
+
+def test_every_opcode_and_kind_of_command_is_measured() -> None:
+    """A new request or command needs a probe in `tests/fuzz/costs/probes.py`."""
+    scene = Scene()
+    kinds: set[int] = {CommandKind.CHECK}  # it occurs only inside a multi
+
+    for probe in PROBES.values():
+        before = Index(scene.machine.applied_index)
+        probe(scene)
+        if scene.machine.applied_index == before:
+            continue
+        for batch in scene.replica.raft.log.following(before, 1 << 30):
+            if len(batch.data) > commands.BATCH_HEAD.size:
+                kinds.update(commands.command_at(batch.data, position)[0] for position in range(batch.count))
+
+    assert scene.opcodes == set(OpCode)
+    assert kinds == set(CommandKind)
+
+
+def test_exemptions_name_probes_and_states() -> None:
+    for exemption in (*EXEMPTIONS, *KNOWN_DEFECTS):
+        assert exemption.probe in PROBES
+        assert set(exemption.states) <= STATES.keys()
+
+
+@pytest.mark.ci
+def test_no_cost_grows_beside_many_kinds_of_state() -> None:
+    assert find_growth(COMBINED, probes_for(COMBINED)) == {}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("state", STATES)
+def test_no_cost_grows_with_one_kind_of_state(state: str) -> None:
+    assert find_growth([state], probes_for([state]), HUGE) == {}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(1, 6))
+def test_no_cost_grows_with_random_states(seed: int) -> None:
+    """`python -m tests.fuzz --costs` runs more seeds."""
+    assert check_random_costs(seed) > len(OpCode)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("defect", KNOWN_DEFECTS, ids=lambda defect: defect.probe)
+@pytest.mark.xfail(reason="an open defect of merged subtrees", strict=True)
+def test_cost_of_known_defect_does_not_grow(defect: Exemption) -> None:
+    assert find_growth(defect.states, {defect.probe: PROBES[defect.probe]}, HUGE) == {}
+
+
+def _scan_policies(policies: Policies, subtree: str, *_: object) -> object:
+    below = f"{subtree}/"
+    return any(level is ReadLevel.LINEARIZABLE and path.startswith(below) for path, level in policies.reads.items())
+
+
+def _copy_siblings(tree: Tree, path: str, parent_path: str, *_: object) -> Sized:
+    return list(tree.znodes[parent_path].children or ())
+
+
+def _find_earliest(leases: Leases, *_: object) -> int:
+    return min(leases.table)
+
+
+def _copy_paths(reads: Reads, *_: object) -> Sized:
+    return list(reads._machine.znodes)
+
+
+class Planted(NamedTuple):
+    """A scan before each call of a method, and the probe that must find it beside `size` items of a state."""
+
+    owner: type
+    method: str
+    scan: Callable[..., object]
+    state: str
+    size: int
+    probe: str
+
+
+_IN_POLICY = Planted(Policies, "conflict", _scan_policies, "policies reads=any", 2000, "switches of a policy")
+_IN_UNDO = Planted(Tree, "undo_add", _copy_siblings, "children", HUGE, "undone multi of creates and deletes")
+
+
+@pytest.mark.parametrize(
+    "planted",
+    [
+        Planted(Reads, "find", _copy_paths, "deep paths", 10_000, "exists"),
+        pytest.param(_IN_POLICY, marks=pytest.mark.ci),
+        pytest.param(_IN_UNDO, marks=pytest.mark.slow),
+        pytest.param(Planted(Leases, "remove", _find_earliest, "leases", HUGE, "sessions"), marks=pytest.mark.slow),
+    ],
+    ids=lambda planted: planted.probe,
+)
+def test_planted_scan_is_found(monkeypatch: pytest.MonkeyPatch, planted: Planted) -> None:
+    owner, method, scan, state, size, probe = planted
+    original = getattr(owner, method)
+
+    def with_scan(*arguments: Any) -> Any:
+        scan(*arguments)
+        return original(*arguments)
+
+    def slowed(scene: Scene) -> None:
+        with monkeypatch.context() as patch:  # only now: building the state with the scan would take quadratic time
+            patch.setattr(owner, method, with_scan)
+            PROBES[probe](scene)
+
+    assert find_growth([state], {probe: slowed, "sync": PROBES["sync"]}, size).keys() == {probe}
+
+
+def test_watchers_without_permission_cannot_multiply_the_cost_of_a_multi(monkeypatch: pytest.MonkeyPatch) -> None:
+    """They get no events, so no limit on their output would end them."""
+    monkeypatch.setattr(connections, "MAX_WITHHELD", 100)
+    scene = Scene()
+    scene.apply([commands.set_acl(*scene.own.ids, OWN, [(31, "ip", "10.1.2.3")], -1)])
+    reader, stranger = scene.connect(), scene.world.client(address="10.6.6.6")
+    stranger.connect()
+    for client in reader, stranger:
+        client.ask(OpCode.ADD_WATCH, AddWatchRequest("/", AddWatchMode.PERSISTENT_RECURSIVE))
+    write = OpCode.SET_DATA, scene.own.set_data(OWN, b"")
+
+    scene.apply([commands.multi(*scene.own.ids, [write] * 100)])
+    scene.apply([commands.multi(*scene.own.ids, [write] * 100)])
+    assert not stranger.is_closed
+    scene.apply([commands.multi(*scene.own.ids, [write] * 101)])
+
+    assert stranger.is_closed
+    assert not stranger.frames
+    assert len(reader.frames) == 301
+    assert [event.address for event in scene.world.events if isinstance(event, LimitReached)] == ["10.6.6.6"]
