@@ -1,10 +1,13 @@
 """Create the data directory of one member of a new cluster from saved data."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
+import msgspec
+
 from coord.backup.errors import CannotFound
+from coord.backup.validation import Dropped, validate
 from coord.raft.configuration import Configuration, MemberInfo
 from coord.raft.types import EntryBatch, LogId, MemberId
 from coord.storage.files import Files
@@ -81,9 +84,14 @@ def load(saved: Saved) -> Machine:
             machine.adopt(loader.finish())
         for batch in saved.batches():
             machine.apply(batch, _NOBODY, _nobody_asked)
-    except (DamagedState, UnreadableLog) as error:
+    except (DamagedState, UnreadableLog, msgspec.MsgspecError) as error:
         raise CannotFound(f"{error}; the release that saved it can load it") from error
     return machine
+
+
+def _refuse_any(dropped: Sequence[Dropped]) -> None:
+    if dropped:
+        raise CannotFound(f"a server would refuse {dropped[0]}")
 
 
 def found(
@@ -92,9 +100,15 @@ def found(
     new: NewMember,
     files: Files,
     segment_bytes: int = SEGMENT_BYTES,
+    *,
+    confirm: Callable[[Sequence[Dropped]], None] = _refuse_any,
 ) -> Reborn:
-    """Write the new member's directory. Raises `StorageError`, and `CannotFound` if there is no cluster state to
-    continue."""
+    """Validate the state, and write the new member's directory. Raises `StorageError`, and `CannotFound` if there is no
+    cluster state to continue.
+
+    `confirm` gets what the validation has dropped, before anything is written. It raises `CannotFound` to refuse.
+    """
+    confirm(validate(machine))
     try:
         reborn = begin_anew(machine, saved.end, saved.chain, new.configuration, new.founded_ms, is_final=saved.is_final)
     except NoCluster as error:

@@ -16,10 +16,13 @@ import click
 from rich.console import Console
 
 from coord.backup.bootstrap import Ending, NewMember, found, load
+from coord.backup.errors import CannotFound
 from coord.backup.survivors import Survivor
+from coord.backup.validation import Dropped
 from coord.cli.cluster import json_option
 from coord.cli.parameters import Parsed
 from coord.raft.types import MemberId
+from coord.replica.config import MAX_FRAME_BYTES
 from coord.server.config import parse_members
 from coord.server.settings import ConfigError
 from coord.storage.files import RealFiles, StoppedFiles
@@ -34,6 +37,9 @@ FRESH_MS: Final = 24 * 3600 * 1000
 cluster."""
 
 SKEW_MS: Final = 60_000  # tolerated difference between the clocks of the members' machines
+
+MAX_LISTED: Final = 20
+"""Number of invalid znodes that a refusal names."""
 
 T = TypeVar("T")
 
@@ -64,17 +70,27 @@ class Plan:
     new: NewMember
     data: Path
     as_json: bool = False
+    drops_invalid: bool = False
+    """Whether invalid znodes outside /zookeeper may be dropped."""
 
     def carry_out(self, machine: Machine, saved: Ending, again: Sequence[str]) -> None:
         """Write the data directory, verify it, and print what to do next. Raises `StorageError` and `CannotFound`.
 
         `again`: the command line for the other members, without the options of `founding_options`.
         """
+        dropped: list[Dropped] = []
+
+        def confirm(invalid: Sequence[Dropped]) -> None:
+            self._check_losses([one for one in invalid if one.is_user_data])
+            dropped.extend(invalid)
+
         with Console(stderr=True).status("writing and checking the new directory"):
-            reborn = found(machine, saved, self.new, RealFiles(str(self.data)))
+            reborn = found(machine, saved, self.new, RealFiles(str(self.data)), confirm=confirm)
             with closing(Survivor(StoppedFiles(str(self.data)))) as written:
                 state = load(written)
         assert state.digest() == machine.digest(), "a server finds what was written"
+        for warning in (*(f"dropped at {one}" for one in dropped), *_size_warnings(machine)):
+            click.echo(f"Warning: {warning}", err=True)
         for path in reborn.near_overflow:
             click.echo(
                 f"Warning: half of the {MAX_INT32:,} sequence numbers below {path} are used up: have programs use"
@@ -90,6 +106,7 @@ class Plan:
             "ended": reborn.ended,
             "founded": founded,
             "near_overflow": reborn.near_overflow,
+            "dropped": [one._asdict() for one in dropped],
         }
         if self.as_json:
             click.echo(json.dumps(document))
@@ -99,6 +116,19 @@ class Plan:
             f" {len(machine.znodes):,} znodes,\n"
             f"{reborn.ended:,} sessions and leases ended, zxids go on from {reborn.log_id.index:#x}"
         )
+        self._tell_others([*again, *(["--drop-invalid"] if self.drops_invalid else [])], founded)
+
+    def _check_losses(self, losses: Sequence[Dropped]) -> None:
+        """Raise `CannotFound` if data of applications would be lost without the operator's consent."""
+        if losses and not self.drops_invalid:
+            listed = "".join(f"\n  {one}" for one in losses[:MAX_LISTED])
+            raise CannotFound(
+                f"coord cannot store {len(losses):,} of the znodes or ACLs, and has written nothing. Repair them in the"
+                f" old cluster, or add --drop-invalid to drop them:{listed}"
+            )
+
+    def _tell_others(self, again: Sequence[str], founded: str) -> None:
+        """Print the commands that create the other members."""
         others = sorted(self.new.members.keys() - {self.new.member})
         if others:
             click.echo("the others, each from the same files, with its own --data:")
@@ -106,6 +136,22 @@ class Plan:
         for member in others:
             line = [*again, "--id", str(member), "--members", listed, "--founded", founded, "--data"]
             click.echo(f"{shlex.join(line)} …")
+
+
+def _size_warnings(machine: Machine) -> list[str]:
+    """Return warnings about sizes that are valid, but for which the new servers may need other settings."""
+    warnings = []
+    large = [path for path, znode in machine.znodes.items() if len(znode.data or b"") > MAX_FRAME_BYTES]
+    if large:
+        warnings.append(
+            f"{len(large):,} znodes have more than {MAX_FRAME_BYTES:,} bytes of data, such as {printable(min(large))}:"
+            " raise limits.max_frame_bytes, and jute.maxbuffer in Java clients"
+        )
+    if machine.state_bytes > machine.tree.max_bytes:
+        warnings.append(
+            f"the state takes {machine.state_bytes:,} bytes: raise limits.max_state_bytes, or no znode can be created"
+        )
+    return warnings
 
 
 def policy_warnings(machine: Machine) -> list[str]:
@@ -121,7 +167,7 @@ def policy_warnings(machine: Machine) -> list[str]:
 
 
 def founding_options(command: Callable[..., T]) -> Callable[..., T]:
-    """Add --id, --data, --members, --founded and --json. The command receives them as a `Plan`, its first argument."""
+    """Add the options that describe the new member. The command receives them as a `Plan`, its first argument."""
 
     @json_option
     @click.option(
@@ -139,6 +185,10 @@ def founding_options(command: Callable[..., T]) -> Callable[..., T]:
         "--founded", type=Parsed("TIME", parse_founding_time),
         help="Founding time that the command for the first member printed; required for all others.",
     )  # fmt: skip
+    @click.option(
+        "--drop-invalid", is_flag=True,
+        help="Drop the znodes, data and ACL entries that a server would refuse, instead of exiting with 1.",
+    )  # fmt: skip
     @wraps(command)
     def with_plan(
         *args: Any,
@@ -147,6 +197,7 @@ def founding_options(command: Callable[..., T]) -> Callable[..., T]:
         members: dict[MemberId, str] | None,
         founded: int | None,
         as_json: bool,
+        drop_invalid: bool,
         **kwargs: Any,
     ) -> T:
         if members is not None and member not in members:
@@ -154,7 +205,7 @@ def founding_options(command: Callable[..., T]) -> Callable[..., T]:
         moment = _now_ms() if founded is None else founded
         everybody = {MemberId(member): ""} if members is None else members
         new = NewMember(MemberId(member), everybody, moment, secrets.randbits(63))
-        return command(Plan(new, data, as_json), *args, **kwargs)
+        return command(Plan(new, data, as_json, drop_invalid), *args, **kwargs)
 
     return with_plan
 

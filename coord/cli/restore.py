@@ -33,12 +33,15 @@ def restore(plan: Plan, *, backup: Path) -> None:
     Chained subtrees are empty, because backups do not contain their data; their sequence numbers start at 0 again.
     Merged subtrees lack the writes that were unmerged at the time of the backup.
 
-    Exits with 1 if the backup is damaged, and names the place, or if --data is not empty.
+    The data is checked as a server checks requests. Invalid policies and quotas are dropped with a warning. Invalid
+    paths, ACLs and data outside /zookeeper are dropped only with --drop-invalid.
+
+    Exits with 1 if the backup is damaged or invalid, and names the place, or if --data is not empty.
     """
     with errors_as_exit_codes(*DATA_ERRORS), closing(StoppedFiles(str(backup))) as files:
         saved = SavedBackup.open(files)
         with Console(stderr=True).status("loading"):
             machine = load(saved)
+        plan.carry_out(machine, saved, ["coord", "restore", str(backup)])
         for warning in policy_warnings(machine):
             click.echo(warning, err=True)
-        plan.carry_out(machine, saved, ["coord", "restore", str(backup)])

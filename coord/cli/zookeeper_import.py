@@ -34,6 +34,10 @@ def import_(plan: Plan, *, data_dir: Path, log_dir: Path | None) -> None:
     ephemeral znodes are deleted. Zxids continue above ZooKeeper's, sequence numbers where they were. ZooKeeper's
     members are not imported: coord has its own.
 
+    The data is checked as a server checks requests. Znodes below /zookeeper that are no valid policy or quota are
+    dropped with a warning. Invalid paths, ACLs and data outside /zookeeper are dropped only with --drop-invalid;
+    without it, the command names them and exits with 1.
+
     All checksums are verified, the tree is compared with the digest that ZooKeeper recorded, and the written files are
     read again. What ZooKeeper ignores at its start (an unfinished snapshot, an unfinished last transaction) is ignored
     with a warning. Exits with 1 if anything else is damaged or missing, and names the place, or if --data is not empty.
@@ -47,6 +51,19 @@ def import_(plan: Plan, *, data_dir: Path, log_dir: Path | None) -> None:
             click.echo(f"Warning: {printable(warning)}", err=True)
         click.echo(_told(found, machine), err=plan.as_json)
         plan.carry_out(machine, arrived, again)
+        _tell_policies(machine)
+
+
+def _tell_policies(machine: Machine) -> None:
+    policies = machine.tree.policies
+    if policies is None:
+        return
+    for subtree in sorted(policies.reads):
+        click.echo(
+            f"Warning: {printable(subtree)} now has the policy {policies.policy_of(subtree)}, which any client of"
+            " ZooKeeper could have stored: if it is not yours, run `coord policy clear`",
+            err=True,
+        )
 
 
 def _told(found: Found, machine: Machine) -> str:

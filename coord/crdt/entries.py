@@ -23,6 +23,7 @@ MAX_TOTAL: Final = (1 << 62) - 1
 
 _CHANGE: Final = re.compile(rb"[+-][0-9]{1,18}").fullmatch
 _NUMBER: Final = re.compile(rb"-?[0-9]{1,18}").fullmatch
+_MERGED_NUMBER: Final = re.compile(rb"-?[0-9]{1,40}").fullmatch  # a sum of 2^64 entries has at most 39 digits
 
 IsMerged: TypeAlias = Callable[[str, int], bool]
 """Function that tells whether the log contains what a writer had written up to this serial number."""
@@ -174,3 +175,19 @@ ENTRY_OF: Final[dict[DataType, type[Entry]]] = {
     DataType.REGISTER: Text,
     DataType.SET: Element,
 }
+
+
+def is_data_of(type_: DataType, data: bytes | None) -> bool:
+    """Return whether merging entries of this type can have left `data` in a znode.
+
+    >>> is_data_of(DataType.COUNTER, b"-12"), is_data_of(DataType.COUNTER, b"text"), is_data_of(DataType.SET, b"")
+    (True, False, True)
+    """
+    if not data:
+        return True
+    if type_ is not DataType.REGISTER:
+        return type_ is not DataType.SET and _MERGED_NUMBER(data) is not None
+    try:
+        return all(Texts.of(data).current.values())
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+        return False

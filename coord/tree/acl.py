@@ -84,6 +84,21 @@ def is_admissible(acl: Sequence[tuple[int, str, str]]) -> bool:
     )
 
 
+def is_storable(acl: Acl) -> bool:
+    """Return whether a request can have given a znode this ACL.
+
+    >>> is_storable(OPEN), is_storable((ACL(READ, "auth", ""),)), is_storable(())
+    (True, False, False)
+    """
+    if acl is OPEN:
+        return True
+    # `auth` stores the name of a SASL user or the subject of a certificate, whatever its syntax is.
+    return 0 < len(acl) <= MAX_ACL_ENTRIES and all(
+        len(name) <= MAX_ID_LENGTH and (scheme in ("sasl", "x509") or _is_valid_id(scheme, name))
+        for _, scheme, name in acl
+    )
+
+
 def fix_up(acl: Acl, identities: tuple[Identity, ...]) -> Acl | None:
     """Return the ACL to store for a requested one: `auth` is replaced by the identities of the session.
 

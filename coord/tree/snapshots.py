@@ -24,7 +24,8 @@ from collections.abc import Iterator, Sequence
 from ctypes import py_object, pythonapi
 from dataclasses import dataclass, field
 from itertools import groupby, islice
-from typing import Any, Final
+from types import GenericAlias
+from typing import Annotated, Any, Final
 
 import msgspec
 from msgspec.structs import force_setattr
@@ -38,7 +39,7 @@ from coord.tree.machine import Machine, Taken
 from coord.tree.members import ClusterIdentity, Members, decode_members, encode_members
 from coord.tree.sizes import DATA_BYTE, ZNODE, Sizes, overhead_of
 from coord.tree.tree import MAX_STATE_BYTES, ROOT, SYSTEM_PATHS, Tree
-from coord.tree.znode import NEAR_OVERFLOW, Znode
+from coord.tree.znode import AUTOMATIC_TTL, MAX_INT32, MAX_TTL_MS, MIN_INT32, NEAR_OVERFLOW, Znode
 from coord_protocol.errors import CoordError
 from coord_protocol.extensions import EXTENSIONS_PATH, extensions_document
 from coord_protocol.paths import parent_of
@@ -61,25 +62,66 @@ ZNODES_LIKE_A_LEASE: Final = 50
 MAX_PARENTS: Final = 2000
 """Number of parents that one call of `Loader.finish_some` completes: a millisecond of work."""
 
-_NUMBERS: Final = (
-    "czxid",
-    "mzxid",
-    "pzxid",
-    "ctime_ms",
-    "mtime_ms",
-    "version",
-    "aversion",
-    "creates",
-    "owner",
-    "ttl_ms",
-    "child_count",
-    "renewed_ms",
-)
-
 _LeaseRow = tuple[int, int, int, str, bytes, int, tuple[Identity, ...], Sequence[str], Sequence[int], int]
 
 _encode: Final = msgspec.msgpack.Encoder().encode
-_decode: Final = msgspec.msgpack.Decoder(list[Any]).decode
+
+# The decoders check types and ranges: a backup may be forged, and a number that fits in no reply would stop a server.
+_Int32 = Annotated[int, msgspec.Meta(ge=MIN_INT32, le=MAX_INT32)]
+_Int64 = Annotated[int, msgspec.Meta(ge=-(2**63), le=2**63 - 1)]
+_Count = Annotated[int, msgspec.Meta(ge=0, lt=2**61)]
+"""A number of items or of milliseconds, with room to grow."""
+_Ttl = Annotated[int, msgspec.Meta(ge=AUTOMATIC_TTL, le=MAX_TTL_MS)]
+
+_NUMBERS: Final = {
+    "czxid": _Int64,
+    "mzxid": _Int64,
+    "pzxid": _Int64,
+    "ctime_ms": _Int64,
+    "mtime_ms": _Int64,
+    "version": _Int32,
+    "aversion": _Int32,
+    "creates": _Count,
+    "owner": _Int64,
+    "ttl_ms": _Ttl,
+    "child_count": _Count,
+    "renewed_ms": _Count,
+}
+"""The columns of numbers in a piece of znodes, and their types."""
+
+
+class _Start(msgspec.Struct, array_like=True):
+    """The first two fields of a piece. The other fields of a later release's head may have any format."""
+
+    kind: int
+    level: msgspec.Raw
+
+
+class _Head(msgspec.Struct, array_like=True, tag=HEAD, forbid_unknown_fields=True):
+    level: Annotated[int, msgspec.Meta(ge=FIRST)]
+    applied_index: _Int64
+    clock_ms: _Count
+    wall_ms: _Int64
+    cluster: tuple[int, bytes] | None
+    members: bytes
+    origins: list[tuple[int, int, int]]
+    lease_count: _Count
+    znode_count: _Count
+    merging: bytes = b""
+    chain: Chain = Chain()
+    max_bytes: _Int64 = MAX_STATE_BYTES
+
+
+_decode_start: Final = msgspec.msgpack.Decoder(_Start).decode
+_decode_level: Final = msgspec.msgpack.Decoder(int).decode
+_decode_head: Final = msgspec.msgpack.Decoder(_Head).decode
+_decode_leases: Final = msgspec.msgpack.Decoder(
+    tuple[int, list[tuple[_Int64, _Count, _Count, str, bytes, _Int64, list[Identity], list[str], list[int], int]]]
+).decode
+_ZNODE_FIELDS: Final = int, list[str], list[bytes | None], list[list[tuple[_Int32, str, str]]], list[_Count]
+_decode_znodes: Final = msgspec.msgpack.Decoder(
+    GenericAlias(tuple, (*_ZNODE_FIELDS, *(GenericAlias(list, number) for number in _NUMBERS.values())))
+).decode
 
 
 class DamagedState(CoordError):
@@ -229,26 +271,29 @@ class Loader:
         self._children: dict[str, dict[str, None]] = {}
         self._lease_count = -1
         self._znode_count = -1
+        self._child_count = 0
+        """Sum of the numbers of children that the znodes claim to have."""
 
     def add(self, piece: bytes) -> None:
         """Add the next piece. Raises `DamagedState`, and `NewerLevel` if a later release wrote it."""
         try:
-            kind, *values = _decode(piece)
-            if (self._znode_count < 0) != (kind == HEAD):
+            start = _decode_start(piece)
+            if (self._znode_count < 0) != (start.kind == HEAD):
                 raise DamagedState("the head of a state comes first, and once")
-            if kind == HEAD and values[0] > self._known:  # checked first, because the later fields may have changed
-                raise NewerLevel("a snapshot", values[0], self._known)
-            match kind:
+            match start.kind:
                 case 0:
-                    self._take_head(*values)
+                    if (level := _decode_level(start.level)) > self._known:
+                        raise NewerLevel("a snapshot", level, self._known)
+                    self._take_head(_decode_head(piece))
                 case 1:
-                    for row in values[0]:
+                    for row in _decode_leases(piece)[1]:
                         self._take_lease(*row)
                 case 2:
-                    self._take_znodes(*values)
+                    self._take_znodes(*_decode_znodes(piece)[1:])
                 case _:
-                    raise DamagedState(f"a piece of kind {kind}")
-        except (msgspec.MsgspecError, ValueError, TypeError, IndexError) as error:
+                    raise DamagedState(f"a piece of kind {start.kind}")
+        # A RecursionError comes from the sizes of a path that is many times too deep.
+        except (msgspec.MsgspecError, ValueError, TypeError, IndexError, RecursionError) as error:
             raise DamagedState(f"a piece of a state is not what a server writes: {error}") from error
 
     def finish(self) -> ReplicatedState:
@@ -275,34 +320,21 @@ class Loader:
             force_setattr(parent, "children", children)
         if self._children:
             return None
+        if self._child_count != len(self._znodes) - 1:
+            raise DamagedState("a znode counts children that do not exist")
         state.tree.znodes = self._znodes
         return state
 
-    def _take_head(
-        self,
-        level: int,
-        applied_index: int,
-        clock_ms: int,
-        wall_ms: int,
-        cluster: list[Any] | None,
-        members: bytes,
-        origins: list[list[int]],
-        lease_count: int,
-        znode_count: int,
-        merging: bytes = b"",
-        chain: Any = (),
-        max_bytes: int = MAX_STATE_BYTES,
-    ) -> None:
+    def _take_head(self, head: _Head) -> None:
         state = self._state
-        state.level = level
-        state.applied_index, state.clock_ms, state.wall_ms = applied_index, clock_ms, wall_ms
-        state.cluster = None if cluster is None else ClusterIdentity(*cluster)
-        state.members = decode_members(members)
-        state.merging = merging
-        state.chain = msgspec.convert(chain or Chain(), Chain)
-        state.tree.max_bytes = max_bytes
-        state.origins = {member: Taken(incarnation, last_seq) for member, incarnation, last_seq in origins}
-        self._lease_count, self._znode_count = lease_count, znode_count
+        state.level = head.level
+        state.applied_index, state.clock_ms, state.wall_ms = head.applied_index, head.clock_ms, head.wall_ms
+        state.cluster = None if head.cluster is None else ClusterIdentity(*head.cluster)
+        state.members = decode_members(head.members)
+        state.merging, state.chain = head.merging, head.chain
+        state.tree.max_bytes = head.max_bytes
+        state.origins = {member: Taken(incarnation, last_seq) for member, incarnation, last_seq in head.origins}
+        self._lease_count, self._znode_count = head.lease_count, head.znode_count
 
     def _take_lease(
         self,
@@ -312,13 +344,13 @@ class Loader:
         name: str,
         meta: bytes,
         epoch: int,
-        identities: list[list[str]],
+        identities: list[Identity],
         paths: list[str],
         orders: list[int],
         znodes_made: int,
     ) -> None:
         lease = Lease(id_, ttl_ms, name=name, meta=meta, epoch=epoch)
-        lease.identities = tuple((scheme, user) for scheme, user in identities)
+        lease.identities = tuple(identities)
         lease.znodes = dict(zip(paths, orders, strict=True))
         lease.znodes_made = znodes_made
         self._state.leases.restore(lease, deadline_ms)
@@ -327,7 +359,7 @@ class Loader:
         self,
         paths: list[str],
         datas: list[bytes | None],
-        acls: list[list[list[Any]]],
+        acls: list[list[tuple[int, str, str]]],
         places: list[int],
         *columns: list[int],
     ) -> None:
@@ -360,6 +392,7 @@ class Loader:
         znodes.update(zip(paths, mine, strict=True))
         if len(znodes) != before + len(paths):
             raise DamagedState("a znode comes twice")
+        self._child_count += sum(counts)
         # rare; checking each of a million znodes takes 0.1 s
         if any(ttls) or max(*creates, *versions) >= NEAR_OVERFLOW:
             for path in paths:

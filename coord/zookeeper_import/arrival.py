@@ -25,7 +25,6 @@ from coord.tree.snapshots import ReplicatedState
 from coord.tree.tree import SYSTEM_PATHS, Tree
 from coord.tree.znode import CONTAINER_TTL, Znode
 from coord.zookeeper_import.old_tree import CONTAINER, OldTree, OldZnode, ttl_of
-from coord_protocol.extensions import EXTENSIONS_PATH
 from coord_protocol.paths import parent_of
 
 MAX_ZXID_BITS: Final = 61
@@ -51,8 +50,6 @@ def arrive(tree: OldTree, zxid: int, fingerprint: bytes) -> tuple[Machine, Arriv
     """
     if zxid >> MAX_ZXID_BITS:
         raise CannotFound(f"zxid {zxid:#x} is of an epoch that no ensemble comes to: are these ZooKeeper's files?")
-    if EXTENSIONS_PATH in tree.znodes:
-        raise CannotFound(f"there is a znode {EXTENSIONS_PATH}, where coord has one of its own: remove it first")
     state = ReplicatedState(
         LEVEL, applied_index=zxid, cluster=ClusterIdentity(1, _derived("secret", fingerprint)[:SECRET_BYTES])
     )
@@ -78,10 +75,6 @@ def arrive(tree: OldTree, zxid: int, fingerprint: bytes) -> tuple[Machine, Arriv
     state.tree.sizes = Sizes.of(znodes)
     machine = machine_without_clients()
     machine.adopt(state)
-    if machine.tree.quotas is not None:
-        # Usage is not logged; ZooKeeper also counts it again when it starts.
-        machine.tree.quotas.outdated.update(dict.fromkeys(machine.tree.quotas.limits))
-        machine.tree.update_stats()
     return machine, Arrived(LogId(Index(zxid), Term(0)), _derived("chain", fingerprint)[:CHAIN_BYTES])
 
 

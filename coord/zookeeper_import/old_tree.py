@@ -91,7 +91,9 @@ class OldTree:
 
     def load(self, path: str, znode: OldZnode) -> bool:
         """Add a znode from a snapshot, in which parents come before their children. Returns False if the parent is
-        missing."""
+        missing, or if the znode exists."""
+        if path in self.znodes:
+            return False
         if path != "/":
             parent = self.znodes.get(parent_of(path))
             if parent is None:

@@ -105,7 +105,7 @@ def _read_znodes(fields: Fields, acls: dict[int, Acl], tree: OldTree) -> None:
         acl, czxid, mzxid, ctime, mtime, version, cversion, aversion, owner, pzxid = fields.struct(_STAT)
         numbers = (czxid, mzxid, ctime, mtime, version, cversion, aversion, owner, pzxid)
         if not tree.load(path or "/", OldZnode(data, acls.get(acl), *numbers)):
-            raise NotWhatZooKeeperWrites(begin, f"{path} comes before its parent")
+            raise NotWhatZooKeeperWrites(begin, f"{path} comes twice, or before its parent")
         begin = fields.offset
     if "/" not in tree.znodes:
         raise NotWhatZooKeeperWrites(fields.offset, "there is no root")

@@ -129,8 +129,3 @@ def test_overflowed_child_counter_continues() -> None:
     machine, _ = arrive(tree_with({"/a": old(cversion=-(2**31))}), 9, FINGERPRINT)
 
     assert machine.znodes["/a"].creates == 2**31
-
-
-def test_znode_at_coords_own_path_is_refused() -> None:
-    with pytest.raises(CannotFound, match="/zookeeper/ext"):
-        arrive(tree_with({"/zookeeper/ext": old()}), 9, FINGERPRINT)

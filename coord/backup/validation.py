@@ -1,0 +1,229 @@
+"""Remove from a saved state what a server would not have accepted in a request.
+
+A server checks each request, and then relies on its state. But ZooKeeper has other rules, an earlier release had fewer,
+and a backup with valid checksums may be forged. So every state passes `validate` before a new cluster starts from it.
+The rules are the server's own functions. A state that this release has built passes unchanged.
+
+    an invalid path                    the znode is dropped, with its descendants
+    data that fits in no request       the data is dropped
+    an invalid ACL                     the invalid entries are dropped, so that the ACL never permits more than before
+    a system znode that is refused     the znode is dropped; only its data if it is the parent of valid znodes
+
+Without its policy, a merged or chained subtree consists of ordinary znodes with the same data.
+
+All members must compute the same state. So no decision depends on a setting, or on the order of a dictionary.
+"""
+
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from coord.backup.errors import CannotFound
+from coord.crdt.entries import is_data_of
+from coord.replica.config import LARGEST_FRAME_BYTES
+from coord.tree import system
+from coord.tree.acl import SUPER, Acl, is_storable, shared
+from coord.tree.machine import Machine
+from coord.tree.policies import is_policy_path, policy_in
+from coord.tree.quotas import STATS
+from coord.tree.tree import CONFIG_PATH, ROOT, SYSTEM_PATHS, Tree
+from coord.tree.znode import AUTOMATIC_TTL, Znode
+from coord_protocol.errors import Code
+from coord_protocol.extensions import EXTENSIONS_PATH
+from coord_protocol.paths import MAX_DEPTH, MAX_PATH_LENGTH, is_valid_path, parent_of
+from coord_protocol.policies import POLICY_PATH, reason_for
+from coord_protocol.printable import printable
+from coord_protocol.records import ACL, MAX_ACL_ENTRIES
+
+_ONLY_OPERATORS: Final[Acl] = (ACL(0, "world", "anyone"),)
+"""An ACL that permits nothing. An empty ACL would permit everything."""
+
+_SHOWN_CHARACTERS: Final = 200
+
+_INVALID_PATH: Final = (
+    f"a path has at most {MAX_PATH_LENGTH:,} characters and {MAX_DEPTH} components, no empty or relative component, and"
+    " no character that ZooKeeper's clients refuse"
+)
+_COPY_ELSEWHERE: Final = "if a program needs it, copy it from the old cluster to another path"
+_SET_AGAIN: Final = "if it is needed, set it in the new cluster with `coord policy set` or `coord quota set`"
+
+
+class Dropped(NamedTuple):
+    """A part of the saved state that the new cluster lacks."""
+
+    path: str
+    what: str
+    reason: str
+    remedy: str
+
+    @property
+    def is_user_data(self) -> bool:
+        """Whether it is outside /zookeeper, where applications keep their data."""
+        return not system.is_system_path(self.path)
+
+    def __str__(self) -> str:
+        return f"{_shown(self.path)}: {self.what}, because {printable(self.reason)}; {self.remedy}"
+
+
+def validate(machine: Machine) -> list[Dropped]:
+    """Remove everything from the state that a server would refuse, and return it. Raises `CannotFound` if the state
+    contradicts itself."""
+    _check_owners(machine)
+    validation = _Validation(machine)
+    validation.check_znodes()
+    validation.check_system_znodes()
+    tree = machine.tree
+    tree.index_all()
+    if tree.quotas is not None:  # ZooKeeper does not log the usage, and also counts it again when it starts
+        tree.quotas.outdated.update(dict.fromkeys(tree.quotas.limits))
+        tree.update_stats()
+    return sorted(validation.dropped)
+
+
+def _check_owners(machine: Machine) -> None:
+    """Raise `CannotFound` unless the end of the sessions and leases can delete exactly their znodes."""
+    owned = {(path, lease.id) for lease in machine.leases.table.values() for path in lease.znodes}
+    ephemerals = {(path, znode.owner) for path, znode in machine.znodes.items() if znode.owner}
+    wrong = [path for path, _ in owned ^ ephemerals]
+    wrong += [path for path, _ in ephemerals if machine.znodes[path].child_count]
+    if wrong:
+        raise CannotFound(
+            f"the data is damaged: the ephemeral znode {_shown(min(wrong))} has children, or not exactly one owner; use"
+            " another backup, or the files of another server"
+        )
+
+
+class _Validation:
+    def __init__(self, machine: Machine) -> None:
+        self._machine = machine
+        self._tree = machine.tree
+        self._znodes = machine.znodes
+        self.dropped: list[Dropped] = []
+        self._accepted = Tree()
+        """The system znodes that were accepted so far, as if an operator had created them in a new cluster."""
+        self._accepted.allow_types(is_allowed=machine.tree.allows_types)
+
+    def check_znodes(self) -> None:
+        """Check the path, the ACL and the size of each znode."""
+        paths = [ROOT]
+        while paths:
+            path = paths.pop()
+            znode = self._znodes[path]
+            if znode.owner and path not in SYSTEM_PATHS:
+                continue  # it is deleted with its session
+            if not is_valid_path(path):
+                self._drop_subtree(path, _INVALID_PATH, _COPY_ELSEWHERE)
+                continue
+            paths += znode.children or ()
+            if not is_storable(znode.acl):
+                self._restrict_acl(path)
+            if len(znode.data or b"") > LARGEST_FRAME_BYTES:
+                reason = f"no request can carry more than {LARGEST_FRAME_BYTES:,} bytes"
+                self._drop_data(path, reason, "divide the data among several znodes")
+
+    def _restrict_acl(self, path: str) -> None:
+        acl = self._znodes[path].acl
+        kept = tuple(entry for entry in acl if is_storable((entry,)))[:MAX_ACL_ENTRIES]
+        self._replace(path, acl=shared(kept or _ONLY_OPERATORS))
+        what = f"{len(acl) - len(kept):,} entries of the ACL" if kept else "the ACL, so that only operators have access"
+        reason = f"an ACL has 1 to {MAX_ACL_ENTRIES} entries with valid ids of world, ip, digest, sasl or x509"
+        self.dropped.append(Dropped(path, what, reason, "as an operator, set a valid ACL with `coord acl set`"))
+
+    def check_system_znodes(self) -> None:
+        """Check the znodes below /zookeeper: parents before their children, and the oldest siblings first."""
+        for path in sorted(SYSTEM_PATHS):
+            self._check_permanent(path)
+        paths = [system.SYSTEM_ROOT]
+        while paths:
+            path = paths.pop()
+            if path in SYSTEM_PATHS or self._check_created(path):
+                children = self._znodes[path].children or ()
+                paths += sorted(children, key=lambda child: (self._znodes[child].czxid, child), reverse=True)
+
+    def _check_permanent(self, path: str) -> None:
+        """Check a znode that every cluster has. In ZooKeeper, a client may have created or written it."""
+        znode, fresh = self._znodes[path], self._accepted.znodes[path]
+        if znode.owner:
+            self._machine.leases.remove_znode(self._machine.leases.table[znode.owner], path)
+        self._tree.expirable.pop(path, None)
+        self._replace(path, owner=0, ttl_ms=0, renewed_ms=0)
+        data = znode.data or b""
+        is_configuration = path == CONFIG_PATH and data.startswith((b"server.", b"version="))  # it is replaced anyway
+        if path != ROOT and data != fresh.data and not is_configuration:
+            # An ACL that a client chose for its own /zookeeper/ext must not hide the server's document.
+            self._replace(path, data=fresh.data, acl=fresh.acl if path == EXTENSIONS_PATH else znode.acl)
+            self.dropped.append(Dropped(path, _bytes_of(znode), "this znode belongs to the server", _COPY_ELSEWHERE))
+
+    def _check_created(self, path: str) -> bool:
+        """Check a system znode that a client has created. Return whether the znode stays."""
+        znode = self._znodes[path]
+        remedy = _COPY_ELSEWHERE if system.subtree_of(path) is None else _SET_AGAIN
+        if znode.owner or znode.ttl_ms not in (0, AUTOMATIC_TTL):
+            code = int(Code.BAD_ARGUMENTS)
+        else:
+            code = self._refusal(path, znode.data)
+            if code and (znode.child_count or path.endswith(STATS)) and not self._refusal(path, None):
+                self._drop_data(path, reason_for(code, path), remedy)
+                code = 0
+        if code:
+            self._drop_subtree(path, reason_for(code, path), remedy)
+            return False
+        parent_path = parent_of(path)
+        childless = replace(self._znodes[path], children=None, child_count=0)
+        self._accepted.add(path, childless, parent_path, self._accepted.znodes[parent_path], 0)
+        return True
+
+    def _refusal(self, path: str, data: bytes | None) -> int:
+        """Return the error code that an operator's create of a system znode would get; 0 if it would succeed."""
+        subtree = path.removeprefix(POLICY_PATH)
+        if is_policy_path(path) and subtree in self._znodes and not system.is_system_path(subtree):
+            root = self._znodes[subtree]
+            if self._is_merged_data(subtree, data):  # it was written after the policy was accepted
+                root = replace(root, data=None, children=None, child_count=0)
+            self._accepted.znodes[subtree] = root
+        return system.refusal(self._accepted, (SUPER,), path, data)
+
+    def _is_merged_data(self, subtree: str, policy_text: bytes | None) -> bool:
+        """Return whether the subtree's znodes can be the result of merged writes under this policy."""
+        policy = policy_in(policy_text)
+        if policy is None or policy.type is None or not self._machine.merging.numbers:
+            return False
+        znodes = [self._znodes[path] for path in self._walk(subtree)]
+        return all(not one.owner and not one.ttl_ms and is_data_of(policy.type, one.data) for one in znodes)
+
+    def _drop_data(self, path: str, reason: str, remedy: str) -> None:
+        self.dropped.append(Dropped(path, _bytes_of(self._znodes[path]), reason, remedy))
+        self._replace(path, data=b"")
+
+    def _drop_subtree(self, root: str, reason: str, remedy: str) -> None:
+        paths = list(self._walk(root))
+        what = "the znode" if len(paths) == 1 else f"the znode and {len(paths) - 1:,} below it"
+        self.dropped.append(Dropped(root, what, reason, remedy))
+        leases = self._machine.leases
+        for path in reversed(paths):
+            if owner := self._znodes[path].owner:
+                leases.remove_znode(leases.table[owner], path)
+            parent = self._znodes[parent_of(path)]
+            self._tree.remove(path, parent_of(path), parent, parent.pzxid)
+
+    def _replace(self, path: str, **fields: object) -> None:
+        old = self._znodes[path]
+        self._znodes[path] = replace(old, body=None, **fields)
+        self._tree.changed(path, old, self._znodes[path])
+
+    def _walk(self, root: str) -> Iterator[str]:
+        """Yield the paths of a subtree, parents before their children."""
+        paths = [root]
+        while paths:
+            path = paths.pop()
+            yield path
+            paths += self._znodes[path].children or ()
+
+
+def _shown(path: str) -> str:
+    return printable(path if len(path) <= _SHOWN_CHARACTERS else f"{path[:_SHOWN_CHARACTERS]}…")
+
+
+def _bytes_of(znode: Znode) -> str:
+    return f"{len(znode.data or b''):,} bytes of data"

@@ -1,0 +1,206 @@
+"""A new cluster starts only from a state that servers could have built from requests."""
+
+import json
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+from click.testing import CliRunner, Result
+
+from coord.backup.bootstrap import found, load
+from coord.backup.errors import CannotFound
+from coord.backup.validation import validate
+from coord.cli.restore import restore
+from coord.crdt.contribution import Contribution, ContributionId
+from coord.crdt.entries import Element, Entry, Highest, Sum, Text
+from coord.storage import RealFiles
+from coord.tree import commands
+from coord.tree.commands import CommandKind
+from coord.tree.levels import LEVEL
+from coord.tree.machine import Created
+from coord.tree.quotas import LIMITS, QUOTA_PATH, STATS
+from coord.tree.snapshots import HEAD, LEASES, ZNODES
+from coord_protocol.policies import POLICY_PATH
+from tests.backup.building import MEMBERS, History, new_member, opened
+from tests.tree.invariants import check_invariants
+from tests.tree.world import CONTAINER, EPHEMERAL
+
+Forgery = Callable[[list[list[Any]]], object]
+"""A function that changes the decoded pieces of a snapshot."""
+
+_COLUMNS = "kind path data acls acl czxid mzxid pzxid ctime mtime version aversion creates owner ttl children".split()  # noqa: SIM905
+_POLICIES = {
+    "/counter": b"kind=crdt type=counter",
+    "/counter/stale": b"reads=any",
+    "/max": b"kind=crdt type=max",
+    "/register": b"kind=crdt type=register",
+    "/set": b"kind=crdt type=set",
+    "/chain": b"kind=chain",
+    "/chain/inside": b"reads=linearizable",
+    "/not/yet": b"reads=linearizable",
+}
+
+
+@pytest.fixture(scope="module")
+def history() -> History:
+    """A cluster with each kind of policy, merged data of each type, quotas, and unusual ACLs."""
+    history = History()
+    world, client = history.world, history.client
+    world.do(commands.raise_level(LEVEL, list(MEMBERS)))
+    client.add_auth("sasl", "not/a/principal")
+    outcomes = [
+        *(client.create(path) for path in ("/counter", "/max", "/register", "/set", "/chain")),
+        *(client.create(POLICY_PATH + subtree, text) for subtree, text in _POLICIES.items()),
+        client.create("/app", b"data", [(31, "auth", ""), (1, "ip", "10.0.0.0/8")]),
+        client.create("/app/held", mode=EPHEMERAL),
+        client.create("/app/container", mode=CONTAINER),
+        client.create(f"{QUOTA_PATH}/app{LIMITS}", b"count=1,bytes=-1=;countHardLimit=2"),
+        client.create(f"{QUOTA_PATH}/app{STATS}"),
+    ]
+    assert all(isinstance(outcome, Created) for outcome in outcomes)
+    entries: dict[str, Entry] = {
+        "/counter/a/b": Sum(1, 0, 7),
+        "/max": Highest(1, 5),
+        "/register": Text(1, "1.1", {1: "text"}, {}),
+        "/set/element": Element(1),
+    }
+    world.do(commands.plain(CommandKind.MERGE, Contribution(ContributionId(1, 1, 1), entries).encode()))
+    client.set_data(f"{POLICY_PATH}/set", b"kind=crdt type=set writes=off")
+    client.set_acl("/zookeeper/ext", [(1, "ip", "10.0.0.0/8")])
+    return history
+
+
+def forged(history: History, directory: Path, forgery: Forgery) -> Path:
+    """Write a backup with valid checksums whose state `forgery` has changed."""
+    pieces = [msgspec.msgpack.decode(piece) for piece in history.pieces(history.last)]
+    forgery(pieces)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(history, "pieces", lambda index: list(map(msgspec.msgpack.encode, pieces)))
+        history.save(directory / "backup", history.last)
+    return directory / "backup"
+
+
+def with_znode(path: str, /, **values: Any) -> Forgery:
+    def forge(pieces: list[list[Any]]) -> None:
+        (piece,) = [piece for piece in pieces if piece[0] == ZNODES and path in piece[1]]
+        place = piece[1].index(path)
+        for column, value in values.items():
+            if column == "acl":
+                piece[_COLUMNS.index("acls")].append(value)
+            piece[_COLUMNS.index(column)][place] = len(piece[3]) - 1 if column == "acl" else value
+
+    return forge
+
+
+def with_field(kind: int, places: Sequence[int], value: Any) -> Forgery:
+    def forge(pieces: list[list[Any]]) -> None:
+        container = next(piece for piece in pieces if piece[0] == kind)
+        for place in places[:-1]:
+            container = container[place]
+        container[places[-1]] = value
+
+    return forge
+
+
+def run_restore(backup: Path, *options: str) -> Result:
+    return CliRunner().invoke(restore, [str(backup), "--data", str(backup.parent / "new"), *options])
+
+
+@pytest.mark.parametrize("state_at", [1, -1], ids=["from the log", "from the snapshot"])
+def test_sound_backup_is_not_changed(history: History, tmp_path: Path, state_at: int) -> None:
+    history.save(tmp_path / "backup", *([history.last] if state_at < 0 else [state_at, history.last]))
+    machine = load(opened(tmp_path / "backup"))
+
+    assert validate(machine) == []
+
+    assert machine.digest() == history.world.machine.digest()
+    check_invariants(machine)
+
+
+@pytest.mark.parametrize(
+    ("subtree", "forgery"),
+    [
+        ("/counter", with_znode("/counter/a/b", data=b"text")),
+        ("/counter", with_znode("/counter/a", data=b"9" * 5000)),
+        ("/counter", with_znode("/counter/a/b", ttl=1)),
+        ("/max", with_znode("/max", data=b"1.5")),
+        ("/register", with_znode("/register", data=b"text")),
+        ("/register", with_znode("/register", data=b'{"current": {"1.1": {}}}')),
+        ("/set", with_znode("/set/element", data=b"1")),
+        ("/chain", with_znode("/chain", data=b"hidden by the chain")),
+        ("/counter/stale", with_znode(f"{POLICY_PATH}/counter/stale", data=b"reads=linearizable")),
+    ],
+)
+def test_policy_is_dropped_if_the_subtree_does_not_fit(
+    history: History, tmp_path: Path, subtree: str, forgery: Forgery
+) -> None:
+    machine = load(opened(forged(history, tmp_path, forgery)))
+    before = {path: znode for path, znode in machine.znodes.items() if not path.startswith("/zookeeper")}
+
+    assert [one.path for one in validate(machine)] == [POLICY_PATH + subtree]
+
+    assert machine.tree.policies is not None
+    assert machine.tree.policies.reads.keys() == _POLICIES.keys() - {subtree}
+    assert before.items() <= machine.znodes.items()
+    check_invariants(machine)
+
+
+@pytest.mark.parametrize(
+    "forgery",
+    [
+        pytest.param(with_znode("/app", data="text"), id="data that is no bytes"),
+        pytest.param(with_znode("/max", path=5), id="path that is no text"),
+        pytest.param(with_znode("/app", version=2**31), id="version that fits in no stat"),
+        pytest.param(with_znode("/app", czxid=2**63), id="zxid that fits in no stat"),
+        pytest.param(with_znode("/app", ttl=-7), id="kind of znode that does not exist"),
+        pytest.param(with_znode("/app", acl=[[2**40, "world", "anyone"]]), id="permissions that fit in no reply"),
+        pytest.param(with_znode("/max", children=1), id="child that does not exist"),
+        pytest.param(with_znode("/max", owner=77), id="owner that does not exist"),
+        pytest.param(with_znode("/app/held", owner=0), id="persistent znode of a session"),
+        pytest.param(with_znode("/max", path="/a" * 3000), id="deep znode without parents"),
+        pytest.param(with_field(LEASES, [1, 0, 2], 2**63 - 1), id="deadline at the end of time"),
+        pytest.param(with_field(HEAD, [1], 0), id="level without commands"),
+        pytest.param(with_field(HEAD, [3], 2**63 - 1), id="clock at the end of time"),
+        pytest.param(with_field(HEAD, [10], b"\xc1"), id="state of merging"),
+    ],
+)
+def test_contradictory_backup_is_refused(history: History, tmp_path: Path, forgery: Forgery) -> None:
+    result = run_restore(forged(history, tmp_path, forgery), "--drop-invalid")
+
+    assert result.exit_code == 1
+    assert result.stderr.startswith("Error: "), result.exception
+    assert not (tmp_path / "new").exists()
+
+
+def test_restore_drops_user_data_only_with_consent(history: History, tmp_path: Path) -> None:
+    backup = forged(history, tmp_path, with_znode("/app/container", path="/app/\x1b[2J"))
+
+    refused = run_restore(backup)
+    assert refused.exit_code == 1
+    assert "/app/\\x1b[2J: the znode, because a path has" in refused.stderr
+    assert "--drop-invalid" in refused.stderr
+    assert not (tmp_path / "new").exists()
+
+    done = run_restore(backup, "--drop-invalid", "--members", "1=a:1,2=b:1")
+    assert done.exit_code == 0
+    assert "Warning: dropped at /app/\\x1b[2J: the znode" in done.stderr
+    assert "--drop-invalid --id 2" in done.stdout
+
+
+def test_restore_reports_dropped_policy_with_reason_and_remedy(history: History, tmp_path: Path) -> None:
+    result = run_restore(forged(history, tmp_path, with_znode("/max", data=b"text")), "--json")
+
+    (dropped,) = json.loads(result.stdout)["dropped"]
+    assert dropped["path"] == f"{POLICY_PATH}/max"
+    assert f"{dropped['reason']}; {dropped['remedy']}" in result.stderr
+    assert "/max must be empty" in dropped["reason"]
+    assert "/max is merged" not in result.stderr
+
+
+def test_no_caller_founds_a_cluster_without_validation(history: History, tmp_path: Path) -> None:
+    saved = opened(forged(history, tmp_path, with_znode("/max", data=b"text")))
+
+    with pytest.raises(CannotFound, match=f"a server would refuse {POLICY_PATH}/max"):
+        found(load(saved), saved, new_member(), RealFiles(str(tmp_path / "new")))
