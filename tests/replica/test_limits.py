@@ -397,14 +397,15 @@ def test_large_metadata_leaves_memory_for_other_leases(monkeypatch: pytest.Monke
     assert {granted(client) for _ in range(50)} == {Code.OK}
 
 
-def test_memory_of_sessions_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("is_operator", [False, True])
+def test_memory_of_sessions_is_limited(monkeypatch: pytest.MonkeyPatch, is_operator: bool) -> None:
     """The connection is closed without an answer, so that the client tries another server, or tries again later."""
     world = World()
     client = connected(world, version=EXTENSIONS_VERSION)
     monkeypatch.setattr(f"{LIMITS}.MAX_SESSIONS_BYTES", world.leader.machine.leases.held[True] + 100)
 
     assert client.ask(OpCode.NAME_SESSION, NameSessionRequest("a" * 50))[0] == Code.QUOTA_EXCEEDED
-    newcomer = world.client()
+    newcomer = world.client(is_operator=is_operator)
     newcomer.greet()
     world.settle()
 
