@@ -57,7 +57,7 @@ MAX_LEASES_BYTES: Final = 256 * 1024 * 1024
 clients can leave leases behind for a year, and these must not prevent new sessions."""
 
 SMALL_BYTES: Final = 2048
-"""Requests for more memory than this, such as long names and metadata, may fill only half of those limits. So a few
+"""Sessions and leases that need more memory, for long names or metadata, may fill only half of those limits. So a few
 clients cannot prevent all others from having sessions and leases."""
 
 MAX_IDENTITIES: Final = 16
@@ -407,7 +407,8 @@ class Leases:
         always succeeds."""
         size = self.held[lease.is_session] + more
         limit = MAX_SESSIONS_BYTES if lease.is_session else MAX_LEASES_BYTES
-        if more > 0 and size > (limit if more <= SMALL_BYTES else limit // 2):
+        own_size = lease.size + more if lease.id in self.table else more
+        if more > 0 and size > (limit if own_size <= SMALL_BYTES else limit // 2):
             return False
         assert size >= 0, "memory is released once"
         self.held[lease.is_session] = size

@@ -490,3 +490,14 @@ def test_deadlines_are_compared_in_steps(world: World, monkeypatch: pytest.Monke
     ended = [one.lease for one in world.machine.ended]
     assert ended == sorted(ended, key=lambda lease: (lease.deadline_ms, lease.id))
     assert len(ended) == sum(ttl + grace_ms(ttl) < 3_000 for ttl in ttls) < len(granted)
+
+
+def test_sessions_that_grow_in_small_steps_leave_room_for_new_sessions(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(tree_leases, "MAX_SESSIONS_BYTES", 40_000)
+    world = World()
+    clients = [world.session() for _ in range(5)]
+
+    outcomes = [client.add_auth("digest", f"{number:300}:x") for client in clients for number in range(10)]
+
+    assert Code.QUOTA_EXCEEDED in outcomes
+    assert all(world.session().is_alive for _ in range(20))
