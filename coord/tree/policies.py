@@ -132,11 +132,15 @@ class Policies:
         return Plan(PlanKind.MIXED if len(kinds) > 1 else next(iter(kinds), PlanKind.PLAIN), tuple(paths))
 
     def _kind_of(self, path: str) -> PlanKind:
-        if self.are_merged([path]):
+        # One walk up the path, not one for each kind: a multiRead of 10,000 deep paths is planned in one turn.
+        subtrees = list(_nearest_first(self.reads, path))
+        if not subtrees:
+            return PlanKind.PLAIN
+        if not self.types.keys().isdisjoint(subtrees):
             return PlanKind.MERGED
-        if self.are_chained([path]):
+        if not self.chained.keys().isdisjoint(subtrees):
             return PlanKind.CHAINED
-        return PlanKind.LINEARIZABLE if self.need_quorum([path]) else PlanKind.PLAIN
+        return PlanKind.LINEARIZABLE if self.reads[subtrees[0]] is ReadLevel.LINEARIZABLE else PlanKind.PLAIN
 
     def need_quorum(self, paths: Iterable[str]) -> bool:
         """Return whether one of these znodes has linearizable reads. The paths may be invalid, and of any length."""
@@ -179,11 +183,16 @@ class Policies:
 
 def _nearest(policies: dict[str, T], path: str) -> T | None:
     """Return the policy of the nearest subtree that contains `path`."""
-    if len(path) <= MAX_PATH_LENGTH and path.count("/") <= MAX_DEPTH:  # the log refuses other paths
-        for subtree in reversed(subtrees_containing(path)):
-            if subtree in policies:
-                return policies[subtree]
+    for subtree in _nearest_first(policies, path):
+        return policies[subtree]
     return None
+
+
+def _nearest_first(policies: dict[str, T], path: str) -> Iterable[str]:
+    """Return the subtrees among `policies` that contain `path`, the deepest first."""
+    if len(path) > MAX_PATH_LENGTH or path.count("/") > MAX_DEPTH:  # the log refuses such paths
+        return ()
+    return filter(policies.__contains__, reversed(subtrees_containing(path)))
 
 
 def _is_empty(znode: Znode | None) -> bool:
