@@ -5,6 +5,7 @@ from coord.backup.bootstrap import load
 from coord.backup.errors import NoBackup
 from coord.backup.manifest import MANIFEST_NAME
 from coord.backup.survivors import Survivor
+from coord.backup.validation import validate
 from coord.storage.errors import DamagedFile
 from coord.storage.files import ReadableFiles
 from coord.storage.identity import IDENTITY_NAME
@@ -23,8 +24,11 @@ def verify(files: ReadableFiles) -> str:
     saved = SavedBackup.open(files) if MANIFEST_NAME in names else Survivor(files)
     if isinstance(saved, Survivor):
         _check_rest(files, saved)
-    znodes = len(load(saved).znodes)
-    return f"cluster {saved.cluster:016x} up to zxid {saved.end.index:#x}, {znodes:,} znodes"
+    machine = load(saved)
+    description = f"cluster {saved.cluster:016x} up to zxid {saved.end.index:#x}, {len(machine.znodes):,} znodes"
+    if dropped := validate(machine):
+        description += f"; a new cluster would lack {len(dropped):,} invalid parts, such as {dropped[0]}"
+    return description
 
 
 def _check_rest(files: ReadableFiles, survivor: Survivor) -> None:

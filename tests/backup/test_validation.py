@@ -2,7 +2,9 @@
 
 import json
 from collections.abc import Callable, Sequence
+from contextlib import closing
 from pathlib import Path
+from random import Random
 from typing import Any
 
 import msgspec
@@ -12,10 +14,12 @@ from click.testing import CliRunner, Result
 from coord.backup.bootstrap import found, load
 from coord.backup.errors import CannotFound
 from coord.backup.validation import validate
+from coord.backup.verification import verify
 from coord.cli.restore import restore
 from coord.crdt.contribution import Contribution, ContributionId
 from coord.crdt.entries import Element, Entry, Highest, Sum, Text
 from coord.storage import RealFiles
+from coord.storage.files import StoppedFiles
 from coord.tree import commands
 from coord.tree.commands import CommandKind
 from coord.tree.levels import LEVEL
@@ -119,6 +123,35 @@ def test_sound_backup_is_not_changed(history: History, tmp_path: Path, state_at:
     check_invariants(machine)
 
 
+@pytest.mark.ci
+@pytest.mark.parametrize("seed", range(3))
+def test_no_requests_lead_to_an_invalid_state(seed: int) -> None:
+    """The validation meets policies in another order than the servers did, and must still accept them all."""
+    random, history = Random(seed), History()
+    world, client = history.world, history.client
+    world.do(commands.raise_level(LEVEL, list(MEMBERS)))
+    texts = [b"", b"count=3", b"kind=crdt type=counter writes=off", *_POLICIES.values()]
+
+    for number in range(1, 600):
+        subtree = random.choice(["/a", "/a/b", "/a/b/c", "/d", "/d/e"])
+        path = random.choice([subtree, POLICY_PATH + subtree, QUOTA_PATH + subtree + random.choice([LIMITS, STATS])])
+        data = b"" if path == subtree else random.choice(texts)
+        merge = Contribution(ContributionId(1, 1, number), {subtree: random.choice([Sum(1, 1, 0), Element(1)])})
+        match random.randrange(7):
+            case 0 | 1:
+                client.create(path, data, mode=random.choice([0, 0, 0, EPHEMERAL, CONTAINER]))
+            case 2 | 3:
+                client.set_data(path, data)
+            case 4 | 5:
+                client.delete(path)
+            case _:
+                world.do(commands.plain(CommandKind.MERGE, merge.encode()))
+        digest = world.machine.digest()
+
+        assert validate(world.machine) == []
+        assert world.machine.digest() == digest
+
+
 @pytest.mark.parametrize(
     ("subtree", "forgery"),
     [
@@ -197,6 +230,11 @@ def test_restore_reports_dropped_policy_with_reason_and_remedy(history: History,
     assert f"{dropped['reason']}; {dropped['remedy']}" in result.stderr
     assert "/max must be empty" in dropped["reason"]
     assert "/max is merged" not in result.stderr
+
+
+def test_verify_tells_what_a_restore_would_drop(history: History, tmp_path: Path) -> None:
+    with closing(StoppedFiles(str(forged(history, tmp_path, with_znode("/max", data=b"text"))))) as files:
+        assert f"would lack 1 invalid parts, such as {POLICY_PATH}/max" in verify(files)
 
 
 def test_no_caller_founds_a_cluster_without_validation(history: History, tmp_path: Path) -> None:
