@@ -50,8 +50,8 @@ EXEMPTIONS: Final = (
 The probes themselves leave out three more such cases: they do not read the data, the ACL or the children that a state
 has made large, they fire no watches of other clients, and the sessions that they end have one znode.
 
-Nor do they ask for a page in the middle of a long list of paths, which takes 5 ms for a million paths
-(`coord.replica.frontend.pages`).
+Two small costs do grow, and are not measured. A page in the middle of a list of paths takes 5 ms for a million paths
+(`coord.replica.frontend.pages`). An ACL takes one look-up for each prefix length of its networks, at most 129.
 """
 
 KNOWN_DEFECTS: Final = (

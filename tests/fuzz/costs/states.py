@@ -182,7 +182,7 @@ COMBINED: Final[dict[str, State]] = {
     "children": children,
     "deep paths": deep_paths,
     "large data": large_data,
-    "long ACLs of networks": partial(long_acls, lambda number: ("ip", f"192.168.{number}.0/{8 + number % 25}")),
+    "long ACLs of networks": partial(long_acls, lambda number: ("ip", f"192.168.{number}.0/{24 + number % 3}")),
     "containers and TTL znodes": expirable_znodes,
     "ephemerals": ephemerals,
     "sessions": sessions,
