@@ -131,12 +131,13 @@ def test_no_requests_lead_to_an_invalid_state(seed: int) -> None:
     world, client = history.world, history.client
     world.do(commands.raise_level(LEVEL, list(MEMBERS)))
     texts = [b"", b"count=3", b"kind=crdt type=counter writes=off", *_POLICIES.values()]
+    entries: list[Entry] = [Sum(1, 1, 0), Element(1)]
 
     for number in range(1, 600):
         subtree = random.choice(["/a", "/a/b", "/a/b/c", "/d", "/d/e"])
         path = random.choice([subtree, POLICY_PATH + subtree, QUOTA_PATH + subtree + random.choice([LIMITS, STATS])])
         data = b"" if path == subtree else random.choice(texts)
-        merge = Contribution(ContributionId(1, 1, number), {subtree: random.choice([Sum(1, 1, 0), Element(1)])})
+        merge = Contribution(ContributionId(1, 1, number), {subtree: random.choice(entries)})
         match random.randrange(7):
             case 0 | 1:
                 client.create(path, data, mode=random.choice([0, 0, 0, EPHEMERAL, CONTAINER]))
