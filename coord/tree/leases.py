@@ -22,7 +22,7 @@ from itertools import islice
 from operator import lt
 from typing import Final, NamedTuple, TypeVar
 
-from coord.tree.acl import Identity
+from coord.tree.acl import SUPER, Identity
 from coord.tree.sizes import compact
 from coord.tree.sorted_ids import SortedIds
 from coord_protocol.extensions import LeaseInfo
@@ -303,10 +303,11 @@ class Leases:
     def identify(self, session: Session, identities: tuple[Identity, ...]) -> bool:
         """Set the identities of a session. Return False if there are too many, or if the memory limit is reached.
 
-        A single identity, the address of a client that reconnects, is always accepted.
+        The address of a client that reconnects is always accepted, and so is `SUPER` after it: an operator that has got
+        a session can use it.
         """
         more = _size_of_identities(identities) - _size_of_identities(session.identities)
-        if len(identities) == 1:
+        if identities[1:] in ((), (SUPER,)):
             # Not always `held[True]`: a faulty member can name a plain lease, with epoch 0, as a command's session.
             self.held[session.is_session] += more
         elif len(identities) > MAX_IDENTITIES or not self._takes(session, more):
