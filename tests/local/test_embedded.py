@@ -225,3 +225,13 @@ async def test_first_client_can_use_the_newest_level() -> None:
             await client.ensure_path("/visits")
             await client.ensure_path(policy_path("/visits"))
             await client.set(policy_path("/visits"), b"kind=crdt type=counter")
+
+
+async def test_configuration_does_not_change_after_the_first_write() -> None:
+    async with coord.embedded() as server, connect(server.address) as client:
+        await client.create("/a")
+        first = await client.get("/zookeeper/config")
+
+        await anyio.sleep(0.15)  # longer than the leader's pause between two steps of a change
+
+        assert await client.get("/zookeeper/config") == first

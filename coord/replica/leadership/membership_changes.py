@@ -81,11 +81,13 @@ class MembershipChanges:
 
     def tick(self, now: float) -> bytes | None:
         """Take the next step, at most once per heartbeat interval. Return a command for the log if the step is one."""
-        if now < self._look_at:
-            return None
-        self._look_at = now + self._pause
         raft, members = self._raft, self._machine.members
         newest = raft.log.memberships[-1]
+        # A new cluster writes its first configuration without the pause, so that its first clients find it complete.
+        is_founded_now = not newest.index and members.announced.keys() >= set(newest.configuration.members)
+        if now < self._look_at and not is_founded_now:
+            return None
+        self._look_at = now + self._pause
         if newest.index != members.membership.index or newest.configuration.is_joint or not raft.can_propose:
             return None  # the last step is not committed yet
         if not newest.configuration.has_vote(raft.member):
