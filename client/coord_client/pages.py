@@ -1,6 +1,7 @@
 """Lists that a server sends in pages, so that no client can make them too long for a reply.
 
-Such a list does not show one state. It has each item that existed during the whole call, and each item once.
+Such a list does not show one state. It has each item that existed during the whole call, and each item once. A znode
+may be missing if a client tried to delete it meanwhile, in a multi that failed.
 """
 
 from __future__ import annotations

@@ -23,21 +23,18 @@ from coord.backup.errors import CannotFound
 from coord.crdt.entries import is_data_of
 from coord.replica.config import LARGEST_FRAME_BYTES
 from coord.tree import system
-from coord.tree.acl import SUPER, Acl, is_storable, shared
+from coord.tree.acl import CLOSED, SUPER, is_storable, shared
 from coord.tree.machine import Machine
 from coord.tree.policies import is_policy_path, policy_in
 from coord.tree.quotas import STATS
-from coord.tree.tree import CONFIG_PATH, ROOT, SYSTEM_PATHS, Tree
+from coord.tree.tree import CONFIG_PATH, ROOT, SYSTEM_PATHS, SYSTEM_ROOT, Tree
 from coord.tree.znode import AUTOMATIC_TTL, Znode
 from coord_protocol.errors import Code
 from coord_protocol.extensions import EXTENSIONS_PATH
 from coord_protocol.paths import MAX_DEPTH, MAX_PATH_LENGTH, is_valid_path, parent_of
 from coord_protocol.policies import POLICY_PATH, reason_for
 from coord_protocol.printable import printable
-from coord_protocol.records import ACL, MAX_ACL_ENTRIES
-
-_ONLY_OPERATORS: Final[Acl] = (ACL(0, "world", "anyone"),)
-"""An ACL that permits nothing. An empty ACL would permit everything."""
+from coord_protocol.records import MAX_ACL_ENTRIES
 
 _SHOWN_CHARACTERS: Final = 200
 
@@ -125,7 +122,7 @@ class _Validation:
     def _restrict_acl(self, path: str) -> None:
         acl = self._znodes[path].acl
         kept = tuple(entry for entry in acl if is_storable((entry,)))[:MAX_ACL_ENTRIES]
-        self._replace(path, acl=shared(kept or _ONLY_OPERATORS))
+        self._replace(path, acl=shared(kept or CLOSED))
         what = f"{len(acl) - len(kept):,} entries of the ACL" if kept else "the ACL, so that only operators have access"
         reason = f"an ACL has 1 to {MAX_ACL_ENTRIES} entries with valid ids of world, ip, digest, sasl or x509"
         self.dropped.append(Dropped(path, what, reason, "as an operator, set a valid ACL with `coord acl set`"))
@@ -134,7 +131,7 @@ class _Validation:
         """Check the znodes below /zookeeper: parents before their children, and the oldest siblings first."""
         for path in sorted(SYSTEM_PATHS):
             self._check_permanent(path)
-        paths = [system.SYSTEM_ROOT]
+        paths = [SYSTEM_ROOT]
         while paths:
             path = paths.pop()
             if path in SYSTEM_PATHS or self._check_created(path):
@@ -175,7 +172,10 @@ class _Validation:
         return True
 
     def _refusal(self, path: str, data: bytes | None) -> int:
-        """Return the error code that an operator's create of a system znode would get; 0 if it would succeed."""
+        """Return the error code that an operator's create of a system znode would get; 0 if it would succeed.
+
+        The rules of a policy look at the root of its subtree, so that root is first copied to `_accepted`.
+        """
         subtree = path.removeprefix(POLICY_PATH)
         if is_policy_path(path) and subtree in self._znodes and not system.is_system_path(subtree):
             root = self._znodes[subtree]

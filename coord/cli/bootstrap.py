@@ -151,6 +151,16 @@ def _size_warnings(machine: Machine) -> list[str]:
         warnings.append(
             f"the state takes {machine.state_bytes:,} bytes: raise limits.max_state_bytes, or no znode can be created"
         )
+    quotas = machine.tree.quotas
+    if quotas is None:
+        return warnings
+    for subtree, limits in sorted(quotas.limits.items()):
+        used = quotas.usage(subtree)
+        if limits.is_hard and used.overhead_bytes >= limits.max_overhead_bytes:
+            warnings.append(
+                f"the {used.znodes:,} znodes of {printable(subtree)} take more memory than its quota allows besides"
+                " data: raise the limit with `coord quota set --max-znodes`, or no znode can be created there"
+            )
     return warnings
 
 

@@ -320,8 +320,8 @@ def check(settings: Settings) -> None:
             f"snapshots.log_bytes = {settings.snapshots.log_bytes}: expected a number of bytes above 0, like 67108864"
         )
     for name, value in asdict(settings.limits).items():
-        if value <= 0:
-            raise ConfigError(f"limits.{name} = {value}: expected a number above 0")
+        if not 0 < value < 2**63:
+            raise ConfigError(f"limits.{name} = {value}: expected a number above 0 and below 2^63")
     if settings.limits.max_frame_bytes > LARGEST_FRAME_BYTES:
         raise ConfigError(
             f"limits.max_frame_bytes = {settings.limits.max_frame_bytes}: expected at most {LARGEST_FRAME_BYTES};"

@@ -35,6 +35,8 @@ ADMIN: Final = 16
 OPEN: Final[Acl] = OPEN_ACL_UNSAFE
 READ_ONLY: Final[Acl] = (ACL(READ, "world", "anyone"),)
 CLOSED: Final[Acl] = (ACL(0, "world", "anyone"),)
+"""An ACL that only operators pass. An empty ACL would permit everything."""
+
 SUPER: Final[Identity] = ("super", "")
 """A session with this identity passes every check."""
 

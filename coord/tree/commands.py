@@ -9,9 +9,8 @@ records of the client protocol, so the two formats can change independently. Eac
              · number i32 · path_length i32 · body
 
 `number` is the expected version for set_data, set_acl, delete and check, and the mode for create. It is 0 for other
-commands, unless the table says otherwise. The body of these five commands begins with the path. If their data is null,
-which differs from empty data, path_length is -1 - its length. These commands are the most frequent ones, so each needs
-only one unpacking.
+commands. The body of these five commands begins with the path. If their data is null, which differs from empty data,
+path_length is -1 - its length. These commands are the most frequent ones, so each needs only one unpacking.
 
 Body by kind; `text` and `bytes` are a u32 length followed by that many bytes, text in UTF-8:
 
@@ -28,7 +27,7 @@ Body by kind; `text` and `bytes` are a u32 length followed by that many bytes, t
     LEASE_GRANT       ttl_ms i64 · name text · meta bytes
     LEASE_KEEP_ALIVE  ids i64 …
     LEASE_REVOKE      id i64
-    END_LEASE         id i64, of a lease or session; `number` is 1 if the server has authorized the client
+    END_LEASE         id i64, of a lease or session
     CHANGE_MEMBERS    a `MembersChange` (`coord.tree.members`) in msgpack
   Commands without a session (session and epoch are 0):
     CREATE_SESSION    timeout_ms i64 · address text · name text
@@ -369,10 +368,9 @@ def lease_revoke(session: int, epoch: int, lease: int) -> bytes:
     return _command(CommandKind.LEASE_REVOKE, session, epoch, _NUMBER.pack(lease))
 
 
-def end_lease(session: int, epoch: int, lease: int, *, is_vouched_for: bool) -> bytes:
-    """Return a command that ends any lease or session. `is_vouched_for`: allow it even if the session has no `super`
-    identity."""
-    return _command(CommandKind.END_LEASE, session, epoch, _NUMBER.pack(lease), number=int(is_vouched_for))
+def end_lease(session: int, epoch: int, lease: int) -> bytes:
+    """Return a command that ends any lease or session. It is refused unless the session is an operator's."""
+    return _command(CommandKind.END_LEASE, session, epoch, _NUMBER.pack(lease))
 
 
 def change_members(session: int, epoch: int, change: bytes) -> bytes:
@@ -451,9 +449,9 @@ def _check_length(what: str, length: int, limit: int) -> None:
         raise MarshallingError(detail=f"{what} of {length}: at most {limit} is possible")
 
 
-def _command(kind: CommandKind, session: int, epoch: int, *parts: bytes, number: int = 0) -> bytes:
+def _command(kind: CommandKind, session: int, epoch: int, *parts: bytes) -> bytes:
     length = HEAD.size + sum(map(len, parts))
-    return b"".join((HEAD.pack(kind, length, session, epoch, number, 0), *parts))
+    return b"".join((HEAD.pack(kind, length, session, epoch, 0, 0), *parts))
 
 
 def _on_path(

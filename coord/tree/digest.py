@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from coord.tree.levels import LIMITS_STATE, MERGES
+from coord.tree.levels import MERGES
 from coord.tree.members import encode_members
 from coord.tree.znode import Znode
 from coord_protocol.extensions import EXTENSIONS_PATH
@@ -76,8 +76,7 @@ def begin_digest(machine: "Machine") -> StateDigest:
             encode_members(machine.members),
             level,
             [(member, taken.incarnation, taken.last_seq) for member, taken in sorted(machine.origins.items())],
-            *([machine.merging.encode(), machine.chain] if level >= MERGES else []),
-            *([machine.tree.max_bytes] if level >= LIMITS_STATE else []),
+            *([machine.merging.encode(), machine.chain, machine.tree.max_bytes] if level >= MERGES else []),
         )
     )
 

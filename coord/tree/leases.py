@@ -234,6 +234,11 @@ class Leases:
         """Lease clock at which to check for expired leases, or None without leases. Possibly none has expired then."""
         return self.bound_ms if self.table else None
 
+    @property
+    def plain_bytes(self) -> int:
+        """Memory of all plain leases, which counts for the limit of the state."""
+        return self.held[False]
+
     def session(self, session_id: int) -> Session | None:
         lease = self.table.get(session_id)
         return lease if lease is not None and lease.epoch else None

@@ -65,16 +65,15 @@ LEVELS: Final[dict[int, Level]] = {
         frozenset(range(max(TTL_MODES) + 1)),
     ),
     2: Level(
-        "merged and chained subtrees", frozenset({CommandKind.MERGE, CommandKind.ARRANGE}), frozenset({AUTOMATIC})
+        "merged and chained subtrees, and the limit of the state",
+        frozenset({CommandKind.MERGE, CommandKind.ARRANGE, CommandKind.LIMIT_STATE}),
+        frozenset({AUTOMATIC}),
     ),
-    3: Level("the limit of the state", frozenset({CommandKind.LIMIT_STATE})),
 }
 
 MERGES: Final = 2
-"""First level with merged and chained subtrees. Snapshots then contain the state of `coord.tree.merging`."""
-
-LIMITS_STATE: Final = 3
-"""First level at which the limit of the state can be set. Snapshots then contain it."""
+"""First level with merged and chained subtrees. Snapshots then contain the state of `coord.tree.merging`, the chain,
+and the limit of the state."""
 
 FIRST: Final = 1
 """Level of a new log, and of members that have not announced theirs."""

@@ -269,7 +269,7 @@ class Machine:
     @property
     def state_bytes(self) -> int:
         """Memory that counts for the limit of the state (`Tree.max_bytes`): znodes and plain leases."""
-        return self.tree.memory + self.leases.held[False]
+        return self.tree.memory + self.leases.plain_bytes
 
     def digest(self) -> bytes:
         """Return 16 bytes over the whole replicated state, equal on all members at the same applied_index. Slow."""
@@ -369,6 +369,7 @@ class Machine:
         outcome = create(self.tree, self.leases, session, path, content, acl, mode, lease_id, zxid, self.wall_ms)
         if not isinstance(outcome, Created):
             if outcome == NO_NODE and is_system_path(path):
+                # The missing parents of a system znode are created with it, which needs the undo of a multi.
                 multi = Multi(self.tree, self.leases, self.watches, session, zxid, self.wall_ms)
                 return multi.create_with_parents(data, body, end, number, path_length)
         elif self._watching:
@@ -465,13 +466,13 @@ class Machine:
         ttl_ms, offset = decode_number(data, offset)
         name, offset = decode_text(data, offset)
         lease = Lease(zxid, ttl_ms, name=name, meta=decode_bytes(data, offset)[0])
-        leases_bytes = self.leases.held[False]
+        leases_bytes = self.leases.plain_bytes
         # Any client may grant leases, whatever the ACLs are. So leases alone must not be able to fill the state.
         if leases_bytes + lease.size > self.tree.max_bytes * LEASES_SHARE:
             return QUOTA_EXCEEDED
-        if self.tree.refuses(ROOT, 0, 0, lease.size, leases_bytes) or not self.leases.add(lease, self.clock_ms):
+        if self.tree.refuses(ROOT, leases_bytes, overhead_bytes=lease.size):
             return QUOTA_EXCEEDED
-        return lease
+        return lease if self.leases.add(lease, self.clock_ms) else QUOTA_EXCEEDED
 
     def _lease_keep_alive(self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int) -> Outcome:
         remaining = []
@@ -488,11 +489,8 @@ class Machine:
         lease = self.leases.lease(decode_number(data, offset)[0])
         return NO_LEASE if lease is None else self._end(lease, End.REVOKED, zxid)
 
-    def _end_lease(
-        self, data: bytes, offset: int, end: int, session: Session, zxid: int, is_vouched_for: int, *_: int
-    ) -> Outcome | Steps:
-        # Checked here and not when the request arrives: a client may send the request right after its credentials.
-        if not is_vouched_for and SUPER not in session.identities:
+    def _end_lease(self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int) -> Outcome | Steps:
+        if SUPER not in session.identities:
             return NOT_OPERATOR
         lease = self.leases.table.get(decode_number(data, offset)[0])
         return NO_LEASE if lease is None else self._end(lease, End.REVOKED, zxid)

@@ -8,8 +8,7 @@ anything meanwhile. The view is then encoded piece by piece, while the machine c
 A piece is one msgpack array that starts with its kind. Znodes are stored as columns, which costs half as much as rows:
 
     0  HEAD    level, applied_index, clock_ms, wall_ms, cluster or nil, members, origins, leases, znodes (how many);
-               from level 2 on, the state of `coord.tree.merging`, and the chain;
-               from level 3 on, the limit of the state
+               from level 2 on, the state of `coord.tree.merging`, the chain, and the limit of the state
     1  LEASES  [id, ttl_ms, deadline_ms, name, meta, epoch, identities, znodes in order, their numbers, znodes_made] …
     2  ZNODES  paths, data, ACLs, position of each znode's ACL among them, then a column for each number of it
 
@@ -34,7 +33,7 @@ from coord.chain.messages import Chain
 from coord.tree.acl import Acl, Identity, shared
 from coord.tree.digest import begin_digest
 from coord.tree.leases import Lease, Leases
-from coord.tree.levels import FIRST, LEVEL, LIMITS_STATE, MERGES, NewerLevel
+from coord.tree.levels import FIRST, LEVEL, MERGES, NewerLevel
 from coord.tree.machine import Machine, Taken
 from coord.tree.members import ClusterIdentity, Members, decode_members, encode_members
 from coord.tree.sizes import DATA_BYTE, ZNODE, Sizes, overhead_of
@@ -167,9 +166,7 @@ class Frozen:
             self._count,
         ]
         if machine.levels.in_force >= MERGES:
-            self._head += [machine.merging.encode(), machine.chain]
-        if machine.levels.in_force >= LIMITS_STATE:
-            self._head.append(machine.tree.max_bytes)
+            self._head += [machine.merging.encode(), machine.chain, machine.tree.max_bytes]
         copied = 0
         for lease in machine.leases.table.values():
             self._leases.append(_lease_row(lease))

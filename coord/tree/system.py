@@ -9,8 +9,8 @@ delete, and allows only znodes that have a meaning. For the subtree /app, these 
     /zookeeper/quota/app/zookeeper_stats   its usage
 
 A client needs ADMIN permission on /app to change them, or on the nearest ancestor if /app does not exist. The ACLs of
-the system znodes apply in addition. These ACLs belong to the administrators of the root: only they can set one, and a
-new system znode has the ACL of its parent. So no client can lock out the administrator of a subtree.
+the system znodes apply in addition. These ACLs belong to the administrators of the root: only they can choose one.
+Otherwise a new system znode has the ACL of its parent. So no tenant can lock out the administrator of a subtree.
 
 The administrator of /app/jobs may have no permission on /app, and then cannot create /zookeeper/policy/app. Therefore a
 create also creates the missing parents (`missing_parents`). The cluster deletes them when they are empty.
@@ -23,12 +23,10 @@ from coord.tree.acl import ADMIN, Identity, permits
 from coord.tree.outcomes import BAD_ARGUMENTS, NO_AUTH, QUOTA_EXCEEDED
 from coord.tree.policies import is_policy_path, policy_in
 from coord.tree.quotas import LIMITS, QUOTA_PATH, STATS, is_quota_text
-from coord.tree.tree import ROOT, Tree
+from coord.tree.tree import ROOT, SYSTEM_ROOT, Tree
 from coord.tree.znode import Znode
 from coord_protocol.paths import is_valid_path, parent_of
 from coord_protocol.policies import MAX_SUBTREE_DEPTH, MAX_SUBTREE_LENGTH, POLICY_PATH, Policy
-
-SYSTEM_ROOT: Final = "/zookeeper"
 
 MAX_SYSTEM_ZNODES: Final = 4000
 """Maximum number of znodes below /zookeeper/policy, and also below /zookeeper/quota, where a quota takes three. The

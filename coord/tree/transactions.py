@@ -7,8 +7,8 @@ ZooKeeper. Operations are checked here, when the command is applied, so that the
 A path that names an existing znode is valid, because only valid paths can be created. So the syntax of a path is
 checked only if the znode does not exist.
 
-Every change passes one of two checks: `system.refusal` if it is below /zookeeper, and `Tree.refuses` (quotas, and the
-limit of the state) if it adds memory elsewhere.
+A change below /zookeeper must pass `system.refusal`. A change that adds memory must pass `Tree.refuses`, which checks
+the quotas and the limit of the state.
 """
 
 from typing import Final
@@ -33,7 +33,7 @@ from coord.tree.outcomes import (
     Created,
 )
 from coord.tree.sizes import overhead_of
-from coord.tree.system import SYSTEM_ROOT, is_system_path
+from coord.tree.system import is_system_path
 from coord.tree.tree import ROOT, SYSTEM_PATHS, Tree
 from coord.tree.znode import AUTOMATIC_TTL, CONTAINER_TTL, MAX_INT32, MAX_TTL_MS, MIN_INT32, NEAR_OVERFLOW, Znode
 from coord_protocol.paths import MAX_DEPTH, is_valid_path, with_sequence
@@ -106,15 +106,22 @@ def create(
         return NODE_EXISTS
     if parent.owner:
         return NO_CHILDREN_FOR_EPHEMERALS
-    if path.startswith(SYSTEM_ROOT) and is_system_path(path):  # the first condition saves a call
+    is_system = is_system_path(path)
+    # The administrators of the root must be able to set a quota also at the limit of the state.
+    is_exempt = is_system and system.administers(znodes, ROOT, session.identities)
+    if is_system:
         if refusal := system.refusal(tree, session.identities, path, data):
             return refusal
         if holder is not None or ttl_ms:
             return BAD_ARGUMENTS
-        acl = parent.acl
-    elif tree.refuses(path, 1, len(data or b""), overhead_of(path, acl), leases.held[False]):
+        if acl is OPEN or not is_exempt:
+            acl = parent.acl
+    overhead = overhead_of(path, acl)
+    if not is_exempt and tree.refuses(
+        path, leases.plain_bytes, znodes=1, data_bytes=len(data or b""), overhead_bytes=overhead
+    ):
         return QUOTA_EXCEEDED
-    elif tree.policies is not None and tree.policies.is_apart(path):
+    if tree.policies is not None and tree.policies.is_apart(path):
         return BAD_ARGUMENTS
     if holder is not None:
         owner = holder.id
@@ -143,7 +150,7 @@ def delete(tree: Tree, leases: Leases, session: Session, path: str, version: int
         return BAD_VERSION
     if znode.child_count:
         return NOT_EMPTY
-    if path.startswith(SYSTEM_ROOT) and is_system_path(path):
+    if is_system_path(path):
         if refusal := system.refusal(tree, session.identities, path, None):
             return refusal
     elif tree.policies is not None and tree.policies.is_apart(path):
@@ -165,11 +172,11 @@ def set_data(
     if acl is not OPEN and not permits(acl, WRITE, session.identities):
         return NO_AUTH
     growth = len(data or b"") - len(old.data or b"")
-    is_system = path.startswith(SYSTEM_ROOT) and is_system_path(path)
+    is_system = is_system_path(path)
     if is_system:
         if refusal := system.refusal(tree, session.identities, path, data):
             return refusal
-    elif growth > 0 and tree.refuses(path, 0, growth, 0, leases.held[False]):
+    elif growth > 0 and tree.refuses(path, leases.plain_bytes, data_bytes=growth):
         return QUOTA_EXCEEDED
     elif tree.policies is not None and tree.policies.is_apart(path):
         return BAD_ARGUMENTS
@@ -218,7 +225,7 @@ def set_acl(tree: Tree, leases: Leases, session: Session, path: str, acl: Acl, v
         return NO_AUTH
     growth = overhead_of(path, fixed) - overhead_of(path, old.acl)
     # An operator must be able to repair an ACL also at a limit.
-    if SUPER not in session.identities and tree.refuses(path, 0, 0, growth, leases.held[False]):
+    if SUPER not in session.identities and tree.refuses(path, leases.plain_bytes, overhead_bytes=growth):
         return QUOTA_EXCEEDED
     if ANY_VERSION != version != old.aversion:
         return BAD_VERSION

@@ -21,8 +21,9 @@ from coord_protocol.paths import parent_of
 from coord_protocol.policies import POLICY_PATH
 
 ROOT: Final = "/"
+SYSTEM_ROOT: Final = "/zookeeper"
 CONFIG_PATH: Final = "/zookeeper/config"
-SYSTEM_PATHS: Final = frozenset({ROOT, "/zookeeper", QUOTA_PATH, CONFIG_PATH, EXTENSIONS_PATH})
+SYSTEM_PATHS: Final = frozenset({ROOT, SYSTEM_ROOT, QUOTA_PATH, CONFIG_PATH, EXTENSIONS_PATH})
 """Znodes that always exist and cannot be deleted."""
 
 SAMPLED_ZNODES: Final = 10_000
@@ -39,11 +40,11 @@ class Tree:
     """All znodes. The methods do not check permissions; `transactions` does."""
 
     def __init__(self) -> None:
-        system = dict.fromkeys(sorted(SYSTEM_PATHS - {ROOT, "/zookeeper"}))
+        system = dict.fromkeys(sorted(SYSTEM_PATHS - {ROOT, SYSTEM_ROOT}))
         self.znodes: dict[str, Znode] = {
             # These children are in child_count, but not in `creates`: ZooKeeper shows a cversion of -1 for a new root.
-            ROOT: _system_znode(children={"/zookeeper": None}),
-            "/zookeeper": _system_znode(children=system),
+            ROOT: _system_znode(children={SYSTEM_ROOT: None}),
+            SYSTEM_ROOT: _system_znode(children=system),
             QUOTA_PATH: _system_znode(),
             # aversion -1, because ZooKeeper sets this ACL "to version -1".
             CONFIG_PATH: _system_znode(acl=READ_ONLY, aversion=-1),
@@ -86,8 +87,8 @@ class Tree:
         self.alerts: list[Alert] = []
         """Alerts since the caller last cleared the list. Not replicated."""
 
-        self._reported_ms: dict[bool, int] = {}
-        """Lease clock at the latest `WritesRefused` for the limit of the state (True) and for a quota (False)."""
+        self._reported_ms: dict[str, int] = {}
+        """Lease clock at the latest `WritesRefused` of each kind: "state" and "quota"."""
 
     def index(self, path: str, znode: Znode) -> None:
         """Add a znode that was not added by `add` to the derived indexes."""
@@ -134,7 +135,9 @@ class Tree:
         size += sum([len(znode.data) for znode in islice(znodes.values(), SAMPLED_ZNODES) if znode.data])
         return size * len(znodes) // min(len(znodes), SAMPLED_ZNODES)
 
-    def refuses(self, path: str, znodes: int, data_bytes: int, overhead_bytes: int, leases_bytes: int) -> bool:
+    def refuses(
+        self, path: str, leases_bytes: int, *, znodes: int = 0, data_bytes: int = 0, overhead_bytes: int = 0
+    ) -> bool:
         """Return whether the limit of the state or a hard quota forbids a change at `path` that adds so much.
         `leases_bytes` is the memory of the plain leases."""
         more_bytes = data_bytes + overhead_bytes
@@ -159,9 +162,10 @@ class Tree:
 
     def _report_refusal(self, subtree: str, limit: int) -> None:
         """Add a `WritesRefused` to the alerts, unless there was one of its kind a short time ago."""
-        last_ms = self._reported_ms.get(subtree == ROOT)
+        kind = "state" if subtree == ROOT else "quota"
+        last_ms = self._reported_ms.get(kind)
         if last_ms is None or self.clock_ms - last_ms >= REPORT_INTERVAL_MS:
-            self._reported_ms[subtree == ROOT] = self.clock_ms
+            self._reported_ms[kind] = self.clock_ms
             self.alerts.append(WritesRefused(subtree, limit))
 
     def update_stats(self) -> None:
@@ -229,7 +233,7 @@ class Tree:
             overhead = 0 if znode.acl is old.acl else overhead_of(path, znode.acl) - overhead_of(path, old.acl)
             self._count(parent_of(path), 0, length - len(old.data or b""), overhead)
         self.longest_data = max(self.longest_data, length)
-        if znode.version == NEAR_OVERFLOW == old.version + 1:
+        if znode.version == NEAR_OVERFLOW and old.version < NEAR_OVERFLOW:  # not again for a new ACL or an undo
             self._runs_out(path, "versions")
         if self.quotas is not None:
             self.quotas.changed(path)
@@ -238,7 +242,7 @@ class Tree:
 
     def close_root(self) -> None:
         """Leave the root and the system znodes to the operators. All clients may still list the root."""
-        for path, acl in (ROOT, READ_ONLY), ("/zookeeper", CLOSED), (QUOTA_PATH, CLOSED):
+        for path, acl in (ROOT, READ_ONLY), (SYSTEM_ROOT, CLOSED), (QUOTA_PATH, CLOSED):
             old = self.znodes[path]
             self.znodes[path] = znode = replace(old, acl=acl, body=None)
             self.changed(path, old, znode)

@@ -150,7 +150,7 @@ def made(hostile: Hostile, session: int, lease: int) -> bytes:
         lambda: commands.lease_grant(*right, number(), text(), data()),
         lambda: commands.lease_keep_alive(*right, [number()] * pick([0, 1, 50_000])),
         lambda: commands.lease_revoke(*right, number()),
-        lambda: commands.end_lease(*right, number(), is_vouched_for=pick([True, False])),
+        lambda: commands.end_lease(*right, number()),
         lambda: commands.create_session(number(), text()),
         lambda: commands.attach_session(pick([session, number()]), number(), text()),
         lambda: commands.keep_alive([(number(), number())] * pick([0, 1, 10_000])),

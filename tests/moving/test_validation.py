@@ -207,3 +207,20 @@ def test_import_reports_what_it_drops_and_what_takes_effect(tmp_path: Path) -> N
     assert f"dropped at {POLICY}: the znode, because the subtree /app must be empty" in result.stderr
     assert "/large now has the policy reads=any" in result.stderr
     assert "such as /large: raise limits.max_frame_bytes" in result.stderr
+
+
+def test_import_warns_of_a_quota_that_its_znodes_fill_without_data(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """In ZooKeeper, a limit on bytes allows any number of empty znodes."""
+    monkeypatch.setattr("coord.tree.quotas.BASE_OVERHEAD_BYTES", 0)
+    snapshot = SnapshotFile()
+    for path in ("/", "/zookeeper", "/app", "/app/a", QUOTA_PATH, QUOTA):
+        snapshot.znode(path, b"")
+    snapshot.znode(QUOTA + LIMITS, b"byteHardLimit=1000")
+    (tmp_path / "version-2").mkdir()
+    (tmp_path / "version-2/snapshot.5").write_bytes(snapshot.finished())
+
+    result = CliRunner().invoke(import_, [str(tmp_path), "--log-dir", str(tmp_path), "--data", str(tmp_path / "new")])
+
+    assert "the 2 znodes of /app take more memory than its quota allows" in result.stderr

@@ -77,7 +77,7 @@ class History:
                 return (name, *self._session(), self._lease())
             case "end_lease":
                 anything = self._pick([self._lease(), self._session()[0]])
-                return (name, *self._session(), anything, self._pick([True, False]))
+                return (name, *self._session(), anything)
             case "prune":
                 return (name, [self._existing() for _ in range(self._random.randrange(6))])
             case "set_acl":
@@ -181,8 +181,5 @@ def encoded(command: Command) -> bytes:
         return commands.multi(session, epoch, [(0, encoded(operation)) for operation in operations])
     if name == "lease_grant":
         arguments.append(b"")
-    if name == "end_lease":
-        *arguments, is_vouched_for = arguments
-        return commands.end_lease(*arguments, is_vouched_for=is_vouched_for)
     result: bytes = getattr(commands, name)(*arguments)
     return result

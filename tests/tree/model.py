@@ -181,8 +181,8 @@ class Model:
         self._end(lease)
         return ("done",)
 
-    def _end_lease(self, session: Right, lease_id: int, is_vouched_for: bool) -> Result:
-        if not is_vouched_for and ("super", "") not in session.identities:
+    def _end_lease(self, session: Right, lease_id: int) -> Result:
+        if ("super", "") not in session.identities:
             return Code.NOT_OPERATOR
         right = self.state.rights.get(lease_id)
         if right is None:
@@ -262,7 +262,8 @@ class Model:
                 return refusal
             if owner or ttl is not None:
                 return Code.BAD_ARGUMENTS
-            stored = parent.acl
+            if stored == OPEN or not self._administers(session, "/"):
+                stored = parent.acl
         if self._is_too_much(path, 1, len(data or b"")):
             return Code.QUOTA_EXCEEDED
         self._add(

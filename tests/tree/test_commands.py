@@ -79,8 +79,8 @@ HEAD_OF_SESSION_3_EPOCH_5 = "0300000000000000 0500000000000000"
             f"0b 25000000 {HEAD_OF_SESSION_3_EPOCH_5} 0000000000000000 0100000000000000",
         ),
         (
-            commands.end_lease(3, 5, 1, is_vouched_for=True),
-            f"0c 25000000 {HEAD_OF_SESSION_3_EPOCH_5} 0100000000000000 0100000000000000",
+            commands.end_lease(3, 5, 1),
+            f"0c 25000000 {HEAD_OF_SESSION_3_EPOCH_5} 0000000000000000 0100000000000000",
         ),
         (
             commands.create_session(1000, "a", "n"),

@@ -427,10 +427,11 @@ def test_operator_ends_session(world: World, client: Client) -> None:
     closed."""
     client.create("/e", mode=EPHEMERAL)
     operator = world.session()
+    operator.add_auth("super", "")
     world.watches.add_data(1, "/e")
     world.take_events()
 
-    assert operator.end(client.session, is_vouched_for=True) is None
+    assert operator.end(client.session) is None
     assert not client.is_alive
     assert world.machine.departed == [(client.session, client.epoch)]
     assert world.take_events() == [(1, EventType.DELETED, "/e")]
@@ -438,8 +439,9 @@ def test_operator_ends_session(world: World, client: Client) -> None:
 
 def test_operator_may_end_its_own_session(world: World) -> None:
     operator = world.session()
+    operator.add_auth("super", "")
 
-    assert operator.end(operator.session, is_vouched_for=True) is None
+    assert operator.end(operator.session) is None
     assert operator.create("/a") == Code.SESSION_EXPIRED
 
 

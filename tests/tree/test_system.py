@@ -178,6 +178,18 @@ def test_acls_of_system_znodes_belong_to_the_administrator_of_the_root(
     assert tenant.create(f"{QUOTA}/own") == Code.NO_AUTH
     owner.create(LIMITS)
     assert world.znode(QUOTA).acl == world.znode(LIMITS).acl == tuple(CLOSED)
+    owner.create(STATS, acl=own)
+    assert world.znode(STATS).acl == tuple(own)
+
+
+def test_only_administrators_of_the_root_add_system_znodes_to_a_full_state(
+    world: World, owner: Client, tenant: Client
+) -> None:
+    world.raise_level()
+    world.do(commands.limit_state(1))
+
+    assert tenant.create(f"{QUOTA}/own") == Code.QUOTA_EXCEEDED
+    assert isinstance(owner.create(LIMITS, b"countHardLimit=1"), Created)
 
 
 @pytest.mark.parametrize("parent", [POLICY, QUOTA])

@@ -5,8 +5,7 @@ The secret of a lease is derived from the cluster's secret. It is computed for t
 is created: commands in the log are already authorized. A wrong secret gets the same answer as a lease that does not
 exist, so that the client learns nothing about the lease.
 
-Operators (`coord.replica.frontend.operators`) can end leases and sessions without a secret. The server checks this,
-because only it knows the connection, and notes it in the command.
+Operators (`coord.replica.frontend.operators`) can end leases and sessions without a secret.
 """
 
 from collections.abc import Mapping
@@ -115,7 +114,7 @@ class LeaseWrites:
         if not connection.is_operator:
             raise RequestRefused(NOT_OPERATOR, HOW_TO_BECOME_ONE)
         lease = EndLeaseRequest.decode(frame, BODY).lease_id
-        return commands.end_lease(connection.session, connection.epoch, lease, is_vouched_for=True)
+        return commands.end_lease(connection.session, connection.epoch, lease)
 
     def _check(self, secret: bytes | None, lease: int) -> None:
         if not self._is_secret_of(secret, lease):

@@ -5,7 +5,7 @@ state (`Tree.max_bytes`), and each leader changes it to its setting.
 """
 
 from coord.tree import commands
-from coord.tree.levels import LIMITS_STATE
+from coord.tree.commands import CommandKind
 from coord.tree.machine import Machine
 
 
@@ -15,13 +15,16 @@ class StateLimit:
     def __init__(self, machine: Machine, max_bytes: int) -> None:
         self._machine = machine
         self._max_bytes = max_bytes
-        self._seen = max_bytes
-        """The limit at the latest `tick`. A late command of the previous leader may change it again."""
+        self._replacing: int | None = None
+        """The limit that a proposed command replaces; None if no command is under way."""
 
     def tick(self) -> bytes | None:
-        """Return the command that sets the limit, once for each other value that it has. Called in each turn."""
+        """Return the command that sets the limit, if the limit differs from the setting. Called in each turn, because a
+        late command of the previous leader may change the limit again."""
         limit = self._machine.tree.max_bytes
-        if limit == self._seen or self._machine.levels.in_force < LIMITS_STATE:
-            return None
-        self._seen = limit
-        return None if limit == self._max_bytes else commands.limit_state(self._max_bytes)
+        if limit == self._max_bytes:
+            self._replacing = None
+        elif limit != self._replacing and CommandKind.LIMIT_STATE in self._machine.levels.kinds:
+            self._replacing = limit
+            return commands.limit_state(self._max_bytes)
+        return None
