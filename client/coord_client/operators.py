@@ -6,7 +6,8 @@ socket when the client's own session is refused. It sends no credentials there.
 
 A hostile server can name the socket of another cluster on this machine. It can also copy that cluster's id, and relay
 its status or a whole session. But it cannot listen at that cluster's address. So the client asks through the socket
-where the socket's server listens, and goes on only if the client's own TCP connection ends there.
+where the socket's server listens, and goes on only if the client's own TCP connection ends there. Each later
+connection checks the socket's name, which is random, so the path cannot lead to another server by then.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from anyio import TypedAttributeProvider
 
 from coord_client.platform import connect_unix
 from coord_protocol.address import Address
-from coord_protocol.errors import CoordError, NoAuth
+from coord_protocol.errors import CoordError, NoAuth, QuotaExceeded
 
 if TYPE_CHECKING:
     from coord_client.client import Client
@@ -36,13 +37,15 @@ T = TypeVar("T")
 async def as_operator(client: Client, work: Callable[[Client], Awaitable[T]]) -> T:
     """Return the result of `work(client)`. If that raises `NoAuth`, repeat it with a client that is an operator.
 
+    The same holds for `QuotaExceeded`, because operators may set ACLs and quotas also at a limit.
+
     That client is connected to the same server or, if that server is on another machine, to another server in the
     client's list. If this process may not be an operator, the first error is raised.
     """
     async with AsyncExitStack() as stack:
         try:
             return await work(client)
-        except NoAuth:
+        except (NoAuth, QuotaExceeded):
             operator = await _find_operator(client, stack) if client.may_use_operator_socket else None
             if operator is None:
                 raise
@@ -75,29 +78,46 @@ async def _operator_at_server_of(client: Client, refused: Session) -> AsyncItera
     """
     from coord_client.connecting import connect  # noqa: PLC0415  (it imports the client)
 
-    named = (await client.status()).operator_socket
-    server = _local_server_of(client.session)
-    if named is None or server is None:
-        raise ConnectionError("the server has no socket for operators on this machine")
-    unused = [await _dial_socket(named)]
+    named = await _checked_socket_of(client)
 
-    async def dial_once(_: Address) -> ByteStream:
-        # A second connection would not be checked, and the path could lead to another server by then.
-        if not unused:
-            raise ConnectionError("the server has closed the connection to its socket for operators")
-        return unused.pop()
+    async def dial(_: Address) -> ByteStream:
+        nonlocal named
+        try:
+            return await _dial_socket(named)
+        except OSError:  # a server has another socket after each restart
+            named = await _checked_socket_of(client)
+            return await _dial_socket(named)
 
     async with connect(
-        f"localhost{refused.chroot}",
-        connect_timeout=refused.connect_timeout,
-        retry_timeout=0,
-        dial=dial_once,
-        chance=refused.chance,
+        f"localhost{refused.chroot}", connect_timeout=refused.connect_timeout, dial=dial, chance=refused.chance
     ) as operator:
-        # A server in another container reports another path, and its addresses are not those of this machine.
-        if (await operator.status()).operator_socket != named or not is_served_by(server, named.listeners):
-            raise ConnectionError("the socket for operators belongs to another server")
         yield operator
+
+
+async def _checked_socket_of(client: Client) -> OperatorSocketAddress:
+    """Return the socket that the client's server names, if the socket belongs to that server. Raises `OSError`."""
+    from coord_client.connecting import connect  # noqa: PLC0415  (it imports the client)
+
+    try:
+        named = (await client.status()).operator_socket
+        server = _local_server_of(client.session)
+        if named is None or server is None:
+            raise ConnectionError("the server has no socket for operators on this machine")
+        await (await _dial_socket(named)).aclose()  # fails at once, while `connect` would try until its timeout
+        session = client.session
+        async with connect(
+            "localhost",
+            connect_timeout=session.connect_timeout,
+            dial=lambda _: _dial_socket(named),
+            chance=session.chance,
+        ) as probe:
+            reported = (await probe.status()).operator_socket
+    except CoordError as error:
+        raise ConnectionError(f"cannot check the server's socket for operators: {error}") from error
+    # A server in another container reports another path, and its addresses are not those of this machine.
+    if reported != named or not is_served_by(server, named.listeners):
+        raise ConnectionError("the socket for operators belongs to another server")
+    return named
 
 
 def _local_server_of(session: Session) -> Address | None:

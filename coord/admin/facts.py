@@ -64,7 +64,7 @@ def first_paths(paths: Iterable[tuple[int, str]], viewer: Viewer) -> tuple[list[
     """Return the same for paths, each with the session or lease that it belongs to, without those that are hidden from
     `viewer`."""
     first, has_more = first_of(paths, lambda pair: len(pair[1]))
-    shown = [(owner, path) for owner, path in first if not viewer.is_spent and viewer.sees(path)]
+    shown = [(owner, path) for owner, path in first if not viewer.is_spent and viewer.sees_place(path)]
     return shown, has_more or viewer.is_spent
 
 

@@ -82,7 +82,7 @@ class ReplicaConfig:
     """Memory limit for requests of all clients that wait for other requests or are not completely received."""
 
     max_watch_bytes: int = MAX_WATCH_BYTES
-    """Memory limit for all watches. Above it, connections that use more than an equal share cannot add watches."""
+    """Memory limit for all watches. Above it, connections that have used their reserve cannot add watches."""
 
     max_state_bytes: int = MAX_STATE_BYTES
     """Memory limit for znodes and plain leases while this member leads (`leadership.state_limit`)."""

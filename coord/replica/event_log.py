@@ -28,7 +28,6 @@ from coord.raft.types import Integrity, MemberId, Term
 from coord.replica.frontend.visibility import Viewer
 from coord.tree.leases import End, EndedLease
 from coord.tree.znode import Znode
-from coord_protocol.paths import parent_of
 from coord_protocol.status import EventKind, ServerEvent
 
 KEPT: Final = 50  # events of each part
@@ -131,7 +130,7 @@ class EventLog:
             what = EventKind(f"{lease.kind}-{how}")
             whole = text + _with_znodes(deleted, paths)
             event = public = ServerEvent(id=self._noted, at_ms=at_ms, what=what, text=whole, why=why, lease=lease.id)
-            if not all(not everyone.is_spent and parent_of(path) in znodes and everyone.sees(path) for path in paths):
+            if not all(not everyone.is_spent and everyone.sees_place(path) for path in paths):
                 public = replace(event, text=text + _with_znodes(deleted, ()))
             self._of_leases.append(_LeaseEvent(event, public))
 

@@ -26,7 +26,7 @@ from coord.replica.inputs import (
     SnapshotInstalled,
     SnapshotTaken,
 )
-from coord.tree.alerts import RunningOut, SoftQuotaPassed, WritesRefused
+from coord.tree.alerts import Alert, RunningOut, SoftQuotaPassed, WritesRefused
 from coord.tree.levels import LEVELS
 
 log = logging.getLogger("coord.server")
@@ -61,28 +61,8 @@ def tell(event: Event) -> None:
                 path,
                 limit,
             )
-        case SoftQuotaPassed(path, what, used, limit):
-            log.warning("%s holds %d %s, and the soft limit of its quota is %d", path, used, what, limit)
-        case WritesRefused("/", limit):
-            log.warning(
-                "refusing writes that need memory: the state has reached limits.max_state_bytes = %d; delete znodes, or"
-                " raise the limit on all members",
-                limit,
-            )
-        case WritesRefused(path, limit):
-            log.warning(
-                "refusing writes below %s: its znodes with their paths and ACLs take the %d bytes that its quota allows"
-                " besides data; raise the limit with `coord quota set --max-znodes`",
-                path,
-                limit,
-            )
-        case RunningOut(path, what):
-            log.warning(
-                "%s has used up half of its %s: after 2147483647 they are negative, as in ZooKeeper; have the"
-                " clients go on below another znode in time",
-                path,
-                what,
-            )
+        case SoftQuotaPassed() | WritesRefused() | RunningOut():
+            _tell_alert(event)
         case LevelRaised(level):
             log.info("all members know level %d, which is in force now: %s", level, LEVELS[level].text)
         case SnapshotTaken(index, size):
@@ -119,3 +99,29 @@ def tell(event: Event) -> None:
             log.info("leadership transfer to member %d started at term %d", target, term)
         case TransferAborted(term, target):
             log.warning("leadership transfer to member %d failed at term %d: still leading", target, term)
+
+
+def _tell_alert(alert: Alert) -> None:
+    match alert:
+        case SoftQuotaPassed(path, what, used, limit):
+            log.warning("%s holds %d %s, and the soft limit of its quota is %d", path, used, what, limit)
+        case WritesRefused("/", limit):
+            log.warning(
+                "refusing writes that need memory: the state has reached limits.max_state_bytes = %d; delete znodes, or"
+                " raise the limit on all members",
+                limit,
+            )
+        case WritesRefused(path, limit):
+            log.warning(
+                "refusing writes below %s: its znodes with their paths and ACLs take the %d bytes that its quota allows"
+                " besides data; raise the limit with `coord quota set --max-znodes`",
+                path,
+                limit,
+            )
+        case RunningOut(path, what):
+            log.warning(
+                "%s has used up half of its %s: after 2147483647 they are negative, as in ZooKeeper; have the"
+                " clients go on below another znode in time",
+                path,
+                what,
+            )

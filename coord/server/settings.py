@@ -90,8 +90,8 @@ class Limits:
     with the most are disconnected."""
 
     max_watch_bytes: int = MAX_WATCH_BYTES
-    """Memory limit for the watches of all clients. Above it, a client that uses more than an equal share gets an error
-    for each further watch."""
+    """Memory limit for the watches of all clients. Above it, a client that has used its small reserve gets an error for
+    each further watch."""
 
     max_state_bytes: int = MAX_STATE_BYTES
     """Memory limit for all znodes and plain leases. Above it, writes that add memory are refused. The leader's value

@@ -123,8 +123,8 @@ def memory_of(acl: Acl) -> int:
 
 
 def _memory_of_entries(acl: Acl) -> int:
-    # Python uses up to four bytes for a character outside ASCII.
-    return sum([ENTRY_BYTES + (len(name) if name.isascii() else 4 * len(name)) for _, _, name in acl])
+    # Outside ASCII, Python uses up to four bytes for each character, and keeps as many once it has encoded the text.
+    return sum([ENTRY_BYTES + (len(name) if name.isascii() else 8 * len(name)) for _, _, name in acl])
 
 
 def shown_to(acl: Acl, identities: tuple[Identity, ...]) -> Acl:

@@ -129,8 +129,8 @@ def size_of(path: str, znode: Znode) -> int:
 
 def overhead_of(path: str, acl: Acl) -> int:
     """Return the memory of a znode without its data, in bytes."""
-    # Python uses two bytes for each character of a path if one of them needs it.
-    overhead = ZNODE_BYTES + (len(path) if path.isascii() else 2 * len(path))
+    # Outside ASCII, Python uses two bytes for each character, and keeps up to three more once it has encoded the path.
+    overhead = ZNODE_BYTES + (len(path) if path.isascii() else 5 * len(path))
     return overhead if acl is OPEN else overhead + memory_of(acl)
 
 

@@ -266,6 +266,8 @@ class Loader:
         self._state.tree.sizes = Sizes()
         self._znodes: dict[str, Znode] = {}
         self._children: dict[str, dict[str, None]] = {}
+        self._owned: dict[str, str] = {}
+        """The leases' objects for the paths of their znodes. The tree takes these, so that each path is held once."""
         self._lease_count = -1
         self._znode_count = -1
         self._child_count = 0
@@ -349,6 +351,7 @@ class Loader:
         lease = Lease(id_, ttl_ms, name=name, meta=meta, epoch=epoch)
         lease.identities = tuple(identities)
         lease.znodes = dict(zip(paths, orders, strict=True))
+        self._owned.update(zip(paths, paths, strict=True))
         lease.znodes_made = znodes_made
         self._state.leases.restore(lease, deadline_ms)
 
@@ -361,6 +364,8 @@ class Loader:
         *columns: list[int],
     ) -> None:
         known: list[Acl] = [shared(tuple(ACL(*entry) for entry in acl)) for acl in acls]
+        if self._owned:
+            paths = [self._owned.pop(path, path) for path in paths]
         if EXTENSIONS_PATH in paths:
             datas[paths.index(EXTENSIONS_PATH)] = extensions_document()
         none = [None] * len(paths)

@@ -106,22 +106,15 @@ def create(
         return NODE_EXISTS
     if parent.owner:
         return NO_CHILDREN_FOR_EPHEMERALS
-    is_system = is_system_path(path)
-    # The administrators of the root must be able to set a quota also at the limit of the state.
-    is_exempt = is_system and system.administers(znodes, ROOT, session.identities)
-    if is_system:
-        if refusal := system.refusal(tree, session.identities, path, data):
-            return refusal
-        if holder is not None or ttl_ms:
-            return BAD_ARGUMENTS
-        if acl is OPEN or not is_exempt:
+    if is_system_path(path):
+        if acl is OPEN or not system.administers(znodes, ROOT, session.identities):
             acl = parent.acl
-    overhead = overhead_of(path, acl)
-    if not is_exempt and tree.refuses(
-        path, leases.plain_bytes, znodes=1, data_bytes=len(data or b""), overhead_bytes=overhead
-    ):
+        refusal = _system_refusal(tree, leases, session, path, data, acl)
+        if refusal or holder is not None or ttl_ms:
+            return refusal or BAD_ARGUMENTS
+    elif tree.refuses(path, leases.plain_bytes, 1, len(data or b""), overhead_of(path, acl)):
         return QUOTA_EXCEEDED
-    if tree.policies is not None and tree.policies.is_apart(path):
+    elif tree.policies is not None and tree.policies.is_apart(path):
         return BAD_ARGUMENTS
     if holder is not None:
         owner = holder.id
@@ -129,6 +122,14 @@ def create(
     znode = Znode(data, acl, zxid, zxid, zxid, wall_ms, wall_ms, 0, 0, 0, owner, ttl_ms, None, 0, renewed_ms)
     tree.add(path, znode, parent_path, parent, zxid)
     return Created(path, znode)
+
+
+def _system_refusal(tree: Tree, leases: Leases, session: Session, path: str, data: bytes | None, acl: Acl) -> int:
+    """Return the error code if a session may not create this system znode; otherwise 0."""
+    refusal = system.refusal(tree, session.identities, path, data)
+    if refusal or SUPER in session.identities:  # an operator must be able to set a quota also at a limit
+        return refusal
+    return QUOTA_EXCEEDED if tree.refuses(path, leases.plain_bytes, 1, len(data or b""), overhead_of(path, acl)) else 0
 
 
 def delete(tree: Tree, leases: Leases, session: Session, path: str, version: int, zxid: int) -> Znode | int:

@@ -136,7 +136,7 @@ class Tree:
         return size * len(znodes) // min(len(znodes), SAMPLED_ZNODES)
 
     def refuses(
-        self, path: str, leases_bytes: int, *, znodes: int = 0, data_bytes: int = 0, overhead_bytes: int = 0
+        self, path: str, leases_bytes: int, znodes: int = 0, data_bytes: int = 0, overhead_bytes: int = 0
     ) -> bool:
         """Return whether the limit of the state or a hard quota forbids a change at `path` that adds so much.
         `leases_bytes` is the memory of the plain leases."""

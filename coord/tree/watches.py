@@ -63,6 +63,9 @@ MAX_WATCH_BYTES: Final = 512 * 1024 * 1024
 WATCH_BYTES: Final = 500
 """Memory of a watch without its path."""
 
+RESERVED_WATCH_BYTES: Final = 16 * 1024
+"""Memory that a connection's watches may take also above the limit, so that one client cannot stop the locks of all
+others: about 25 watches. An equal share alone is no bound, because earlier connections keep their larger shares."""
 
 MAX_DROPPED: Final = 1000
 """Maximum number of watches of closed connections that one call of `drop_some` removes: a millisecond of work."""
@@ -102,7 +105,7 @@ class Watches:
 
     def __init__(self, deliver: Deliver = lambda *_: None, max_bytes: int = MAX_WATCH_BYTES) -> None:
         """`max_bytes` is the memory limit for all watches. Above it, the methods that add watches raise
-        `TooManyWatches` for connections that use more than an equal share, so that one client cannot block the others.
+        `TooManyWatches` for connections that have used their `RESERVED_WATCH_BYTES`, or an equal share if that is less.
         """
         self.deliver = deliver
         self._max_bytes = max_bytes
@@ -273,8 +276,10 @@ class Watches:
         size = _size_of(path)
         while self._size + size > self._max_bytes and self.dropped:
             self.drop_some(10)
-        if self._size + size > self._max_bytes and own.size + size > self._max_bytes // (len(self.connections) or 1):
-            raise TooManyWatches(self._max_bytes)
+        if self._size + size > self._max_bytes:
+            equal_share = self._max_bytes // (len(self.connections) or 1)
+            if own.size + size > min(RESERVED_WATCH_BYTES, equal_share):
+                raise TooManyWatches(self._max_bytes)
         self._size += size
         own.size += size
         assert own.size <= self._size, "the memory of all watches includes that of each connection"

@@ -73,7 +73,7 @@ FOLLOWER = Statistics(
     ephemeral_paths=[(0x1A, "/four/e"), (0x1A, "/four/f")],
     count_watches=lambda: WatchCount(connections=2, paths=2, watches=3),
     watched_paths=[(0x1A, "/four"), (0x1A, "/"), (0x1B, "/four")],
-    stranger=Viewer(Tree().znodes),
+    stranger=Viewer(dict.fromkeys(["/", "/four"], Tree().znodes["/"])),
     sessions=[
         SessionStatistics(id=0x1A, timeout_ms=10_000, expires_ms=SOME_TIME_MS),
         SessionStatistics(id=0x1B, timeout_ms=4000, expires_ms=SOME_TIME_MS - 1),

@@ -290,6 +290,12 @@ def test_long_lists_of_connections_are_truncated_and_marked(word: str) -> None:
     assert answer.count(CLIENTS[0].address) == MAX_LISTED
 
 
+@pytest.mark.parametrize("word", ["wchc", "wchp"])
+def test_watched_path_is_hidden_when_its_parent_is_deleted(word: str) -> None:
+    """The ACL of the parent may have protected the name."""
+    assert "secret" not in ask(word, replace(LEADER, watched_paths=[(0x1A, "/deleted/secret")]))
+
+
 @pytest.mark.parametrize("word", ["wchc", "wchp", "dump"])
 def test_long_lists_are_truncated_and_marked(word: str) -> None:
     """Answers are created in the main loop, and a million watches would block it for half a second."""

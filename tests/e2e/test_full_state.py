@@ -1,5 +1,6 @@
 """A server at the limit of the state: the client library, the metrics and the log."""
 
+import sys
 from pathlib import Path
 
 import pytest
@@ -11,7 +12,7 @@ from coord_client import connect
 from coord_protocol.errors import QuotaExceeded
 from tests.admin.test_metrics import samples, scrape_until
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.ci]
 
 LIMIT = 1_000_000
 
@@ -27,6 +28,8 @@ async def test_full_state_shows_in_metrics_and_log_and_lets_clients_release_lock
 
             with pytest.raises(QuotaExceeded):
                 await client.create("/more")
+            for line in ("acl set /data ip:10.0.0.1:r world:anyone:r", "quota set /data --max-znodes 1"):
+                await trio.run_process([sys.executable, "-m", "coord", *line.split(), "--servers", cluster.servers])
 
             async with connect(cluster.servers) as other:
                 assert len(await other.get_children("/lock")) == 1

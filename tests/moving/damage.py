@@ -6,6 +6,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from coord.backup.errors import CannotFound
+from coord.backup.validation import validate
 from coord.storage.errors import DamagedFile
 from coord.zookeeper_import.arrival import arrive
 from coord.zookeeper_import.files import Found, ServerFiles
@@ -26,7 +27,9 @@ def damaged(path: Path, offset: int, mask: int = 0xFF) -> Iterator[None]:
 def state_of(found: Found) -> bytes:
     """Digest of the imported state. The tree itself cannot be compared, because quota usage is in snapshots but in no
     log."""
-    return arrive(found.tree, found.zxid, b"")[0].digest()
+    machine, _ = arrive(found.tree, found.zxid, b"")
+    validate(machine)  # it counts the usage again
+    return machine.digest()
 
 
 def is_refused(directory: Path, name: str, sound: Found) -> bool:

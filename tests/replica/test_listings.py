@@ -2,6 +2,8 @@
 
 from itertools import count
 from random import Random
+from time import process_time
+from timeit import repeat
 
 import pytest
 
@@ -92,12 +94,12 @@ def test_listing_is_correct_after_every_change(seed: int) -> None:
 def test_long_listing_is_encoded_in_steps_and_updated(monkeypatch: pytest.MonkeyPatch) -> None:
     encoded: list[int] = []
 
-    def counting(path: str, children: list[str]) -> bytes:
+    def counting(path: str, children: list[str]) -> object:
         encoded.append(len(children))
         return encode(path, children)
 
-    encode = module._encode
-    monkeypatch.setattr(module, "_encode", counting)
+    encode = module._chunk
+    monkeypatch.setattr(module, "_chunk", counting)
     children = children_of("/a", [f"{number}" for number in range(5 * MAX_ENCODED)])
     listings = Listings()
     listing = listings.of("/a")
@@ -126,6 +128,27 @@ def test_listing_is_completed_while_children_change() -> None:
             del children[path]
             children[f"{path}x"] = None
     assert sorted(listed(listing)) == sorted(path[3:] for path in children)
+
+
+def test_long_path_of_the_parent_does_not_slow_down_a_listing() -> None:
+    names = [chr(0x100 + number) for number in Random(1).sample(range(900), 900)]
+
+    def seconds(path: str) -> float:
+        znode = parent(children_of(path, names))
+        return min(repeat(lambda: encode_names(path, znode), timer=process_time, number=3, repeat=5))
+
+    assert seconds("/ā" + "a" * 4000) < 5 * seconds("/ā")
+
+
+def test_cached_listings_count_the_paths_that_they_keep_in_memory(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The znodes may be deleted, and no quota counts their paths any more."""
+    monkeypatch.setattr(module, "MAX_CACHED_BYTES", 10_000_000)
+    listings = Listings()
+    paths = [f"/{number}" + "a" * 4000 for number in range(10)]
+    for path in paths:
+        complete(listings, listings.of(path), parent(children_of(path, list(map(str, range(CHUNK))))))
+
+    assert sum(bool(listings.of(path).chunks) for path in paths) == 2
 
 
 def test_memory_of_cached_listings_is_limited() -> None:

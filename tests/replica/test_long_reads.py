@@ -132,6 +132,23 @@ def test_large_multi_read_takes_several_turns(world: World, client: Client, monk
     assert [opcode for opcode, _ in results] == [OpCode.GET_DATA] * MANY + [OpCode.ERROR] * 5
 
 
+def test_multi_read_of_few_long_listings_takes_several_turns(
+    world: World, client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(reads, "MIN_CACHED_CHILDREN", MANY + 1)
+    monkeypatch.setattr(reads, "MAX_READS", 20)
+    monkeypatch.setattr(reads, "_NAMES_LIKE_A_READ", 1)
+
+    client.request(
+        OpCode.MULTI_READ, encode_multi_request([(OpCode.GET_CHILDREN, GetChildrenRequest("/a", False))] * 19)
+    )
+    world.take_turns(TURNS)
+
+    assert not client.frames
+    world.settle()
+    assert len(decode_multi_response(client.take()[3], 0)) == 19
+
+
 def test_multi_read_shows_a_single_state(world: World, client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     """A znode that is moved while the request is served is found in exactly one place."""
     monkeypatch.setattr(reads, "MAX_READS", 10)

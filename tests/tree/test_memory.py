@@ -17,6 +17,7 @@ from coord.tree.commands import CommandKind
 from coord.tree.machine import Machine
 from coord.tree.outcomes import Created, MultiDone
 from coord.tree.quotas import parse_quota
+from coord.tree.snapshots import freeze
 from coord.tree.znode import Znode
 from coord_protocol.errors import Code
 from tests.tree.world import ANYONE, EPHEMERAL, TTL, AclList, Client, World, creating, deleting
@@ -95,7 +96,14 @@ STORES: dict[str, tuple[CommandKind, Store]] = {
     ),
 }
 
-LEASES: dict[str, tuple[CommandKind, Store]] = {
+OUTSIDE_OF_QUOTAS: dict[str, tuple[CommandKind, Store]] = {
+    "inherited ACLs": (
+        CommandKind.CREATE,
+        lambda client, path: [
+            commands.set_acl(client.session, client.epoch, "/zookeeper/quota", acl_of(path, 20, "x" * 500), -1),
+            create(client, f"/zookeeper/quota{path.replace('/t/', '/')}"),
+        ],
+    ),
     "leases": (
         CommandKind.LEASE_GRANT,
         lambda client, path: [commands.lease_grant(client.session, client.epoch, 9000, "😀" * 500, bytes(1000))],
@@ -127,7 +135,7 @@ def client(world: World) -> Client:
 
 
 def fill(world: World, client: Client, store: Store) -> int:
-    """Store until the counted memory stops growing, and read everything. Return the real growth of the memory."""
+    """Store until the counted memory stops growing, then read and save everything. Return the real memory."""
     machine = world.machine
     tracemalloc.start()
     try:
@@ -141,6 +149,10 @@ def fill(world: World, client: Client, store: Store) -> int:
         for znode in machine.znodes.values():
             znode.get_data_body()
         machine.tree.sizes.settle()
+        frozen = freeze(machine)  # encoding a text outside ASCII leaves a copy of it in memory
+        while frozen.next_piece(100, 1 << 20):
+            pass
+        del frozen
         gc.collect(0)
         return tracemalloc.get_traced_memory()[0]
     finally:
@@ -151,15 +163,15 @@ def test_each_command_of_a_client_that_stores_something_is_tried() -> None:
     """If this fails, add the new command to `STORES`, or to one of the other sets."""
     of_clients = {kind for kind in CommandKind if kind < commands.FIRST_WITHOUT_SESSION}
 
-    assert of_clients == {kind for kind, _ in (STORES | LEASES).values()} | LIMITED_ELSEWHERE | STORE_NOTHING
+    assert of_clients == {kind for kind, _ in (STORES | OUTSIDE_OF_QUOTAS).values()} | LIMITED_ELSEWHERE | STORE_NOTHING
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("name", STORES | LEASES)
+@pytest.mark.parametrize("name", STORES | OUTSIDE_OF_QUOTAS)
 def test_real_memory_is_at_most_twice_the_limit_of_the_state(world: World, client: Client, name: str) -> None:
     world.do(commands.limit_state(LIMIT))
 
-    memory = fill(world, client, (STORES | LEASES)[name][1])
+    memory = fill(world, client, (STORES | OUTSIDE_OF_QUOTAS)[name][1])
 
     assert LIMIT // 5 < world.machine.state_bytes <= LIMIT
     assert memory < 2 * LIMIT
@@ -236,9 +248,18 @@ def test_leases_alone_cannot_fill_the_state(world: World, client: Client) -> Non
     """No ACL keeps a stranger from granting leases."""
     world.do(commands.limit_state(LIMIT))
 
-    fill(world, client, LEASES["leases"][1])
+    fill(world, client, OUTSIDE_OF_QUOTAS["leases"][1])
 
     assert isinstance(client.create("/t/data", bytes(LIMIT // 2)), Created)
+
+
+def test_lease_and_tree_share_their_paths_after_a_snapshot(world: World, client: Client) -> None:
+    client.create("/t/lock", mode=EPHEMERAL)
+
+    world.restart_from_snapshot()
+
+    (path,) = world.machine.leases.table[client.session].znodes
+    assert any(path is other for other in world.machine.znodes)
 
 
 def test_member_that_loaded_a_snapshot_refuses_the_same_writes(world: World, client: Client) -> None:
@@ -249,7 +270,7 @@ def test_member_that_loaded_a_snapshot_refuses_the_same_writes(world: World, cli
     world.do(commands.limit_state(10 * LIMIT))
     client.create(LIMITS, b"countHardLimit=1000")
     client.create(STATS)
-    for number, (_, store) in enumerate((STORES | LEASES).values()):
+    for number, (_, store) in enumerate((STORES | OUTSIDE_OF_QUOTAS).values()):
         world.apply(*store(client, f"/t/{number}"))
     before = figures(world.machine)
 

@@ -182,13 +182,12 @@ def test_acls_of_system_znodes_belong_to_the_administrator_of_the_root(
     assert world.znode(STATS).acl == tuple(own)
 
 
-def test_only_administrators_of_the_root_add_system_znodes_to_a_full_state(
-    world: World, owner: Client, tenant: Client
-) -> None:
+def test_only_operators_add_system_znodes_to_a_full_state(world: World, owner: Client, tenant: Client) -> None:
     world.raise_level()
     world.do(commands.limit_state(1))
 
-    assert tenant.create(f"{QUOTA}/own") == Code.QUOTA_EXCEEDED
+    assert tenant.create(f"{QUOTA}/own") == owner.create(QUOTA) == Code.QUOTA_EXCEEDED
+    owner.add_auth(*SUPER)
     assert isinstance(owner.create(LIMITS, b"countHardLimit=1"), Created)
 
 

@@ -1,5 +1,6 @@
 """Watches: which connections get which events, how often, and in which order. The rules are ZooKeeper's."""
 
+from contextlib import suppress
 from itertools import pairwise
 
 import pytest
@@ -8,7 +9,7 @@ from coord.tree import commands
 from coord.tree import watches as tree_watches
 from coord.tree.acl import OPEN, Acl
 from coord.tree.outcomes import MAX_TOLD
-from coord.tree.watches import WATCH_BYTES, WatchCount, Watches
+from coord.tree.watches import RESERVED_WATCH_BYTES, WATCH_BYTES, TooManyWatches, WatchCount, Watches
 from coord_protocol.records import EventType
 from coord_protocol.requests import WatcherType
 from tests.tree.world import ANYONE, EPHEMERAL, HERE, PERSISTENT, Client, World, batch_of
@@ -305,6 +306,20 @@ def test_watches_of_closed_connections_are_limited() -> None:
         watches.drop(connection)
 
     assert sum(map(len, watches.dropped.values())) <= 400
+
+
+def test_each_connection_adds_only_its_reserve_to_the_limit() -> None:
+    limit, connections = 100 * RESERVED_WATCH_BYTES, 20
+    watches = Watches(max_bytes=limit)
+
+    for connection in range(connections):
+        with suppress(TooManyWatches):
+            for number in range(limit // WATCH_BYTES):
+                watches.add_data(connection, f"/{number}")
+
+    sizes = [own.size for own in watches.connections.values()]
+    assert len(sizes) == connections
+    assert sum(sizes) <= limit + connections * RESERVED_WATCH_BYTES
 
 
 def test_connection_can_close_during_delivery(client: Client) -> None:

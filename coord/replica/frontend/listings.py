@@ -6,8 +6,9 @@ a listing of 300,000 names takes 5 ms, or 20 ms if the names are not in the proc
 75 ms, over several turns.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from struct import Struct
+from sys import getsizeof
 from typing import Final, NamedTuple
 from weakref import WeakValueDictionary
 
@@ -15,7 +16,7 @@ from coord.tree.tree import ROOT
 from coord.tree.znode import Znode
 from coord_protocol.jute import encode_texts
 
-MAX_CACHED_BYTES: Final = 32 * 1024 * 1024
+MAX_CACHED_BYTES: Final = 64 * 1024 * 1024
 """Memory limit for all cached listings in bytes."""
 
 MIN_CACHED_CHILDREN: Final = 1000
@@ -43,6 +44,9 @@ class _Chunk(NamedTuple):
     paths: tuple[str, ...]
     names: bytes
     """Encoded names of the children."""
+    size: int
+    """Memory in bytes. The names are stored twice: here, and joined. The paths count too, because the chunk keeps them
+    in memory after their znodes are deleted."""
 
 
 class Listing:
@@ -70,8 +74,8 @@ class Listing:
 
     @property
     def size(self) -> int:
-        """Memory in bytes. The names are stored twice: in their chunks, and joined."""
-        return sum(2 * len(chunk.names) + _PATH_BYTES * len(chunk.paths) for chunk in self.chunks)
+        """Memory in bytes of a complete listing."""
+        return sum(chunk.size for chunk in self.chunks)
 
     def follow(self, znode: Znode, limit: int) -> bool:
         """Encode the names of new children of `znode`, about `limit`; return whether the listing is complete."""
@@ -102,7 +106,7 @@ class Listing:
                         end += 1
                 if not left:
                     continue
-                chunks.append(_Chunk(tuple(left), _encode(self.path, left)))
+                chunks.append(_chunk(self.path, left))
             else:
                 chunks.append(chunk)
             position = end
@@ -110,7 +114,7 @@ class Listing:
             position -= len(chunks.pop().paths)
         while position < len(paths) and encoded < limit:
             some = paths[position : position + CHUNK]
-            chunks.append(_Chunk(tuple(some), _encode(self.path, some)))
+            chunks.append(_chunk(self.path, some))
             position += CHUNK
             encoded += CHUNK
         self.chunks = chunks
@@ -146,9 +150,11 @@ class Listings:
         """
         is_complete = listing.follow(znode, MAX_ENCODED * (1 + listing.passes + attempt // PATIENCE))
         _, before = self._cached.pop(listing.path, (None, 0))
-        size = listing.size
-        self._cached[listing.path] = listing, size
-        self._cached_bytes += size - before
+        self._cached_bytes -= before
+        if is_complete:  # until then, the listing's requests keep it
+            size = listing.size
+            self._cached[listing.path] = listing, size
+            self._cached_bytes += size
         while self._cached_bytes > MAX_CACHED_BYTES:
             _, size = self._cached.pop(next(iter(self._cached)))
             self._cached_bytes -= size
@@ -161,10 +167,15 @@ def encode_names(path: str, znode: Znode) -> bytes:
     if not znode.children:
         return _NO_NAMES
     assert len(znode.children) == znode.child_count, "the znode was not replaced since"
-    children = sorted(znode.children)
-    return _pack_length(len(children)) + _encode(path, children)
+    # Not sorted as paths: each comparison would read the parent's path, which may have 4,000 characters.
+    return _pack_length(znode.child_count) + encode_texts(sorted(_names(path, znode.children)))
 
 
-def _encode(path: str, children: Sequence[str]) -> bytes:
+def _chunk(path: str, children: Sequence[str]) -> _Chunk:
+    names = encode_texts(_names(path, children))
+    return _Chunk(tuple(children), names, 2 * len(names) + _PATH_BYTES * len(children) + sum(map(getsizeof, children)))
+
+
+def _names(path: str, children: Iterable[str]) -> list[str]:
     start = len(path) + 1 if path != ROOT else 1
-    return encode_texts([child[start:] for child in children])
+    return [child[start:] for child in children]

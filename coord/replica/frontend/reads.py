@@ -72,6 +72,9 @@ MAX_RESTARTS: Final = 3
 MAX_READS: Final = 500
 """Number of reads of a multiRead that one turn answers: two milliseconds, if they are small."""
 
+_NAMES_LIKE_A_READ: Final = 10
+"""Number of names in a listing that take as long as one small read."""
+
 MAX_QUEUED_CHILDREN: Final = 1000
 """Number of children above which a listing after a write waits until everything before it is answered: encoding it
 takes more than 0.1 ms."""
@@ -301,8 +304,8 @@ class Reads:
         for attempt in count():
             index = self._machine.applied_index
             results: list[bytes] = []
-            size = 0
-            for number, (opcode, request) in enumerate(reads, 1):
+            size = work = 0
+            for opcode, request in reads:
                 assert isinstance(request, GetDataRequest | GetChildrenRequest)
                 found = self._look_up(connection, request.path, READ)
                 if isinstance(found, int):
@@ -311,12 +314,15 @@ class Reads:
                     result = encode_result(opcode, found.get_data_body())
                 else:
                     self._check_length(size + _MIN_NAME_BYTES * found.child_count, "multiRead")
+                    work += found.child_count // _NAMES_LIKE_A_READ
                     listed = yield from self._find_names(connection, request.path or "/")
                     result = b"" if isinstance(listed, int) else encode_result(opcode, listed[1])
                 size += len(result)
                 self._check_length(size, "multiRead")
                 results.append(result)
-                if number % MAX_READS == 0 and attempt < MAX_RESTARTS:
+                work += 1
+                if work >= MAX_READS and attempt < MAX_RESTARTS:
+                    work = 0
                     yield
                 if self._machine.applied_index != index:
                     break

@@ -56,13 +56,17 @@ class Viewer:
         self.refusals += not decision
         return decision
 
+    def sees_place(self, path: str) -> bool:
+        """Like `sees`, for a znode that may have been deleted. Without its parent, the ACLs that hid it are unknown."""
+        return self.sees(path) if parent_of(path) in self._znodes else self.sees_as_operator()
+
     def sees_data(self, path: str) -> bool:
         """Return whether the client sees `path`, and has READ on the znode itself."""
-        return self.sees(f"{path}/")
+        return self.sees(f"{path}/")  # a child of the znode
 
     def sees_leases(self) -> bool:
         """Return whether the client may see names, addresses and metadata of other clients' sessions and leases."""
-        return self.sees(ROOT)
+        return self.sees(ROOT)  # the root is its own parent, so this needs READ on the root
 
     def sees_as_operator(self) -> bool:
         """Return whether the client may see paths whose ACLs are no longer known."""
