@@ -132,6 +132,23 @@ def test_planted_scan_is_found(monkeypatch: pytest.MonkeyPatch, planted: Planted
     assert find_growth([state], {probe: slowed, "sync": PROBES["sync"]}, size).keys() == {probe}
 
 
+def test_watchers_cannot_multiply_the_cost_of_a_multi(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(connections, "MAX_EVENTS", 100)
+    scene = Scene()
+    watchers, idle = [scene.connect(), scene.connect()], scene.connect()
+    for client in watchers:
+        client.ask(OpCode.ADD_WATCH, AddWatchRequest(OWN, AddWatchMode.PERSISTENT))
+    write = OpCode.SET_DATA, scene.own.set_data(OWN, b"")
+
+    scene.apply([commands.multi(*scene.own.ids, [write] * 50)])
+    scene.apply([commands.multi(*scene.own.ids, [write] * 50)])
+    assert not any(client.is_closed for client in watchers)
+    scene.apply([commands.multi(*scene.own.ids, [write] * 1000)])
+
+    assert all(client.is_closed and len(client.frames) <= 150 for client in watchers)
+    assert not idle.is_closed
+
+
 def test_watchers_without_permission_cannot_multiply_the_cost_of_a_multi(monkeypatch: pytest.MonkeyPatch) -> None:
     """They get no events, so no limit on their output would end them."""
     monkeypatch.setattr(connections, "MAX_WITHHELD", 100)

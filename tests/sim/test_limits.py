@@ -86,7 +86,10 @@ NOT_DRAWN = {
         "tree.system.MAX_SYSTEM_ZNODES",
         "tree.tree.MAX_STATE_BYTES",
     ),
-    "a number of events that the simulator's few clients cannot cause": ("replica.frontend.connections.MAX_WITHHELD",),
+    "a number of events that the simulator's few clients cannot cause": (
+        "replica.frontend.connections.MAX_EVENTS",
+        "replica.frontend.connections.MAX_WITHHELD",
+    ),
     "an upper bound for a share of a limit that is drawn": ("tree.watches.RESERVED_WATCH_BYTES",),
     "the default of a field of `Profile`": ("replica.config.RETAINED_LOG_BYTES", "storage.wal.SEGMENT_BYTES"),
     "a guarantee: a server can start from the older of two snapshots": ("storage.snapshot_files.KEPT",),

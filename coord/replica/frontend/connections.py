@@ -29,9 +29,13 @@ from coord_protocol.requests import ConnectRequest, ConnectResponse
 MAX_CHUNKS = 300
 """Number of connections that receive data in one turn, and that are closed. A system call takes up to 20 µs."""
 
+MAX_EVENTS = 400_000
+"""Number of watch events that the server sends while it answers no request: 0.7 s of work. One multi causes an event
+for each operation and each watcher, which could take minutes. The clients of further events are disconnected."""
+
 MAX_WITHHELD = 250_000
-"""Number of watch events that ACLs may withhold from clients while the server answers no request: 0.3 s of work. No
-limit on output applies to these events, so one multi that thousands of strangers watch would stop it for minutes."""
+"""The same for events that ACLs withhold: 0.3 s of work. They are counted apart, so that strangers who watch a closed
+subtree cannot get its readers disconnected."""
 
 MAX_PINGS = 100
 """Number of pings of one client that are answered in one tick. Clients send a few per minute, and do not count the
@@ -72,8 +76,8 @@ class Connections:
         """Connections whose replies and events may not be sent at present (`Connection.is_covered`)."""
         self.held_bytes = 0
         """Bytes that were held since `Intake` last checked the limit."""
-        self.withheld = 0
-        """Number of watch events that ACLs have withheld since `Intake` could last serve requests."""
+        self.events = self.withheld = 0
+        """Numbers of watch events that were sent and withheld since `Intake` could last serve requests."""
         self._closing: deque[tuple[Connection, bool]] = deque()
         """Connections to close, and whether their replies were held: those are never sent."""
         self.waiting: deque[Connection] = deque()
@@ -441,7 +445,11 @@ class Connections:
         if connection is None:
             return
         if permits(self._machine.tree.acl_of(path, acl), READ, connection.identities):
-            self.say(connection, reply_encoding.notification(zxid, event_type, path))
+            self.events += 1
+            if self.events <= MAX_EVENTS:
+                self.say(connection, reply_encoding.notification(zxid, event_type, path))
+            else:
+                self.close_at_limit(connection, f"too many watch events at once: MAX_EVENTS = {MAX_EVENTS}")
         elif self.withheld < MAX_WITHHELD:
             self.withheld += 1
         else:

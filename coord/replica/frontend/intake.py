@@ -70,7 +70,7 @@ class Intake:
         """Begin a turn. If `is_held`, a command is partly applied, and only pings are served."""
         self._is_spent = is_held
         if not is_held:
-            self._connections.withheld = 0
+            self._connections.events = self._connections.withheld = 0
         if self._connections.held_bytes:
             self.count_kept(self._connections.held_bytes)
             self._connections.held_bytes = 0
