@@ -41,7 +41,7 @@ def pytest_configure() -> None:
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
     sys.dont_write_bytecode = False
     gc.set_threshold(20_000, 10, 10)  # the collection creates a million objects, and frees few of them
-    for name in (*VARIABLES, "COORD_SERVERS", "COORD_AUTH", "COORD_PROFILE"):
+    for name in (*VARIABLES, "COORD_SERVERS", "COORD_AUTH", "COORD_DEFAULT_ACL", "COORD_PROFILE"):
         os.environ.pop(name, None)  # servers and commands of the tests must not use the developer's cluster or data
 
 

@@ -350,6 +350,12 @@ class ServerStatus:
 
     znodes: int
 
+    state_bytes: int = 0
+    """Counted memory of all znodes and leases."""
+
+    max_state_bytes: int = 0
+    """Limit of `state_bytes`; 0 if the server does not report it."""
+
     connections: int
     """Number of clients."""
 

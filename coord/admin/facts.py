@@ -267,10 +267,6 @@ class Statistics:
     is_audit_failing: bool = False
     is_disk_full: bool = False
 
-    state_bytes: int = 0
-    max_state_bytes: int = 0
-    """Counted memory of all znodes and plain leases, and its limit."""
-
     @property
     def voters(self) -> int:
         return sum(member.part is Part.VOTER for member in self.status.members.values())

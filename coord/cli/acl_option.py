@@ -51,5 +51,5 @@ acl_entry: Final = Parsed("SCHEME:ID:PERMISSIONS", parse_acl)
 acl_option = click.option(
     "--acl", type=acl_entry, multiple=True,
     help="ACL entry for the created znodes, such as auth::cdrwa with --auth; can be repeated.  [default: "
-    "world:anyone:cdrwa]",
+    "--default-acl]",
 )  # fmt: skip

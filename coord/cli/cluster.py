@@ -24,12 +24,13 @@ import anyio.to_thread
 import click
 from click.core import ParameterSource
 
+from coord.cli.acl_option import acl_entry
 from coord.cli.client_tls import client_context
 from coord.cli.exit_codes import ExitCode, Failure, errors_as_exit_codes
 from coord.cli.parameters import Parsed
 from coord.cli.profiles import FILE_KEYS, KEYS, read_profile
 from coord.cli.suggestions import similar_path
-from coord_client import Client, connect
+from coord_client import ACL, OPEN_ACL_UNSAFE, Client, connect
 from coord_client.four_letter_words import ask, monitor
 from coord_client.host_provider import parse_hosts
 from coord_client.operators import as_operator
@@ -74,6 +75,11 @@ _OPTIONS: Final = (
         "variable, which can hold several, separated by spaces.",
     ),
     click.option(
+        "--default-acl", type=acl_entry, multiple=True, envvar="COORD_DEFAULT_ACL", show_envvar=True,
+        help="ACL entry for the znodes that commands create without --acl, such as auth::cdrwa; can be repeated.  "
+        "[default: world:anyone:cdrwa]",
+    ),
+    click.option(
         "--tls-ca", type=_FILE, envvar="COORD_TLS_CA", show_envvar=True,
         help="Use TLS, and trust only servers with a certificate of this CA.",
     ),
@@ -87,7 +93,7 @@ _OPTIONS: Final = (
     ),
     click.option(
         "--profile", metavar="NAME", envvar="COORD_PROFILE", show_envvar=True,
-        help="Take servers, credentials and TLS files from [NAME] in ~/.config/coord.toml.",
+        help="Take servers, credentials, default ACL and TLS files from [NAME] in ~/.config/coord.toml.",
     ),
 )  # fmt: skip
 _NAMES: Final = (*KEYS, "profile")
@@ -112,6 +118,7 @@ class ClusterOptions:
     list_timeout: float | None = None
     """Seconds to get all pages of a list. No limit unless the user gives one, because clients decide how long it is."""
 
+    default_acl: tuple[ACL, ...] = OPEN_ACL_UNSAFE
     tls: SSLContext | None = None
     environment: Mapping[str, str] = field(default_factory=dict)
     """Variables with which `coord` in a child process reaches the same cluster. They contain no password."""
@@ -142,6 +149,7 @@ class ClusterOptions:
     @asynccontextmanager
     async def connect(self, **options: Any) -> AsyncIterator[Client]:
         """Open a new session. `options` are those of `coord_client.connect`."""
+        options.setdefault("default_acl", self.default_acl)
         is_learned = bool(self.named) and not set(self.addresses) <= set(self.named)
         async with connect(self.servers, auth=() if is_learned else self.auth, tls=self.tls, **options) as client:
             if is_learned:
@@ -247,13 +255,14 @@ def cluster_of(context: click.Context) -> ClusterOptions:
     passed_on = {
         _variable(name): os.path.abspath(value) if name in FILE_KEYS else value
         for name, value in values.items()
-        if name != "auth"
+        if name not in ("auth", "default_acl")  # an `auth` entry is invalid without the credentials
     }
     # A child process gets our servers, so it must not inherit credentials that are meant for other servers.
     withheld = [_variable(name) for name in stray]
     return ClusterOptions(
         values["servers"],
         values.get("auth", ()),
+        default_acl=values.get("default_acl") or OPEN_ACL_UNSAFE,
         tls=client_context(values.get("tls_ca"), values.get("tls_cert"), values.get("tls_key")),
         environment=dict.fromkeys(ignored, "") | passed_on | dict.fromkeys(withheld, ""),
     )
@@ -262,11 +271,24 @@ def cluster_of(context: click.Context) -> ClusterOptions:
 def _stray_sources(
     servers: str, typed: Collection[str], given: Mapping[str, Any], profile: Mapping[str, Any]
 ) -> dict[str, str]:
-    """Return the sources of credentials ("auth", "profile") that are meant for other servers, with those servers."""
-    ambient = "" if "profile" in typed else os.environ.get(_variable("servers"), "")
-    of_profile = profile.get("servers") or (ambient if "profile" in given else DEFAULT_SERVERS)
-    meant = {"auth": ambient or profile.get("servers", ""), "profile": of_profile if "auth" in profile else ""}
-    return {source: theirs for source, theirs in meant.items() if _is_elsewhere(servers, theirs)}
+    """Return the sources of credentials that must not be sent to `servers`, each with the servers that it is meant for.
+
+    The sources are "auth" for COORD_AUTH, and "profile" for the profile's `auth`. A source that is meant for no
+    particular servers ("") may be sent to any server.
+    """
+    # --profile on the command line turns the variables off.
+    variable_servers = "" if "profile" in typed else os.environ.get(_variable("servers"), "")
+    profile_servers = profile.get("servers", "")
+
+    meant_for = {"auth": variable_servers or profile_servers}
+    if "auth" in profile:
+        if profile_servers:
+            meant_for["profile"] = profile_servers
+        elif "profile" in given:  # the user has named the profile
+            meant_for["profile"] = variable_servers
+        else:  # the profile is [default]
+            meant_for["profile"] = DEFAULT_SERVERS
+    return {source: meant for source, meant in meant_for.items() if _is_elsewhere(servers, meant)}
 
 
 def _variable(name: str) -> str:
@@ -295,7 +317,7 @@ def _refuse_downgrade(given: Mapping[str, Any], profile: Mapping[str, Any]) -> N
 
 
 def connection_options(command: Callable[..., T]) -> Callable[..., T]:
-    """Add --servers, --auth, --tls-… and --profile. The command receives a `ClusterOptions` as its first argument."""
+    """Add --servers, --auth and the other `_OPTIONS`. The command gets a `ClusterOptions` as its first argument."""
 
     @wraps(command)
     def with_cluster(*args: Any, **kwargs: Any) -> T:

@@ -14,7 +14,7 @@ def digest(*, user: str) -> None:
     """Print USER:DIGEST for a password, which is typed at the terminal, or is the first line of stdin.
 
     \b
-        coord digest super > FILE                            for `coord serve --super-digest-file FILE`
+        (umask 077; coord digest super > FILE)               for `coord serve --super-digest-file FILE`
         coord acl set /app "digest:$(coord digest bob):r"    for an ACL
 
     Clients then authenticate with COORD_AUTH=digest:USER:PASSWORD. The digest is ZooKeeper's, SHA-1 without a salt: use

@@ -69,6 +69,13 @@ _KINDS: Final[dict[ExitCode, tuple[type[CoordError], ...]]] = {
 }
 """Errors by exit code. The first match decides."""
 
+_REMEDIES: Final[dict[type[CoordError], str]] = {
+    errors.NoAuth: "set COORD_AUTH to credentials that the ACL allows, or to digest:super:PASSWORD",
+    errors.AuthFailed: "credentials with a password have the form digest:USER:PASSWORD",
+    errors.QuotaExceeded: "`coord quota list` shows the quotas, and `coord doctor` shows whether the state is full",
+}
+"""Advice for users of the command line, by the exact class of the error."""
+
 
 def exit_code_of(error: CoordError) -> ExitCode:
     """The command's exit code for an error.
@@ -124,6 +131,8 @@ def _failure_of(error: CoordError, *, writes: bool) -> Failure:
         message += " (it did not happen)" if error.definite else " (outcome unknown: it may have happened)"
     if isinstance(error, errors.OperationTimeout) and error.definite:
         message += "; `coord doctor` checks the servers and the TLS settings"
+    if remedy := _REMEDIES.get(type(error)):
+        message += f"; {remedy}"
     return Failure(message, code)
 
 

@@ -14,7 +14,7 @@ import click
 from coord.cli.acl_option import acl_option
 from coord.cli.cluster import ClusterOptions, connection_options
 from coord.cli.command_guard import SLACK
-from coord_client import ACL, OPEN_ACL_UNSAFE, Client
+from coord_client import ACL, Client
 
 T = TypeVar("T")
 
@@ -36,7 +36,7 @@ class Terms:
 
     cluster: ClusterOptions
     acl: tuple[ACL, ...]
-    """ACL of the znodes that are created; empty for the client's default."""
+    """ACL of the znodes that are created; empty for the cluster's `default_acl`."""
     name: str
     session_timeout: float
     asked_kill_after: float | None
@@ -46,7 +46,7 @@ class Terms:
         return self.cluster.connect(
             session_timeout=self.session_timeout,
             name=self.name,
-            default_acl=self.acl or OPEN_ACL_UNSAFE,
+            default_acl=self.acl or self.cluster.default_acl,
         )
 
     def kill_after(self, granted_timeout: float) -> float:

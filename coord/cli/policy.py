@@ -54,7 +54,7 @@ def set_(cluster: ClusterOptions, *, path: str, settings: tuple[str, ...]) -> No
         await client.status()  # ZooKeeper would accept the policy, and ignore it
         await client.ensure_path(policy_path(path), acl=OPEN_ACL_UNSAFE)
         if new.type is not None or new.is_chained:
-            await client.ensure_path(path)
+            await client.ensure_path(path, acl=cluster.default_acl)  # a session on the operator socket has no default
         try:
             await client.set(policy_path(path), str(new).encode())
         except NotEmpty:

@@ -17,7 +17,7 @@ from coord.cli.exit_codes import ExitCode, Failure
 
 DEFAULT_PROFILE: Final = "default"
 FILE_KEYS: Final = ("tls_ca", "tls_cert", "tls_key")
-KEYS: Final = ("servers", "auth", *FILE_KEYS)
+KEYS: Final = ("servers", "auth", "default_acl", *FILE_KEYS)
 
 
 def read_profile(context: click.Context, name: str | None) -> dict[str, Any]:

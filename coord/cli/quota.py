@@ -13,7 +13,7 @@ from coord.cli.tables import plain_table, print_table
 from coord.cli.unfiltered import read_unfiltered
 from coord.cli.znode_paths import path_argument
 from coord.tree.quotas import LIMITS, QUOTA_PATH, STATS, parse_quota
-from coord_client import Client, Create, Delete, Set
+from coord_client import OPEN_ACL_UNSAFE, Client, Create, Delete, Set
 from coord_client.transaction import Op
 from coord_protocol.errors import NoAuth, NoNode, NotEmpty
 from coord_protocol.paths import parent_of
@@ -29,8 +29,8 @@ def quota() -> None:
     A maximum also limits the memory for paths, ACLs and the znodes themselves: to 1 MiB, plus --max-bytes, plus 2 KiB
     for each of --max-znodes.
 
-    Only clients with ADMIN permission on the subtree may change its quota. ZooKeeper servers enforce a maximum only
-    with enforceQuota.
+    Only clients with ADMIN permission on the subtree may change its quota, and only operators if the system znodes are
+    closed. ZooKeeper servers enforce a maximum only with enforceQuota.
     """
 
 
@@ -52,12 +52,13 @@ def set_(cluster: ClusterOptions, *, path: str, **limits: int | None) -> None:
     async def write(client: Client) -> None:
         if await client.exists(path) is None:
             raise NoNode(path)
+        inherited = OPEN_ACL_UNSAFE  # a system znode then gets the ACL of its parent, not the user's default ACL
         with _needing_admin(path):
-            await client.ensure_path(directory)
+            await client.ensure_path(directory, acl=inherited)
         znode = directory + LIMITS
-        changes: list[Op] = [Set(znode, text) if await client.exists(znode) else Create(znode, text)]
+        changes: list[Op] = [Set(znode, text) if await client.exists(znode) else Create(znode, text, acl=inherited)]
         if await client.exists(directory + STATS) is None:
-            changes.append(Create(directory + STATS, b"count=0,bytes=0"))
+            changes.append(Create(directory + STATS, b"count=0,bytes=0", acl=inherited))
         with _needing_admin(path):
             await client.multi(changes)
 
@@ -128,7 +129,8 @@ def _needing_admin(path: str) -> Iterator[None]:
     try:
         yield
     except NoAuth:
-        raise NoAuth(path, "a change of its quota requires ADMIN permission; see --auth") from None
+        needs = "a change of its quota requires ADMIN permission, and operator rights if the system znodes are closed"
+        raise NoAuth(path, needs) from None
 
 
 async def _read_all(client: Client) -> tuple[list[tuple[str, list[int | None]]], list[NoAuth]]:

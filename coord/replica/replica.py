@@ -485,6 +485,8 @@ class Replica:
             leases=leases,
             lease_znodes=znodes,
             znodes=len(machine.znodes),
+            state_bytes=machine.state_bytes,
+            max_state_bytes=machine.tree.max_bytes,
             connections=len(self.connections.table),
             watches=self.watches.count().watches,
             uptime_s=round(self.now - self.started_at, 3),

@@ -132,8 +132,6 @@ class Monitor:
             lost_audit_records=0 if self._audit is None else self._audit.lost,
             is_audit_failing=self._audit is not None and self._audit.is_failing,
             is_disk_full=not replica.background.disk_space.has_room,
-            state_bytes=machine.state_bytes,
-            max_state_bytes=machine.tree.max_bytes,
         )
 
     def restart_statistics(self) -> None:

@@ -1,7 +1,9 @@
 """`coord doctor`: its findings for healthy and unhealthy servers, configurations and machines."""
 
+import shlex
 import subprocess
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -10,14 +12,14 @@ import trio
 
 import coord
 from coord.cli.acl_option import parse_acl
-from coord.cli.doctor import machine
-from coord.cli.doctor.acls import check_acls
+from coord.cli.doctor import acls, machine
 from coord.cli.doctor.configuration import check_configuration
 from coord.cli.doctor.findings import Finding, Verdict
 from coord.cli.doctor.machine import check_data, judge_syncs
 from coord.cli.doctor.servers import Probe, check_servers
 from coord.local.cluster import running
 from coord.local.ports import free_ports
+from coord_client import Create
 from coord_client.sync import connect
 from coord_protocol.address import Address
 from coord_protocol.errors import NoAuth
@@ -260,42 +262,84 @@ def test_doctor_checks_real_server(coord_address: str) -> None:
         ("ip:10.0.0.0/8:cdrwa ip:0.0.0.0/0:rc", True),
     ],
 )
-def test_root_that_all_clients_can_change_is_reported(acl: str, is_open: bool) -> None:
-    (finding,) = check_acls({"/": [parse_acl(entry) for entry in acl.split()]})
+def test_acl_is_open_if_all_clients_can_change_the_znode(acl: str, is_open: bool) -> None:
+    assert (acls.open_entry([parse_acl(entry) for entry in acl.split()]) is not None) == is_open
 
-    assert (finding.check, finding.verdict) == (("ACL of /", Verdict.WARN) if is_open else ("ACLs", Verdict.OK))
+
+def acl_findings(servers: str) -> list[dict[str, str]]:
+    findings = Shell(servers).ask("doctor", "--json").document["findings"]
+    return [finding for finding in findings if finding["check"].startswith("ACL")]
 
 
 @pytest.mark.e2e
 def test_doctor_prints_the_commands_that_close_the_root_and_the_system_znodes() -> None:
-    def findings() -> dict[str, Any]:
-        found = Shell(f"{server.address}/app").ask("doctor", "--json").document["findings"]  # it ignores the chroot
-        return {finding["check"]: finding for finding in found if finding["check"].startswith("ACL")}
-
+    tenant = "/it's $(mine)"
     with coord.embedded() as server, connect(server.address) as client:
-        client.create(POLICY_PATH)
-        before = findings()
-        for finding in before.values():
-            assert Shell(server.address).ask(*finding["remedy"].partition(": coord ")[2].split()).code == 0
+        shell = Shell(server.address)
+        client.create(tenant, acl=[parse_acl("ip:127.0.0.0/8:cdrwa")])
+        client.create(POLICY_PATH + tenant)
+        assert shell.ask("quota", "set", tenant, "--max-znodes=5").code == 0
+        assert shell.ask("acl", "set", "/zookeeper/quota", "world:anyone:").code == 0
 
-        assert list(before) == [f"ACL of {path}" for path in ("/zookeeper", POLICY_PATH, "/zookeeper/quota", "/")]
-        assert [finding["says"] for finding in findings().values()] == ["the root and the system znodes are closed"]
+        for finding in acl_findings(f"{server.address}/app"):  # it ignores the chroot
+            assert shell.ask(*shlex.split(finding["remedy"].partition(": coord ")[2])).code == 0
+
+        assert [each["says"] for each in acl_findings(server.address)] == ["the root and the system znodes are closed"]
         for path in "/app", f"{POLICY_PATH}/app", "/zookeeper/quota/app":
             with pytest.raises(NoAuth):
                 client.create(path)
+        for path in POLICY_PATH + tenant, f"/zookeeper/quota{tenant}/zookeeper_limits":
+            with pytest.raises(NoAuth):
+                client.set(path, b"")
 
 
 @pytest.mark.e2e
-def test_doctor_checks_a_cluster_whose_root_it_may_not_read() -> None:
+def test_doctor_reads_hidden_acls_as_an_operator() -> None:
     with coord.embedded() as server:
         shell = Shell(server.address)
-        for path in "/zookeeper", "/zookeeper/quota", "/":
-            assert shell.ask("acl", "set", path, "world:anyone:").code == 0
+        for path, acl in ("/zookeeper", ""), ("/zookeeper/quota", "c"), ("/", "cdw"):
+            assert shell.ask("acl", "set", path, f"world:anyone:{acl}").code == 0
         told = shell.ask("doctor", "--json")
 
     found = {finding["check"]: finding for finding in told.document["findings"]}
     assert found[f"server {server.address}"]["verdict"] == found["leader"]["verdict"] == "ok"
-    assert "may not read the ACL of the root" in found["ACLs"]["says"]
+    assert found["ACL of /"]["says"].startswith("/ is open to all (world:anyone:cdw)")
+    assert found["ACL of a system znode"]["says"].startswith("/zookeeper/quota is open to all")
+
+
+@pytest.mark.ci
+@pytest.mark.e2e
+def test_doctor_names_open_children_of_a_closed_root() -> None:
+    with coord.embedded() as server, connect(server.address) as client:
+        client.create("/closed", acl=[parse_acl("world:anyone:r")])
+        client.multi([Create(f"/open{number:04}") for number in range(acls.MAX_CHILDREN + 1)])
+        for path in "/zookeeper", "/zookeeper/quota", "/":
+            client.set_acl(path, [parse_acl("world:anyone:r")])
+
+        found, skipped = acl_findings(server.address)
+
+    assert (found["verdict"], skipped["verdict"]) == ("warn", "unknown")
+    assert "all clients can change /open0000, /open0001, " in found["says"]
+    assert found["says"].endswith("/open0009 and 989 more")
+    assert "2 children of the root after the first 1,000" in skipped["says"]
+
+
+@pytest.mark.parametrize(("used", "verdict"), [(800, Verdict.OK), (801, Verdict.WARN), (990, Verdict.BAD)])
+def test_state_near_its_limit_is_reported(used: int, verdict: Verdict) -> None:
+    assert verdicts(list(check_servers([probe(1, state_bytes=used, max_state_bytes=1000)])))["state"] is verdict
+
+
+@pytest.mark.ci
+@pytest.mark.e2e
+async def test_refused_write_leads_to_the_finding_of_a_full_state(tmp_path: Path) -> None:
+    async with running(tmp_path, 1, ["--max-state-bytes", "1000000"]) as cluster:
+        ask = partial(trio.to_thread.run_sync, Shell(cluster.servers).ask)
+        assert (await ask("create", "/large", "x" * 990_000)).code == 0
+
+        refused, told = await ask("create", "/more", "x" * 10_000), await ask("doctor")
+
+    assert "`coord quota list` shows the quotas, and `coord doctor`" in refused.stderr
+    assert any(line.startswith("BAD   state") and "of 1,000,000 bytes" in line for line in told.lines)
 
 
 @pytest.mark.needs("zookeeper")

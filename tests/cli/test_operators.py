@@ -4,6 +4,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -66,8 +67,10 @@ def test_operator_without_socket_needs_super_password(tmp_path: Path, monkeypatc
         for command in expected:
             refused = shell.ask(*command)
             assert refused.code == 4
-            assert "run it on the server's machine as the server's user" in refused.stderr
-            assert shell.ask(*command, COORD_AUTH="digest:super:guess").code == 4
+            assert "only for operators: run it on the server's machine as the server's user" in refused.stderr
+            guessed = shell.ask(*command, COORD_AUTH="digest:super:guess")
+            assert guessed.code == 4
+            assert "the password is wrong" in guessed.stderr
         shell.ask("create", "/theirs", "--acl", "world:anyone:r")
         assert shell.ask("acl", "set", "/theirs", "world:anyone:cdrwa").code == 4
         assert "requires ADMIN permission" in shell.ask("quota", "set", "/theirs", "--max-znodes=1").stderr
@@ -105,3 +108,60 @@ def test_operator_repairs_any_acl_without_a_password() -> None:
         assert shell.ask("ls", "/", COORD_AUTH="digest:ann:pw").code == 0
         with pytest.raises(NoAuth):
             evil.get_children("/")
+
+
+@pytest.mark.ci
+def test_default_acl_protects_the_znodes_that_commands_create() -> None:
+    ann: dict[str, Any] = {"COORD_AUTH": "digest:ann:pw", "COORD_DEFAULT_ACL": "auth::cdrwa"}
+    with coord.embedded() as server, connect(server.address) as stranger:
+        shell = Shell(server.address)
+        for command in "create -p /create/a", "put -p /put/a x", "create /open --acl world:anyone:cdrwa":
+            assert shell.ask(*command.split(), **ann).code == 0
+        # The znode of a lock is a container, which may be deleted after the release.
+        show_acl = (sys.executable, "-m", "coord", "acl", "get")
+        for command in "lock /held/a", "elect /held/b --once", "once /held/c --every 60":
+            assert "digest:ann:" in shell.coord(*command.split(), "--", *show_acl, command.split()[1], **ann).text
+        assert shell.ask("quota", "set", "/open", "--max-znodes=5", **ann).code == 0
+
+        for path in "/create", "/create/a", "/put/a", "/held/c":
+            with pytest.raises(NoAuth):
+                stranger.create(f"{path}/mine")
+        stranger.create("/open/mine")
+        assert stranger.get("/zookeeper/quota/open/zookeeper_limits").data, "system znodes have their parent's ACL"
+
+
+@pytest.mark.ci
+def test_commands_for_data_need_the_password_also_on_the_servers_machine(tmp_path: Path) -> None:
+    (tmp_path / "super").write_text(SUPER_DIGEST)
+    with commands(tmp_path, "--closed-root", "--super-digest-file", str(tmp_path / "super")) as (shell, _):
+        for command in "create /a --acl world:anyone:", "ls /a", "get /a", "tree /a", "rm /a":
+            refused = shell.ask(*command.split())
+            assert refused.code == 4
+            assert "set COORD_AUTH to credentials that the ACL allows, or to digest:super:PASSWORD" in refused.stderr
+            assert shell.ask(*command.split(), COORD_AUTH="digest:super:admin").code == 0
+
+        assert "the form digest:USER:PASSWORD" in shell.ask("ls", "/", COORD_AUTH="super:admin").stderr
+
+
+@pytest.mark.ci
+def test_user_without_operator_rights_is_told_what_is_hidden_or_refused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    long = tmp_path / ("x" * 100)  # too long for the path of an operator socket
+    long.mkdir()
+    monkeypatch.setenv("TMPDIR", str(long))
+    with commands(tmp_path) as (shell, _):
+        assert shell.ask("create", "/mine").code == 0
+        for path in "/zookeeper/quota", "/zookeeper":
+            assert shell.ask("acl", "set", path, "world:anyone:").code == 0
+        assert shell.ask("acl", "set", "/", "world:anyone:cdw").code == 0
+
+        (finding,) = [each for each in shell.ask("doctor", "--json").document["findings"] if "ACL" in each["check"]]
+        sessions = shell.ask("session", "list")
+        quota = shell.ask("quota", "set", "/mine", "--max-znodes=5")
+
+    assert finding["verdict"] == "unknown"
+    assert finding["says"].endswith("may not read them: /, /zookeeper, /zookeeper/quota")
+    assert "0x" in sessions.text, "ACLs hide the name of a session, not the session"
+    assert "ACLs hide some paths or names" in sessions.stderr
+    assert "operator rights if the system znodes are closed" in quota.stderr

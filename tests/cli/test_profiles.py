@@ -6,6 +6,7 @@ import click
 import pytest
 from click.testing import CliRunner, Result
 
+from coord.cli.acl_option import format_acl
 from coord.cli.cluster import ClusterOptions, connection_options
 
 PROFILES = b"""
@@ -117,3 +118,26 @@ def test_another_address_does_not_turn_off_tls_for_a_password(tmp_path: Path) ->
     assert "without TLS" in run(tmp_path, profiles, "COORD_AUTH=digest:secret --servers 10.0.0.1").stderr
     for line in "--servers x", "--servers localhost --auth a:b", "--servers x --auth a:b --profile plain":
         assert run(tmp_path, profiles, line).exit_code == 0
+
+
+@pytest.mark.parametrize(
+    ("options", "variable", "expected"),
+    [
+        ("", "", "world:anyone:cdrwa"),
+        ("--profile p", "", "auth::cdrwa"),
+        ("", "auth::rw world:anyone:r", "auth::rw world:anyone:r"),
+        ("--default-acl auth::r", "auth::rw", "auth::r"),
+    ],
+)
+def test_default_acl_comes_from_option_variable_or_profile(
+    tmp_path: Path, options: str, variable: str, expected: str
+) -> None:
+    @click.command()
+    @connection_options
+    def show_acl(cluster: ClusterOptions) -> None:
+        click.echo(" ".join(map(format_acl, cluster.default_acl)), nl=False)
+
+    (tmp_path / "coord.toml").write_text("p.default_acl = 'auth::cdrwa'")
+    variables = {"XDG_CONFIG_HOME": str(tmp_path), "COORD_DEFAULT_ACL": variable}
+
+    assert CliRunner().invoke(show_acl, options, env=variables).stdout == expected

@@ -48,6 +48,7 @@ prometheus_shows 'synced_followers == 2'
 cp acknowledged before-backup
 """,
     "Back up": """
+coord acl get /jobs/backup | grep '^digest:super:'
 start 9; ready 9
 has_all 9 before-backup
 writes_go_on

@@ -1,16 +1,22 @@
-"""Each statement of SECURITY.md names a test, and the numbers in its table of limits are right.
+"""Each statement of SECURITY.md names a test, its commands work, and the numbers in its table of limits are right.
 
 A statement is an item of a bulleted list, or a row of a table. Paragraphs and numbered steps give reasons and advice.
 """
 
+import os
 import re
+import sys
 from dataclasses import asdict
+from pathlib import Path
 
+import pytest
+
+from coord.local.ports import free_ports
 from coord.server.admission import MAX_HANDSHAKES
 from coord.server.settings import Limits
 from coord.tree import acl, commands, leases, system
 from coord_protocol import multi, paths, policies, records
-from tests.docs.reader import BLOCK, ROOT
+from tests.docs.reader import BLOCK, ROOT, examples_in, run_script
 
 PAGE = BLOCK.sub("", (ROOT / "coord" / "SECURITY.md").read_text())
 
@@ -64,3 +70,32 @@ def test_table_of_limits_matches_the_code() -> None:
     for number, unit, name in rows:
         assert int(number.replace(",", "")) * UNITS[unit] == limits[name], name
     assert settings.keys() <= {name for _, _, name in rows}
+
+
+@pytest.mark.ci
+@pytest.mark.e2e
+@pytest.mark.needs("openssl")
+def test_commands_of_the_page_close_a_cluster_and_set_up_a_tenant(tmp_path: Path) -> None:
+    blocks = [example.text for example in examples_in("coord/SECURITY.md") if example.language == "sh"]
+    superuser, tenant, as_tenant, close_root, repair, close_session = blocks
+    script = f"""
+        refused() {{ "$@" && return 1; [ $? = 4 ]; }}
+        {superuser}
+        echo secret > ann-password
+        coord serve --client $COORD_SERVERS --data data --super-digest-file super-digest &
+        coord ls / --timeout 30
+        {close_root}
+        {tenant}
+        {as_tenant}
+        coord acl set /tenant world:anyone:
+        (unset COORD_AUTH; {repair})
+        coord lock /tenant/lock -- sh -c 'coord session list --json > list; mv list sessions; sleep 60' &
+        until [ -e sessions ]; do sleep 0.05; done
+        id=$(cut -d '"' -f 4 sessions)
+        unset COORD_AUTH COORD_DEFAULT_ACL
+        {close_session}
+        refused coord create /tenant/report/mine
+    """
+    path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
+
+    run_script(script, os.environ | {"PATH": path, "COORD_SERVERS": f"127.0.0.1:{free_ports(1)[0]}"}, tmp_path, 40)

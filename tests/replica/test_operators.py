@@ -42,7 +42,7 @@ def test_loopback_client_is_not_an_operator(opcode: OpCode, super_digest: str) -
     code, body = client.ask(opcode)
 
     assert code == Code.NOT_OPERATOR
-    assert "as the server's user or as root, or add the credentials" in ExtensionFailure.decode(body).text
+    assert "as the server's user or as root, or use the credentials" in ExtensionFailure.decode(body).text
 
 
 @pytest.mark.parametrize("opcode", FOR_OPERATORS, ids=lambda opcode: opcode.name)

@@ -9,6 +9,7 @@ import click
 import trio
 
 from coord.cli.cluster import ClusterOptions, connection_options
+from coord.cli.doctor.acls import check_acls
 from coord.cli.doctor.configuration import check_configuration
 from coord.cli.doctor.findings import Finding, Verdict
 from coord.cli.doctor.machine import check_data, check_machine
@@ -34,10 +35,10 @@ COLOURS: Final = {Verdict.OK: "green", Verdict.UNKNOWN: "white", Verdict.WARN: "
 def doctor(cluster: ClusterOptions, *, config: Path | None, data: Path | None, as_json: bool) -> None:
     """Check a cluster from here, or a machine on which a server is to run, and suggest remedies.
 
-    Checks of the servers: reachability, TLS, leader, versions, lag, disks, clocks, and the ACLs of the root and the
-    system znodes. Checks of this machine: Python and its limits; with --config, the configuration file; with --data,
-    the directory, in which 400 writes of 4 KiB are synced and then removed. With these two options, servers are
-    checked only if --servers or --profile names them.
+    Checks of the servers: reachability, TLS, leader, versions, lag, disks, clocks, the size of the state, and the ACLs
+    of the root, its children and the system znodes. Checks of this machine: Python and its limits; with --config, the
+    configuration file; with --data, the directory, in which 400 writes of 4 KiB are synced and then removed. With these
+    two options, servers are checked only if --servers or --profile names them.
 
     Exits with 1 if any finding is BAD; a warning does not change the exit code.
     """
@@ -53,7 +54,9 @@ def doctor(cluster: ClusterOptions, *, config: Path | None, data: Path | None, a
     if given["servers"] or given["profile"] or (config is None and data is None):
         with errors_as_exit_codes():
             probes = trio.run(probe_cluster, cluster)
-        findings += check_servers(probes)
+            findings += check_servers(probes)
+            if serving := [probe.address for probe in probes if probe.is_listening and not probe.problem]:
+                findings += trio.run(check_acls, cluster.at(serving[0]))
     worst = max(finding.verdict for finding in findings)
     if as_json:
         click.echo(json.dumps({"verdict": worst.name.lower(), "findings": _documents(findings)}))

@@ -11,14 +11,13 @@ from typing import Final
 import trio
 
 from coord.cli.cluster import ClusterOptions
-from coord.cli.doctor.acls import check_acls, read_acls
 from coord.cli.doctor.configuration import check_voters
 from coord.cli.doctor.findings import Finding, bad, ok, unknown, warn
 from coord.cli.doctor.handshake import check_handshake
 from coord.cli.doctor.machine import judge_syncs
 from coord.cli.side_by_side import for_each
 from coord.version import __version__
-from coord_client import ACL, Client
+from coord_client import Client
 from coord_client.members import members_to_ask
 from coord_protocol.address import Address
 from coord_protocol.errors import CoordError, ExtensionUnavailable, NoAuth
@@ -31,6 +30,7 @@ SKEWED: Final = 1.0  # seconds of clock difference above which logs of two machi
 LAGGING: Final = 1000  # log entries; more than a healthy server is behind
 SILENT_MS: Final = 1000  # about twenty heartbeats
 NEARLY_FULL: Final = 0.8
+FULL: Final = 0.99  # writes are refused before the state has exactly the size of its limit
 
 
 @dataclass(slots=True)
@@ -54,9 +54,6 @@ class Probe:
 
     status: ServerStatus | None = None
     """Status of a coord server; None for a plain ZooKeeper."""
-
-    acls: dict[str, Sequence[ACL]] | None = None
-    """Result of `read_acls`; None if the server has not answered."""
 
     @property
     def version(self) -> str | None:
@@ -95,8 +92,6 @@ async def _probe(cluster: ClusterOptions, probe: Probe) -> None:
         async with cluster.at(probe.address).connect(session_timeout=2 * PATIENCE, connect_timeout=PATIENCE) as client:
             probe.round_trip = await _round_trip(client)
             with trio.fail_after(PATIENCE):
-                probe.acls = await read_acls(client)
-            with trio.fail_after(PATIENCE):
                 before = time.time()
                 probe.status = await client.status()
                 after = time.time()
@@ -133,6 +128,7 @@ def check_servers(probes: Sequence[Probe]) -> Iterator[Finding]:
         yield check_voters(sum(known.part is Part.VOTER for known in statuses[0].members.values()))
         yield from _check_members(statuses)
         yield _check_lag(statuses)
+        yield _check_state(max(statuses, key=lambda status: status.applied_index))
     elif any(probe.round_trip is not None for probe in probes):
         yield unknown(
             "members", "a plain ZooKeeper does not report its leader, disk latency and clock",
@@ -141,8 +137,6 @@ def check_servers(probes: Sequence[Probe]) -> Iterator[Finding]:
     for probe in probes:
         yield from _check_resources(probe)
     yield from _check_clocks(probes)
-    if answers := [probe.acls for probe in probes if probe.acls is not None]:
-        yield from check_acls(answers[0])
 
 
 def _check_reachability(probes: Sequence[Probe]) -> Iterator[Finding]:
@@ -229,6 +223,19 @@ def _check_lag(statuses: Sequence[ServerStatus]) -> Finding:
             "it is catching up after a start, or its disk or processor is too slow for the load",
         )
     return ok("lag", f"at most {behind[most]} entries")
+
+
+def _check_state(status: ServerStatus) -> Finding:
+    used, limit = status.state_bytes, status.max_state_bytes
+    if not limit:
+        return unknown("state", "the server does not report the size of its state")
+    says = f"znodes and leases take {used:,} of {limit:,} bytes"
+    remedy = "delete znodes, or raise limits.max_state_bytes on all members"
+    if used >= limit * FULL:
+        return bad("state", f"{says}: new znodes and locks are refused", remedy)
+    if used > limit * NEARLY_FULL:
+        return warn("state", f"{says}: at the limit, new znodes and locks are refused", remedy)
+    return ok("state", says)
 
 
 def _check_resources(probe: Probe) -> Iterator[Finding]:

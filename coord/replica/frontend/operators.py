@@ -14,8 +14,8 @@ from coord.replica.frontend.writes import RequestRefused
 from coord.tree.outcomes import NOT_OPERATOR
 
 HOW_TO_BECOME_ONE: Final = (
-    "only operators may: run it on the server's machine as the server's user or as root, or add the credentials"
-    " digest super:PASSWORD, for which the servers need a super digest"
+    "run it on the server's machine as the server's user or as root, or use the credentials digest:super:PASSWORD;"
+    " if you have used them, the password is wrong or the server has no super digest"
 )
 
 Handler = Callable[[Connection, int, bytes], None]
