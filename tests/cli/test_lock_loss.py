@@ -87,7 +87,7 @@ def test_command_is_killed_with_its_guard(shell: Shell, tmp_path: Path) -> None:
 @pytest.mark.needs_linux("prctl")
 def test_command_dies_when_coord_lock_and_guard_are_killed(shell: Shell, tmp_path: Path) -> None:
     """Its children survive, because no process is left that could kill them."""
-    with shell.start("lock", "/l", "--", "sh", "-c", f"echo $$ > {tmp_path}/pid; sleep 1000 & wait") as process:
+    with shell.start("lock", "/l", "--", "sh", "-c", f"sleep 1000 & echo $$ > {tmp_path}/pid; wait") as process:
         until(lambda: (tmp_path / "pid").exists() and (tmp_path / "pid").read_text() != "")
         command = int((tmp_path / "pid").read_text())
         (child,) = children_of(command)
