@@ -8,7 +8,8 @@ A path that names an existing znode is valid, because only valid paths can be cr
 checked only if the znode does not exist.
 
 A change below /zookeeper must pass `system.refusal`. A change that adds memory must pass `Tree.refuses`, which checks
-the quotas and the limit of the state.
+the quotas and the limit of the state. Frequent operations test `SYSTEM_ROOT in path` before they call `is_system_path`:
+the call would add a fifth to the time of a set_data (measured).
 """
 
 from typing import Final
@@ -34,7 +35,7 @@ from coord.tree.outcomes import (
 )
 from coord.tree.sizes import overhead_of
 from coord.tree.system import is_system_path
-from coord.tree.tree import ROOT, SYSTEM_PATHS, Tree
+from coord.tree.tree import ROOT, SYSTEM_PATHS, SYSTEM_ROOT, Tree
 from coord.tree.znode import AUTOMATIC_TTL, CONTAINER_TTL, MAX_INT32, MAX_TTL_MS, MIN_INT32, NEAR_OVERFLOW, Znode
 from coord_protocol.paths import MAX_DEPTH, is_valid_path, with_sequence
 
@@ -106,7 +107,7 @@ def create(
         return NODE_EXISTS
     if parent.owner:
         return NO_CHILDREN_FOR_EPHEMERALS
-    if is_system_path(path):
+    if SYSTEM_ROOT in path and is_system_path(path):
         if acl is OPEN or not system.administers(znodes, ROOT, session.identities):
             acl = parent.acl
         refusal = _system_refusal(tree, leases, session, path, data, acl)
@@ -151,7 +152,7 @@ def delete(tree: Tree, leases: Leases, session: Session, path: str, version: int
         return BAD_VERSION
     if znode.child_count:
         return NOT_EMPTY
-    if is_system_path(path):
+    if SYSTEM_ROOT in path and is_system_path(path):
         if refusal := system.refusal(tree, session.identities, path, None):
             return refusal
     elif tree.policies is not None and tree.policies.is_apart(path):
@@ -173,7 +174,7 @@ def set_data(
     if acl is not OPEN and not permits(acl, WRITE, session.identities):
         return NO_AUTH
     growth = len(data or b"") - len(old.data or b"")
-    is_system = is_system_path(path)
+    is_system = SYSTEM_ROOT in path and is_system_path(path)
     if is_system:
         if refusal := system.refusal(tree, session.identities, path, data):
             return refusal
