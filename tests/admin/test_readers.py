@@ -30,6 +30,8 @@ from tests.certificates import Authority
 from tests.e2e.clusters import PATIENCE
 from tests.replica.world import World
 
+pytestmark = pytest.mark.ci
+
 
 @dataclass
 class Server:

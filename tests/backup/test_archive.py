@@ -53,6 +53,7 @@ def test_backup_contains_state_at_its_end(history: History, backup: Path) -> Non
     assert [file.name.partition("-")[0] for file in parts(backup)] == ["backup.json", "log", "log", "state"]
 
 
+@pytest.mark.ci
 def test_changed_byte_is_detected_and_located(backup: Path) -> None:
     """Change each file at every 7th byte and at both ends. The reported offset is never after the damage."""
     for file in parts(backup):

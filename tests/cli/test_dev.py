@@ -57,6 +57,7 @@ async def test_dev_keeps_data_between_runs(tmp_path: Path) -> None:
             assert (await client.get("/kept")).data == b"1"
 
 
+@pytest.mark.ci
 async def test_dev_reports_port_in_use(tmp_path: Path) -> None:
     port = first_port(1)
     with socket.create_server(("127.0.0.1", port)):

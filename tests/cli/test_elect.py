@@ -43,6 +43,7 @@ def assert_succession(first: Holder, second: Holder, directory: Path) -> None:
     assert tokens == sorted(set(tokens))
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("server", SERVER_KINDS)
 def test_next_candidate_takes_over_when_leader_is_killed(
     server: str, request: pytest.FixtureRequest, tmp_path: Path

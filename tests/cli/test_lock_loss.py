@@ -63,6 +63,7 @@ def test_guard_stops_command_when_coord_lock_is_frozen(shell: Shell, tmp_path: P
         assert b"session could not be confirmed in time" in errors
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("is_deaf", [False, True], ids=["heeds SIGTERM", "ignores SIGTERM"])
 def test_killed_coord_lock_stops_its_command(shell: Shell, tmp_path: Path, is_deaf: bool) -> None:
     """At once if the command handles SIGTERM; otherwise still long before the session expires."""

@@ -75,6 +75,7 @@ def test_spring_cloud_json_is_parsed() -> None:
     assert service_of(service.to_json()) == service
 
 
+@pytest.mark.ci
 @given(
     st.binary() | st.recursive(st.none() | st.integers() | st.text(), st.lists).map(lambda v: json.dumps(v).encode())
 )

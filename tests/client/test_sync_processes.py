@@ -13,7 +13,7 @@ import pytest
 from coord_client.sync import Client, connect
 from tests.client import sync_programs
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.ci]
 
 PATIENCE = 20.0
 

@@ -122,6 +122,7 @@ async def test_minority_acknowledges_no_write(tmp_path: Path) -> None:
         assert "not currently serving" in answer
 
 
+@pytest.mark.ci
 async def test_data_directory_belongs_to_one_process_member_and_cluster(tmp_path: Path) -> None:
     async with running(tmp_path, size=1) as cluster:
         data = tmp_path / "member-1"
@@ -134,6 +135,7 @@ async def test_data_directory_belongs_to_one_process_member_and_cluster(tmp_path
         assert identity["cluster"] != 0
 
 
+@pytest.mark.ci
 async def test_damaged_log_is_named_and_prevents_start(tmp_path: Path) -> None:
     async with running(tmp_path, size=1) as cluster:
         async with connect(cluster.servers) as client:

@@ -62,6 +62,7 @@ def crowd(address: str, size: int, says: bytes) -> Iterator[None]:
         yield
 
 
+@pytest.mark.ci
 def test_server_reserves_descriptors_for_its_files(server: Served) -> None:
     """It needs one for each snapshot and each new log file; without one it would end."""
     with connect(server.client) as client:

@@ -74,6 +74,7 @@ def rewrite_log(directory: Path) -> None:
     files.close()
 
 
+@pytest.mark.ci
 async def test_rewritten_log_is_detected(tmp_path: Path) -> None:
     async with running(tmp_path, size=1) as cluster:
         async with connect(cluster.servers) as client:

@@ -17,7 +17,7 @@ from coord_protocol.errors import CoordError
 from coord_protocol.status import EventKind, Role
 from tests.e2e.clusters import until
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120)]
+pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120), pytest.mark.ci]
 
 WAL = "0000000001.wal"
 
@@ -135,8 +135,7 @@ async def has_restored(cluster: LocalCluster, member: int) -> bool:
 
 @pytest.mark.parametrize(
     "lose",
-    [wipe]
-    + [pytest.param(lose, marks=pytest.mark.ci) for lose in (put_back_copy, flip_byte, lose_last_batches)]
+    [wipe, put_back_copy, flip_byte, lose_last_batches]
     + [pytest.param(lose, marks=pytest.mark.slow) for lose in (put_back_files, damage_last_batch, remove_identity)],
 )
 async def test_member_restores_lost_data(lose: Callable[[Path, Path], None], tmp_path: Path) -> None:
@@ -172,7 +171,6 @@ async def test_member_restores_lost_data(lose: Callable[[Path, Path], None], tmp
             assert (await client.get("/x")).data == b"meanwhile"
 
 
-@pytest.mark.ci
 async def test_old_copy_does_not_help_to_elect_leader_without_acknowledged_write(tmp_path: Path) -> None:
     """Members 1 and 3 acknowledge a write. Then 3 gets an old copy of its directory, and only 2 and 3 run."""
     async with running(tmp_path) as cluster:
@@ -199,7 +197,6 @@ async def test_old_copy_does_not_help_to_elect_leader_without_acknowledged_write
             assert (await client.get("/paid")).data == b"order 4711"
 
 
-@pytest.mark.ci
 async def test_cluster_starts_from_copies_of_all_directories(tmp_path: Path) -> None:
     """An operator has moved the data of all members to new disks."""
     async with running(tmp_path) as cluster:
@@ -219,7 +216,6 @@ async def test_cluster_starts_from_copies_of_all_directories(tmp_path: Path) -> 
             assert (await client.get("/a")).data == b"kept"
 
 
-@pytest.mark.ci
 async def test_byte_changed_between_members_is_noticed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """TCP's checksum has 16 bits, and network devices compute it anew."""
     receive = network._receive
@@ -244,7 +240,6 @@ async def test_byte_changed_between_members_is_noticed(tmp_path: Path, monkeypat
         assert "WARNING" in "".join(cluster.log(member).read_text() for member in cluster.members)
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("changes_log", [False, True])
 async def test_member_with_other_data_restores_it(tmp_path: Path, changes_log: bool) -> None:
     """The server starts again by itself."""

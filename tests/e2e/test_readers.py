@@ -27,7 +27,7 @@ from tests.e2e.test_snapshots import OPTIONS, overwrite
 from tests.e2e.test_tls import options
 from tests.platform.processes import PROC
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120)]
+pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120), pytest.mark.ci]
 
 READERS = "--readers", "2"
 
@@ -76,7 +76,6 @@ async def test_clients_of_one_server_see_each_others_writes_without_sync(tmp_pat
                 os.kill(pid, signal.SIGCONT)
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("fault", [signal.SIGKILL, signal.SIGSTOP], ids=["killed", "stopped"])
 async def test_sessions_survive_their_readers(fault: signal.Signals, tmp_path: Path) -> None:
     async with running(tmp_path, 1, READERS) as cluster, one_at_each(cluster, session_timeout=30) as clients:
@@ -94,7 +93,6 @@ async def test_sessions_survive_their_readers(fault: signal.Signals, tmp_path: P
             await until(lambda pid=pid: not any("member-1/" in file for file in files_of(pid)))  # type: ignore[misc]
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("is_killed", [False, pytest.param(True, marks=pytest.mark.needs_linux("prctl"))])
 async def test_readers_end_with_their_member(is_killed: bool, tmp_path: Path) -> None:
     def has_ended(pid: int) -> bool:
@@ -112,7 +110,6 @@ async def test_readers_end_with_their_member(is_killed: bool, tmp_path: Path) ->
         assert "WARNING coord.server: reader" not in cluster.log_tail(1)
 
 
-@pytest.mark.ci
 async def test_limit_of_connections_holds_for_all_processes_together(tmp_path: Path) -> None:
     async with running(tmp_path, 1, (*READERS, "--max-connections", "3")) as cluster:
         for _ in range(2):  # the connections of the first round do not count in the second
@@ -153,7 +150,6 @@ async def test_readers_serve_tls(tmp_path: Path) -> None:
         await until(lambda: "reader 2 INFO coord.server: the certificates" in cluster.log_tail(1))
 
 
-@pytest.mark.ci
 async def test_readers_keep_their_clients_through_an_election(tmp_path: Path) -> None:
     async with running(tmp_path, 3, READERS) as cluster:
         leader = await cluster.leader()
@@ -182,7 +178,6 @@ async def test_reader_closes_the_open_descriptors_whatever_their_limit_is(tmp_pa
             await until(lambda: [clients_of(pid) for pid in readers_of(cluster) if pid != old] == [0])
 
 
-@pytest.mark.ci
 async def test_member_serves_the_clients_for_which_a_reader_has_no_descriptors(tmp_path: Path) -> None:
     async with running(tmp_path, 1, ("--readers", "1")) as cluster, AsyncExitStack() as stack:
         [reader] = readers_of(cluster)
@@ -195,7 +190,6 @@ async def test_member_serves_the_clients_for_which_a_reader_has_no_descriptors(t
         assert clients_of(reader) == room_for_clients(100)
 
 
-@pytest.mark.ci
 async def test_snapshot_install_replaces_readers_and_is_no_failure(tmp_path: Path) -> None:
     async with running(tmp_path, 3, (*READERS, *OPTIONS)) as cluster:
         leader = await cluster.leader()

@@ -182,6 +182,7 @@ async def test_renewed_certificate_is_used_without_restart(authority: Authority,
             assert kazoo._connection._socket is connection
 
 
+@pytest.mark.ci
 async def test_client_with_expired_certificate_is_refused(authority: Authority, tmp_path: Path) -> None:
     def come_late() -> None:
         late = authority.issue("late@example.org", days=-1)

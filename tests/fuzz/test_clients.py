@@ -14,6 +14,8 @@ from coord_protocol.requests import CreateRequest, OpCode, SyncRequest
 from tests.fuzz.damage import HANDSHAKES, NOISE, TALK, bodies, cut_up, damaged
 from tests.replica.world import Client, World
 
+pytestmark = pytest.mark.ci
+
 CUTS = st.lists(st.integers(0, 400), max_size=4)
 SIZES = pytest.mark.parametrize("size", [1, 3])
 

@@ -24,6 +24,8 @@ from .storm import Storm
 from .test_storms import STORMS, USUAL
 from .weather import NetworkProfile
 
+pytestmark = pytest.mark.ci
+
 DRIFT = 0.4
 LEASES = replace(
     USUAL,

@@ -28,6 +28,8 @@ from coord_protocol.requests import (
 from tests.replica.test_chained import chained_world, joined, read
 from tests.replica.world import Client, World
 
+pytestmark = pytest.mark.ci
+
 MIDDLE, HEAD, THIRD, FOURTH, FIFTH = map(MemberId, range(1, 6))
 """Members by their place in the chain. `MIDDLE` follows `HEAD`, and is the leader."""
 

@@ -28,6 +28,7 @@ def test_same_seed_gives_same_run() -> None:
     assert first.figures["events"] > 100
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("runs", ["few", pytest.param("all", marks=pytest.mark.slow)])
 def test_runs_differ_by_seed_and_not_by_hash_seed(runs: str) -> None:
     result = subprocess.run(

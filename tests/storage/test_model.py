@@ -1,5 +1,6 @@
 """Compare the log with a list, for random writes, truncations, stops, kills and power failures."""
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
@@ -10,6 +11,8 @@ from coord.raft.types import EntryBatch, HardState, Index, MemberId, Term
 from coord.storage.store import Store
 from tests.storage.building import ME
 from tests.storage.simulated import Crashed, SimulatedFiles, nothing, some
+
+pytestmark = pytest.mark.ci
 
 keys = st.sampled_from([b"1", b"1/a", b"1/b", b"2"])
 sizes = st.one_of(st.integers(0, 40), st.sampled_from([411, 412, 413, 700, 5000]))

@@ -24,6 +24,8 @@ from tests.storage.lives import (
 from tests.storage.simulated import Crashed, SimulatedFiles, everything, nothing, some
 from tests.tiers import seeds
 
+pytestmark = pytest.mark.ci
+
 LEADERS = leaders_file()
 
 
@@ -112,7 +114,6 @@ def crashes() -> list[tuple[SimulatedFiles, Promises]]:
     pytest.fail("the life never ends")
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("choice", ["everything", "nothing", *seeds(range(1, 7), default=1)])
 def test_no_data_is_lost_after_crash_at_any_operation(
     crashes: list[tuple[SimulatedFiles, Promises]], choice: str | int
@@ -127,7 +128,6 @@ def test_no_data_is_lost_after_crash_at_any_operation(
         assert first == second, "what it told then it does not take back either"
 
 
-@pytest.mark.ci
 def test_no_data_is_lost_after_crash_during_recovery(
     crashes: list[tuple[SimulatedFiles, Promises]],
 ) -> None:

@@ -235,6 +235,7 @@ def test_log_restart_is_completed_after_crash() -> None:
     again.close()
 
 
+@pytest.mark.ci
 def test_transfer_continues_after_crash() -> None:
     id_, data = sent()
     for cut in range(1, len(data)):

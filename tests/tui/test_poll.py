@@ -19,7 +19,7 @@ from coord_protocol.address import Address
 from tests.e2e.clusters import PATIENCE as TEST_PATIENCE
 from tests.e2e.clusters import paused
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.ci]
 
 
 @asynccontextmanager
@@ -91,7 +91,6 @@ async def test_samples_open_no_sessions(tmp_path: Path) -> None:
     assert {right.lease_id for right in first.rights or ()} == {right.lease_id for right in last.rights or ()}
 
 
-@pytest.mark.ci
 async def test_dead_member_is_reported_and_found_again(tmp_path: Path) -> None:
     async with running(tmp_path) as servers, asking(servers.servers) as cluster:
         await servers.kill(3)
@@ -107,7 +106,6 @@ async def test_dead_member_is_reported_and_found_again(tmp_path: Path) -> None:
         await until_excused(cluster, servers.address(3), "")
 
 
-@pytest.mark.ci
 async def test_frozen_member_delays_one_sample_at_most(tmp_path: Path) -> None:
     async with running(tmp_path) as servers, asking(servers.servers) as cluster:
         leader = await servers.leader()
@@ -120,7 +118,6 @@ async def test_frozen_member_delays_one_sample_at_most(tmp_path: Path) -> None:
         await until_excused(cluster, servers.address(frozen), "")
 
 
-@pytest.mark.ci
 async def test_server_without_quorum_is_reported_as_no_leader(tmp_path: Path) -> None:
     async with running(tmp_path) as servers, asking(servers.servers) as cluster:
         await servers.kill(1)
