@@ -26,11 +26,11 @@ MEGABYTE: Final = 1024 * 1024
 
 
 class _Coord(TurnCoord):
-    """A server in one process, on any machine, that accepts more connections than by default."""
+    """A server in one process, on any machine, that accepts more connections and znodes than by default."""
 
     def command(self, layout: Layout, number: int) -> list[str]:
         configuration = layout.of(number) / "coord.toml"
-        configuration.write_text("[limits]\nmax_connections = 1_000_000\n")
+        configuration.write_text("[limits]\nmax_connections = 1_000_000\nmax_state_bytes = 20_000_000_000\n")
         return [*super().command(layout, number), "--config", str(configuration)]
 
 
