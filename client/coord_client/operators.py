@@ -114,7 +114,7 @@ async def _checked_socket_of(client: Client) -> OperatorSocketAddress:
             reported = (await probe.status()).operator_socket
     except CoordError as error:
         raise ConnectionError(f"cannot check the server's socket for operators: {error}") from error
-    # A server in another container reports another path, and its addresses are not those of this machine.
+    # A server in another container reports another path, and its addresses do not belong to this machine.
     if reported != named or not is_served_by(server, named.listeners):
         raise ConnectionError("the socket for operators belongs to another server")
     return named

@@ -302,7 +302,7 @@ def dialling(me: HandshakeState, peer: MemberId) -> Steps:
         raise Unproven(
             Obstacle.NO_MEMBER,
             f"what listens at the address of {_name_of(peer)} is not a coord member: it answered {head!r}; "
-            f"give the peer address of {_name_of(peer)}, not that of its clients",
+            f"give the peer address of {_name_of(peer)}, not its address for clients",
         )
     return _read((yield length), me)
 

@@ -404,8 +404,8 @@ def keep_alive(touches: Sequence[tuple[int, int]]) -> bytes:
 
 
 def init_cluster(cluster_id: int, secret: bytes, *, closed_root: bool = False) -> bytes:
-    """Return a command that sets cluster id and secret, and may close the root (`Tree.close_root`). Only the first one
-    in the log has an effect. It precedes all commands of clients."""
+    """Return a command that sets cluster id and secret, and may close the root (`Tree.close_root`). Only the first
+    such command in the log has an effect. It precedes all commands of clients."""
     flag = b"\1" if closed_root else b""
     return _command(CommandKind.INIT_CLUSTER, 0, 0, _CLUSTER_ID.pack(cluster_id), _bytes(secret), flag)
 

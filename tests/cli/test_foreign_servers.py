@@ -73,7 +73,7 @@ def with_second_member(address: str) -> Callable[[bytes], bytes]:
 
 @pytest.mark.parametrize("claims_address", [False, True])
 async def test_server_that_relays_the_local_cluster_gets_no_operator_rights_there(claims_address: bool) -> None:
-    """Its status, its cluster id, its sessions and their passwords are all those of the local cluster."""
+    """Its status, its cluster id, its sessions and their passwords all come from the local cluster."""
 
     def claim(status: dict[str, Any]) -> None:
         if claims_address:

@@ -41,7 +41,7 @@ def helm(values: str, *command: str) -> subprocess.CompletedProcess[str]:
 
 
 def render(values: str, *options: str) -> list[Any]:
-    """Return the resources, sorted by kind and name. The StatefulSet is the last one."""
+    """Return the resources, sorted by kind and name. The StatefulSet comes last."""
     import yaml  # the default tier collects this module without the group `ci`
 
     done = helm(values, "template", *options)
