@@ -11,8 +11,8 @@
     anyio.run(main)
 
 `connecting` opens a client, `client` has its operations, `session` explains the states of a session. `watches`,
-`transaction`, `leases` and `recipes` (locks, elections and more) have one subject each. All errors can be imported from
-here; `coord_protocol.errors` shows their tree.
+`transaction`, `leases`, `crdt` and `recipes` (locks, elections and more) have one subject each. All errors can be
+imported from here; `coord_protocol.errors` shows their tree.
 """
 
 from coord_client.client import Client, Znode
@@ -80,6 +80,7 @@ from coord_protocol.errors import (
     WatchOverflow,
 )
 from coord_protocol.extensions import LeaseInfo
+from coord_protocol.policies import Policy
 from coord_protocol.records import (
     ACL,
     CREATOR_ALL_ACL,
@@ -141,6 +142,7 @@ __all__ = [
     "NotReadOnly",
     "OperationTimeout",
     "PermitsDiffer",
+    "Policy",
     "ProofUnavailable",
     "ProtocolError",
     "QuotaExceeded",

@@ -17,12 +17,13 @@ from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeVar, over
 import anyio
 
 from coord_client.connection import ANSWER_OFFSET, Request
+from coord_client.crdt import Additions, CrdtCounter, CrdtMaxRegister, CrdtRegister, CrdtSet
 from coord_client.history import prove
 from coord_client.idempotence import IdempotentCommits
 from coord_client.leases import DEFAULT_TTL, Lease, LeaseKeeper, LeaseKey
-from coord_client.merged import Additions, MergedCounter, MergedRegister
 from coord_client.operators import as_operator
 from coord_client.pages import add_older_znodes, read_children, read_lease, read_leases
+from coord_client.policies import DEFAULT_POLICY_TIMEOUT, clear_policy, get_policy, set_policy
 from coord_client.reads import Level, Reads
 from coord_client.session import Session, SessionState
 from coord_client.signals import Mailbox
@@ -43,6 +44,7 @@ from coord_protocol.extensions import (
 )
 from coord_protocol.multi import decode_multi_response, encode_multi_request
 from coord_protocol.paths import parent_of, validate_path
+from coord_protocol.policies import Policy
 from coord_protocol.records import ACL, Stat
 from coord_protocol.requests import (
     ANY_VERSION,
@@ -566,7 +568,7 @@ class Client:
         `leaving` lose their votes. A present member in `joining` gets the new address or role. `version`: index of the
         configuration to change, or -1 for any. Raises `BadVersion`, `ChangeRefused`, `NotOperator`.
 
-        With merged subtrees, the change is given up if a leaving member is down. `force` removes it, and loses the
+        With CRDT subtrees, the change is given up if a leaving member is down. `force` removes it, and loses the
         writes that only it has.
         """
         body = ChangeMembersRequest(list(joining), list(leaving), version, not force).encode()
@@ -584,15 +586,61 @@ class Client:
     async def _call_as_operator(self, request: Request) -> Request:
         return await as_operator(self, lambda client: client.session.call_extension(request))
 
-    # Merged data (`coord_client.merged`).
+    # Policies (`coord_protocol.policies`). They raise `ExtensionUnavailable` if the server is a ZooKeeper.
 
-    def counter(self, path: str) -> MergedCounter:
-        """Return a counter of a merged subtree: `await client.counter(path).add(5)`."""
-        return MergedCounter(self._additions, self.session, self._full(path))
+    async def set_policy(
+        self,
+        path: str,
+        policy: Policy | str,
+        *,
+        acl: Sequence[ACL] | None = None,
+        timeout: float = DEFAULT_POLICY_TIMEOUT,
+    ) -> None:
+        """Set the policy of a subtree for all clients: `await client.set_policy("/totals", "kind=crdt type=counter")`.
 
-    def register(self, path: str) -> MergedRegister:
-        """Return a register of a merged subtree: `texts, seen = await client.register(path).read()`."""
-        return MergedRegister(self.session, self._full(path))
+        Requires ADMIN permission on `path`. For `kind=crdt` and `kind=chain`, a missing `path` is created with `acl`,
+        as in `ensure_path`. A new CRDT subtree must be empty, or `NotEmpty` is raised.
+
+        The call waits for all members in a new cluster, and when it replaces a CRDT policy (see `clear_policy`). After
+        `timeout` seconds it raises `ExtensionError`, and the subtree keeps its old policy.
+        """
+        await set_policy(self, self._full(path), policy, acl, timeout)
+
+    async def get_policy(self, path: str, *, inherited: bool = False) -> Policy | None:
+        """Return the policy that was set for `path`, or None. `str(policy)` is its text.
+
+        With `inherited`, return the policy that applies to `path`, which may be the policy of an ancestor.
+        """
+        return await get_policy(self.session, self._full(path), inherited=inherited)
+
+    async def clear_policy(self, path: str, *, timeout: float = DEFAULT_POLICY_TIMEOUT) -> bool:
+        """Remove the policy that was set for `path`, and return whether there was one. The znodes remain.
+
+        A CRDT subtree refuses writes while the call waits for the last deltas of all members. After `timeout` seconds
+        the call raises `ExtensionError`, and the subtree keeps its policy and accepts writes again.
+        """
+        return await clear_policy(self, self._full(path), timeout)
+
+    # Data types of CRDT subtrees (`coord_client.crdt`).
+
+    def counter(self, path: str) -> CrdtCounter:
+        """Return a CRDT counter, in a subtree with `kind=crdt type=counter`: `await client.counter(path).add(5)`.
+
+        The ordinary counter, which needs no policy and gives unique values, is `coord_client.recipes.Counter`.
+        """
+        return CrdtCounter(self._additions, self.session, self._full(path))
+
+    def max_register(self, path: str) -> CrdtMaxRegister:
+        """Return a max-register, in a subtree with `kind=crdt type=max`: `await client.max_register(path).write(7)`."""
+        return CrdtMaxRegister(self.session, self._full(path))
+
+    def register(self, path: str) -> CrdtRegister:
+        """Return a register, in a subtree with `kind=crdt type=register`: `await client.register(path).write("on")`."""
+        return CrdtRegister(self.session, self._full(path))
+
+    def grow_only_set(self, path: str) -> CrdtSet:
+        """Return a set, in a subtree with `kind=crdt type=set`: `await client.grow_only_set(path).add("name")`."""
+        return CrdtSet(self.session, self._full(path))
 
     # Recipes.
 

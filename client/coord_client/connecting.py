@@ -56,7 +56,7 @@ async def connect(
     can use or delete them. `drift`: safety margin for clocks of different speed. The client relies on the session for
     only (1 - drift) of the timeout that the server granted. `tls`: context for TLS connections, such as
     `ssl.create_default_context(cafile=…)`, with `load_cert_chain` if the servers ask for a certificate. `read_only`:
-    also use a server that has no quorum. Its data may be stale, and it accepts only writes to merged subtrees; others
+    also use a server that has no quorum. Its data may be stale, and it accepts only writes to CRDT subtrees; others
     raise `NotReadOnly`. `chance`: source of all randomness of the client and its recipes, for reproducible tests.
     Unique names come from it, so each client needs a different seed. `max_request_bytes`: `jute.maxbuffer` of ZooKeeper
     servers; coord announces its own limit. Larger requests raise `RequestTooLarge`.

@@ -5,8 +5,8 @@
 
 "session"       the default of all reads: the client sees its own writes, and never an older state than before
 "any"           the state that the server has. With `read_only=True` in `connect`, also of a server without a quorum
-"linearizable"  everything that was committed before the call; no answer without a quorum. Merged data may lack writes
-                that other servers have accepted (`coord_client.merged`)
+"linearizable"  everything that was committed before the call; no answer without a quorum. CRDT znodes may lack writes
+                that other servers have accepted (`coord_client.crdt`)
 "leader"        only the leader answers, as in systems where followers refuse requests. Another server refuses the read
                 and names the leader. The client then connects to that one, and stays there for all requests
 

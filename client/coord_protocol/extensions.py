@@ -34,6 +34,7 @@ from zlib import crc32
 
 from coord_protocol.errors import CoordError, ExtensionError, MarshallingError, error_for
 from coord_protocol.jute import Custom, Record, boolean, buffer, int32, int64, pathname, ustring
+from coord_protocol.policies import DataType
 from coord_protocol.records import RequestAclsField
 from coord_protocol.requests import OpCode, OptionalFlag
 
@@ -336,15 +337,37 @@ class HistoryProof(Record):
     inclusion: buffer
 
 
+_DATA_TYPES: Final = tuple(DataType)
+
+
+def _encode_type(type_: DataType | None) -> bytes:
+    return b"" if type_ is None else bytes([_DATA_TYPES.index(type_)])
+
+
+def _decode_type(frame: bytes, offset: int) -> tuple[DataType | None, int]:
+    if offset >= len(frame):
+        return None, offset
+    if frame[offset] >= len(_DATA_TYPES):
+        raise MarshallingError(detail=f"{frame[offset]} is not the number of a CRDT type")
+    return _DATA_TYPES[frame[offset]], offset + 1
+
+
+OptionalDataType = Annotated[DataType | None, Custom(_encode_type, _decode_type)]
+"""One byte, or nothing: 0 counter, 1 max, 2 register, 3 set."""
+
+
 class MergedRequest(Record):
-    """Write to a merged znode (`coord_protocol.policies`), or only read it if `data` is null. Creates it if necessary.
-    Writes need the permission READ, too, because the response contains data.
+    """Write to a CRDT znode (`coord_protocol.policies`), or only read it if `data` is null. A write creates the znode
+    if necessary. A write needs the permission READ, too, because the response contains data.
 
     `client`, `number`: random id of the client's connection, and the number of this addition to a counter on it. If the
     connection is lost before the reply, the client sends the same request on the next one, and it counts once. `first`:
-    the client had the replies to all additions with lower numbers when the connection ended. `seen`: that of an earlier
-    response; what others have written to a register since is not replaced. Null: replace everything that the server
-    shows.
+    the client had the replies to all additions with lower numbers when the connection ended.
+
+    `seen`: the value of an earlier response; texts that other clients have written to a register since are not
+    replaced. Null replaces everything that the server shows.
+
+    `type`: the request is refused unless the subtree has this type.
     """
 
     path: pathname
@@ -353,6 +376,7 @@ class MergedRequest(Record):
     number: int64
     first: int64
     seen: buffer
+    type: OptionalDataType = None
 
 
 class MergedResponse(Record):

@@ -117,11 +117,14 @@ class _RecordType(type):
     """
 
     wire_fields: dict[str, Any]
+    field_defaults: tuple[Any, ...]
 
     def __new__(mcs, name: str, bases: tuple[type, ...], namespace: dict[str, Any]) -> "_RecordType":
         annotate = namespace.get("__annotate_func__")  # since Python 3.14, annotations are evaluated on demand
         declared = namespace.get("__annotations__", {}) if annotate is None else annotate(_AS_VALUES)
         assert _TEMPORARIES.isdisjoint(declared), f"{name}: a field's name is taken by the generated code"
+        # As in a data class, the last fields may have defaults. A slot cannot have a class attribute of its name.
+        namespace["field_defaults"] = tuple(namespace.pop(field) for field in declared if field in namespace)
         namespace["__slots__"] = namespace["__match_args__"] = tuple(declared)
         namespace["wire_fields"] = declared
         return super().__new__(mcs, name, bases, namespace)
@@ -185,6 +188,7 @@ def compile_codec(record: type[Record]) -> None:
     parameters = ", ".join(["self", *declared])
     assignments = [f"self.{name} = {name}" for name in declared]
     _define(scope, f"def __init__({parameters}):", [*assignments, "return None"])
+    scope["__init__"].__defaults__ = record.field_defaults
     body = ["size = len(frame)", *_Decoder(scope).source(declared), "self = new(cls)", *assignments]
     _define(scope, "def decode(cls, frame, o=0):", _guarded([*body, "return self"], _DECODE_FAILED))
     _define(scope, "def decode_from(cls, frame, o):", _guarded([*body, "return self, o"], _DECODE_FAILED))

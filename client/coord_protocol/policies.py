@@ -111,6 +111,23 @@ def parse_policy(text: str) -> Policy:
     return policy
 
 
+def type_mismatch(expected: DataType | None, actual: DataType | None) -> str:
+    """Return why a request for the CRDT type `expected` is refused in a subtree of the type `actual`; "" if it is not.
+
+    `expected` is None for a request that accepts any type. `actual` is None outside of CRDT subtrees.
+
+    >>> type_mismatch(DataType.MAXIMUM, DataType.SET)
+    'the subtree has type=set, and this request needs a subtree with kind=crdt type=max'
+    """
+    needed = f"kind=crdt type={expected or '…'}"
+    if actual is None:
+        recipe = "; the ordinary counter is `coord_client.recipes.Counter`" if expected is DataType.COUNTER else ""
+        return f"not in a CRDT subtree: set {needed} with `client.set_policy` or `coord policy set`{recipe}"
+    if expected in (None, actual):
+        return ""
+    return f"the subtree has type={actual}, and this request needs a subtree with {needed}"
+
+
 def reason_for(code: int, path: str) -> str:
     """Return why servers refuse to write the system znode `path` with this error code; "" for other znodes.
 

@@ -1,11 +1,32 @@
 """Types of arguments and options."""
 
+import re
 from collections.abc import Callable
-from typing import TypeVar, cast
+from typing import Final, TypeVar, cast
 
 import click
 
 T = TypeVar("T")
+
+_NEGATIVE_NUMBER: Final = re.compile(r"-[0-9]+(\.[0-9]+)?").fullmatch
+
+
+class TakesNegativeValue(click.Command):
+    """A command whose last argument may be a negative number, which click would take for an option.
+
+    click's `ignore_unknown_options` would also accept a mistyped option as the value, and write it to the znode.
+    """
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Move negative numbers behind `--`, unless they are the values of options."""
+        options = [one for one in self.params if isinstance(one, click.Option) and not one.is_flag]
+        with_value = {name for option in options for name in option.opts}
+        end = args.index("--") if "--" in args else len(args)
+        numbers = {at for at in range(1, end) if _NEGATIVE_NUMBER(args[at]) and args[at - 1] not in with_value}
+        if numbers:
+            others = [word for at, word in enumerate(args[:end]) if at not in numbers]
+            args = [*others, "--", *(args[at] for at in sorted(numbers)), *args[end + 1 :]]
+        return super().parse_args(ctx, args)
 
 
 class Parsed(click.ParamType[T]):

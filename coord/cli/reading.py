@@ -7,6 +7,7 @@ from typing import Final, get_args
 import click
 
 from coord.cli.cluster import ClusterOptions, cluster_options, json_option
+from coord.cli.counters import is_counter
 from coord.cli.znode_documents import data_document, format_id, iso_time, stat_document
 from coord.cli.znode_paths import path_argument
 from coord_client import Client, Stat
@@ -40,7 +41,9 @@ def get(
     """Write a znode's data to stdout, byte for byte.
 
     On a terminal and in `coord shell`: text with a final newline, other data in hexadecimal. Exits with 1 if the znode
-    does not exist. With --reads or --max-age, --json also shows which server answered, and the age of its state.
+    does not exist, but a CRDT counter reads as 0 until the first addition.
+
+    With --reads or --max-age, --json also shows which server answered, and the age of its state.
     """
 
     async def read(client: Client) -> tuple[Znode, dict[str, object]]:
@@ -51,9 +54,18 @@ def get(
         answer = await client.reads(level or "session", max_age=max_age).get(path)
         return answer.value, {"zxid": answer.zxid, "age_ms": answer.age_ms, "server": answer.server}
 
-    (data, stat), source = cluster.run(read, read_only=level == "any")
+    async def read_or_zero(client: Client) -> tuple[bytes, dict[str, object]]:
+        try:
+            (data, stat), source = await read(client)
+        except NoNode:
+            if not await is_counter(client, path):
+                raise
+            return b"0", {"stat": None}
+        return data or (b"0" if await is_counter(client, path) else b""), {"stat": stat_document(stat), **source}
+
+    data, details = cluster.run(read_or_zero, read_only=level == "any")
     if as_json:
-        click.echo(json.dumps({"path": path, **data_document(data), "stat": stat_document(stat), **source}))
+        click.echo(json.dumps({"path": path, **data_document(data), **details}))
     elif sys.stdout.isatty() or cluster.session is not None:
         click.echo(for_people(data), nl=False)
     else:

@@ -9,11 +9,13 @@ import click
 
 from coord.cli.acl_option import acl_option
 from coord.cli.cluster import ClusterOptions, cluster_options, json_option
+from coord.cli.counters import is_counter
 from coord.cli.lines import print_lines
+from coord.cli.parameters import TakesNegativeValue
 from coord.cli.znode_documents import stat_document
 from coord.cli.znode_paths import ZnodePath, path_argument
-from coord_client import ACL, Client
-from coord_protocol.errors import NotReadOnly
+from coord_client import ACL, OPEN_ACL_UNSAFE, Client, Stat
+from coord_protocol.errors import NoNode, NotReadOnly
 from coord_protocol.paths import validate_path
 from coord_protocol.requests import ANY_VERSION
 
@@ -49,7 +51,7 @@ def _required_value(value: str | None, file: IO[bytes] | None) -> bytes:
 
 
 def _write(cluster: ClusterOptions, write: Callable[[Client], Awaitable[T]]) -> T:
-    """Write at any server, because merged subtrees need no quorum. If that one refuses, find one with a quorum."""
+    """Write at any server, because CRDT subtrees need no quorum. If that one refuses, find one with a quorum."""
 
     async def at_any_server(client: Client) -> T | None:
         try:
@@ -61,7 +63,7 @@ def _write(cluster: ClusterOptions, write: Callable[[Client], Awaitable[T]]) -> 
     return cluster.run(write, writes=True) if written is None else written
 
 
-@click.command(name="set")
+@click.command(name="set", cls=TakesNegativeValue)
 @path_argument
 @click.argument("value", required=False)
 @file_option
@@ -75,17 +77,26 @@ def set_(
 ) -> None:
     """Write a znode's data, and print its new version.
 
-    To a merged counter, VALUE is added: `coord set PATH +5`, or `coord set PATH -- -2`.
+    To a CRDT counter, VALUE is added: `coord set PATH +5`, or `coord set PATH -2`. An unwritten counter starts at 0.
 
     Exits with 1 if the znode does not exist, or has another --version.
     """
     data = _required_value(value, file)
     expected = ANY_VERSION if version is None else version
-    stat = _write(cluster, lambda client: client.set(path, data, expected))
+
+    async def write(client: Client) -> Stat:
+        try:
+            return await client.set(path, data, expected)
+        except NoNode:
+            if version is not None or not await is_counter(client, path):
+                raise
+        return await client.put(path, data, acl=OPEN_ACL_UNSAFE)  # a CRDT znode gets the ACL of its subtree
+
+    stat = _write(cluster, write)
     click.echo(json.dumps({"path": path, **stat_document(stat)}) if as_json else stat.version)
 
 
-@click.command()
+@click.command(cls=TakesNegativeValue)
 @click.argument("path", type=ZnodePath(parse_new_path))
 @click.argument("value", required=False)
 @file_option
@@ -154,7 +165,7 @@ def create(
     print_lines([json.dumps({"path": created, **stat_document(stat)}) if as_json else created])
 
 
-@click.command()
+@click.command(cls=TakesNegativeValue)
 @path_argument
 @click.argument("value", required=False)
 @file_option

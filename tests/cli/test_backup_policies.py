@@ -14,7 +14,7 @@ from coord.raft.types import MemberId
 from coord.storage import RealFiles, Store
 from coord.storage.identity import read_identity, write_identity
 from coord_client import connect
-from coord_client.merged import send
+from coord_client.crdt import send
 from coord_protocol.extensions import MergedRequest
 from tests.cli.commands import Shell, until
 

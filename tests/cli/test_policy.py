@@ -83,6 +83,20 @@ def test_chained_subtree_must_be_empty_before_its_policy_is_cleared(coord_addres
     assert shell.ask("policy", "clear", "/flags").code == 0
 
 
+def test_unwritten_counter_is_zero_and_negative_values_subtract(coord_address: str) -> None:
+    shell = Shell(coord_address)
+    assert shell.ask("policy", "set", "/totals", "kind=crdt", "type=counter").code == 0
+    assert [shell.ask("get", path).text for path in ("/totals", "/totals/home")] == ["0", "0"]
+
+    for line in ("set /totals/home -2", "put /totals/home -3 --json", "create /totals/a -4"):
+        assert shell.ask(*line.split()).code == 0
+
+    assert [shell.ask("get", path).text for path in ("/totals/home", "/totals/a")] == ["-5", "-4"]
+    assert "No such option" in shell.ask("set", "/totals/home", "-x").stderr
+    assert "'--version': -2 is not in the range" in shell.ask("set", "/totals/home", "--version", "-2", "+1").stderr
+    assert shell.ask("get", "/totals-missing").code == shell.ask("set", "/totals-missing", "-2").code == ExitCode.NO
+
+
 def test_servers_with_a_root_are_refused(coord_address: str) -> None:
     refused = Shell(f"{coord_address}/app").ask("policy", "list")
     assert refused.code == 2

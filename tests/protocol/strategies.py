@@ -6,6 +6,7 @@ from hypothesis import strategies as st
 
 from coord_protocol import extensions, records, requests
 from coord_protocol.jute import Counted, Fixed, Packed, Record
+from coord_protocol.policies import DataType
 
 NUMBERS = {
     "?": st.booleans(),
@@ -33,6 +34,8 @@ def values_of(hint: Any) -> st.SearchStrategy[Any]:
         return st.lists(values_of(get_args(hint)[0]), max_size=4)
     if hint is requests.OptionalFlag:
         return st.sampled_from([None, False, True])
+    if hint is extensions.OptionalDataType:
+        return st.sampled_from([None, *DataType])
     if hint is extensions.Cursor:
         return NUMBERS["q"]
     if hint in (records.AclsField, records.RequestAclsField):

@@ -56,6 +56,7 @@ from coord_client import (
     NoWatcher,
     OperationTimeout,
     PermitsDiffer,
+    Policy,
     ProofUnavailable,
     ProtocolError,
     QuotaExceeded,
@@ -82,9 +83,9 @@ from coord_client import (
     WatchOverflow,
     Znode,
 )
+from coord_client.crdt import Texts
 from coord_client.dialing import Dial
 from coord_client.host_provider import HostProvider
-from coord_client.merged import Texts
 from coord_client.reads import Answer, Level
 from coord_client.recipes.queueing import Layout
 from coord_client.signals import T
@@ -147,6 +148,7 @@ __all__ = [
     "NotReadOnly",
     "OperationTimeout",
     "PermitsDiffer",
+    "Policy",
     "ProofUnavailable",
     "ProtocolError",
     "QuotaExceeded",
@@ -435,7 +437,7 @@ class Client:
         `leaving` lose their votes. A present member in `joining` gets the new address or role. `version`: index of the
         configuration to change, or -1 for any. Raises `BadVersion`, `ChangeRefused`, `NotOperator`.
 
-        With merged subtrees, the change is given up if a leaving member is down. `force` removes it, and loses the
+        With CRDT subtrees, the change is given up if a leaving member is down. `force` removes it, and loses the
         writes that only it has."""
 
     def transfer_leadership(self, to: int = 0) -> None:
@@ -444,11 +446,41 @@ class Client:
         The client must be connected to the leader. Returns when the transfer has begun; `status()` names the leader.
         Raises `NotLeader`, `ChangeRefused` if a transfer is impossible, and `NotOperator`."""
 
-    def counter(self, path: str) -> _MergedCounter:
-        """Return a counter of a merged subtree: `client.counter(path).add(5)`."""
+    def set_policy(
+        self, path: str, policy: Policy | str, *, acl: Sequence[ACL] | None = None, timeout: float = ...
+    ) -> None:
+        """Set the policy of a subtree for all clients: `client.set_policy("/totals", "kind=crdt type=counter")`.
 
-    def register(self, path: str) -> _MergedRegister:
-        """Return a register of a merged subtree: `texts, seen = client.register(path).read()`."""
+        Requires ADMIN permission on `path`. For `kind=crdt` and `kind=chain`, a missing `path` is created with `acl`,
+        as in `ensure_path`. A new CRDT subtree must be empty, or `NotEmpty` is raised.
+
+        The call waits for all members in a new cluster, and when it replaces a CRDT policy (see `clear_policy`). After
+        `timeout` seconds it raises `ExtensionError`, and the subtree keeps its old policy."""
+
+    def get_policy(self, path: str, *, inherited: bool = False) -> Policy | None:
+        """Return the policy that was set for `path`, or None. `str(policy)` is its text.
+
+        With `inherited`, return the policy that applies to `path`, which may be the policy of an ancestor."""
+
+    def clear_policy(self, path: str, *, timeout: float = ...) -> bool:
+        """Remove the policy that was set for `path`, and return whether there was one. The znodes remain.
+
+        A CRDT subtree refuses writes while the call waits for the last deltas of all members. After `timeout` seconds
+        the call raises `ExtensionError`, and the subtree keeps its policy and accepts writes again."""
+
+    def counter(self, path: str) -> _CrdtCounter:
+        """Return a CRDT counter, in a subtree with `kind=crdt type=counter`: `client.counter(path).add(5)`.
+
+        The ordinary counter, which needs no policy and gives unique values, is `coord_client.recipes.Counter`."""
+
+    def max_register(self, path: str) -> _CrdtMaxRegister:
+        """Return a max-register, in a subtree with `kind=crdt type=max`: `client.max_register(path).write(7)`."""
+
+    def register(self, path: str) -> _CrdtRegister:
+        """Return a register, in a subtree with `kind=crdt type=register`: `client.register(path).write("on")`."""
+
+    def grow_only_set(self, path: str) -> _CrdtSet:
+        """Return a set, in a subtree with `kind=crdt type=set`: `client.grow_only_set(path).add("name")`."""
 
     def lock(
         self,
@@ -632,22 +664,46 @@ class _Reads:
     def get_children(self, path: str) -> Answer[list[str]]:
         """Names of the children, in no defined order. Raises `NoNode`, `StaleState`, `NotLeader`."""
 
-class _MergedCounter:
-    """A number that clients only add to; see the module docstring. `client.counter` returns it."""
+class _CrdtCounter:
+    """A whole number that clients add to at any server, also without a quorum. `Client.counter` returns it.
+
+    Two additions may return the same value, so do not use it for ids or limits. `coord_client.recipes.Counter` is the
+    ordinary counter: it needs no policy, and puts all additions in one order."""
 
     def add(self, amount: int = 1) -> int:
-        """Add `amount`, which may be negative, and return the value on this server. Creates the znode if necessary."""
+        """Add `amount`, which may be negative, and return the value on this server."""
 
     def value(self) -> int:
-        """Return the value on this server. Raises `NoNode`."""
+        """Return the value on this server; 0 if no client has added to it."""
 
-class _MergedRegister:
-    """A text, or several if clients have written at the same time. `client.register` returns it."""
+class _CrdtMaxRegister:
+    """The highest whole number that any client has written. `Client.max_register` returns it."""
+
+    def write(self, number: int) -> int:
+        """Raise the value to `number` unless it is higher already, and return the value on this server."""
+
+    def value(self) -> int | None:
+        """Return the value on this server; None if no client has written one."""
+
+class _CrdtRegister:
+    """One line of text, or several texts if clients have written at the same time. `Client.register` returns it."""
 
     def read(self) -> Texts:
-        """Return the current texts. Raises `NoNode`."""
+        """Return the current texts; none if no client has written one."""
 
     def write(self, text: str, seen: bytes | None = None) -> Texts:
-        """Replace the texts that were read with `seen`, or by default all that this server has.
+        """Replace the texts that were read with `seen`, or by default all texts that this server has.
 
-        Returns the current texts. Creates the znode if necessary."""
+        Returns the current texts. Raises `ConnectionLost` if the reply is lost: the write may have been applied."""
+
+class _CrdtSet:
+    """A set of names that only grows. Each element is a child of the set's znode. `Client.grow_only_set` returns it."""
+
+    def add(self, element: str) -> None:
+        """Add an element, which must be a valid name of a znode. Adding it again has no effect."""
+
+    def contains(self, element: str) -> bool:
+        """Return whether this server has the element."""
+
+    def elements(self) -> frozenset[str]:
+        """Return the elements that this server has; none if no client has added one."""

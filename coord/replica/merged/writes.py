@@ -26,7 +26,7 @@ from coord.tree.znode import Znode
 from coord_protocol.errors import Code, MarshallingError
 from coord_protocol.extensions import MergedRequest, MergedResponse
 from coord_protocol.paths import is_valid_path, parent_of
-from coord_protocol.policies import DataType
+from coord_protocol.policies import DataType, type_mismatch
 from coord_protocol.requests import ANY_VERSION, CreateRequest, OpCode, SetDataRequest
 
 _CREATES: Final = {OpCode.CREATE: reply_encoding.created, OpCode.CREATE2: reply_encoding.created2}
@@ -138,7 +138,7 @@ class MergedWrites:
     def _serve_own(self, connection: Connection, request: MergedRequest) -> "_Reply":
         """Serve the request of our SDK. It creates the znode if it does not exist. The reply to a write contains data
         of other clients, too."""
-        path, type_ = request.path, self._type(request.path)
+        path, type_ = request.path, self._type(request.path, request.type)
         znode = self._find(connection, path, READ)
         if request.data is not None:
             if request.client and type_ is not DataType.COUNTER:
@@ -165,14 +165,11 @@ class MergedWrites:
             raise MarshallingError(path, f"`seen`: {error}") from None
         return {writer: min(last, seen[writer]) for writer, last in self._pending.seen(path).items() if writer in seen}
 
-    def _type(self, path: str) -> DataType:
+    def _type(self, path: str, expected: DataType | None = None) -> DataType:
         policies = self._machine.tree.policies
         type_ = policies.type_of(path) if policies is not None else None
-        if type_ is None:
-            raise _Refused(
-                Code.BAD_ARGUMENTS,
-                "this znode is not merged: run `coord policy set PATH kind=crdt type=…` for its subtree",
-            )
+        if (reason := type_mismatch(expected, type_)) or type_ is None:
+            raise _Refused(Code.BAD_ARGUMENTS, reason)
         return type_
 
     def _nothing(self, path: str) -> bytes:

@@ -1,0 +1,217 @@
+"""The data types of CRDT subtrees, in which every server accepts writes alone.
+
+    await client.set_policy("/visits", "kind=crdt type=counter")
+    await client.counter("/visits/home").add(1)
+
+    policy                     method of the client    class
+    kind=crdt type=counter     counter                 CrdtCounter
+    kind=crdt type=max         max_register            CrdtMaxRegister
+    kind=crdt type=register    register                CrdtRegister
+    kind=crdt type=set         grow_only_set           CrdtSet
+
+A write creates its znode if necessary, and raises `NoNode` if the znode's parent does not exist. Each call raises
+`ExtensionError` if the subtree has no CRDT policy, or another type.
+
+The objects also work without a quorum if the client was opened with `read_only=True`. The servers merge all writes as
+soon as they reach each other. Until then, a read may lack writes that other servers have accepted.
+
+Lost replies: a write is sent again, and takes effect once. Its result is unknown only if no server can be reached
+within the client's `retry_timeout`. The exception is `CrdtRegister.write`, which raises `ConnectionLost`.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from coord_client.connection import ANSWER_OFFSET, Fate, Request
+from coord_client.pages import read_children
+from coord_protocol.arguments import require_type
+from coord_protocol.errors import ApiError, ClientClosed, ConnectionLost, LocalProtocolError, NoNode, SessionExpired
+from coord_protocol.extensions import MergedRequest, MergedResponse
+from coord_protocol.paths import join, validate_path
+from coord_protocol.policies import DataType
+from coord_protocol.requests import OpCode
+
+if TYPE_CHECKING:
+    from coord_client.session import Session
+
+ID_BYTES: Final = 12
+NOTHING_SEEN: Final = b"{}"  # `Texts.seen` of a register that no client has written
+
+
+class Additions:
+    """Numbers the additions of a client, so that servers recognize one that is sent again."""
+
+    def __init__(self, session: Session) -> None:
+        self._session = session
+        self._connection = 0
+        self._id = b""
+        self._number = 0
+        self._open: set[int] = set()
+        """Numbers without a reply."""
+
+    async def send(self, full: str, amount: int) -> MergedResponse:
+        """Add `amount` to the counter at `full`, its path on the server."""
+        if self._connection != self._session.connections or not self._id:
+            # What was sent on the earlier connection may be sent again, and must be remembered under its own id.
+            self._connection = self._session.connections
+            self._id, self._number, self._open = self._session.chance.randbytes(ID_BYTES), 0, set()
+        self._number += 1
+        number, open_ = self._number, self._open
+        open_.add(number)
+        request = MergedRequest(full, b"%+d" % amount, self._id, number, min(open_), None, DataType.COUNTER)
+        try:
+            return await send(self._session, request)
+        finally:
+            open_.discard(number)
+
+
+async def send(session: Session, request: MergedRequest) -> MergedResponse:
+    """Send a request for a CRDT znode, and repeat it until it is answered, also in a new session.
+
+    The write of a register is not repeated: another client may have replaced the text in the meantime.
+    """
+    is_repeatable = request.data is None or request.type is not DataType.REGISTER
+    answer = Request(OpCode.MERGED, request.encode(), request.path or "", is_repeatable=is_repeatable)
+    connection = session.connections
+    try:
+        while answer.fate is not Fate.ANSWERED:
+            with suppress(SessionExpired):  # only raised while the request waits for a connection
+                await session.call_extension(answer)
+    except (ConnectionLost, ClientClosed) as error:
+        error.definite = not answer.xid  # a request gets its xid when it is sent
+        raise
+    except ApiError as error:
+        error.definite = connection == session.connections  # another server may have accepted it before
+        raise
+    return MergedResponse.decode(answer.frame, ANSWER_OFFSET)
+
+
+async def _read(session: Session, full: str, type_: DataType) -> MergedResponse | None:
+    """Read a CRDT znode. Return None if it does not exist."""
+    try:
+        return await send(session, MergedRequest(full, None, None, 0, 0, None, type_))
+    except NoNode:
+        return None
+
+
+async def _write(
+    session: Session, full: str, type_: DataType, data: bytes, seen: bytes | None = None
+) -> MergedResponse:
+    return await send(session, MergedRequest(full, data, None, 0, 0, seen, type_))
+
+
+def _require_whole(session: Session, full: str, number: object) -> None:
+    if not isinstance(number, int):
+        raise LocalProtocolError(f"{session.watches.shown(full)}: a CRDT znode has whole numbers, not {number!r}")
+
+
+class CrdtCounter:
+    """A whole number that clients add to at any server, also without a quorum. `Client.counter` returns it.
+
+    Two additions may return the same value, so do not use it for ids or limits. `coord_client.recipes.Counter` is the
+    ordinary counter: it needs no policy, and puts all additions in one order.
+    """
+
+    def __init__(self, additions: Additions, session: Session, full: str) -> None:
+        self._additions = additions
+        self._session = session
+        self._full = full
+
+    async def add(self, amount: int = 1) -> int:
+        """Add `amount`, which may be negative, and return the value on this server."""
+        _require_whole(self._session, self._full, amount)
+        return int((await self._additions.send(self._full, amount)).data or 0)
+
+    async def value(self) -> int:
+        """Return the value on this server; 0 if no client has added to it."""
+        response = await _read(self._session, self._full, DataType.COUNTER)
+        return int(response.data) if response is not None and response.data else 0
+
+
+class CrdtMaxRegister:
+    """The highest whole number that any client has written. `Client.max_register` returns it."""
+
+    def __init__(self, session: Session, full: str) -> None:
+        self._session = session
+        self._full = full
+
+    async def write(self, number: int) -> int:
+        """Raise the value to `number` unless it is higher already, and return the value on this server."""
+        _require_whole(self._session, self._full, number)
+        return int((await _write(self._session, self._full, DataType.MAXIMUM, b"%d" % number)).data or 0)
+
+    async def value(self) -> int | None:
+        """Return the value on this server; None if no client has written one."""
+        response = await _read(self._session, self._full, DataType.MAXIMUM)
+        return int(response.data) if response is not None and response.data else None
+
+
+class Texts(NamedTuple):
+    """Current texts of a register, and a value that tells a later write which texts its writer has seen."""
+
+    texts: tuple[str, ...]
+    seen: bytes
+
+
+class CrdtRegister:
+    """One line of text, or several texts if clients have written at the same time. `Client.register` returns it."""
+
+    def __init__(self, session: Session, full: str) -> None:
+        self._session = session
+        self._full = full
+
+    async def read(self) -> Texts:
+        """Return the current texts; none if no client has written one."""
+        response = await _read(self._session, self._full, DataType.REGISTER)
+        return Texts((), NOTHING_SEEN) if response is None else _texts_of(response)
+
+    async def write(self, text: str, seen: bytes | None = None) -> Texts:
+        """Replace the texts that were read with `seen`, or by default all texts that this server has.
+
+        Returns the current texts. Raises `ConnectionLost` if the reply is lost: the write may have been applied.
+        """
+        require_type("text", text, str)
+        return _texts_of(await _write(self._session, self._full, DataType.REGISTER, text.encode(), seen))
+
+
+def _texts_of(response: MergedResponse) -> Texts:
+    text = (response.data or b"").decode()
+    return Texts(tuple(text.split("\n")) if text else (), response.seen or NOTHING_SEEN)
+
+
+class CrdtSet:
+    """A set of names that only grows. Each element is a child of the set's znode. `Client.grow_only_set` returns it."""
+
+    def __init__(self, session: Session, full: str) -> None:
+        self._session = session
+        self._full = full
+
+    async def add(self, element: str) -> None:
+        """Add an element, which must be a valid name of a znode. Adding it again has no effect."""
+        path = self._path_of(element)
+        try:
+            await _write(self._session, path, DataType.SET, b"")
+        except NoNode:
+            await _write(self._session, self._full, DataType.SET, b"")
+            await _write(self._session, path, DataType.SET, b"")
+
+    async def contains(self, element: str) -> bool:
+        """Return whether this server has the element."""
+        return await _read(self._session, self._path_of(element), DataType.SET) is not None
+
+    async def elements(self) -> frozenset[str]:
+        """Return the elements that this server has; none if no client has added one."""
+        if await _read(self._session, self._full, DataType.SET) is None:
+            return frozenset()
+        return frozenset(await read_children(self._session, self._full))
+
+    def _path_of(self, element: str) -> str:
+        require_type("element", element, str)
+        if not element or "/" in element:
+            shown = self._session.watches.shown(self._full)
+            raise LocalProtocolError(f"{shown}: an element is the name of a znode, without a slash, not {element!r}")
+        path = join(self._full, element)
+        validate_path(path)
+        return path

@@ -1,0 +1,214 @@
+"""Set, read and clear the policies of subtrees (`coord_protocol.policies`). `Client` has the public methods.
+
+A policy is a znode outside of every chroot, so the functions here take paths on the server.
+
+Any member may have accepted writes to a CRDT subtree that the log does not contain yet. Ending or changing a CRDT
+policy therefore takes two writes:
+
+    close      `writes=off` is added to the policy. Each member stops accepting writes, and merges its last deltas
+    replace    the new policy is written. The cluster refuses it with `NotEmpty` until all members have finished
+
+If a member does not finish in time, the old policy is written again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import anyio
+
+from coord_client.connection import ANSWER_OFFSET, Request
+from coord_client.retry import until_answered
+from coord_protocol.arguments import require_seconds, require_type
+from coord_protocol.errors import (
+    BadArguments,
+    BadVersion,
+    CoordError,
+    ExtensionError,
+    ExtensionUnavailable,
+    LocalProtocolError,
+    NodeExists,
+    NoNode,
+    NotEmpty,
+)
+from coord_protocol.jute import Record
+from coord_protocol.policies import Policy, parse_policy, policy_path, subtrees_containing
+from coord_protocol.records import ACL, OPEN_ACL_UNSAFE
+from coord_protocol.requests import (
+    ANY_VERSION,
+    CreateRequest,
+    DeleteRequest,
+    GetDataRequest,
+    GetDataResponse,
+    OpCode,
+    SetDataRequest,
+)
+
+if TYPE_CHECKING:
+    from coord_client.client import Client
+    from coord_client.session import Session
+
+DEFAULT_POLICY_TIMEOUT: Final = 10.0  # seconds to wait for all members; a healthy cluster needs less than one
+PAUSE: Final = 0.05  # seconds between two attempts to write a policy
+REOPEN_TIMEOUT: Final = 2.0  # seconds for which a cancelled call still tries to restore the old policy
+
+_UNMERGED: Final = (
+    "the subtree keeps its CRDT policy, because a member may have writes that are not merged yet: start or reconnect"
+    " each member that is down in `coord status`, or give it up with `coord member remove --force`, and try again"
+)
+
+
+class _Stored(NamedTuple):
+    """Content and version of a policy znode."""
+
+    policy: Policy | None
+    version: int
+
+
+async def get_policy(session: Session, full: str, *, inherited: bool) -> Policy | None:
+    """Implement `Client.get_policy` for the subtree `full`."""
+    await _require_coord(session, full)
+    if not inherited:
+        return (await _read(session, full)).policy
+    found = None
+    for subtree in subtrees_containing(full):
+        policy, version = await _read(session, subtree)
+        if version == ANY_VERSION:
+            break  # without this policy znode, there are none below it
+        if policy is not None and (policy.type is not None or policy.is_chained):
+            return policy
+        found = policy or found
+    return found
+
+
+async def set_policy(
+    client: Client, full: str, policy: Policy | str, acl: Sequence[ACL] | None, timeout: float
+) -> None:
+    """Implement `Client.set_policy` for the subtree `full`."""
+    require_type("policy", policy, str, Policy)
+    require_seconds(timeout=timeout)
+    new = parse_policy(str(policy))
+    if full == "/":
+        raise LocalProtocolError("the root has no policy: set one for each subtree below it")
+    await _require_coord(client.session, full)
+    path = client.session.watches.shown(full)
+    if (new.type is not None or new.is_chained) and await client.exists(path) is None:
+        await until_answered(lambda: client.ensure_path(path, acl=acl))
+    deadline = anyio.current_time() + timeout
+    while True:
+        # Read before the write: a level that is read later may have been raised after the refusal.
+        level = (await client.status()).level
+        try:
+            return await _replace(client, full, new, deadline)
+        except BadArguments:
+            if level.in_force >= level.known:
+                raise
+        if anyio.current_time() >= deadline:
+            raise ExtensionError(
+                path,
+                f"the cluster stays at feature level {level.in_force} until all members have run this release, and does"
+                f" not accept {new} yet: start or upgrade the other members; `coord status` lists them",
+            )
+        await anyio.sleep(PAUSE)
+
+
+async def clear_policy(client: Client, full: str, timeout: float) -> bool:
+    """Implement `Client.clear_policy` for the subtree `full`."""
+    require_seconds(timeout=timeout)
+    session = client.session
+    await _require_coord(session, full)
+    await client.sync()  # another client may have set the policy at another server
+    if (await _read(session, full)).policy is None:
+        return False
+    await _replace(client, full, None, anyio.current_time() + timeout)
+    policy, version = await _read(session, full)
+    if policy is None and version != ANY_VERSION:
+        with suppress(NotEmpty, NoNode, BadVersion):  # an empty policy znode has no effect, and may have children
+            await _write(session, OpCode.DELETE, full, DeleteRequest(policy_path(full), version))
+    return True
+
+
+async def _require_coord(session: Session, full: str) -> None:
+    await session.wait_connected()
+    if not session.extensions:
+        raise ExtensionUnavailable(
+            f"{session.watches.shown(full)}: the server has no policies; it is a plain ZooKeeper"
+        )
+
+
+async def _replace(client: Client, full: str, new: Policy | None, deadline: float) -> None:
+    """Write the policy `new`, or none. Close a CRDT subtree first, and open it again if the change fails."""
+    session = client.session
+    try:
+        return await _put(session, full, new)
+    except NotEmpty:
+        await _require_empty(client, full, new)
+        old, version = await _read(session, full)
+        if old is None or old.type is None:
+            raise
+    try:
+        with suppress(BadVersion):  # closed by an attempt whose reply was lost, or changed by another client
+            await _set(session, full, old._replace(is_closed=True), version)
+        while True:
+            with suppress(NotEmpty):
+                return await _put(session, full, new)
+            await _require_empty(client, full, new)  # the last deltas may have created znodes
+            if anyio.current_time() >= deadline:
+                raise ExtensionError(session.watches.shown(full), _UNMERGED)
+            await anyio.sleep(PAUSE)
+    except BaseException:
+        if not old.is_closed:
+            # With the version of the closed policy, so that a later change by any client is not undone.
+            with anyio.move_on_after(REOPEN_TIMEOUT, shield=True), suppress(CoordError):
+                await _set(session, full, old, version + 1)
+        raise
+
+
+async def _require_empty(client: Client, full: str, new: Policy | None) -> None:
+    """Raise `NotEmpty` if `new` is a CRDT policy, and the subtree has data."""
+    if new is None or new.type is None:
+        return
+    path = client.session.watches.shown(full)
+    stat = await client.exists(path)
+    if stat is not None and (stat.num_children or stat.data_length):
+        remedy = "clear its policy if it has one, and delete its znodes and its data first"
+        raise NotEmpty(path, f"existing data cannot be converted to {new}: {remedy}") from None
+
+
+async def _put(session: Session, full: str, policy: Policy | None) -> None:
+    """Write or create the policy znode. The server creates its missing parents."""
+    with suppress(NoNode):
+        return await _set(session, full, policy, ANY_VERSION)
+    try:
+        await _write(
+            session, OpCode.CREATE, full, CreateRequest(policy_path(full), _data_of(policy), OPEN_ACL_UNSAFE, 0)
+        )
+    except NodeExists:
+        await _set(session, full, policy, ANY_VERSION)
+
+
+async def _read(session: Session, full: str) -> _Stored:
+    """Read the policy znode of a subtree. The version is `ANY_VERSION` if the znode does not exist."""
+    path = policy_path(full)
+    try:
+        answer = await session.call(
+            Request(OpCode.GET_DATA, GetDataRequest(path, False).encode(), path, is_repeatable=True)
+        )
+    except NoNode:
+        return _Stored(None, ANY_VERSION)
+    response = GetDataResponse.decode(answer.frame, ANSWER_OFFSET)
+    return _Stored(parse_policy(response.data.decode()) if response.data else None, response.stat.version)
+
+
+async def _set(session: Session, full: str, policy: Policy | None, version: int) -> None:
+    await _write(session, OpCode.SET_DATA, full, SetDataRequest(policy_path(full), _data_of(policy), version))
+
+
+async def _write(session: Session, opcode: OpCode, full: str, record: Record) -> None:
+    await until_answered(lambda: session.call(Request(opcode, record.encode(), policy_path(full))))
+
+
+def _data_of(policy: Policy | None) -> bytes:
+    return b"" if policy is None else str(policy).encode()

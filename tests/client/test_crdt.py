@@ -1,0 +1,158 @@
+"""Policies and the data types of CRDT subtrees in the client library, on a simulated cluster."""
+
+from collections.abc import AsyncIterator, Awaitable, Callable
+from pathlib import Path
+
+import pytest
+import trio
+
+import coord
+from coord import SimulatedWorld
+from coord.local.cluster import LocalCluster
+from coord.local.ports import free_ports
+from coord_client import Client, ExtensionError, ExtensionUnavailable, LocalProtocolError, NotEmpty, Policy, connect
+from coord_client.sync import connect as connect_in_thread
+from coord_protocol.policies import DataType, policy_path
+
+COUNTER = "kind=crdt type=counter"
+
+CALLS: dict[DataType, list[Callable[[Client, str], Awaitable[object]]]] = {
+    DataType.COUNTER: [lambda c, path: c.counter(path).add(), lambda c, path: c.counter(path).value()],
+    DataType.MAXIMUM: [lambda c, path: c.max_register(path).write(1), lambda c, path: c.max_register(path).value()],
+    DataType.REGISTER: [lambda c, path: c.register(path).write("+1"), lambda c, path: c.register(path).read()],
+    DataType.SET: [
+        lambda c, path: c.grow_only_set(path).add("a"),
+        lambda c, path: c.grow_only_set(path).contains("a"),
+        lambda c, path: c.grow_only_set(path).elements(),
+    ],
+}
+
+
+@pytest.fixture
+async def client() -> AsyncIterator[Client]:
+    async with coord.simulated(servers=1) as world:
+        yield await world.connect()
+
+
+async def create_each_type(client: Client) -> None:
+    """Create the subtrees /counter, /max, /register and /set."""
+    for type_ in DataType:
+        await client.set_policy(f"/{type_}", Policy(type=type_))
+
+
+async def test_unwritten_objects_are_empty(client: Client) -> None:
+    await create_each_type(client)
+
+    for below in ("", "/missing"):
+        assert await client.counter(f"/counter{below}").value() == 0
+        assert await client.max_register(f"/max{below}").value() is None
+        assert (await client.register(f"/register{below}").read()).texts == ()
+        assert await client.grow_only_set(f"/set{below}").elements() == set()
+
+
+async def test_write_after_reading_an_unwritten_register_replaces_nothing(client: Client) -> None:
+    await create_each_type(client)
+    register = client.register("/register/colour")
+    nothing = await register.read()
+    await register.write("red")
+
+    assert (await register.write("blue", nothing.seen)).texts == ("blue", "red")
+
+
+async def test_objects_refuse_other_subtrees(client: Client) -> None:
+    await create_each_type(client)
+
+    for type_, calls in CALLS.items():
+        for call in calls:
+            with pytest.raises(ExtensionError, match=f"not in a CRDT subtree: set kind=crdt type={type_} with"):
+                await call(client, "/plain")
+            for other in set(DataType) - {type_}:
+                with pytest.raises(ExtensionError, match=f"has type={other}, .* needs .* type={type_}"):
+                    await call(client, f"/{other}/a")
+    with pytest.raises(ExtensionError, match=r"the ordinary counter is `coord_client\.recipes\.Counter`"):
+        await client.counter("/plain").add()
+    for element in ("", "a/b"):
+        with pytest.raises(LocalProtocolError, match="an element is the name of a znode"):
+            await client.grow_only_set("/set").add(element)
+
+
+async def test_set_and_max_register_merge_after_a_partition(coord_world: SimulatedWorld) -> None:
+    majority = await coord_world.connect(servers=[1])
+    await create_each_type(majority)
+    await trio.sleep(1)
+    coord_world.partition({1, 2}, {3})
+    await trio.sleep(5)
+    minority = await coord_world.connect(servers=[3], read_only=True)
+
+    for client, name, number in ((minority, "a", 7), (majority, "b", -5)):
+        names, highest = client.grow_only_set("/set/names"), client.max_register("/max/highest")
+        await names.add(name)
+        await names.add(name)
+        assert await names.elements() == {name}
+        assert [await highest.write(number), await highest.write(number - 1)] == [number, number]
+    coord_world.heal()
+    await trio.sleep(5)
+
+    assert await majority.grow_only_set("/set/names").elements() == {"a", "b"}
+    assert [await majority.grow_only_set("/set/names").contains(name) for name in "ac"] == [True, False]
+    assert await majority.max_register("/max/highest").value() == 7
+
+
+@pytest.mark.ci
+async def test_new_cluster_accepts_a_policy_as_soon_as_all_members_have_run(tmp_path: Path) -> None:
+    ports = free_ports(6)
+    async with LocalCluster(tmp_path, ports[:3], ports[3:]) as cluster:
+        await cluster.start(1, 2)
+        async with connect(cluster.address(1)) as client:
+            with pytest.raises(ExtensionError, match="stays at feature level 1 until all members have run"):
+                await client.set_policy("/totals", COUNTER, timeout=0.1)
+
+            await cluster.start_soon(3)
+            await client.set_policy("/totals", COUNTER, timeout=30)
+
+            assert await client.counter("/totals").add(5) == 5
+
+
+async def test_nearest_policy_is_inherited(client: Client) -> None:
+    await client.set_policy("/a", "reads=linearizable")
+    await client.set_policy("/a/b/c", "reads=any")
+
+    assert await client.get_policy("/a/b") is None
+    assert str(await client.get_policy("/a/b", inherited=True)) == "reads=linearizable"
+    assert str(await client.get_policy("/a/b/c/d", inherited=True)) == "reads=any"
+    assert [await client.clear_policy(path) for path in ("/a", "/a", "/a/b/c")] == [True, False, True]
+    assert await client.exists(policy_path("/a/b/c")) is None
+
+
+async def test_crdt_policy_is_replaced_unless_data_would_be_converted(client: Client) -> None:
+    await client.set_policy("/totals", "kind=crdt type=set")
+    await client.set_policy("/totals", COUNTER)
+    await client.counter("/totals/home").add(5)
+
+    with pytest.raises(NotEmpty, match="delete its znodes and its data first"):
+        await client.set_policy("/totals", "kind=crdt type=max")
+    assert await client.counter("/totals/home").add(1) == 6
+    await client.set_policy("/totals", "reads=linearizable")
+
+    assert (await client.get("/totals/home")).data == b"6"
+    assert str(await client.get_policy("/totals")) == "reads=linearizable"
+
+
+def test_policy_is_relative_to_the_chroot(coord_address: str) -> None:
+    with connect_in_thread(f"{coord_address}/crdt-tenant") as tenant, connect_in_thread(coord_address) as outside:
+        tenant.set_policy("/totals", COUNTER)
+
+        assert tenant.counter("/totals/home").add(-2) == -2
+        assert str(outside.get_policy("/crdt-tenant/totals")) == COUNTER
+        assert outside.get_policy("/totals") is None
+        assert tenant.clear_policy("/totals")
+        assert outside.get_policy("/crdt-tenant/totals") is None
+
+
+@pytest.mark.needs("zookeeper")
+async def test_zookeeper_has_no_policies(zookeeper_address: str) -> None:
+    async with connect(zookeeper_address) as client:
+        with pytest.raises(ExtensionUnavailable, match="/totals: the server has no policies"):
+            await client.set_policy("/totals", COUNTER)
+
+        assert await client.exists("/totals") is None
