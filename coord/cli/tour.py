@@ -2,7 +2,6 @@
 
 import tempfile
 from collections import defaultdict
-from collections.abc import Iterable
 from pathlib import Path
 
 import click
@@ -15,11 +14,9 @@ from coord.cli.tables import plain_table, print_table
 from coord.local.cluster import MemberEnded, NoLeader, running
 from coord.local.ports import NoFreePorts
 from coord.tour.histories import replay
-from coord.tour.measuring import FULL, QUICK, Plan, Requests, Result, Tour
+from coord.tour.measuring import FULL, QUICK, Plan, Result, Tour
 from coord.tour.plot import plot
-
-Rows = dict[tuple[str, str], list[Result]]
-"""Results by choice and place, one for each delay."""
+from coord.tour.recommendation import Rows, joined, median_ms, recommend
 
 
 @click.command()
@@ -31,8 +28,8 @@ def tour(*, quick: bool, svg: Path | None) -> None:
     """Compare the ways to replicate data (`coord policy`) on a local cluster.
 
     Plays four textbook examples. Then it measures requests on a healthy and a partitioned cluster: how many succeed,
-    how long they take, how many reads are stale, and how many acknowledged writes are lost. Takes three minutes, with
-    --quick 20 seconds.
+    how long they take, how many reads are stale, and how many acknowledged writes are lost. It ends with a
+    recommendation: which choice fits which need. Takes three minutes, with --quick 20 seconds.
     """
     with (
         tempfile.TemporaryDirectory(prefix="coord-tour-", ignore_cleanup_errors=True) as directory,
@@ -42,6 +39,7 @@ def tour(*, quick: bool, svg: Path | None) -> None:
     if rows is None:
         raise click.Abort
     print_table(_table(rows))
+    _print_recommendation(rows)
     if svg is not None:
         svg.write_text(plot(rows))
 
@@ -51,7 +49,7 @@ async def _run(directory: Path, plan: Plan) -> Rows | None:
     async with cancelled_by_signals(), running(directory) as cluster:
         async for title, steps in replay(cluster):
             click.echo("\n    ".join([title, *steps]))
-        rows: Rows = defaultdict(list)
+        rows: dict[tuple[str, str], list[Result]] = defaultdict(list)
         async for results in Tour(cluster, plan).run():
             for result in results:
                 rows[result.choice, result.place].append(result)
@@ -69,25 +67,19 @@ def _table(rows: Rows) -> Table:
         table.add_row(
             choice,
             place,
-            _joined(f"{result.writes.success:.0%}" for result in results),
-            _joined(_median(result.writes) for result in results),
-            _joined(f"{result.reads.success:.0%}" for result in results),
-            _joined(_median(result.reads) for result in results),
-            _joined(f"{result.stale_share:.0%}" for result in results),
-            _joined(str(result.lost) for result in results),
-            _joined(f"{result.convergence:.1f} s" for result in results),
+            joined(f"{result.writes.success:.0%}" for result in results),
+            joined(median_ms(result.writes) for result in results),
+            joined(f"{result.reads.success:.0%}" for result in results),
+            joined(median_ms(result.reads) for result in results),
+            joined(f"{result.stale_share:.0%}" for result in results),
+            joined(str(result.lost) for result in results),
+            joined(f"{result.convergence:.1f} s" for result in results),
         )
     return table
 
 
-def _median(requests: Requests) -> str:
-    """Return the median latency in milliseconds."""
-    if requests.median is None:
-        return "–"
-    milliseconds = requests.median * 1000
-    return f"{milliseconds:.1f}" if milliseconds < 10 else f"{milliseconds:.0f}"
-
-
-def _joined(texts: Iterable[str]) -> str:
-    """Join the texts for all delays, or return the one that they share."""
-    return " / ".join(found if len(set(found := list(texts))) > 1 else found[:1])
+def _print_recommendation(rows: Rows) -> None:
+    click.echo("Which choice fits which need")
+    for advice in recommend(rows):
+        click.echo(f"{advice.need}: {advice.choice} ({advice.usage})")
+        click.echo(f"    benefit: {advice.benefit}\n    price:   {advice.price}")

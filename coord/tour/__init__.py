@@ -1,7 +1,8 @@
 """What clients see with each way to replicate data, on a local cluster whose network is delayed and partitioned.
 
-choices.py      the ways that are compared
-measuring.py    success, latency, stale reads, lost writes and convergence, by choice and state of the network
-histories.py    four textbook examples, played with two clients
-plot.py         latencies as SVG
+choices.py         the ways that are compared
+measuring.py       success, latency, stale reads, lost writes and convergence, by choice and state of the network
+histories.py       four textbook examples, played with two clients
+recommendation.py  which choice fits which need
+plot.py            latencies as SVG
 """

@@ -1,6 +1,6 @@
 """The ways to replicate data that the tour compares. Each has a subtree, in which every client writes its own znode.
 
-The n-th successful write of a client sets its znode to n, or adds 1 to its merged counter. So each value tells how many
+The n-th successful write of a client sets its znode to n, or adds 1 to its CRDT counter. So each value tells how many
 writes it contains, and a reader can tell whether one is missing.
 """
 
@@ -8,7 +8,6 @@ from collections.abc import Awaitable, Callable
 from typing import Final, NamedTuple
 
 from coord_client import Client
-from coord_protocol.policies import DataType, Policy, policy_path
 
 MAX_AGE: Final = 1.0  # seconds
 
@@ -37,17 +36,11 @@ async def _value(client: Client, path: str) -> int:
     return await client.counter(path).value()
 
 
-async def create_subtree(client: Client, path: str, policy: Policy) -> None:
-    """Create a subtree that is replicated in the given way."""
-    await client.create(path)
-    await client.create(policy_path(path), str(policy).encode(), make_parents=True)
-
-
 class Choice(NamedTuple):
     """One way to write and read."""
 
     name: str
-    policy: Policy = Policy()
+    policy: str = "reads=session"
     write: Callable[[Client, str, int], Awaitable[None]] = _set
     read: Callable[[Client, str], Awaitable[int]] = _get
 
@@ -56,16 +49,16 @@ class Choice(NamedTuple):
         return f"/tour-{self.name}/{member}"
 
     async def prepare(self, client: Client, members: list[int]) -> None:
-        """Create the subtree with its znodes."""
-        await create_subtree(client, f"/tour-{self.name}", self.policy)
+        """Create the subtree with its znodes. `+0` is 0 as a number, and also as the first addition to a counter."""
+        await client.set_policy(f"/tour-{self.name}", self.policy)
         for member in members:
-            await client.create(self.path(member), b"+0" if self.policy.type else b"0")
+            await client.create(self.path(member), b"+0", make_parents=True)
 
 
 CHOICES: Final = (
     Choice("plain"),
     Choice("recent", read=_get_recent),
     Choice("linearizable", read=_get_linearizable),
-    Choice("merged", Policy(type=DataType.COUNTER), _add, _value),
-    Choice("chained", Policy(is_chained=True)),
+    Choice("chain", "kind=chain"),
+    Choice("crdt", "kind=crdt type=counter", _add, _value),
 )

@@ -2,7 +2,7 @@
 
 sequential, not linearizable     Lamport, "How to make a multiprocessor computer …" (1979); Herlihy and Wing (1990)
 lost update                      two clients replace the same value, and a multi-value register keeps both
-concurrent increments            two clients count, and a merged counter has both
+concurrent increments            two clients count, and a CRDT counter has both
 dirty read                       a server of the chain has a write that is not committed, and asks the tail (CRAQ)
 """
 
@@ -14,9 +14,7 @@ from typing import Final
 import trio
 
 from coord.local.cluster import LocalCluster
-from coord.tour.choices import create_subtree
 from coord_client import Client, connect
-from coord_protocol.policies import DataType, Policy
 
 LINK_DELAY: Final = 0.1  # seconds; long enough to read while a write is on its way through the chain
 PATIENCE: Final = 20.0  # seconds for each example; all take less than one
@@ -65,7 +63,7 @@ async def lost_update(a: Client, b: Client) -> list[str]:
     await b.set("/colour", b"blue")
     plain = (await b.get("/colour")).data
 
-    await create_subtree(a, "/colours", Policy(type=DataType.REGISTER))
+    await a.set_policy("/colours", "kind=crdt type=register")
     of_a, of_b = a.register("/colours/sky"), b.register("/colours/sky")
     seen = (await of_a.write("green")).seen
     await b.sync()
@@ -77,7 +75,7 @@ async def lost_update(a: Client, b: Client) -> list[str]:
     return [
         "A and B read green. A writes red, then B writes blue, without knowing of red",
         f"plain znode: {plain.decode()}. The write of A is lost",
-        f"merged register: {' and '.join(sorted(both.texts))}. B has seen both, and writes {' and '.join(after.texts)}",
+        f"CRDT register: {' and '.join(sorted(both.texts))}. B has seen both, and writes {' and '.join(after.texts)}",
     ]
 
 
@@ -90,23 +88,23 @@ async def concurrent_increments(a: Client, b: Client) -> list[str]:
     await b.set("/visits", b"%d" % (read_by_b + 1))
     plain = (await b.get("/visits")).data
 
-    await create_subtree(a, "/counters", Policy(type=DataType.COUNTER))
+    await a.set_policy("/counters", "kind=crdt type=counter")
     await b.sync()
     await a.counter("/counters/visits").add(1)
     await b.counter("/counters/visits").add(1)
-    while (merged := await b.counter("/counters/visits").value()) < 2:
+    while (total := await b.counter("/counters/visits").value()) < 2:
         await trio.sleep(0.01)
     return [
         "A and B read 0, add 1, and write the result",
         f"plain znode: {plain.decode()}. With the version that it has read, the second write would raise BadVersion",
-        f"merged counter: {merged}",
+        f"CRDT counter: {total}",
     ]
 
 
 async def dirty_read(cluster: LocalCluster, clients: Mapping[int, Client]) -> list[str]:
     """Each server is read while a write is on its way through the chain."""
     a = clients[min(clients)]
-    await create_subtree(a, "/flags", Policy(is_chained=True))
+    await a.set_policy("/flags", "kind=chain")
     await a.create("/flags/beta", b"off")
     for client in clients.values():
         await client.get("/flags/beta")  # answered as soon as the server belongs to the chain

@@ -1,4 +1,4 @@
-"""Compare reads under each policy with plain reads, and merged writes in a minority with one fsync.
+"""Compare reads and writes under each policy with plain ones, and CRDT writes in a minority with one fsync.
 
 Run it with `python -m tests.bench.policies`. The measurements alternate, so that noise affects all of them.
 """
@@ -9,6 +9,7 @@ from pathlib import Path
 from random import Random
 from statistics import median
 from tempfile import TemporaryDirectory
+from typing import NamedTuple
 
 import click
 import trio
@@ -16,47 +17,85 @@ import trio
 from coord.cli.bench.scenario import Scenario, run_scenario
 from coord.local.cluster import LocalCluster, running
 from coord.local.ports import free_ports
-from coord.tour.choices import create_subtree
-from coord_client import connect
+from coord_client import Client, connect
+from coord_client.four_letter_words import monitor
 from coord_protocol.address import Address
-from coord_protocol.policies import DataType, Policy, parse_policy
-
-TARGETS = {"reads=any": 1.0, "reads=linearizable": 0.5, "kind=chain": 0.9}
-"""Lowest rate of reads under each policy, as a share of the rate of plain reads."""
+from coord_protocol.policies import parse_policy
 
 WRITES = 500
-CHAIN_WARMUP = 1.5  # seconds in which all members join a new chain; until then reads wait
-SETTLE = 1.0  # seconds in which a new cluster activates its level
+JOIN_TIMEOUT = 10.0  # seconds for all members to join a new chain
 
 
-def read_rate(address: str, policy: str, seconds: float) -> float:
-    """Return the reads per second of 64 sessions with one outstanding read each. `policy`: "" for plain reads."""
-    scenario = Scenario("get", 64, 1, policy=parse_policy(policy) if policy else None)
+class Variant(NamedTuple):
+    """A subtree whose rate is compared with the rate of a cluster without policies."""
+
+    name: str
+    policy: str = ""
+    has_chain: bool = False
+    """Whether another, idle chain subtree exists, so that all members belong to the chain before the load begins."""
+    target: float | None = None
+    """Lowest rate, as a share of the plain rate."""
+
+
+PLAIN = Variant("plain")
+BESIDE_CHAIN = Variant("plain, beside a chain subtree", has_chain=True)
+VARIANTS = {
+    "get": (
+        PLAIN,
+        Variant("reads=any", "reads=any", target=1.0),
+        Variant("reads=linearizable", "reads=linearizable", target=0.5),
+        Variant("kind=chain, clean", "kind=chain", has_chain=True, target=0.85),
+        BESIDE_CHAIN,
+    ),
+    "set": (PLAIN, Variant("kind=chain", "kind=chain", has_chain=True), BESIDE_CHAIN),
+}
+"""Variants by the operation that is measured."""
+
+
+def rate(address: str, mix: str, policy: str, seconds: float) -> float:
+    """Return the operations per second of 64 sessions with one outstanding operation each."""
+    scenario = Scenario(mix, 64, 1, policy=parse_policy(policy) if policy else None)
     measured = run_scenario([Address.parse(address)], scenario, warmup=seconds / 2, duration=seconds)
     assert not measured.errors, measured.errors
     return measured.latencies.count / measured.seconds
 
 
 async def follower_of(cluster: LocalCluster) -> int:
-    await trio.sleep(SETTLE)
     return await cluster.leader() % len(cluster.members) + 1
 
 
-async def compare_reads(directory: Path, rounds: int, seconds: float) -> None:
-    rates: dict[str, list[float]] = {policy: [] for policy in ("", *TARGETS)}
-    ports = free_ports(6)
-    async with LocalCluster(directory / "reads", ports[:3], ports[3:]) as cluster:
-        await cluster.start()
-        address = cluster.address(await follower_of(cluster))
-        await trio.to_thread.run_sync(read_rate, address, "kind=chain", CHAIN_WARMUP)
+async def form_chain(cluster: LocalCluster, client: Client) -> None:
+    await client.set_policy("/idle", "kind=chain")
+    with trio.fail_after(JOIN_TIMEOUT):
+        for address in map(cluster.address, cluster.members):
+            while (await trio.to_thread.run_sync(monitor, address)).get("zk_coord_chain_serving") != "1":
+                await trio.sleep(0.01)
+
+
+async def compare_at(cluster: LocalCluster, role: str, mix: str, rounds: int, seconds: float) -> None:
+    address = cluster.address(await cluster.leader() if role == "leader" else await follower_of(cluster))
+    rates: dict[Variant, list[float]] = {variant: [] for variant in VARIANTS[mix]}
+    async with connect(address) as client:
+        await form_chain(cluster, client)  # also waits until a new cluster accepts all policies
         # Many short rounds in random order, because the speed of a shared machine changes within seconds.
         for number in range(rounds):
-            for policy in Random(number).sample(list(rates), len(rates)):
-                rates[policy].append(await trio.to_thread.run_sync(read_rate, address, policy, seconds))
-    click.echo(f"{'plain, on a follower':22}{median(rates['']):9,.0f} reads/s")
-    for policy, target in TARGETS.items():
-        share = median(rate / plain for rate, plain in zip(rates[policy], rates[""], strict=True))
-        click.echo(f"{policy:22}{median(rates[policy]):9,.0f} reads/s, {share:.2f} of plain (target: {target})")
+            for variant in Random(number).sample(list(rates), len(rates)):
+                await (form_chain(cluster, client) if variant.has_chain else client.clear_policy("/idle"))
+                rates[variant].append(await trio.to_thread.run_sync(rate, address, mix, variant.policy, seconds))
+    click.echo(f"{'reads' if mix == 'get' else 'writes'}/s at the {role}")
+    for variant, measured in rates.items():
+        share = median(one / plain for one, plain in zip(measured, rates[PLAIN], strict=True))
+        target = f" (target: {variant.target})" if variant.target else ""
+        click.echo(f"    {variant.name:30}{median(measured):9,.0f}  {share:.2f} of plain{target}")
+
+
+async def compare_rates(directory: Path, rounds: int, seconds: float) -> None:
+    ports = free_ports(6)
+    async with LocalCluster(directory / "rates", ports[:3], ports[3:]) as cluster:
+        await cluster.start()
+        for mix in VARIANTS:
+            for role in ("leader", "follower"):
+                await compare_at(cluster, role, mix, rounds, seconds)
 
 
 def time_sync(path: Path) -> float:
@@ -68,13 +107,13 @@ def time_sync(path: Path) -> float:
         return time.perf_counter() - start
 
 
-async def compare_writes(directory: Path) -> None:
+async def compare_crdt_writes(directory: Path) -> None:
     writes, syncs = [], []
     (directory / "probe").touch()
     async with running(directory / "minority") as cluster:
         member = await follower_of(cluster)
         async with connect(cluster.address(member)) as client:
-            await create_subtree(client, "/visits", Policy(type=DataType.COUNTER))
+            await client.set_policy("/visits", "kind=crdt type=counter")
         cluster.network.isolate(member)
         async with connect(cluster.address(member), read_only=True) as client:
             for _ in range(WRITES):
@@ -83,18 +122,18 @@ async def compare_writes(directory: Path) -> None:
                 writes.append(time.perf_counter() - start)
                 syncs.append(time_sync(directory / "probe"))
     click.echo(
-        f"{WRITES} merged writes in a minority, all answered: p50 {1000 * median(writes):.2f} ms;"
+        f"{WRITES} CRDT writes in a minority, all answered: p50 {1000 * median(writes):.2f} ms;"
         f" one fsync {1000 * median(syncs):.2f} ms (target: at most 1 ms more)"
     )
 
 
 @click.command(help=__doc__)
-@click.option("--rounds", default=40, show_default=True, help="Measurements of reads for each policy.")
-@click.option("--seconds", default=0.25, show_default=True, help="Duration of each of them.")
+@click.option("--rounds", default=20, show_default=True, help="Measurements of each variant.")
+@click.option("--seconds", default=0.25, show_default=True, help="Duration of each measurement.")
 def main(rounds: int, seconds: float) -> None:
     with TemporaryDirectory() as directory:
-        trio.run(compare_reads, Path(directory), rounds, seconds)
-        trio.run(compare_writes, Path(directory))
+        trio.run(compare_rates, Path(directory), rounds, seconds)
+        trio.run(compare_crdt_writes, Path(directory))
 
 
 if __name__ == "__main__":

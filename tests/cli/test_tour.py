@@ -20,11 +20,11 @@ EXAMPLES = r"""Sequential, but not linearizable
 A lost update
     A and B read green. A writes red, then B writes blue, without knowing of red
     plain znode: blue. The write of A is lost
-    merged register: blue and red. B has seen both, and writes purple
+    CRDT register: blue and red. B has seen both, and writes purple
 Concurrent increments
     A and B read 0, add 1, and write the result
     plain znode: 1. With the version that it has read, the second write would raise BadVersion
-    merged counter: 2
+    CRDT counter: 2
 A dirty read asks the tail
     The value is off. A writes on, and before that is acknowledged, B reads at each server
 """
@@ -56,16 +56,20 @@ async def test_partition_shows_what_each_choice_gives_up(tmp_path: Path) -> None
         match line.split():
             case [name, "healthy" | "minority" | "majority" as side, *cells, _, "s"]:
                 rows[name, side] = [int(cells[column].rstrip("%")) for column in (0, 2, 4, 5)]
-    choices = ["plain", "recent", "linearizable", "merged", "chained"]
+    choices = ["plain", "recent", "linearizable", "chain", "crdt"]
     assert list(rows) == [(choice, place) for choice in choices for place in ("healthy", "minority", "majority")]
     for (choice, place), (writes, reads, stale, lost) in rows.items():
         assert lost == 0, (choice, place)
-        assert (writes > 0) == (place != "minority" or choice == "merged"), (choice, place)
-        assert (reads > 0) == (place != "minority" or choice in ("plain", "merged")), (choice, place)
-        if choice in ("linearizable", "chained"):
+        assert (writes > 0) == (place != "minority" or choice == "crdt"), (choice, place)
+        assert (reads > 0) == (place != "minority" or choice in ("plain", "crdt")), (choice, place)
+        if choice in ("linearizable", "chain"):
             assert stale == 0, (choice, place)
     assert rows["plain", "minority"][2] > 0
-    assert rows["merged", "minority"][2] > 0
+    assert rows["crdt", "minority"][2] > 0
+
+    recommendation = "\n".join(tour.printed).partition("Which choice fits which need")[2]
+    assert re.findall(r": (\w+) \(", recommendation) == choices
+    assert f"in a minority, {rows['plain', 'minority'][2]}% of the reads were stale" in recommendation
 
     dots = ElementTree.parse(picture).iterfind(".//{http://www.w3.org/2000/svg}circle")
     answered = sum((writes > 0) + (reads > 0) for writes, reads, _, _ in rows.values())
