@@ -224,7 +224,7 @@ class ChangeMembersRequest(Record):
     """Change the cluster's members. Requires operator rights (`NotOperator`). Answered when the change has begun.
 
     `version`: index of the configuration to change; -1 for any. `needs_hand_over`: whether to give up the change if a
-    leaving member cannot hand over its writes to merged subtrees; None for older clients, whose record ends before it.
+    leaving member cannot hand over its writes to CRDT subtrees; None for older clients, whose record ends before it.
     """
 
     joining: list[JoiningMember]

@@ -43,7 +43,7 @@ SECTIONS = {
         "put": ("coord.cli.writing", "put", "Write a znode's data, and create the znode if necessary."),
         "rm": ("coord.cli.rm", "rm", "Delete znodes, optionally with all descendants."),
         "acl": ("coord.cli.acl", "acl", "Show or replace a znode's ACL."),
-        "policy": ("coord.cli.policy", "policy", "Choose how recent the data is that reads return."),
+        "policy": ("coord.cli.policy", "policy", "Choose how a subtree is read and replicated: chain, crdt."),
         "quota": ("coord.cli.quota", "quota", "Limit the znodes and bytes of a subtree."),
         "watch": ("coord.cli.watch", "watch", "Print changes as they happen, or run a command for each."),
         "lease": ("coord.cli.leases", "lease", "List, show and revoke leases."),

@@ -32,7 +32,7 @@ address_argument = click.argument(
 )
 wait_option = click.option("--no-wait", is_flag=True, help="Return when the change has started.")
 force_option = click.option(
-    "--force", is_flag=True, help="Also if the old member is down: writes to merged subtrees that only it has are lost."
+    "--force", is_flag=True, help="Also if the old member is down: writes to CRDT subtrees that only it has are lost."
 )
 
 
