@@ -18,15 +18,18 @@ class TakesNegativeValue(click.Command):
     """
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Move negative numbers behind `--`, unless they are the values of options."""
+        return super().parse_args(ctx, self.reordered(args))
+
+    def reordered(self, args: list[str]) -> list[str]:
+        """Return the arguments with negative numbers moved behind `--`, unless they are the values of options."""
         options = [one for one in self.params if isinstance(one, click.Option) and not one.is_flag]
         with_value = {name for option in options for name in option.opts}
         end = args.index("--") if "--" in args else len(args)
-        numbers = {at for at in range(1, end) if _NEGATIVE_NUMBER(args[at]) and args[at - 1] not in with_value}
-        if numbers:
-            others = [word for at, word in enumerate(args[:end]) if at not in numbers]
-            args = [*others, "--", *(args[at] for at in sorted(numbers)), *args[end + 1 :]]
-        return super().parse_args(ctx, args)
+        numbers = [at for at in range(1, end) if _NEGATIVE_NUMBER(args[at]) and args[at - 1] not in with_value]
+        if not numbers:
+            return args
+        others = [word for at, word in enumerate(args[:end]) if at not in numbers]
+        return [*others, "--", *(args[at] for at in numbers), *args[end + 1 :]]
 
 
 class Parsed(click.ParamType[T]):

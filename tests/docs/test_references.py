@@ -10,6 +10,7 @@ import click
 import pytest
 
 from coord.cli import main
+from coord.cli.parameters import TakesNegativeValue
 from tests.docs.reader import BLOCK, MARKDOWN, ROOT
 
 FILES = [f"/{file.relative_to(ROOT)}" for file in ROOT.glob("[!.]*/**/*.py")]
@@ -36,6 +37,8 @@ def commands(text: str) -> Iterator[list[str]]:
 def parse(command: click.Command, arguments: list[str]) -> None:
     """Parse a command line without its values. Raises `UsageError` if a subcommand or an option does not exist."""
     context = click.Context(command)
+    if isinstance(command, TakesNegativeValue):
+        arguments = command.reordered(arguments)
     _, rest, _ = command.make_parser(context).parse_args(arguments)
     if isinstance(command, click.Group) and rest:
         _, subcommand, rest = command.resolve_command(context, rest)
