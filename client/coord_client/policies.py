@@ -77,7 +77,7 @@ async def get_policy(session: Session, full: str, *, inherited: bool) -> Policy 
         policy, version = await _read(session, subtree)
         if version == ANY_VERSION:
             break  # without this policy znode, there are none below it
-        if policy is not None and (policy.type is not None or policy.is_chained):
+        if policy is not None and (policy.type is not None or policy.is_chain):
             return policy
         found = policy or found
     return found
@@ -94,7 +94,7 @@ async def set_policy(
         raise LocalProtocolError("the root has no policy: set one for each subtree below it")
     await _require_coord(client.session, full)
     path = client.session.watches.shown(full)
-    if (new.type is not None or new.is_chained) and await client.exists(path) is None:
+    if (new.type is not None or new.is_chain) and await client.exists(path) is None:
         await until_answered(lambda: client.ensure_path(path, acl=acl))
     deadline = anyio.current_time() + timeout
     while True:

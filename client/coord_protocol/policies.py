@@ -75,7 +75,7 @@ class Policy(NamedTuple):
     reads: ReadLevel = ReadLevel.SESSION
     type: DataType | None = None
     """Type of merged data; None for data that has one order of all writes."""
-    is_chained: bool = False
+    is_chain: bool = False
     """Whether the subtree is replicated along a chain (`kind=chain`): each server answers linearizable reads from
     memory. A write needs all servers of the chain, one after another."""
     is_closed: bool = False
@@ -83,14 +83,14 @@ class Policy(NamedTuple):
 
     def __str__(self) -> str:
         """Return the data of the policy's znode."""
-        if self.is_chained:
+        if self.is_chain:
             return "kind=chain"
         if self.type:
             return f"kind=crdt type={self.type}{' writes=off' if self.is_closed else ''}"
         return f"reads={self.reads}"
 
 
-_OPEN: Final = (*map(Policy, ReadLevel), *(Policy(type=type_) for type_ in DataType), Policy(is_chained=True))
+_OPEN: Final = (*map(Policy, ReadLevel), *(Policy(type=type_) for type_ in DataType), Policy(is_chain=True))
 _KNOWN: Final = {
     tuple(sorted(str(one).split())): one
     for one in (*_OPEN, *(Policy(type=type_, is_closed=True) for type_ in DataType))

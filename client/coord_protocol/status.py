@@ -62,20 +62,6 @@ class Part(StrEnum):
     UNKNOWN = "unknown"
 
 
-class ChainPhase(StrEnum):
-    """State of a server in the chain that replicates the chained subtrees."""
-
-    SERVING = "serving"
-
-    SYNCING = "syncing"
-    """It receives the data that it lacks from its predecessor."""
-
-    OUT = "out"
-    """It is not in the chain."""
-
-    UNKNOWN = "unknown"
-
-
 class ReaderState(StrEnum):
     """State of a reader process."""
 
@@ -230,20 +216,19 @@ class SubtreeStatus:
 
 @dataclass(frozen=True, kw_only=True)
 class ChainStatus:
-    """The chain that replicates all chained subtrees."""
+    """The chain of the members that answer reads of chain subtrees from memory."""
 
     version: int
+    """Number of times that a member has joined or left the chain."""
 
     members: tuple[int, ...]
-    """Member ids, from the head to the tail."""
-
-    phase: ChainPhase
+    """Ids of the members that hold a read lease, from the head to the tail."""
 
     is_serving: bool
-    """Whether the server may answer reads now: it has all data, and a lease."""
+    """Whether the server holds a valid read lease. Without one, each read of a chain subtree asks a majority."""
 
     dirty: int
-    """Number of updates that the server has received, and that it does not know to be committed."""
+    """Number of log entries, up to the server's last chain write, that it does not know all of `members` to have."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -402,7 +387,7 @@ class ServerStatus:
     """Sum of `SubtreeStatus.unmerged` for all subtrees."""
 
     chain: ChainStatus | None = None
-    """None if the cluster never had chained subtrees."""
+    """None if the cluster has no chain subtree."""
 
     readers: tuple[ReaderStatus, ...] = ()
     """All configured readers, by number."""

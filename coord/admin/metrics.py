@@ -50,8 +50,8 @@ _GAUGES: Final = {
     "coord_applied_index": "Last applied entry.",
     "coord_leases": "Leases, without sessions.",
     "coord_unmerged_entries": "Entries of CRDT subtrees that the log does not contain yet.",
-    "coord_chain_serving": "1 if this member serves reads of chained subtrees.",
-    "coord_chain_dirty_updates": "Updates of chained subtrees that are not known to be committed.",
+    "coord_chain_serving": "1 if this member holds a read lease for chain subtrees.",
+    "coord_chain_dirty_updates": "Log entries that replies of chain subtrees wait for.",
     "coord_znodes_running_out_of_numbers": "Znodes that have used half of their versions or sequence numbers.",
 }
 """Help texts of the gauges that `mntr` has under the same name."""

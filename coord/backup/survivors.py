@@ -43,7 +43,7 @@ class Survivor:
             if not found.sequence:
                 raise CannotFound(f"{directory} has lost its log: recover without it")
             self.values = found.values
-            """Data of this member alone: unmerged writes and chained subtrees. It is not recovered."""
+            """Data of this member alone: unmerged writes to CRDT subtrees. It is not recovered."""
             self._snapshots = files.subdirectory(SNAPSHOTS_NAME)
             self._head, self._batches, self.end, self.chain = _joined(found, self._snapshots, directory)
         except BaseException:

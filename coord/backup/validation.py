@@ -9,7 +9,7 @@ The rules are the server's own functions. A state that this release has built pa
     an invalid ACL                     the invalid entries are dropped, so that the ACL never permits more than before
     a system znode that is refused     the znode is dropped; only its data if it is the parent of valid znodes
 
-Without its policy, a merged or chained subtree consists of ordinary znodes with the same data.
+Without its policy, a CRDT subtree consists of ordinary znodes with the same data.
 
 All members must compute the same state. So no decision depends on a setting, or on the order of a dictionary.
 """

@@ -35,7 +35,7 @@ def backup(cluster: ClusterOptions, *, directory: Path, full: bool, as_json: boo
     Only operators may make one: the server's user and root on its machine; elsewhere, set
     COORD_AUTH=digest:super:PASSWORD.
 
-    The data of chained subtrees is not saved, nor are unmerged writes to merged subtrees (see `coord status`).
+    Unmerged writes to CRDT subtrees are not saved (see `coord status`).
 
     Exits with 1 if DIRECTORY holds something else, another cluster's backup or a damaged one.
     """
@@ -44,10 +44,8 @@ def backup(cluster: ClusterOptions, *, directory: Path, full: bool, as_json: boo
         closing(Archive(str(directory))) as archive,
         Console(stderr=True).status("saving"),
     ):
-        chained, merged = subtrees_of_kind(cluster, "chain"), subtrees_of_kind(cluster, "crdt")
+        merged = subtrees_of_kind(cluster, "crdt")
         done = cluster.run(lambda client: back_up(client, archive, is_whole=full), endless=True)
-    for path in map(printable, chained):
-        click.echo(f"warning: {path} is chained, and its data is not in the backup: copy it with a client", err=True)
     for path in map(printable, merged):
         click.echo(
             f"warning: {path} is merged, and unmerged writes are not in the backup: see `coord status`", err=True

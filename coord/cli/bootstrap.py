@@ -169,10 +169,9 @@ def policy_warnings(machine: Machine) -> list[str]:
     policies = machine.tree.policies
     if policies is None:
         return []
-    chained, merged = (map(printable, sorted(roots)) for roots in (policies.chained, policies.types))
     return [
-        *(f"warning: {path} is chained, and is empty in the new cluster: write its data again" for path in chained),
-        *(f"warning: {path} is merged, and the new cluster lacks writes that were still unmerged" for path in merged),
+        f"warning: {printable(path)} is a CRDT subtree, and the new cluster lacks writes that were still unmerged"
+        for path in sorted(policies.types)
     ]
 
 

@@ -53,7 +53,7 @@ def set_(cluster: ClusterOptions, *, path: str, settings: tuple[str, ...]) -> No
     async def write(client: Client) -> None:
         await client.status()  # ZooKeeper would accept the policy, and ignore it
         await client.ensure_path(policy_path(path), acl=OPEN_ACL_UNSAFE)
-        if new.type is not None or new.is_chained:
+        if new.type is not None or new.is_chain:
             await client.ensure_path(path, acl=cluster.default_acl)  # a session on the operator socket has no default
         try:
             await client.set(policy_path(path), str(new).encode())

@@ -36,7 +36,7 @@ def recover(plan: Plan, *, directories: tuple[Path, ...], yes: bool) -> None:
     for confirmation. Then run it for the other members of the new cluster, as described in `coord restore --help`.
     Members of the old cluster that come back are refused.
 
-    Only the log is recovered: chained subtrees are empty, and merged subtrees lack the unmerged writes.
+    Only the log is recovered: CRDT subtrees lack the unmerged writes.
 
     Exits with 1 if a directory is in use or damaged, and names it: leave it out if necessary.
     """
@@ -89,7 +89,7 @@ def _tell_losses(survivors: Sequence[Survivor], best: Survivor, machine: Machine
     if lost.is_complete and warnings:
         click.echo(
             "A majority is here, so no recovery is needed: start these members again, and replace the others. That"
-            " keeps their chained data and unmerged writes.",
+            " keeps their unmerged writes.",
             err=True,
         )
     elif lost.is_complete:

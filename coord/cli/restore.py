@@ -30,8 +30,7 @@ def restore(plan: Plan, *, backup: Path) -> None:
     all values that the old cluster ever assigned. So do the numbers of sequential znodes, unless since the backup the
     old cluster created more than a million of them below one parent, and more than ever before.
 
-    Chained subtrees are empty, because backups do not contain their data; their sequence numbers start at 0 again.
-    Merged subtrees lack the writes that were unmerged at the time of the backup.
+    CRDT subtrees lack the writes that were unmerged at the time of the backup.
 
     The data is checked as a server checks requests. Invalid policies and quotas are dropped with a warning. Invalid
     paths, ACLs and data outside /zookeeper are dropped only with --drop-invalid.

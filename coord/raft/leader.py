@@ -498,7 +498,7 @@ class Leader:
 
     def _replicate(self, raft: "Raft") -> None:
         last_index, commit_index = raft.log.last_index, raft.commit_index
-        round_ = self.round
+        round_, config = self.round, raft.config
         outbox = raft.outbox
         # Before a transfer ends our term, peers should learn the commit index: send it with the other messages.
         notices = raft.notices if self.transfer is None else outbox
@@ -507,9 +507,10 @@ class Leader:
         for peer in self._peers:
             if peer.is_spare and self._can_hold(raft, peer):
                 continue
-            while peer.sent_index < last_index and not peer.is_probing and peer.has_room(raft.config):
+            takes_entries = not peer.is_probing and peer.relayed_index != last_index
+            while takes_entries and peer.sent_index < last_index and peer.has_room(config):
                 if append is None or append.prev_index != peer.sent_index or not append.batches:
-                    batches = raft.log.following(peer.sent_index, raft.config.max_append_bytes)
+                    batches = raft.log.following(peer.sent_index, config.max_append_bytes)
                     append = self._append(raft, peer.sent_index, batches)
                     size = sum([len(batch.data) for batch in batches])
                 peer.sent_batches(append.batches[-1].last, size)

@@ -75,6 +75,10 @@ class Progress:
     is_spare: bool = False
     """Whether the latest commit was decided without the peer."""
 
+    relayed_index: Index = BEFORE_FIRST
+    """Last entry that the driver sends to the peer in another way. While the log ends there, the leader sends the peer
+    no entries. The driver resets it if the peer does not acknowledge them."""
+
     fed_since: Round = NO_ROUND
     """Round of the last step back. Answers to older rounds belong to earlier Appends and are ignored: after one lost
     Append the peer rejects all that follow, and only the first rejection may count."""

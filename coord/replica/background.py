@@ -5,7 +5,6 @@ from collections.abc import Callable
 from typing import Final
 
 from coord.raft import MemberId, Raft
-from coord.replica.chained.chained import Chained
 from coord.replica.comparison import StateComparison
 from coord.replica.config import ReplicaConfig
 from coord.replica.disk_space import DiskSpace
@@ -15,7 +14,6 @@ from coord.replica.inputs import (
     Contributions,
     DiskFull,
     Event,
-    InChain,
     LogHashed,
     NoRoom,
     PeerMessage,
@@ -49,7 +47,6 @@ class Background:
         now: float,
         on_event: Callable[[Event], None],
         pending: Pending,
-        chained: Chained,
     ) -> None:
         self._raft = raft
         self._installation = installation
@@ -60,8 +57,6 @@ class Background:
         self.pending = pending
         pending.on_change = self._wake
         self.exchange = Exchange(raft, machine, pending)
-        self.chained = chained
-        chained.on_request = self._wake
         self.due_at = now
         """Time from which a turn does the tasks."""
         self.next_deadline = now
@@ -79,15 +74,6 @@ class Background:
             messages.append((raft.leader, NoRoom()))
         commands, contributions = self.exchange.tick(now)
         messages += contributions
-        if raft.integrity:
-            self.chained.record_loss()
-        is_chained = self.chained.is_active
-        if is_chained:
-            arranged, sent = self.chained.turn(now)
-            for block in arranged:
-                assert proposer is not None, "the leader has applied the first entry of its term"
-                proposer.accept(block)
-            messages += sent
         deadline = min(comparison.next_deadline(), disk_space.next_deadline(), self.exchange.next_deadline(now))
         if proposer is not None:
             full = disk_space.without_room(now)
@@ -97,15 +83,9 @@ class Background:
             commands += proposer.commands_due(now)
             if raft.can_propose:
                 deadline = min(deadline, proposer.next_deadline(now))
-        if is_chained:
-            deadline = min(deadline, self.chained.next_deadline())
-        has_no_pause = comparison.is_freezing or self.chained.has_subtrees
-        self._rests_until = now if has_no_pause else now + PAUSE
+        self._rests_until = now if comparison.is_freezing else now + PAUSE
         self.next_deadline = max(deadline, self._rests_until)
-        if comparison.is_freezing or (has_no_pause and not self.chained.is_idle):
-            self.due_at = now
-        else:
-            self.due_at = min(self.next_deadline, now + (PAUSE if has_no_pause else LONG_PAUSE))
+        self.due_at = now if comparison.is_freezing else min(self.next_deadline, now + LONG_PAUSE)
         return commands, messages
 
     def on_message(self, sender: MemberId, message: ReplicaMessage, now: float) -> None:
@@ -123,10 +103,6 @@ class Background:
                 log_comparison.on_request(log_id)
             case LogHashed():
                 log_comparison.on_hash(sender, message)
-            case InChain(content):
-                self.chained.on_message(sender, content, now)
-                if self.chained.is_active and not self.chained.has_subtrees:
-                    self._wake()
             case Contributions():
                 self.exchange.on_message(sender, message)
                 self._wake()

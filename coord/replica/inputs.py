@@ -10,10 +10,9 @@ from typing import NewType, final
 
 import msgspec
 
-from coord.chain.messages import ChainMessage
 from coord.crdt.contribution import ContributionId, Part
 from coord.raft.configuration import Membership
-from coord.raft.messages import Message
+from coord.raft.messages import Append, Message
 from coord.raft.ready import Happened, Persist, ReadReady
 from coord.raft.types import EntryBatch, Index, LogId, MemberId
 from coord.replica.snapshots.disk_work import SnapshotAnswer
@@ -102,10 +101,21 @@ class Contributions(ReplicaMessage, frozen=True):
     """Index of a change of members that removes the sender, if everything that it has accepted is merged."""
 
 
-class InChain(ReplicaMessage, frozen=True):
-    """A message between two processes of the chain, or about a lease."""
+class ChainReport(ReplicaMessage, frozen=True, gc=False):
+    """Tells the other members how far the sender has the log (`coord.backends.chain.member`)."""
 
-    message: ChainMessage
+    index: int
+    """Index up to which the sender has applied and stored the log."""
+    stable: int
+    """Highest index that the sender knows to be stable."""
+
+
+class RelayedAppend(ReplicaMessage, frozen=True, gc=False):
+    """An Append of the leader that travels down the chain (`coord.backends.chain.relay`)."""
+
+    append: Append
+    route: tuple[MemberId, ...]
+    """Members that receive it after the receiver, in this order."""
 
 
 PeerMessage = Message | ReplicaMessage

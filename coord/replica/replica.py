@@ -21,7 +21,8 @@ from typing import assert_never
 
 from msgspec.structs import replace
 
-from coord.chain.messages import Process
+from coord.backends.chain.member import ChainMember
+from coord.backends.chain.reads import ChainReads
 from coord.crdt.contribution import ContributionId
 from coord.raft import EntryBatch, MalformedMessage, MemberId, Raft, Stored
 from coord.raft.candidate import Candidate
@@ -33,7 +34,6 @@ from coord.raft.types import BEGINNING, Integrity, LogId
 from coord.replica.applier import Applier
 from coord.replica.background import Background
 from coord.replica.budget import Budget
-from coord.replica.chained.chained import Chained
 from coord.replica.command_queue import CommandQueue
 from coord.replica.config import ReplicaConfig
 from coord.replica.durations import Durations
@@ -46,6 +46,7 @@ from coord.replica.frontend.replica_requests import ReplicaRequests
 from coord.replica.frontend.requests import Frontend
 from coord.replica.frontend.visibility import Viewer
 from coord.replica.inputs import (
+    ChainReport,
     Closed,
     ClusterKnown,
     ContentRefused,
@@ -67,6 +68,7 @@ from coord.replica.inputs import (
     Persisted,
     RareInput,
     Received,
+    RelayedAppend,
     ReplicaMessage,
     ReplicaReady,
     Replies,
@@ -100,8 +102,6 @@ from coord.tree.watches import Watches
 from coord.version import __version__
 from coord_protocol.policies import policy_path
 from coord_protocol.status import (
-    ChainPhase,
-    ChainStatus,
     ChangeStatus,
     LevelStatus,
     MemberStatus,
@@ -173,13 +173,12 @@ class Replica:
         self.installation = SnapshotInstaller(config, self.raft, on_event)
         pending = Pending(self.machine, apart, self.raft.log, ContributionId(self.member, incarnation, 1))
         pending.restore(stored.values)
-        chained = Chained(self.raft, self.machine, apart, Process(self.member, incarnation), stored.values, now)
-        self.background = Background(
-            config, self.raft, self.machine, self.installation, now, on_event, pending, chained
-        )
+        self.background = Background(config, self.raft, self.machine, self.installation, now, on_event, pending)
+        chain_reads = ChainReads(self.machine, self.connections)
+        self.chain = ChainMember(self.raft, self.machine, self.command_queue, chain_reads, on_event)
         self.budget = Budget(stopwatch, config.turn_budget)
-        parts = self.machine, self.command_queue, self.read_waiters, self.connections, self.reads, self.budget
-        frontend = Frontend(config, *parts, on_event, entropy)
+        parts = self.machine, self.command_queue, self.read_waiters, self.connections, self.reads, chain_reads
+        frontend = Frontend(config, *parts, self.budget, on_event, entropy)
         self.requests = ReplicaRequests(frontend, self.raft, self.snapshots, self.background)
         origin = Origin(self.member, incarnation)
         self._applier = Applier(
@@ -204,7 +203,7 @@ class Replica:
         self._reported = _Reported(self.machine.levels.in_force)
 
     def _new_watches(self) -> tuple[Watches, Watches]:
-        """Return the watches that the log fires, and those that merged and chained subtrees fire."""
+        """Return the watches that the log fires, and those that CRDT subtrees fire."""
         watches = Watches(max_bytes=self.config.max_watch_bytes)
         return watches, watches
 
@@ -237,6 +236,8 @@ class Replica:
         elif type(item) is Persisted:
             self.raft.persisted(item.token, self.now)
             self.requests.saved()
+            if self.chain.is_active:
+                self.chain.update()
         else:
             self._handle_rare(item)
 
@@ -307,6 +308,7 @@ class Replica:
             self.read_waiters.next_deadline(),
             self.snapshots.next_deadline(),
             self.background.next_deadline,
+            self.chain.next_deadline,
         )
         if self._proposer is not None:
             if self._proposer.held_until < deadline:
@@ -346,7 +348,7 @@ class Replica:
             elif type(item) is not Persisted:
                 return None
         raft = self.raft
-        if raft.outbox or self.now >= self.background.due_at:
+        if raft.outbox or self.now >= self.background.due_at or self.now >= self.chain.next_deadline:
             return None
         role = raft.role
         if type(role) is Leader:
@@ -382,6 +384,8 @@ class Replica:
                 self._propose_own(command)
         self.read_waiters.ask(self.raft, self.now)
         forwards = self._send_commands()
+        if self.chain.is_active:
+            announcements = [*announcements, *self.chain.tick(self.now)]
 
         # Raft decides what is sent, written and applied.
         ready = self.raft.take_ready()
@@ -422,6 +426,7 @@ class Replica:
         elif turn.committed or applier.has_more:
             applier.apply(turn.committed)
             self.requests.replies.sample_latency()
+            self.chain.update()
             if not applier.is_interrupted:
                 postponed, applier.postponed = applier.postponed, []
                 for item in postponed:
@@ -513,7 +518,7 @@ class Replica:
             subtrees=subtrees,
             more_subtrees=more_subtrees,
             unmerged=self.background.pending.count_entries(),
-            chain=self._chain_status(),
+            chain=self.chain.status(self.now),
             is_filtered=viewer.refusals > 0,
         )
 
@@ -528,19 +533,6 @@ class Replica:
             if not viewer.is_spent and viewer.sees(path) and viewer.sees_data(policy_path(path))
         ]
         return tuple(subtrees), len(policies.reads) - len(subtrees)
-
-    def _chain_status(self) -> ChainStatus | None:
-        chained = self.background.chained
-        if not chained.is_active:
-            return None
-        member = chained.member
-        return ChainStatus(
-            version=member.version,
-            members=tuple(process.member for process in member.order),
-            phase=ChainPhase(member.phase.name.lower()),
-            is_serving=member.may_serve(self.now),
-            dirty=len(member.updates),
-        )
 
     def _member_status(self, member: MemberId) -> MemberStatus:
         raft, configuration = self.raft, self.raft.configuration
@@ -602,6 +594,7 @@ class Replica:
         self._check_not_added_again()
         self.snapshots.installed(log_id)
         self.background.comparison.cancel()
+        self.chain.update()
         self._on_event(SnapshotInstalled(log_id.index, before))
         self._report_cluster()
 
@@ -659,6 +652,8 @@ class Replica:
                 self.snapshots.lend(sender, message, self.now)
             case SnapshotChunk():
                 self.installation.on_chunk(sender, message)
+            case ChainReport() | RelayedAppend():
+                self.chain.on_message(sender, message)
             case _:
                 self.background.on_message(sender, message, self.now)
 

@@ -31,7 +31,7 @@ async def bulk(client: CheckedSession, world: World) -> None:
     chance, root = world.chance, CHAINED if world.is_chained else "/b"
     await ensure(client, world, root)
     if world.is_chained:
-        await ensure_policy(client, world, root, Policy(is_chained=True))
+        await ensure_policy(client, world, root, Policy(is_chain=True))
     path = _name(f"{root}/bulk-{client.number}", world)
     await ensure(client, world, path)
     longest = world.request_bytes - REQUEST_HEADER.size - len(SetDataRequest(path, b"", -1).encode())

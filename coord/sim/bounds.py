@@ -22,7 +22,6 @@ from coord.crdt import contribution
 from coord.raft import Persist
 from coord.raft.log import COMMITTED, Log
 from coord.raft.types import EntryBatch, MemberId
-from coord.replica.chained import data as chain_data
 from coord.replica.config import SNAPSHOT_LOG_BYTES, ReplicaConfig
 from coord.replica.frontend.audit import MAX_UNDECIDED_BYTES
 from coord.replica.frontend.connection import MAX_OWED_BYTES
@@ -113,12 +112,12 @@ def check_disk(server: "Server", config: ReplicaConfig, entry_bytes: int) -> Non
     """Check a server's log files. `entry_bytes`: space for all entries that were ever written to them.
 
     Other data may take twice the size of the log that makes a snapshot due, because two snapshots are kept.
-    Each segment also begins with the member's chained data and its unmerged writes.
+    Each segment also begins with the member's unmerged writes.
     Zeros do not count: they are reserved space, and the padding of each write to a whole sector.
     """
     files = [inode.cached for name, inode in server.image.names.items() if name.endswith(".wal")]
     other_bytes = sum(len(content) - content.count(0) for content in files) - entry_bytes
-    segment = server.world.machinery.segment_bytes + 2 * (chain_data.MAX_BYTES + contribution.MAX_BYTES)
+    segment = server.world.machinery.segment_bytes + 2 * contribution.MAX_BYTES
     limit = 2 * (min(config.snapshot_log_bytes, SNAPSHOT_LOG_BYTES) + segment)
     if other_bytes > limit:
         values = Counter[bytes]()
@@ -149,7 +148,6 @@ def check_memory(replica: Replica, servers: int) -> None:
     parts: dict[str, tuple[Sequence[object], int]] = {
         "requests and answers": (requests, 2 * config.max_waiting_bytes + config.max_outstanding_bytes + answers),
         "watches": ([replica.watches], config.max_watch_bytes),
-        "chained writes": ([background.chained], (servers + 1) * (chain_data.MAX_BYTES + command)),
         "merged writes": ([background.pending], 2 * contributions),
         "other data": ([replica], servers * (config.max_outstanding_bytes + command) + MAX_CACHED_BYTES + audit),
     }

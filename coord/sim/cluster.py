@@ -641,9 +641,7 @@ class SimulatedCluster:
     def _policies(self) -> object:
         """Return a copy of the newest policies, for comparisons."""
         policies = self._invariants.policies
-        return (
-            ({}, {}, {}) if policies is None else (dict(policies.reads), dict(policies.types), dict(policies.chained))
-        )
+        return ({}, {}, {}) if policies is None else (dict(policies.reads), dict(policies.types), dict(policies.chains))
 
     def _crash(self, server: Server, down: float, situation: str) -> None:
         """Cut the power of a server. The frames that it has sent and that have not arrived are lost."""

@@ -33,7 +33,6 @@ from coord.replica.snapshots.disk_work import (
     SnapshotWork,
 )
 from coord.sim.bounds import TurnMeter, check_disk, check_memory, space_for
-from coord.sim.chain_order import ChainOrder
 from coord.sim.clock import Timeline
 from coord.sim.consensus import InvariantChecker
 from coord.sim.disk import VirtualFiles
@@ -79,7 +78,6 @@ class Invariants:
 
         The founders' disks then contain that state, and its last log entry makes them the members.
         """
-        self._chain = ChainOrder()
         self._merges = Merges()
         self._quorums = Quorums()
         self._configurations: dict[MemberId, tuple[Configuration, Configuration]] = {}
@@ -390,7 +388,7 @@ class Invariants:
         """Record the newest state that any member has reached."""
         self.members, self.znodes, self.level = machine.members, machine.znodes, machine.levels.in_force
         policies = self.policies = machine.tree.policies
-        if self.level < MERGES and policies and (policies.types or policies.chained or policies.stale_count):
+        if self.level < MERGES and policies and (policies.types or policies.chains or policies.stale_count):
             raise Violation(
                 "a policy is refused until all members support it", f"{sorted(policies.reads)} at level {self.level}"
             )
@@ -441,7 +439,6 @@ class Invariants:
 
     def on_turn(self, server: Server) -> None:
         if server.process is not None:
-            self._chain.check(server.process.replica.background.chained)
             _check_numbering(server.process.replica)
         if server.process is not None and server.process.replica.raft.is_leader:
             self._lease_clock.on_turn(server, self._timeline.now)

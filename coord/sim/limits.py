@@ -30,8 +30,6 @@ SCALED: Final = (
     REQUEST_BYTES,
     "crdt.contribution.MAX_BYTES",
     "raft.types.MAX_BATCH_BYTES",
-    "replica.chained.data.MAX_BYTES",
-    "replica.chained.data.MIN_STORED_BYTES",
     "replica.command_queue.MAX_SEALED_BYTES",
     "replica.config.LARGEST_FRAME_BYTES",
     "replica.config.MAX_BATCH_BYTES",
@@ -72,7 +70,6 @@ SMALLEST: Final = {
     # Sizes of steps, batches, messages and caches. Clients notice nothing but delays.
     "raft.leader.MAX_HELD_ENTRIES": 1,
     "raft.types.MAX_BATCHES": 1,
-    "replica.chained.data.MIN_STORED_BYTES": 100,
     "replica.command_queue.MAX_SEALED_BYTES": 1,
     "replica.comparison.ROWS": 2,
     "replica.config.MAX_BATCH_BYTES": 1,
@@ -147,7 +144,6 @@ SMALLEST: Final = {
     "crdt.contribution.MAX_CLIENTS": 16,
     "crdt.contribution.MAX_ENTRIES": 4,
     "crdt.contribution.MAX_OPEN": 2,
-    "replica.chained.requests.MAX_OPERATIONS": 1,
     "replica.config.MAX_WAITING_BYTES": 20_000,
     "replica.frontend.audit.MAX_UNDECIDED_BYTES": 1,
     "replica.frontend.proof_requests.MAX_WAITING": 1,
@@ -159,7 +155,7 @@ SMALLEST: Final = {
 }
 
 SIMULATED: Final = tuple(
-    f"coord.{package}" for package in ("chain", "crdt", "raft", "replica", "sim", "storage", "transport", "tree")
+    f"coord.{package}" for package in ("backends", "crdt", "raft", "replica", "sim", "storage", "transport", "tree")
 )
 """Packages whose code runs in the simulator."""
 

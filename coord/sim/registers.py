@@ -33,7 +33,7 @@ async def register(client: CheckedSession, world: World) -> None:
     await ensure(client, world, root)
     has_policy = world.is_chained or world.keys % 2 == 1
     if has_policy:
-        policy = Policy(is_chained=True) if world.is_chained else Policy(ReadLevel.LINEARIZABLE)
+        policy = Policy(is_chain=True) if world.is_chained else Policy(ReadLevel.LINEARIZABLE)
         await ensure_policy(client, world, root, policy)
     user = RegisterUser(client, world)
     # At a member that was cut off, a client waits for its first write, and would not notice that reads are answered.

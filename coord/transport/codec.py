@@ -19,7 +19,8 @@ Kinds below 64 are Raft messages (`coord.raft.codec`). The others are messages o
     71  CompareLog       index term
     72  LogHashed        index hash (16)
     74  Contributions    in msgpack
-    75  InChain          a `ChainMessage` in msgpack
+    75  ChainReport      index stable
+    76  RelayedAppend    number of members in the route (2), the members (4 each), then the Append
 
 Other numbers are big-endian and take 8 bytes.
 """
@@ -31,20 +32,21 @@ from zlib import crc32
 
 import msgspec
 
-from coord.chain.messages import ChainMessage
 from coord.crdt.contribution import ContributionId, Part
 from coord.raft.codec import MalformedMessage, decode_message, encode_message
+from coord.raft.messages import Append
 from coord.raft.types import MAX_NUMBER, Index, LogId, Term
 from coord.replica.inputs import (
+    ChainReport,
     CompareLog,
     CompareState,
     Contributions,
     FetchSnapshot,
     Forward,
-    InChain,
     LogHashed,
     NoRoom,
     PeerMessage,
+    RelayedAppend,
     ReplicaMessage,
     SnapshotChunk,
     StateDiffers,
@@ -61,7 +63,8 @@ STATE_DIFFERS = 70
 COMPARE_LOG = 71
 LOG_HASHED = 72
 CONTRIBUTIONS = 74
-IN_CHAIN = 75
+CHAIN_REPORT = 75
+RELAYED_APPEND = 76
 
 MAX_FRAME_BYTES = 64 << 20  # messages of one turn: a few entry batches of at most 512 KiB, or forwarded blocks
 
@@ -76,9 +79,10 @@ _FETCH_SNAPSHOT = Struct(">BQQQQQ")
 _SNAPSHOT_CHUNK = Struct(">BQQQQQ")
 _INDEX = Struct(">BQ")
 _COMPARE_LOG = Struct(">BQQ")
+_CHAIN_REPORT = Struct(">BQQ")
+_ROUTE_LENGTH = Struct(">BH")
 _DIGESTED = Struct(">BQ16s")
 _encode_content = msgspec.msgpack.Encoder().encode
-_decode_in_chain = msgspec.msgpack.Decoder(ChainMessage).decode
 _decode_contributions = msgspec.msgpack.Decoder(tuple[list[Part], list[tuple[ContributionId, int]], int]).decode
 
 # If several followers have the same progress, the leader sends the same Append to each, alone in its frame. So the last
@@ -128,8 +132,10 @@ def _encode(message: PeerMessage) -> bytes:
             return _COMPARE_LOG.pack(COMPARE_LOG, log_id.index, log_id.term)
         case LogHashed(index, hash_):
             return _DIGESTED.pack(LOG_HASHED, index, hash_)
-        case InChain(content):
-            return bytes([IN_CHAIN]) + _encode_content(content)
+        case ChainReport(index, stable):
+            return _CHAIN_REPORT.pack(CHAIN_REPORT, index, stable)
+        case RelayedAppend(append, route):
+            return struct.pack(f">BH{len(route)}I", RELAYED_APPEND, len(route), *route) + encode_message(append)
         case Contributions():
             return bytes([CONTRIBUTIONS]) + _encode_content((message.parts, message.versions, message.leaves_at))
         case _:
@@ -193,13 +199,23 @@ def _decode(body: bytes) -> PeerMessage:
                 _, index, term = _COMPARE_LOG.unpack(body)
                 return CompareLog(LogId(index, term))
             case 75:
-                return InChain(_decode_in_chain(memoryview(body)[1:]))
+                return ChainReport(*_CHAIN_REPORT.unpack(body)[1:])
+            case 76:
+                return _decode_relayed(body)
             case 74:
                 return Contributions(*_decode_contributions(memoryview(body)[1:]))
             case kind:
                 raise MalformedMessage(f"no message is of kind {kind}, with {len(body)} bytes")
     except (struct.error, msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
         raise MalformedMessage(f"a message of kind {body[0]} does not have {len(body)} bytes") from None
+
+
+def _decode_relayed(body: bytes) -> RelayedAppend:
+    route = Struct(f">{_ROUTE_LENGTH.unpack_from(body)[1]}I")
+    append = decode_message(body[_ROUTE_LENGTH.size + route.size :])
+    if not isinstance(append, Append):
+        raise MalformedMessage(f"a relayed {type(append).__name__}: only Appends are relayed")
+    return RelayedAppend(append, route.unpack_from(body, _ROUTE_LENGTH.size))
 
 
 def _log_id(index: int, term: int, *others: int) -> LogId:

@@ -207,7 +207,10 @@ def _made_again(kind: int, data: bytes, body: int, end: int, number: int, path_l
             if contribution.id.member != sender:
                 raise ValueError(f"a contribution of member {contribution.id.member}")
             return commands.plain(CommandKind.MERGE, contribution.encode())
-        case CommandKind.ARRANGE:
-            raise ValueError("a chain, which only the leader arranges")
+        case CommandKind.RENEW_READ_LEASE:
+            request = commands.decode_lease_request(data, body)
+            if request.member != sender:
+                raise ValueError(f"a request for the read lease of member {request.member}")
+            return commands.renew_read_lease(request)
         case _:
             raise ValueError(f"kind {kind}")

@@ -38,7 +38,8 @@ Body by kind; `text` and `bytes` are a u32 length followed by that many bytes, t
     GIVE_UP_CHANGE    index i64 of its CHANGE_MEMBERS · reason text
     RAISE_LEVEL       level u32 · members that know it u32 …
     PRUNE             path text …
-    MERGE, ARRANGE    in msgpack: a `Contribution` (`coord.crdt`), a `Chain` (`coord.chain`)
+    MERGE             in msgpack: a `Contribution` (`coord.crdt`)
+    RENEW_READ_LEASE  member u32 · last_index i64 · previous_ms i64 · duration_ms u32 (`coord.tree.chain`)
     LIMIT_STATE       max_bytes i64
 
 An acl is (perms i32 · scheme text · id text) …. No bytes at all mean world:anyone:31, the ACL of nearly every znode. An
@@ -55,6 +56,7 @@ from functools import lru_cache
 from typing import Final
 
 from coord.tree.acl import MAX_ID_LENGTH, OPEN, Acl, is_admissible, without_passwords
+from coord.tree.chain import LeaseRequest
 from coord_protocol.errors import CoordError, MarshallingError
 from coord_protocol.records import ACL
 
@@ -88,7 +90,7 @@ class CommandKind(IntEnum):
     RAISE_LEVEL = 38
     PRUNE = 39
     MERGE = 40
-    ARRANGE = 41
+    RENEW_READ_LEASE = 41
     LIMIT_STATE = 42
 
 
@@ -121,6 +123,7 @@ _NUMBER: Final = struct.Struct("<q")
 _TWO_NUMBERS: Final = struct.Struct("<qq")
 _CLUSTER_ID: Final = struct.Struct("<Q")
 _MEMBER: Final = struct.Struct("<IQ")
+_LEASE_REQUEST: Final = struct.Struct("<IqqI")
 _LEVEL: Final = struct.Struct("<I")
 _PERMS: Final = struct.Struct("<i")
 _LENGTH: Final = struct.Struct("<I")
@@ -275,6 +278,21 @@ def create(
 def refused(session: int, epoch: int, reason: int = NO_SUCH_MODE) -> bytes:
     """Return a command without effect. Its outcome is BAD_ARGUMENTS, or QUOTA_EXCEEDED if the reason is `NO_SPACE`."""
     return _on_path(_CREATE, session, epoch, reason, "/", b"")
+
+
+def first_paths(data: bytes) -> Iterator[str]:
+    """Yield a path for each command of an entry batch: for a multi, the path of its first operation; "" for a command
+    that names no znode."""
+    offset = BATCH_HEAD.size
+    while offset < len(data):
+        count = BLOCK_HEAD.unpack_from(data, offset)[3]
+        offset += BLOCK_HEAD.size
+        for _ in range(count):
+            kind, length, *_ = HEAD.unpack_from(data, offset)
+            start = offset + HEAD.size + OPCODE.size if kind == CommandKind.MULTI and length > HEAD.size else offset
+            path_length = HEAD.unpack_from(data, start)[-1]
+            yield decode_path(data, start + HEAD.size, max(path_length, -1 - path_length))
+            offset += length
 
 
 def without_growth(before: bytes) -> bytes:
@@ -433,6 +451,11 @@ def limit_state(max_bytes: int) -> bytes:
     return _command(CommandKind.LIMIT_STATE, 0, 0, _NUMBER.pack(max_bytes))
 
 
+def renew_read_lease(request: LeaseRequest) -> bytes:
+    """Return a command that asks for a member's read lease."""
+    return _command(CommandKind.RENEW_READ_LEASE, 0, 0, _LEASE_REQUEST.pack(*request))
+
+
 def prune(paths: Sequence[str]) -> bytes:
     """Return a command that deletes empty containers and znodes with an expired TTL. Their state is checked again when
     it is applied."""
@@ -528,6 +551,10 @@ def decode_set_acl(data: bytes, body: int, end: int, path_length: int) -> tuple[
     """Return path and requested ACL."""
     middle = body + path_length
     return data[body:middle].decode(), decode_acl(data[middle:end]) if middle < end else OPEN
+
+
+def decode_lease_request(data: bytes, offset: int) -> LeaseRequest:
+    return LeaseRequest(*_LEASE_REQUEST.unpack_from(data, offset))
 
 
 def decode_number(data: bytes, offset: int) -> tuple[int, int]:

@@ -65,14 +65,14 @@ LEVELS: Final[dict[int, Level]] = {
         frozenset(range(max(TTL_MODES) + 1)),
     ),
     2: Level(
-        "merged and chained subtrees, and the limit of the state",
-        frozenset({CommandKind.MERGE, CommandKind.ARRANGE, CommandKind.LIMIT_STATE}),
+        "CRDT and chain subtrees, and the limit of the state",
+        frozenset({CommandKind.MERGE, CommandKind.RENEW_READ_LEASE, CommandKind.LIMIT_STATE}),
         frozenset({AUTOMATIC}),
     ),
 }
 
 MERGES: Final = 2
-"""First level with merged and chained subtrees. Snapshots then contain the state of `coord.tree.merging`, the chain,
+"""First level with CRDT and chain subtrees. Snapshots then contain the state of `coord.tree.merging`, the chain,
 and the limit of the state."""
 
 FIRST: Final = 1

@@ -27,11 +27,11 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from coord.chain.messages import Chain, decode_chain
 from coord.crdt.contribution import decode_contribution
 from coord.raft.configuration import Membership, decode_configuration
 from coord.raft.types import EntryBatch, MemberId
 from coord.tree.acl import OPEN, SUPER
+from coord.tree.chain import Chain
 from coord.tree.commands import (
     BATCH_HEAD,
     BLOCK_HEAD,
@@ -47,6 +47,7 @@ from coord.tree.commands import (
     decode_bytes,
     decode_cluster,
     decode_create,
+    decode_lease_request,
     decode_number,
     decode_numbers,
     decode_pairs,
@@ -151,6 +152,12 @@ class Machine:
         self.applied_index = 0
         """Index of the last applied entry; exact also within `on_outcome`, in the middle of an entry batch."""
 
+        self.chain_index = 0
+        """Index after which no command has named or changed a znode of a chain subtree. Not replicated."""
+
+        self.acl_index = 0
+        """Index after which no ACL was set. A setACL changes no zxid of its znode. Not replicated."""
+
         self.clock_ms = 0
         """Lease clock in ms: time that leaders have measured while they led and were running. It never decreases."""
 
@@ -193,7 +200,7 @@ class Machine:
             CommandKind.RAISE_LEVEL: self._raise_level,
             CommandKind.PRUNE: self._prune,
             CommandKind.MERGE: self._merge,
-            CommandKind.ARRANGE: self._arrange,
+            CommandKind.RENEW_READ_LEASE: self._renew_read_lease,
             CommandKind.LIMIT_STATE: self._limit_state,
         }
         assert max(self._all_handlers) < FIRST_WITHOUT_SESSION, "these commands need a session"
@@ -246,6 +253,7 @@ class Machine:
                     for lease in (yield from self.leases.overdue(clock_ms)):
                         yield from self._end(lease, End.EXPIRED, zxid)
                     self.tree.update_stats()
+                    self._note_chain_access(zxid)
             if len(data) > _BATCH_HEAD_BYTES:
                 zxid = yield from self._apply_blocks(data, zxid, origin, on_outcome)
                 assert zxid == batch.first + batch.count, "an entry batch has an index for each command"
@@ -264,6 +272,9 @@ class Machine:
             self.merging.restore(state.merging)
             self.chain = state.chain
         self.tree.index_all()
+        self.chain_index = self.acl_index = (
+            state.applied_index if self.chain.leases else 0
+        )  # the snapshot does not tell
         self.departed, self.ended = [], []
 
     @property
@@ -342,6 +353,8 @@ class Machine:
                             yield from watches.tell_rest()
                         self.applied_index = zxid  # reads from within `on_outcome` see the state at this index
                         on_outcome(zxid, outcome)  # type: ignore[arg-type]  # no Steps any more
+                    if tree.touches_chain:
+                        self._note_chain_access(zxid)
                     zxid += 1
                     if offset > pause:
                         pause = offset + STEP_BYTES
@@ -355,6 +368,11 @@ class Machine:
                 raise  # the command was applied, and `on_outcome` failed
             raise CannotApply(zxid, data[body - _HEAD_BYTES : offset], error) from error
         return zxid
+
+    def _note_chain_access(self, zxid: int) -> None:
+        if self.tree.touches_chain:
+            assert zxid >= self.chain_index, "commands are applied in order"
+            self.chain_index, self.tree.touches_chain = zxid, False
 
     # Operations on znodes
 
@@ -407,6 +425,7 @@ class Machine:
         self, data: bytes, body: int, end: int, session: Session, zxid: int, version: int, path_length: int
     ) -> Outcome:
         path, acl = decode_set_acl(data, body, end, path_length)
+        self.acl_index = zxid
         return set_acl(self.tree, self.leases, session, path, acl, version)
 
     def _multi(self, data: bytes, body: int, end: int, session: Session, zxid: int, *_: int) -> Steps:
@@ -530,6 +549,7 @@ class Machine:
         parent_path = parent_of(path)
         acl, parent = self.znodes[path].acl, self.znodes[parent_path]
         assert parent.child_count, f"{parent_path} does not count its child {path}"
+        self.tree.note_access(path)
         self.tree.remove(path, parent_path, parent, zxid)
         if self._watching:
             self.watches.fire_deleted(path, parent_path, zxid, acl, parent.acl)
@@ -538,11 +558,8 @@ class Machine:
         contribution = decode_contribution(data[offset:end])
         return self.merging.merge(self.tree, self.watches, contribution, zxid, self.wall_ms)
 
-    def _arrange(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
-        chain = decode_chain(data[offset:end])
-        if chain.version == self.chain.version + 1:
-            self.chain = chain
-        return None
+    def _renew_read_lease(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
+        return None if self.chain.renew(decode_lease_request(data, offset), self.clock_ms) else NO_LEASE
 
     # The cluster
 

@@ -29,8 +29,6 @@ class Departures:
 
     merged: dict[int, int] = field(default_factory=dict)
     """Members that accept no more writes to merged znodes, and have nothing left to merge."""
-    chained: int = 0
-    """Change after which the chain still has a majority with all data; 0 for none. Valid for one turn."""
 
 
 class Merging:

@@ -141,7 +141,7 @@ class Multi:
         return outcome
 
     def _check(self, data: bytes, body: int, end: int, version: int, path_length: int) -> Outcome:
-        return transactions.check(self._tree.znodes, self._session, decode_path(data, body, path_length), version)
+        return transactions.check(self._tree, self._session, decode_path(data, body, path_length), version)
 
     def _call_all(self, calls: Sequence[Call]) -> Iterator[None]:
         for number, (function, arguments) in enumerate(calls, 1):

@@ -2,17 +2,18 @@
 
 `coord.tree.system` decides which clients may create, change or delete a policy.
 
-The znodes of a merged subtree are written by `coord.tree.merging` only, and those of a chained subtree are not in this
-tree. So such a subtree begins as one empty znode, and ordinary commands that would write there are refused. For the
-same reason, the policy of a merged subtree can only end if the subtree is closed. That of a chained one is
-checked by the server that receives the request (`coord.replica.chained.requests`).
+The znodes of a CRDT subtree are written by `coord.tree.merging` only. So such a subtree begins as one empty znode, and
+ordinary commands that would write there are refused. For the same reason, its policy can only end if it is closed.
+
+A chain subtree consists of ordinary znodes, so its policy can be set and cleared at any time. It includes all znodes
+below its root, also those with a nearer policy for reads.
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from enum import Enum, auto
 from itertools import chain, islice
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 from coord.tree.outcomes import BAD_ARGUMENTS, NO_NODE, NOT_EMPTY
 from coord.tree.znode import Znode
@@ -34,9 +35,9 @@ class PlanKind(Enum):
     PLAIN = auto()
     LINEARIZABLE = auto()
     MERGED = auto()
-    CHAINED = auto()
+    CHAIN = auto()
     MIXED = auto()
-    """Refused: the znodes are of several of the last three kinds."""
+    """Refused: the znodes include CRDT znodes, and znodes with linearizable reads."""
 
 
 class Plan(NamedTuple):
@@ -44,8 +45,8 @@ class Plan(NamedTuple):
 
     kind: PlanKind
     paths: tuple[str, ...]
-    answer: Callable[..., Any] | None = None
-    """For the frontend: function that answers this very request."""
+    has_chain: bool
+    """Whether a znode belongs to a chain subtree. A read that also needs a quorum round has the kind LINEARIZABLE."""
 
 
 class Policies:
@@ -59,12 +60,14 @@ class Policies:
         """Number of subtrees that servers without a quorum may read (`reads=any`)."""
         self.types: dict[str, DataType] = {}
         """Types of merged data by the root of their subtree."""
-        self.chained: dict[str, str] = {}
-        """Roots of the subtrees that are replicated along a chain, as keys and values."""
+        self.chains: dict[str, str] = {}
+        """Roots of the chain subtrees, as keys and values."""
         self.closed: dict[str, str] = {}
         """Roots of the merged subtrees that accept no writes, as keys and values."""
         self._linearizable: Counter[str] = Counter()
-        """Number of linearizable subtrees below each path that has any."""
+        """Number of linearizable subtrees and chain subtrees below each path that has any."""
+        self._crdt: Counter[str] = Counter()
+        """Number of CRDT subtrees below each path that has any."""
         self.plans: dict[bytes, Plan] = {}
         """Cache for the frontend: plans by request. Every change of a policy clears it."""
 
@@ -80,18 +83,20 @@ class Policies:
         old_type = self.types.get(subtree)
         if old_type not in (None, policy.type) and subtree not in self.closed:
             return NOT_EMPTY  # also if it is empty here: another server may have accepted writes
-        if policy.type is None and not policy.is_chained:
+        if policy.type is None and not policy.is_chain:
             if policy.reads is ReadLevel.LINEARIZABLE and self.are_merged([parent_of(subtree)]):
                 return BAD_ARGUMENTS  # merged data has no linearizable reads
             return BAD_ARGUMENTS if policy.reads is ReadLevel.ANY and not self.allows_types else 0
         if not self.allows_types:
             return BAD_ARGUMENTS  # a member of an earlier release would not know how to merge it
-        is_same = old_type == policy.type and (subtree in self.chained) == policy.is_chained
+        if policy.is_chain:
+            return BAD_ARGUMENTS if self.is_apart(parent_of(subtree)) or subtree in self._crdt else 0
         if root is None:
             return NO_NODE
-        if is_same:
+        if old_type == policy.type:
             return 0
-        if self.is_apart(parent_of(subtree)) or (policy.type is not None and subtree in self._linearizable):
+        parent = parent_of(subtree)
+        if self.is_apart(parent) or self.is_in_chain(parent) or subtree in self._linearizable:
             return BAD_ARGUMENTS
         return 0 if _is_empty(root) and not root.owner and not root.ttl_ms else NOT_EMPTY
 
@@ -101,35 +106,42 @@ class Policies:
             return
         self.plans.clear()
         subtree = path[len(POLICY_PATH) :]
-        self._count(subtree, self.reads.pop(subtree, None), -1)
+        if subtree in self.reads:
+            self._count(subtree, self.policy_of(subtree), -1)
+            del self.reads[subtree]
         self.types.pop(subtree, None)
-        self.chained.pop(subtree, None)
+        self.chains.pop(subtree, None)
         self.closed.pop(subtree, None)
         policy = policy_in(data)
         if policy is not None:
             self.reads[subtree] = policy.reads
-            self._count(subtree, policy.reads, 1)
+            self._count(subtree, policy, 1)
             if policy.type is not None:
                 self.types[subtree] = policy.type
-            if policy.is_chained:
-                self.chained[subtree] = subtree
+            if policy.is_chain:
+                self.chains[subtree] = subtree
             if policy.is_closed:
                 self.closed[subtree] = subtree
 
-    def _count(self, subtree: str, level: ReadLevel | None, change: int) -> None:
-        """Add a subtree's read level to the counts (`change` is 1), or remove it (-1)."""
-        if level is ReadLevel.ANY:
+    def _count(self, subtree: str, policy: Policy, change: int) -> None:
+        """Add a subtree's policy to the counts (`change` is 1), or remove it (-1)."""
+        if policy.reads is ReadLevel.ANY:
             self.stale_count += change
-        elif level is ReadLevel.LINEARIZABLE:
+        elif policy.reads is ReadLevel.LINEARIZABLE or policy.is_chain or policy.type is not None:
+            counts = self._linearizable if policy.type is None else self._crdt
             while (subtree := parent_of(subtree)) != "/":
-                self._linearizable[subtree] += change
-                if not self._linearizable[subtree]:
-                    del self._linearizable[subtree]
+                counts[subtree] += change
+                if not counts[subtree]:
+                    del counts[subtree]
 
     def plan(self, paths: Sequence[str]) -> Plan:
         """Return how to answer a read of these znodes."""
         kinds = {self._kind_of(path) for path in set(paths)} - {PlanKind.PLAIN}
-        return Plan(PlanKind.MIXED if len(kinds) > 1 else next(iter(kinds), PlanKind.PLAIN), tuple(paths))
+        if len(kinds) > 1:
+            kind = PlanKind.MIXED if PlanKind.MERGED in kinds else PlanKind.LINEARIZABLE
+        else:
+            kind = next(iter(kinds), PlanKind.PLAIN)
+        return Plan(kind, tuple(paths), PlanKind.CHAIN in kinds)
 
     def _kind_of(self, path: str) -> PlanKind:
         # One walk up the path, not one for each kind: a multiRead of 10,000 deep paths is planned in one turn.
@@ -138,25 +150,21 @@ class Policies:
             return PlanKind.PLAIN
         if not self.types.keys().isdisjoint(subtrees):
             return PlanKind.MERGED
-        if not self.chained.keys().isdisjoint(subtrees):
-            return PlanKind.CHAINED
+        if not self.chains.keys().isdisjoint(subtrees):
+            return PlanKind.CHAIN
         return PlanKind.LINEARIZABLE if self.reads[subtrees[0]] is ReadLevel.LINEARIZABLE else PlanKind.PLAIN
 
     def need_quorum(self, paths: Iterable[str]) -> bool:
         """Return whether one of these znodes has linearizable reads. The paths may be invalid, and of any length."""
-        return bool(self.reads) and any(_nearest(self.reads, path) is ReadLevel.LINEARIZABLE for path in set(paths))
+        return any(self._kind_of(path) in (PlanKind.LINEARIZABLE, PlanKind.CHAIN) for path in set(paths))
 
     def are_merged(self, paths: Iterable[str]) -> bool:
         """Return whether one of these znodes belongs to a merged subtree."""
         return bool(self.types) and any(self.type_of(path) is not None for path in set(paths))
 
-    def are_chained(self, paths: Iterable[str]) -> bool:
-        """Return whether one of these znodes is replicated along a chain."""
-        return bool(self.chained) and any(self.chain_root(path) for path in set(paths))
-
-    def chain_root(self, path: str) -> str | None:
-        """Return the root of the chained subtree that contains `path`, or None."""
-        return _nearest(self.chained, path)
+    def is_in_chain(self, path: str) -> bool:
+        """Return whether a znode belongs to a chain subtree. The path may be invalid, and of any length."""
+        return bool(self.chains) and not self.chains.keys().isdisjoint(subtrees_containing(path))
 
     def is_closed(self, path: str) -> bool:
         """Return whether a znode belongs to a merged subtree that accepts no writes."""
@@ -164,17 +172,17 @@ class Policies:
 
     def policy_of(self, subtree: str) -> Policy:
         """Return the policy that a subtree has of its own."""
-        return Policy(self.reads[subtree], self.types.get(subtree), subtree in self.chained, subtree in self.closed)
+        return Policy(self.reads[subtree], self.types.get(subtree), subtree in self.chains, subtree in self.closed)
 
     def first(self, count: int) -> list[str]:
-        """Return up to `count` subtrees with a policy. Those that are closed, merged or chained come first."""
+        """Return up to `count` subtrees with a policy. Those that are closed, CRDT or chain subtrees come first."""
         # Each subtree is in at most three of the tables.
-        tables = chain(self.closed, self.types, self.chained, self.reads)
+        tables = chain(self.closed, self.types, self.chains, self.reads)
         return list(dict.fromkeys(islice(tables, 3 * count)))[:count]
 
     def is_apart(self, path: str) -> bool:
         """Return whether a znode is not written by majority."""
-        return self.are_merged([path]) or self.are_chained([path])
+        return self.are_merged([path])
 
     def type_of(self, path: str) -> DataType | None:
         """Return the type of a znode's merged data, or None if it is written by majority."""

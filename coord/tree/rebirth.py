@@ -4,7 +4,7 @@ The old cluster may have continued after its state was saved, and it is unknown 
 with much higher numbers. All numbers that clients may compare (zxids, and so lease ids, session ids and fencing tokens;
 sequence numbers and cversions of znodes) are higher than any that a client has seen before. An exception are znodes
 that were created after the state was saved. They do not exist in the new cluster; if they are created again, they count
-their children from 0, as after a delete. So do chained subtrees, whose data is not part of the state.
+their children from 0, as after a delete.
 
 The new cluster has a new id and secret, so it refuses members and passwords of the old one.
 
@@ -21,10 +21,10 @@ from hashlib import sha256
 import msgspec
 from msgspec.structs import replace
 
-from coord.chain.messages import Chain
 from coord.raft.configuration import Configuration, encode_configuration
 from coord.raft.types import MAX_NUMBER, EntryBatch, Index, LogId, MemberId, Term
 from coord.tree import commands
+from coord.tree.chain import Chain
 from coord.tree.machine import Machine, Origin, Outcome
 from coord.tree.members import ClusterIdentity, Members
 from coord.tree.znode import MAX_INT32, NEAR_OVERFLOW
@@ -81,7 +81,7 @@ def begin_anew(
     )
     machine.members = Members()
     machine.origins = {}
-    machine.chain = Chain()  # its processes belong to the old cluster
+    machine.chain = Chain()  # the holders of its leases belong to the old cluster
     near_overflow = [] if is_final else _raise_sequences(machine)
     leases = machine.leases.table.values()
     ended = len(leases)

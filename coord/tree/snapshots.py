@@ -29,8 +29,8 @@ from typing import Annotated, Any, Final
 import msgspec
 from msgspec.structs import force_setattr
 
-from coord.chain.messages import Chain
 from coord.tree.acl import Acl, Identity, shared
+from coord.tree.chain import Chain
 from coord.tree.digest import begin_digest
 from coord.tree.leases import Lease, Leases
 from coord.tree.levels import FIRST, LEVEL, MERGES, NewerLevel
@@ -107,7 +107,7 @@ class _Head(msgspec.Struct, array_like=True, tag=HEAD, forbid_unknown_fields=Tru
     lease_count: _Count
     znode_count: _Count
     merging: bytes = b""
-    chain: Chain = Chain()
+    chain: Chain = msgspec.field(default_factory=Chain)
     max_bytes: _Int64 = MAX_STATE_BYTES
 
 
@@ -166,7 +166,7 @@ class Frozen:
             self._count,
         ]
         if machine.levels.in_force >= MERGES:
-            self._head += [machine.merging.encode(), machine.chain, machine.tree.max_bytes]
+            self._head += [machine.merging.encode(), machine.chain.copy(), machine.tree.max_bytes]
         copied = 0
         for lease in machine.leases.table.values():
             self._leases.append(_lease_row(lease))

@@ -7,9 +7,10 @@ ZooKeeper. Operations are checked here, when the command is applied, so that the
 A path that names an existing znode is valid, because only valid paths can be created. So the syntax of a path is
 checked only if the znode does not exist.
 
-A change below /zookeeper must pass `system.refusal`. A change that adds memory must pass `Tree.refuses`, which checks
-the quotas and the limit of the state. Frequent operations test `SYSTEM_ROOT in path` before they call `is_system_path`:
-the call would add a fifth to the time of a set_data (measured).
+Each operation reports its path to `Tree.note_access`. A change below /zookeeper must pass `system.refusal`. A change
+that adds memory must pass `Tree.refuses`, which checks the quotas and the limit of the state. Frequent operations test
+`SYSTEM_ROOT in path` before they call `is_system_path`: the call would add a fifth to the time of a set_data
+(measured).
 """
 
 from typing import Final
@@ -39,8 +40,6 @@ from coord.tree.tree import ROOT, SYSTEM_PATHS, SYSTEM_ROOT, Tree
 from coord.tree.znode import AUTOMATIC_TTL, CONTAINER_TTL, MAX_INT32, MAX_TTL_MS, MIN_INT32, NEAR_OVERFLOW, Znode
 from coord_protocol.paths import MAX_DEPTH, is_valid_path, with_sequence
 
-Znodes = dict[str, Znode]
-
 ANY_VERSION: Final = -1
 
 _LAST_PLAIN_MODE: Final = SEQUENTIAL | EPHEMERAL
@@ -60,6 +59,8 @@ def create(
 ) -> Created | int:
     """Apply create, create2, createContainer, createTTL and createWithLease. A lease becomes the owner, whatever the
     mode is. For modes with a TTL, `lease_id` is the TTL in milliseconds."""
+    if tree.policies is not None:
+        tree.note_access(path)
     owner = ttl_ms = renewed_ms = 0
     if mode > _LAST_PLAIN_MODE:
         if mode not in tree.modes:
@@ -98,6 +99,7 @@ def create(
         return NO_AUTH
     if mode & SEQUENTIAL:
         path = with_sequence(path, parent.creates)
+        tree.note_access(path)
     # The parent exists, so only the name must be checked. For most names these quick conditions suffice (0.5 µs less
     # than `is_valid_path`). The exceptions: names that end like "", "." or ".."; "//name", whose parent seems to be the
     # root; and paths that are long enough to be too deep.
@@ -135,6 +137,8 @@ def _system_refusal(tree: Tree, leases: Leases, session: Session, path: str, dat
 
 def delete(tree: Tree, leases: Leases, session: Session, path: str, version: int, zxid: int) -> Znode | int:
     """Apply delete. Return the deleted znode."""
+    if tree.policies is not None:
+        tree.note_access(path)
     above, slash, _ = path.rpartition("/")
     if not slash or "\0" in path or path in SYSTEM_PATHS:
         return BAD_ARGUMENTS
@@ -167,6 +171,8 @@ def set_data(
     tree: Tree, leases: Leases, session: Session, path: str, data: bytes | None, version: int, zxid: int, wall_ms: int
 ) -> Znode | int:
     """Apply setData."""
+    if tree.policies is not None:
+        tree.note_access(path)
     old = tree.znodes.get(path)
     if old is None:
         return NO_NODE if is_valid_path(path) else BAD_ARGUMENTS
@@ -212,6 +218,7 @@ def set_data(
 
 def set_acl(tree: Tree, leases: Leases, session: Session, path: str, acl: Acl, version: int) -> Znode | int:
     """Apply setACL. It changes only ACL and aversion, and no watch fires."""
+    tree.note_access(path)
     znodes = tree.znodes
     old = znodes.get(path)
     if old is None and not is_valid_path(path):
@@ -238,9 +245,10 @@ def set_acl(tree: Tree, leases: Leases, session: Session, path: str, acl: Acl, v
     return znode
 
 
-def check(znodes: Znodes, session: Session, path: str, version: int) -> int | None:
+def check(tree: Tree, session: Session, path: str, version: int) -> int | None:
     """Apply check, inside a multi. Return None if the znode has this version."""
-    znode = znodes.get(path)
+    tree.note_access(path)
+    znode = tree.znodes.get(path)
     if znode is None:
         return NO_NODE if is_valid_path(path) else BAD_ARGUMENTS
     if not permits(znode.acl, READ, session.identities):

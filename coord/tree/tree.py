@@ -84,6 +84,10 @@ class Tree:
 
         self.allows_types = False
 
+        self.touches_chain = False
+        """Whether the current command names or changes a znode of a chain subtree, so that its reply must wait for the
+        chain. The machine resets it after the command."""
+
         self.alerts: list[Alert] = []
         """Alerts since the caller last cleared the list. Not replicated."""
 
@@ -117,10 +121,10 @@ class Tree:
         if self.policies is not None:
             self.policies.allows_types = is_allowed
 
-    def acl_of(self, path: str, own: Acl) -> Acl:
-        """Return the ACL that protects a znode. `own`: its own one, which chained znodes do not have."""
-        root = self.policies.chain_root(path) if self.policies is not None else None
-        return own if root is None else self.znodes[root].acl
+    def note_access(self, path: str) -> None:
+        """Record that the outcome of the current command depends on this znode, also if the command fails."""
+        if self.policies is not None and not self.touches_chain:
+            self.touches_chain = self.policies.is_in_chain(path)
 
     def descendants(self, path: str) -> int:
         """Return the number of znodes below `path`."""

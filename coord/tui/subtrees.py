@@ -17,7 +17,7 @@ class SubtreeRow(NamedTuple):
     """What is not merged yet, or the state of the chain; "" if all servers have the same data."""
 
     has_trouble: bool = False
-    """Whether a server does not answer reads of this subtree."""
+    """Whether a server needs a quorum round for reads of this chain subtree."""
 
 
 def subtree_rows(statuses: Sequence[ServerStatus]) -> tuple[list[SubtreeRow], int]:
@@ -44,15 +44,15 @@ def subtree_rows(statuses: Sequence[ServerStatus]) -> tuple[list[SubtreeRow], in
 
 
 def _chain(statuses: Sequence[ServerStatus]) -> tuple[str, bool]:
-    """Return the state of the chain, and whether a member does not serve."""
+    """Return the state of the chain, and whether a member has no read lease."""
     parts = {status.member: status.chain for status in statuses if status.chain is not None}
     if not parts:
         return "no chain yet", True
     newest = max(parts.values(), key=lambda part: part.version)
     order = " ".join(map(str, newest.members)) or "none"
     text = f"members {order}; {_counted('dirty', {member: part.dirty for member, part in parts.items()})}"
-    idle = [f"{member} ({part.phase})" for member, part in sorted(parts.items()) if not part.is_serving]
-    return (f"not serving: {', '.join(idle)}; {text}" if idle else text), bool(idle)
+    idle = [str(member) for member, part in sorted(parts.items()) if not part.is_serving]
+    return (f"no read lease: {', '.join(idle)}; {text}" if idle else text), bool(idle)
 
 
 def _counted(what: str, numbers: Mapping[int, int]) -> str:

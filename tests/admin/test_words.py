@@ -12,7 +12,7 @@ from coord.admin.four_letter_words import Words
 from coord.platform.descriptors import max_file_descriptors, open_file_descriptors
 from coord.version import __version__
 from coord_client.four_letter_words import ask as ask_server
-from coord_protocol.status import ChainPhase, ChainStatus
+from coord_protocol.status import ChainStatus
 from tests.admin.example import CLIENTS, FOLLOWER, LEADER, STANDALONE, WITHOUT_LEADER, Told
 
 # Answers of ZooKeeper 3.8.0, recorded from an ensemble of three.
@@ -207,7 +207,7 @@ def test_mntr_has_additional_keys_of_coord() -> None:
 
 
 def test_mntr_describes_the_chain_if_there_is_one() -> None:
-    chain = ChainStatus(version=2, members=(2, 1), phase=ChainPhase.SYNCING, is_serving=False, dirty=7)
+    chain = ChainStatus(version=2, members=(2, 1), is_serving=False, dirty=7)
     values = monitored(replace(FOLLOWER, status=replace(FOLLOWER.status, chain=chain, unmerged=5)))
 
     assert (values["zk_coord_chain_serving"], values["zk_coord_chain_dirty_updates"]) == ("0", "7")

@@ -1,13 +1,11 @@
-"""Valid messages in msgpack with arbitrary values, from a member to another: they are refused or have no effect that
+"""Valid messages of replicas with arbitrary values, from a member to another: they are refused or have no effect that
 stops a server."""
 
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
-from msgspec.structs import replace
 
-from coord.chain.messages import Granted, Renew
 from coord.raft.types import MemberId
-from coord.replica.inputs import FromPeer, InChain, ReplicaMessage
+from coord.replica.inputs import FromPeer, ReplicaMessage
 from coord.tree.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.policies import POLICY_PATH
@@ -24,15 +22,8 @@ def world_with_policies() -> World:
         for name, data in ((path, b""), (POLICY_PATH, b""), (f"{POLICY_PATH}{path}", policy)):
             assert client.ask(OpCode.CREATE, CreateRequest(name, data, OPEN, 0))[0] in (Code.OK, Code.NODE_EXISTS)
     world.pass_time(3.0)
-    assert len(world.leader.machine.chain.order) == 3
+    assert len(world.leader.machine.chain.leases) == 3
     return world
-
-
-def in_present_version(world: World, message: ReplicaMessage) -> ReplicaMessage:
-    """Return the message with the chain's version, because others are ignored."""
-    if isinstance(message, InChain) and not isinstance(message.message, Renew | Granted):
-        return InChain(replace(message.message, version=world.leader.machine.chain.version))
-    return message
 
 
 @given(st.lists(st.tuples(st.integers(1, 3), st.integers(1, 2), PACKED), min_size=20, max_size=60))
@@ -41,7 +32,7 @@ def test_no_message_stops_a_server(messages: list[tuple[int, int, ReplicaMessage
     world = world_with_policies()
     for receiver, distance, message in messages:
         sender = MemberId((receiver + distance - 1) % 3 + 1)
-        world.give(MemberId(receiver), FromPeer(sender, [in_present_version(world, message)]))
+        world.give(MemberId(receiver), FromPeer(sender, [message]))
         world.settle()
     world.pass_time(0.5)
 
@@ -49,5 +40,5 @@ def test_no_message_stops_a_server(messages: list[tuple[int, int, ReplicaMessage
         client = world.client(member)
         assert client.connect().session_id
         assert client.ask(OpCode.SET_DATA, SetDataRequest("/m", b"+1", -1))[0] == Code.OK
-        for path in ("/m", "/v"):
+        for path in ("/m", "/v", "/c"):
             assert client.ask(OpCode.GET_DATA, GetDataRequest(path, False))[0] == Code.OK

@@ -6,8 +6,8 @@ from coord.tree.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.policies import POLICY_PATH
 from coord_protocol.requests import AuthPacket, CreateRequest, GetChildrenRequest, OpCode, SetACLRequest
+from tests.chain.world import joined
 from tests.cli.test_operators import SUPER_DIGEST
-from tests.replica.test_chained import joined
 from tests.replica.world import Client, World
 
 pytestmark = pytest.mark.also_at_readers

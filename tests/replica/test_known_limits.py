@@ -1,21 +1,18 @@
-"""The known limits that SECURITY.md states for chained and merged subtrees.
+"""The known limits that SECURITY.md states for CRDT subtrees.
 
 Each test shows a weakness. If a test fails because its weakness is gone, remove the test and its statement.
 """
 
 import pytest
 
-from coord.raft.types import MemberId
-from coord.replica.chained import chained
-from coord.replica.chained.data import ZNODE_BYTES
-from coord.replica.inputs import Audited, SnapshotTaken
+from coord.replica.inputs import Audited
 from coord.tree.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.extensions import MergedRequest
 from coord_protocol.frames import MAX_FRAME_BYTES
 from coord_protocol.policies import POLICY_PATH
-from coord_protocol.requests import CreateRequest, DeleteRequest, OpCode, SetDataRequest
-from tests.replica.test_chained import chained_world, joined
+from coord_protocol.requests import CreateRequest, OpCode
+from tests.chain.world import joined
 from tests.replica.test_merged import merged_world
 from tests.replica.world import Client, World
 
@@ -24,7 +21,7 @@ def create(client: Client, path: str, data: bytes = b"") -> int:
     return client.ask(OpCode.CREATE, CreateRequest(path, data, OPEN, 0))[0]
 
 
-@pytest.mark.parametrize("policy", [b"kind=chain", b"kind=crdt type=register"])
+@pytest.mark.parametrize("policy", [b"kind=crdt type=register"])
 def test_hard_quota_does_not_hold_in_the_subtree(policy: bytes) -> None:
     world = World()
     client = joined(world, 1)
@@ -51,49 +48,6 @@ def test_merged_register_grows_beyond_the_size_of_a_request() -> None:
     world.pass_time(0.5, step=0.05)
 
     assert len(world.leader.machine.znodes["/m"].data or b"") > MAX_FRAME_BYTES
-
-
-def test_deleted_chained_subtrees_keep_the_chain_full(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The first write to a chained subtree copies the subtree's root into the chain, where it stays."""
-    monkeypatch.setattr(chained, "MAX_BYTES", 20 * ZNODE_BYTES)
-    world = chained_world(1)
-    tenant, other = joined(world, 1), joined(world, 1)
-    assert other.ask(OpCode.SET_DATA, SetDataRequest("/c", b"on", -1))[0] == Code.OK
-
-    for root in (f"/{number}" for number in range(20)):
-        assert create(tenant, root) == create(tenant, POLICY_PATH + root, b"kind=chain") == Code.OK
-        tenant.ask(OpCode.DELETE, DeleteRequest(f"{root}/missing", -1))
-        for path in POLICY_PATH + root, root:
-            assert tenant.ask(OpCode.DELETE, DeleteRequest(path, -1))[0] == Code.OK
-
-    assert other.ask(OpCode.SET_DATA, SetDataRequest("/c", b"off", -1))[0] == Code.QUOTA_EXCEEDED
-
-
-def test_waiting_chained_write_is_stored_again_and_again() -> None:
-    world = chained_world()
-    head, *others = (process.member for process in world.leader.machine.chain.order)
-    client = joined(world, head)
-    world.cut_off.update(map(MemberId, others))
-
-    client.request(OpCode.SET_DATA, SetDataRequest("/c", b"once", -1))
-    world.pass_time(3.0, step=0.05)
-
-    assert len(world.replicas[client.member].background.chained.member.updates) > 3
-
-
-def test_chained_writes_cause_no_snapshot() -> None:
-    """Only a snapshot lets a member delete old files of its log."""
-    world = World(snapshot_log_bytes=100_000)
-    client = joined(world, 1)
-    for path, data in ("/c", b""), (POLICY_PATH, b""), (f"{POLICY_PATH}/c", b"kind=chain"):
-        assert create(client, path, data) == Code.OK
-    world.pass_time(3.0, step=0.05)
-
-    for path, has_snapshot in ("/c", False), ("/", True):
-        for _ in range(5):
-            assert client.ask(OpCode.SET_DATA, SetDataRequest(path, bytes(50_000), -1))[0] == Code.OK
-        world.pass_time(1.0, step=0.05)
-        assert any(isinstance(event, SnapshotTaken) for event in world.events) == has_snapshot
 
 
 def test_merged_znode_is_created_without_an_audit_record() -> None:

@@ -30,8 +30,8 @@ from coord_protocol.requests import (
     SetDataRequest,
     SyncRequest,
 )
+from tests.chain.world import chain_world, joined, read
 from tests.replica.inline_reader import InlineReader
-from tests.replica.test_chained import chained_world, joined, read
 from tests.replica.world import Client, World
 
 LARGE = bytes(300_000)
@@ -168,8 +168,8 @@ def test_writes_without_a_leader_congest_the_reader() -> None:
     assert [client.take()[2] for _ in range(5)] == [Code.OK] * 5
 
 
-def test_chained_change_has_one_event_before_the_reply_that_shows_it() -> None:
-    world = chained_world(1)
+def test_chain_change_has_one_event_before_the_reply_that_shows_it() -> None:
+    world = chain_world(1)
     _, client, direct = parts(world)
     client.ask(*create("/c/a"))
     client.ask(OpCode.ADD_WATCH, AddWatchRequest("/", AddWatchMode.PERSISTENT_RECURSIVE))
@@ -196,7 +196,7 @@ def ask_for_much(world: World) -> tuple[InlineReader, Client]:
 
 
 def test_proxy_waits_until_its_client_has_read() -> None:
-    world = chained_world(1)
+    world = chain_world(1)
     reader, client = ask_for_much(world)
 
     assert MAX_LARGE_BYTES < sum(map(len, reader.stream)) < 2 * MAX_LARGE_BYTES
@@ -233,7 +233,7 @@ def test_reader_disconnects_a_client_with_too_many_chained_watches() -> None:
 
 def test_large_answers_end_the_connection_and_not_the_reader(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(member, "MAX_ANSWERS_BYTES", 2 * len(LARGE))
-    world = chained_world(1)
+    world = chain_world(1)
     reader, client = ask_for_much(world)
     world.settle()
 
@@ -312,7 +312,7 @@ def test_close_session_is_answered_when_the_machine_pauses_before_its_outcome() 
 
 def test_delegated_answer_may_be_as_long_as_at_the_member(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(replies, "MAX_ANSWERED_BYTES", len(LARGE) // 2)
-    _, client, direct = parts(chained_world(1))
+    _, client, direct = parts(chain_world(1))
     direct.ask(*create("/c/a", LARGE))
 
     assert read(direct, "/c/a") == LARGE
@@ -467,7 +467,7 @@ def test_new_leader_does_not_wait_for_its_reader_before_it_proposes() -> None:
 @pytest.mark.parametrize("cause", ["batches", "answers"])
 def test_commands_of_a_lagging_reader_are_proposed(cause: str) -> None:
     """They include the keep-alives of all its clients."""
-    world = chained_world(1)
+    world = chain_world(1)
     reader, client, direct = parts(world)
     direct.ask(*create("/c/a", LARGE))
     others = [joined(world, 1) for _ in range(20)]
@@ -488,7 +488,7 @@ def test_commands_of_a_lagging_reader_are_proposed(cause: str) -> None:
 
 @pytest.mark.parametrize("is_busy", [False, True])
 def test_many_large_answers_wait_for_room_in_the_link(is_busy: bool) -> None:
-    world = chained_world(1)
+    world = chain_world(1)
     reader, _, direct = parts(world)
     direct.ask(*create("/c/a", LARGE))
     clients = [joined(world, 1) for _ in range(40)]
@@ -509,7 +509,7 @@ def test_many_large_answers_wait_for_room_in_the_link(is_busy: bool) -> None:
 
 
 def test_proxies_share_a_full_link_in_rotation() -> None:
-    world = chained_world(1)
+    world = chain_world(1)
     _, _, direct = parts(world)
     direct.ask(*create("/c/a", LARGE * 3))
     clients = [joined(world, 1) for _ in range(30)]

@@ -2,12 +2,11 @@
 
 import pytest
 
-from coord.chain.messages import Down, Enter, Update, Write
 from coord.crdt.contribution import ContributionId, Part
 from coord.crdt.entries import Element
 from coord.raft.messages import NewerTerm
 from coord.raft.types import MAX_NUMBER, MemberId, Term
-from coord.replica.inputs import Contributions, Forward, FromPeer, InChain, PeerMessage, PeerRefused
+from coord.replica.inputs import Contributions, Forward, FromPeer, PeerMessage, PeerRefused
 from tests.replica.world import World
 
 
@@ -16,8 +15,6 @@ from tests.replica.world import World
     [
         (NewerTerm(Term(MAX_NUMBER)), "term 9223372036854775807 is more than"),
         (Forward(b""), "refused 0 bytes of commands"),
-        (InChain(Enter(0, [Write(b"", [], [])])), "refused 0 bytes of commands"),
-        (InChain(Down(0, [Update(1, 1, 0, 0, Write(b"", [], []))], False)), "refused 0 bytes of commands"),
         (Contributions([Part(ContributionId(2, 1, 1), 0, 1, {"a" * 3000: Element(1)}, {})], []), "a contribution to"),
     ],
 )

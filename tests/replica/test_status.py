@@ -2,14 +2,13 @@
 
 import pytest
 
-from coord.raft.types import MemberId
 from coord.replica.replica import MAX_SUBTREES
 from coord.tree.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.policies import POLICY_PATH
 from coord_protocol.requests import CreateRequest, OpCode
-from coord_protocol.status import ChainPhase, SubtreeStatus
-from tests.replica.test_chained import chained_world
+from coord_protocol.status import SubtreeStatus
+from tests.chain.world import chain_world, order
 from tests.replica.test_merged import cut_off, joined, merged_world, reconnected, write
 from tests.replica.world import World
 
@@ -50,23 +49,20 @@ def test_status_lists_some_of_many_subtrees() -> None:
 
 
 def test_member_that_is_cut_off_does_not_serve_the_chain() -> None:
-    world = chained_world()
-    order = tuple(process.member for process in world.leader.machine.chain.order)
+    world = chain_world()
+    members = order(world)
     parts = [replica.status().chain for replica in world.replicas.values()]
-    assert [(part.members, part.phase, part.is_serving, part.dirty) for part in parts if part] == [
-        (order, ChainPhase.SERVING, True, 0)
-    ] * 3
+    assert [(list(part.members), part.is_serving, part.dirty) for part in parts if part] == [(members, True, 0)] * 3
 
-    head, *others = (world.replicas[MemberId(member)] for member in order)
-    alone = next(replica for replica in others if not replica.raft.is_leader)
+    head, alone, _ = (world.replicas[member] for member in members)
     writer = joined(world, head.member)
     world.cut_off.add(alone.member)
     writer.request(OpCode.CREATE, CreateRequest("/c/a", b"", OPEN, 0))
     world.pass_time(0.5)
     part = head.status().chain
     assert part is not None
-    assert part.dirty == 1, "the chain waits for the member that is lost"
-    world.pass_time(3.0)
+    assert part.dirty > 0, "the chain waits for the member that is lost"
+    world.pass_time(1.0)
 
     lost, part = alone.status().chain, head.status().chain
     assert lost is not None

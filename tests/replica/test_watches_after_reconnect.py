@@ -7,14 +7,14 @@ import pytest
 from coord.tree.acl import OPEN
 from coord_protocol.records import EventType, WatcherEvent
 from coord_protocol.requests import CreateRequest, OpCode, SetWatches
-from tests.replica.test_chained import chained_world
+from tests.chain.world import chain_world
 from tests.replica.test_merged import merged_world
 from tests.replica.world import World
 
 pytestmark = pytest.mark.also_at_readers
 
 
-@pytest.mark.parametrize(("make", "path"), [(chained_world, "/c/a"), (lambda: merged_world("register"), "/m/a")])
+@pytest.mark.parametrize(("make", "path"), [(chain_world, "/c/a"), (lambda: merged_world("register"), "/m/a")])
 def test_client_reads_again_what_may_have_changed(make: Callable[[], World], path: str) -> None:
     world = make()
     client = world.client(2)

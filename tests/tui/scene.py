@@ -9,7 +9,6 @@ from coord.tui.model import ClusterView, Detail, MemberView, Sample, ServerAnswe
 from coord_client.recipes.election import ELECTION_MARK
 from coord_protocol.extensions import LeaseInfo
 from coord_protocol.status import (
-    ChainPhase,
     ChainStatus,
     DurationStatistics,
     EventKind,
@@ -195,7 +194,6 @@ def with_policies(seen: ClusterView) -> ClusterView:
         chain = ChainStatus(
             version=4 if is_behind else 5,
             members=(2, 1, 3) if is_behind else (2, 1),
-            phase=ChainPhase.OUT if is_behind else ChainPhase.SERVING,
             is_serving=not is_behind,
             dirty=2 if member.number == 2 else 0,
         )

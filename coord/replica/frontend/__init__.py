@@ -4,8 +4,9 @@ connections          all connections: handshakes, sessions, heartbeats, replies 
 connection           the state of one connection, and of each request that has no reply yet
 intake               splits bytes from clients into frames and serves them within the time budget of a turn
 requests             dispatches each request
-replica_requests     requests that need Raft, the disk, or merged and chained subtrees
+replica_requests     requests that need Raft, the disk, or CRDT subtrees
 replies              keeps the replies in request order
+gates                holds back output that shows a change of a chain subtree, until the change is stable
 audit                pairs each change with its reply, for the audit log
 writes               requests that become a command of the log
 reads, listings      requests that are answered from the local tree

@@ -81,7 +81,7 @@ class AuditedReplies(ReplyQueue):
 
     def give_up(self, before: float) -> None:
         """Report the requests that arrived before this time without their outcome. Some never get one: the server has
-        installed a snapshot, or has lost its place in a chain."""
+        installed a snapshot."""
         while self._undecided:
             key, request = next(iter(self._undecided.items()))
             if request.received_at >= before:

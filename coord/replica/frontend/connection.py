@@ -111,8 +111,8 @@ class Connection:
     is_blocked: bool = False
     """Whether its next request must wait until nothing is pending."""
 
-    is_current: bool = False
-    """Whether this server's state is recent enough for its next frame, a linearizable read that was blocked."""
+    confirmed_xid: int | None = None
+    """Xid of a blocked linearizable read for which this server's state is recent enough."""
 
     steps: Iterator[None] | None = None
     """Remaining steps of a request that is served over several turns. The next request is served after that."""

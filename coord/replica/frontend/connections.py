@@ -11,7 +11,8 @@ from math import inf
 from coord.replica.command_queue import CommandQueue
 from coord.replica.config import ReplicaConfig
 from coord.replica.frontend import reply_encoding
-from coord.replica.frontend.connection import SMALL_BYTES, Connection, Phase, Slot
+from coord.replica.frontend.connection import MAX_LARGE_BYTES, SMALL_BYTES, Connection, Phase, Slot
+from coord.replica.frontend.gates import Gates
 from coord.replica.frontend.passwords import PASSWORD_BYTES, is_password_of, password_of
 from coord.replica.inputs import ConnectionId, Event, LimitReached, Opened, Replies, RequestFailed
 from coord.replica.read_index import ReadIndexWaiters
@@ -73,7 +74,8 @@ class Connections:
         """Connections without a handshake yet, in order of arrival."""
         self._speaking: list[Connection] = []
         self.held: dict[ConnectionId, Connection] = {}
-        """Connections whose replies and events may not be sent at present (`Connection.is_covered`)."""
+        """Connections whose replies and events may not be sent at present: see `Connection.is_covered` and `gates`."""
+        self.gates = Gates()
         self.held_bytes = 0
         """Bytes that were held since `Intake` last checked the limit."""
         self.events = self.withheld = 0
@@ -131,6 +133,7 @@ class Connections:
         gone.unread.clear()
         gone.pending.clear()
         gone.held.clear()
+        self.gates.drop_output(gone)
         self._received_before += gone.received
         self._sent_before += gone.sent
         self._strangers.pop(connection, None)
@@ -146,6 +149,11 @@ class Connections:
         if connection.phase is not Phase.CLOSING:
             self._closing.append((connection, connection.id in self.held))
             self.forget(connection.id)
+
+    def close_if_finished(self, connection: Connection) -> None:
+        """Close a connection if its last request is answered, and no reply waits behind a gate."""
+        if connection.is_ending and not connection.pending and connection not in self.gates.closed:
+            self.close(connection)
 
     def close_at_limit(self, connection: Connection, limit: str) -> None:
         """Close a connection because of a limit, whose name and value are logged."""
@@ -233,6 +241,9 @@ class Connections:
             arriving, self.arriving = self.arriving, {}
             for connection, request in arriving.values():
                 self._attach_later(connection, request)
+        else:  # gates may stay closed for long now, and `close_unconfirmed` knows only connections with a session
+            for connection in [connection for connection in self.gates.closed if connection.is_ending]:
+                self.close(connection)
 
     def _attach_later(self, connection: Connection, request: ConnectRequest) -> None:
         if self.is_newcomer(request) and request.last_zxid_seen <= self._machine.applied_index:
@@ -378,7 +389,7 @@ class Connections:
         if not connection.is_touched:
             connection.is_touched = True
             self._touched.append(connection)
-            if connection.id in self.held:
+            if connection.id in self.held and not connection.is_covered(self.now):
                 self._is_flush_urgent = True
 
     def flush_touches(self) -> None:
@@ -412,9 +423,15 @@ class Connections:
         self._command_queue.add(commands.keep_alive(alive), Slot(None, 0, self.now, finish=keep))
 
     def release(self, connection: Connection) -> None:
-        """Try again to send the held replies of a connection, because its `covered_at` has advanced."""
+        """Try again to send the held replies of a connection, because `covered_at` has advanced or a gate is open."""
         if self.held.pop(connection.id, None) is not None:
             self._speaking.append(connection)
+
+    def open_gates(self, stable: int) -> None:
+        """Send the output that has waited for this stable index."""
+        for connection in self.gates.open(stable):
+            self.release(connection)
+            self.close_if_finished(connection)
 
     def next_deadline(self) -> float:
         deadline = inf if self._has_leader else self._unconfirmed_at  # heartbeats and requests cause enough turns
@@ -444,9 +461,12 @@ class Connections:
         connection = self.table.get(connection_id)  # type: ignore[call-overload]
         if connection is None:
             return
-        if permits(self._machine.tree.acl_of(path, acl), READ, connection.identities):
+        if permits(acl, READ, connection.identities):
             self.events += 1
             if self.events <= MAX_EVENTS:
+                policies = self._machine.tree.policies
+                if policies is not None and policies.is_in_chain(path):
+                    self.gates.close(connection, zxid)
                 self.say(connection, reply_encoding.notification(zxid, event_type, path))
             else:
                 self.close_at_limit(connection, f"too many watch events at once: MAX_EVENTS = {MAX_EVENTS}")
@@ -461,12 +481,13 @@ class Connections:
         return bool(self._speaking or self._closing or self._watches.dropped)
 
     def take_replies(self) -> Replies:
-        """Return one chunk for each connection that may receive data now. The others are held (see `is_covered`).
+        """Return one chunk for each connection that may receive data now. The others are held (`held`).
 
         If more than `MAX_CHUNKS` connections have output, as after a change that thousands of clients watch, the rest
         follows in the next turn.
         """
         now = self.now
+        self.gates.turn += 1
         if self._watches.dropped:
             self._watches.drop_some()
         if not (self._speaking or self._closing or self._reading):
@@ -477,17 +498,21 @@ class Connections:
             del self._speaking[:MAX_CHUNKS]
         chunks: list[tuple[ConnectionId, bytes]] = []
         full: list[ConnectionId] = []
+        replies = Replies(chunks, [], full)
+        gated = self.gates.closed
         for connection in speaking:
             is_recent = now - connection.covered_at <= connection.patience  # nearly always; saves the call
-            if is_recent or connection.is_covered(now) or connection.phase is Phase.CLOSING:
+            if not (is_recent or connection.is_covered(now) or connection.phase is Phase.CLOSING):
+                self._is_flush_urgent |= connection.is_touched
+                self._hold(connection)
+            elif gated and connection in gated:
+                self._send_until_gate(connection, replies)
+            else:
                 chunks.append((connection.id, b"".join(connection.out)))
                 connection.out.clear()
                 connection.is_speaking = False
                 if connection.is_full:
                     full.append(connection.id)
-            else:
-                self._hold(connection)
-        replies = Replies(chunks, [], full)
         while self._closing and len(replies.closing) < MAX_CHUNKS:
             connection, was_held = self._closing[0]
             if connection.is_speaking and not was_held:
@@ -498,14 +523,21 @@ class Connections:
             replies.reading, self._reading = self._reading, {}
         return replies
 
+    def _send_until_gate(self, connection: Connection, replies: Replies) -> None:
+        output = self.gates.take_output(connection)
+        self._hold(connection)
+        if output:
+            replies.chunks.append((connection.id, output))
+            # Watch events may close one gate after the other. The client's requests must not wait for the last gate.
+            if connection.is_full and connection.large_bytes <= MAX_LARGE_BYTES:
+                replies.full.append(connection.id)
+
     def _hold(self, connection: Connection) -> None:
         self.held[connection.id] = connection
         size = sum(map(len, connection.out))
         connection.large_bytes = 0  # `size` contains them
         connection.owe(size)
         self.held_bytes += size
-        if connection.is_touched:
-            self._is_flush_urgent = True
 
 
 def _identity_of_socket(connection: Connection) -> Identity | None:

@@ -155,7 +155,7 @@ class ReadOnly:
         policies = self._machine.tree.policies
         if policies is not None:
             paths = paths_read(op, frame)
-            if policies.need_quorum(paths) or policies.are_chained(paths):
+            if policies.need_quorum(paths):
                 self._replies.refuse(connection, xid, int(Code.NOT_READ_ONLY))
                 return
             if policies.are_merged(paths):

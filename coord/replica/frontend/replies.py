@@ -144,6 +144,8 @@ class ReplyQueue:
         assert first is slot, "what is before a write is answered before it is applied"
         if slot.weight:
             connection.queued_bytes -= slot.weight
+        if self._machine.tree.touches_chain:
+            self._connections.gates.close(connection, zxid)
         self._connections.say(connection, slot.encode(slot.xid, zxid, outcome))
         # Not always: most writes are followed by other writes of the same connection, or by none.
         if pending[0].local is not None if pending else connection.is_halted or connection.longest_write:
@@ -220,7 +222,7 @@ class ReplyQueue:
         assert not connection.held, "a write waits only for requests that are not answered"
         connection.longest_write = connection.queued_bytes = 0
         if connection.is_ending:
-            self._connections.close(connection)
+            self._connections.close_if_finished(connection)
         elif connection.is_blocked:
             connection.is_blocked = False
             self._connections.resume(connection)
@@ -298,8 +300,7 @@ class ReplyQueue:
         assert not connection.is_ending, "nothing is served after the last request"
         connection.is_ending = connection.is_halted = True
         self.answer_in_turn(connection, xid, lambda *_: reply)
-        if not connection.pending:
-            self._connections.close(connection)
+        self._connections.close_if_finished(connection)
 
     @property
     def now(self) -> float:

@@ -17,12 +17,13 @@ reads wait there (`MAX_QUEUED_BYTES`). Any other read blocks its connection unti
 """
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from struct import Struct
 from struct import error as struct_error
 from typing import Final
 
+from coord.backends.chain.reads import ChainReads
 from coord.replica.budget import Budget
 from coord.replica.command_queue import CommandQueue
 from coord.replica.config import ReplicaConfig
@@ -71,7 +72,8 @@ _unpack_header: Final = Struct(">ii").unpack_from
 _OPEN: Final = Phase.OPEN
 _PLAIN: Final = PlanKind.PLAIN
 _MIXED: Final = PlanKind.MIXED
-_APART: Final = PlanKind.MERGED, PlanKind.CHAINED
+_CHAIN: Final = PlanKind.CHAIN
+_MERGED: Final = PlanKind.MERGED
 
 LONG_MULTI_BYTES: Final = 32 * 1024
 """Length from which on a multi is decoded in steps. A shorter one takes up to 5 ms."""
@@ -104,6 +106,7 @@ class Frontend:
     read_waiters: ReadIndexWaiters
     connections: Connections
     reads: Reads
+    chain_reads: ChainReads
     budget: Budget
     on_event: Callable[[Event], None]
     entropy: Callable[[int], bytes]
@@ -111,11 +114,9 @@ class Frontend:
 
 class Requests(ABC):
     """Requests that need only the tree and the log. A subclass serves the others (`ReplicaRequests`), or delegates them
-    (`ReaderRequests`). It completes the tables of handlers, and sets the two attributes below."""
+    (`ReaderRequests`). It completes the tables of handlers, and sets `read_only`."""
 
     read_only: ReadOnly
-    _is_clean: Callable[[Iterable[str], float], bool]
-    """Tells whether these chained znodes may be read at this time. Called only for a plan with an `answer`."""
 
     def __init__(self, frontend: Frontend) -> None:
         config, machine, connections = frontend.config, frontend.machine, frontend.connections
@@ -123,6 +124,7 @@ class Requests(ABC):
         self._command_queue = frontend.command_queue
         self._read_waiters = frontend.read_waiters
         self._connections = connections
+        self._chain = frontend.chain_reads
         self._weigh = frontend.reads.weigh
         self._local = frontend.reads.handlers
         self._watch_again = frontend.reads.watch_again
@@ -200,7 +202,7 @@ class Requests(ABC):
             write = self._writes.get(op)
             if write is not None:
                 policies = self._machine.tree.policies
-                if policies is None or not (policies.types or policies.chained):
+                if policies is None or not policies.types:
                     return self._serve_write(connection, write, xid, frame)
                 return self._serve_apart(policies, connection, op, xid, frame)
             if connection.touched_at != self._connections.now:
@@ -214,9 +216,9 @@ class Requests(ABC):
         policies = self._machine.tree.policies
         if policies is not None:
             plan = policies.plans.get(frame[_OP:]) or self._plan(policies, op, frame)
-            if plan.answer and not connection.pending and self._is_clean(plan.paths, self._connections.now):
-                local = plan.answer  # a clean getData: as `_follow`, without its call
-            elif plan.kind is not _PLAIN:
+            # A clean chain read is a plain read, if it is answered at once.
+            is_at_once = plan.kind is _CHAIN and op <= _LAST_CHEAP and not connection.pending
+            if not (self._chain.is_clean(self._connections.now) if is_at_once else plan.kind is _PLAIN):
                 follow = self._follow(plan, connection, op, local, xid, frame)
                 if isinstance(follow, bool):
                     return follow
@@ -254,36 +256,36 @@ class Requests(ABC):
         connection.last_apart = (serve, pending[-1]) if pending else None
 
     def _plan(self, policies: Policies, op: int, frame: bytes) -> Plan:
-        plan = self._new_plan(policies, op, frame)
+        plan = policies.plan(paths_read(op, frame))
         if len(frame) <= MAX_PLANNED_BYTES:
             if len(policies.plans) >= MAX_PLANS:
                 policies.plans.clear()
             policies.plans[frame[_OP:]] = plan
         return plan
 
-    def _new_plan(self, policies: Policies, op: int, frame: bytes) -> Plan:
-        return policies.plan(paths_read(op, frame))
-
     @abstractmethod
     def _read_apart(self, plan: Plan, connection: Connection, op: int, xid: int, frame: bytes) -> Local | bool:
-        """Serve a read of a merged or chained subtree. Return the same as `_follow`."""
+        """Serve a read of a CRDT subtree. Return the same as `_follow`."""
 
     def _follow(
         self, plan: Plan, connection: Connection, op: int, local: Local, xid: int, frame: bytes
     ) -> Local | bool:
         """Serve a read of a subtree with a policy. Return what answers it now; or, if it has to wait, the result of
         `_serve`."""
-        if plan.kind in _APART:
+        if plan.kind is _MERGED:
             return self._read_apart(plan, connection, op, xid, frame)
         if plan.kind is _MIXED:
             return self._refuse_mixed
-        if connection.is_current:
-            connection.is_current = False
+        if plan.has_chain:
+            is_of_one_znode = len(plan.paths) == 1 and op != OpCode.GET_ALL_CHILDREN_NUMBER
+            local = self._chain.gated(local, plan.paths[0] if is_of_one_znode else None)
+        is_confirmed, connection.confirmed_xid = connection.confirmed_xid == xid, None
+        if is_confirmed or (plan.kind is _CHAIN and self._connections.now < self._chain.lease_until):
             return local
         weight = len(frame) + self._weigh(op, frame)
         if connection.queued_bytes + weight > MAX_QUEUED_BYTES:
             if not connection.pending:  # a long answer: it is not encoded in the middle of a turn
-                connection.is_current = True
+                connection.confirmed_xid = xid
                 self._read_when_current(self.replies.expect(connection, xid), lambda *_: b"")
             return self._block(connection)
         self._read_when_current(self.replies.expect(connection, xid, frame=frame, weight=weight), local)
@@ -291,7 +293,7 @@ class Requests(ABC):
 
     def _refuse_mixed(self, connection: Connection, xid: int, frame: bytes) -> bytes:
         code = Code.EXTENSION_ERROR if connection.has_extensions else Code.BAD_ARGUMENTS
-        text = "merged, chained and linearizable znodes have no common state: read each kind with a request of its own"
+        text = "a CRDT znode has no linearizable reads: read it apart from the chain and linearizable znodes"
         return reply_encoding.error(xid, self._machine.applied_index, int(code), text)
 
     def _read_when_current(self, slot: Slot, local: Local) -> None:
@@ -376,9 +378,15 @@ class Requests(ABC):
         reply."""
         assert not connection.pending, "earlier requests are answered before missed events are sent"
 
+        def find(path: str) -> Znode | None:
+            policies = self._machine.tree.policies
+            if policies is not None and policies.is_in_chain(path):
+                self._chain.hold_if_dirty(connection, path)
+            return self._find(path)
+
         def steps() -> Iterator[None]:
             try:
-                for events in self._watch_again(connection, _unpack_header(frame)[1], frame, self._find):
+                for events in self._watch_again(connection, _unpack_header(frame)[1], frame, find):
                     if events:
                         self._connections.say(connection, events)
                     yield
@@ -410,6 +418,8 @@ class Requests(ABC):
         if connection.phase is _OPEN:
             # Or the end of the session would end the connection at once (`Connections.session_changed`).
             self._connections.by_session.pop(connection.session, None)
+            if self._machine.tree.touches_chain:  # it had ephemeral znodes there
+                self._connections.gates.close(connection, zxid)
             self.replies.settle(slot, lambda _, xid, __: reply_encoding.done(xid, self._machine.applied_index, outcome))
 
     def _unknown(self, connection: Connection, xid: int, frame: bytes) -> None:

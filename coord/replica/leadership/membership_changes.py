@@ -143,14 +143,8 @@ class MembershipChanges:
         return None
 
     def _have_left(self, desired: Desired, present: Configuration, now: float) -> bool:
-        """Return whether the members that are to be removed have handed over what only they may have: writes to merged
-        subtrees (`coord.replica.merged.exchange`), and the data of the chain. A forced change does not wait for those
-        that do not answer."""
-        machine, policies = self._machine, self._machine.tree.policies
-        # The first version may be proposed and not applied yet, with a quorum of the present voters.
-        has_chain = machine.chain.version or (policies is not None and policies.chained)
-        if has_chain and machine.departures.chained != desired.index:
-            return False
+        """Return whether the members that are to be removed have handed over what only they may have: writes to CRDT
+        subtrees (`coord.replica.merged.exchange`). A forced change does not wait for those that do not answer."""
         silences = self._unmerged(desired, present, now).values()
         return not any(desired.needs_hand_over or silence < self._raft.config.election_timeout for silence in silences)
 

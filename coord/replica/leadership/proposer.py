@@ -153,12 +153,9 @@ class Proposer:
         self._blocks, self._bytes = [], 0
 
     def _update_burst(self, now: float) -> None:
-        """Add a proposal to the score, and hold the leader's messages in a burst. A full batch or a chained subtree
-        ends the burst."""
-        policies = self._machine.tree.policies
-        has_chain = policies is not None and policies.chained  # its writes wait for the commit index on each member
+        """Add a proposal to the score, and hold the leader's messages in a burst. A full batch ends the burst."""
         pause = now - self._proposed_at
-        if has_chain or self._bytes >= MAX_HELD_BYTES:
+        if self._bytes >= MAX_HELD_BYTES:
             self._burst_score, self._leader.notices_at = 1.0, now
         elif pause >= self._burst_gap:
             self._burst_score = max(1.0, self._burst_score - PAUSE_COST * (pause / self._burst_gap))

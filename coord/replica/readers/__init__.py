@@ -11,7 +11,7 @@ the member installs a snapshot, the reader is replaced by a new copy.
               numbers. So other members do not know that there are readers.
   sync        The member obtains the read index, and returns it after the entries up to there.
   delegation  The member serves requests that need more than tree and log, on a *proxy* of the client's connection.
-              Their replies and watches, and the events of merged and chained subtrees, are part of the stream. So they
+              Their replies and watches, and the events of CRDT subtrees, are part of the stream. So they
               have the same order in the reader as in the member. All watches of a connection are in its reader.
               The member may answer in the middle of a batch. The reader must send that reply at the same index, or it
               would overtake watch events. So it buffers the stream from `Apply` to `Applied`, and then handles the
@@ -19,6 +19,8 @@ the member installs a snapshot, the reader is replaced by a new copy.
   barrier     Before the member sends batches or replies, it publishes the last index in shared memory. A reader that
               has received requests applies up to that index first. So a client sees all that another client of the same
               server has seen, as with one process.
+  chain       The member sends its read lease and the stable index. The reader answers reads of chain subtrees itself:
+              the barrier makes it as recent as the member.
   probes      The reader answers a probe when it has handled the stream up to there. A reader that hangs or lags gets
               no new clients, and is then replaced.
   flow        While a reader lags because of its work, each batch waits up to 0.5 s in the member. While it lags behind

@@ -17,6 +17,7 @@ from coord.replica.readers.messages import (
     Applied,
     Apply,
     AskIndex,
+    ChainState,
     CloseProxy,
     Commands,
     Delegate,
@@ -54,6 +55,7 @@ class ReplicaWithReaders(Replica):
         "_asking",
         "_begun",
         "_begun_at_tick",
+        "_chain_state",
         "_halted",
         "_has_answers",
         "_is_taking",
@@ -82,6 +84,8 @@ class ReplicaWithReaders(Replica):
         """Last index of the newest batch in the streams."""
         self._begun_at_tick = self._begun
         self._probe_at = self.now
+        self._chain_state = ChainState(-inf, 0)
+        """The newest one in the streams."""
         self._is_taking = True
         """Whether this turn takes requests."""
         self._is_waiting = False
@@ -103,6 +107,7 @@ class ReplicaWithReaders(Replica):
         assert self.can_attach, "a reader begins between two entry batches"
         self.links.append(link)
         link.add(LeaderIs(self._led_by[1]).encode())
+        link.add(self._chain_state.encode())
         queue = self.command_queue
         return Start(self.config, Origin(self.member, queue.incarnation), queue.applied)
 
@@ -147,6 +152,7 @@ class ReplicaWithReaders(Replica):
             if closed in self._proxies:  # keep it until `CloseProxy`: a late `Describe` must not create it again
                 self._proxies[closed].link.add(Disconnect(closed).encode())
         self.publish(self._begun)
+        self._send_chain_state()
         if self.now >= self._probe_at:
             self._tick()
         for link in self.links:
@@ -174,6 +180,13 @@ class ReplicaWithReaders(Replica):
         frame = message.encode()
         for link in self.links:
             link.add(frame)
+
+    def _send_chain_state(self) -> None:
+        reads, sent = self.chain.reads, self._chain_state
+        # No gate waits for a stable index after the last chain write.
+        if reads.lease_until != sent.lease_until or sent.stable < min(reads.stable, self.machine.chain_index):
+            self._chain_state = ChainState(reads.lease_until, reads.stable)
+            self._broadcast(self._chain_state)
 
     def _must_wait(self) -> bool:
         """Return whether the next batch must wait for a reader. One process would spend this time on the same work."""
@@ -312,7 +325,7 @@ class _MemberWatches(Watches):
 
 
 class _ApartWatches(Watches):
-    """Fires the changes of merged and chained subtrees, in the member and in all readers."""
+    """Fires the changes of CRDT subtrees, in the member and in all readers."""
 
     def __init__(self, own: Watches, broadcast: Callable[[Fire], None]) -> None:
         super().__init__()

@@ -107,6 +107,13 @@ class LeaderIs(Message, frozen=True):
     leader: MemberId | None
 
 
+class ChainState(Message, frozen=True):
+    """What the member knows of the chain. The fields are those of `ChainReads`; both processes read the same clock."""
+
+    lease_until: float
+    stable: int
+
+
 class Answer(Message, frozen=True):
     """Output of a proxy: the reply to its oldest request, or the missed events of a setWatches."""
 
@@ -128,7 +135,7 @@ class AddWatch(Message, frozen=True):
 
 
 class Fire(Message, frozen=True):
-    """A merged or chained znode has changed outside of the log. Its ACL is not sent: it may be 10,000 times as long as
+    """A CRDT znode has changed outside of the log. Its ACL is not sent: it may be 10,000 times as long as
     the request."""
 
     change: Literal["created", "deleted", "data"]
@@ -164,5 +171,16 @@ class Probe(Message, frozen=True):
 
 
 ToReader = (
-    Apply | Applied | Numbered | IndexKnown | LeaderIs | Answer | AddWatch | Fire | Disconnect | Congested | Probe
+    Apply
+    | Applied
+    | Numbered
+    | IndexKnown
+    | LeaderIs
+    | ChainState
+    | Answer
+    | AddWatch
+    | Fire
+    | Disconnect
+    | Congested
+    | Probe
 )

@@ -5,6 +5,7 @@ from collections.abc import Callable, Sequence
 from math import inf
 from typing import NamedTuple, NoReturn, assert_never
 
+from coord.backends.chain.reads import ChainReads
 from coord.crdt.contribution import ContributionId
 from coord.raft.types import EntryBatch
 from coord.replica.applier import Applier
@@ -23,6 +24,7 @@ from coord.replica.readers.messages import (
     Applied,
     Apply,
     AskIndex,
+    ChainState,
     Commands,
     Congested,
     Disconnect,
@@ -75,8 +77,9 @@ class Reader:
         self.connections.now = now
         self.reads = Reads(machine, self.watches, _no_status, config.max_frame_bytes, on_event)
         self._budget = Budget(stopwatch, config.turn_budget)
-        parts = machine, self.command_queue, self._read_waiters, self.connections, self.reads, self._budget
-        self.requests = ReaderRequests(Frontend(config, *parts, on_event, entropy), self._send)
+        self._chain_reads = ChainReads(machine, self.connections)
+        parts = machine, self.command_queue, self._read_waiters, self.connections, self.reads, self._chain_reads
+        self.requests = ReaderRequests(Frontend(config, *parts, self._budget, on_event, entropy), self._send)
         for_batch = Budget(stopwatch, config.turn_budget)
         self._applier = Applier(machine, for_batch, start.origin, self._on_outcome, self._on_pause, self._on_applied)
         self._published = published
@@ -223,6 +226,9 @@ class Reader:
                 self._has_leader = leader is not None
                 self.requests.read_only.leader_is(leader)
                 self.connections.leader_is(self._has_leader)
+            case ChainState(lease_until, stable):
+                self._chain_reads.lease_until = lease_until
+                self._chain_reads.set_stable(stable)
             case Congested(is_on):
                 self._is_member_congested = is_on
             case Probe():
@@ -237,7 +243,7 @@ class Reader:
             self._handle_message(messages.popleft())
 
     def _acl_of(self, path: str) -> Acl:
-        """Return the ACL of a merged or chained znode. One that the tree does not contain has that of its parent."""
+        """Return the ACL of a CRDT znode. One that the tree does not contain has that of its parent."""
         znodes = self.machine.znodes
         while path not in znodes:
             path = parent_of(path)

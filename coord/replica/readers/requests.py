@@ -12,7 +12,7 @@ from coord.replica.frontend.requests import Frontend, Requests
 from coord.replica.frontend.writes import paths_written
 from coord.replica.inputs import ConnectionId
 from coord.replica.readers.messages import Answer, CloseProxy, Delegate, Describe, ToMember
-from coord.tree.policies import Plan, Policies, is_policy_path
+from coord.tree.policies import Plan, Policies
 from coord_protocol.frames import LENGTH, REPLY_ZXID
 from coord_protocol.requests import OpCode
 
@@ -76,6 +76,8 @@ class ReaderRequests(Requests):
             self.replies.settle(slot, lambda *_: self._with_own_zxid(data))
             return
         assert connection.pending[0] is slot, "it was delegated only behind requests that the member has answered"
+        if self._machine.tree.touches_chain:  # the answer to an audited write is handled at the write's index
+            self._connections.gates.close(connection, answer.index)
         self._connections.say(connection, data)  # not by `settle`, whose limit is for reads behind a write
         self.replies.settle(slot, lambda *_: b"")
 
@@ -92,15 +94,13 @@ class ReaderRequests(Requests):
         policies = self._machine.tree.policies
         if connection.pending:  # only in read-only mode
             self._block(connection)
-        elif policies is not None and (policies.types or policies.chained):
+        elif policies is not None and policies.types:
             self._delegate_read(OpCode.SET_WATCHES, connection, xid, frame)
         else:
             super().set_watches(connection, xid, frame)
 
     def _serve_apart(self, policies: Policies, connection: Connection, op: int, xid: int, frame: bytes) -> bool:
-        paths = paths_written(op, frame)
-        may_end_chain = policies.chained and any(map(is_policy_path, paths))
-        if not (may_end_chain or policies.are_merged(paths) or policies.are_chained(paths)):
+        if not policies.are_merged(paths_written(op, frame)):
             return self._serve_write(connection, self._writes[op], xid, frame)
         self._connections.touch(connection)
         self._delegate_write(op, connection, xid, frame)

@@ -9,11 +9,11 @@ from itertools import islice
 from random import Random
 from typing import Final
 
-from coord.chain.messages import encode
 from coord.crdt.contribution import Contribution, ContributionId
 from coord.crdt.entries import Sum
 from coord.replica.leadership.expiry import MAX_LOOKED_AT, Expiry
 from coord.tree import commands
+from coord.tree.chain import LeaseRequest
 from coord.tree.commands import CommandKind
 from coord.tree.leases import Lease
 from coord.tree.levels import LEVEL
@@ -319,7 +319,7 @@ PROBES: Final[dict[str, Probe]] = {
     "raiseLevel": _applies(lambda scene: commands.raise_level(LEVEL, [1])),
     "limitState": _applies(lambda scene: commands.limit_state(scene.machine.tree.max_bytes)),
     "merge": _applies(_merge),
-    "arrange": _applies(lambda scene: commands.plain(CommandKind.ARRANGE, encode(scene.machine.chain))),
+    "renewReadLease": _applies(lambda scene: commands.renew_read_lease(LeaseRequest(1, 0, scene.machine.clock_ms, 1))),
     "prune": _prune,
     "search for expired znodes": _search_expired_znodes,
     "expiry of leases": _expire_leases,

@@ -33,8 +33,6 @@ from tests.fuzz.costs.scene import (
 State = Callable[[Scene, int], None]
 
 _YEAR_MS: Final = commands.MAX_TTL_MS
-_MAX_CHAINED: Final = 4000
-"""Number of znodes that fill half of the chain."""
 _MAX_CONNECTIONS: Final = 3000
 
 
@@ -143,8 +141,8 @@ def merged_elements(scene: Scene, size: int) -> None:
     scene.apply([commands.plain(CommandKind.MERGE, Contribution(ContributionId(2, 1, 1), {**entries}).encode())])
 
 
-def chained_znodes(scene: Scene, size: int) -> None:
-    paths = [f"{CHAINED}/{number}" for number in range(min(size, _MAX_CHAINED))]
+def chain_znodes(scene: Scene, size: int) -> None:
+    paths = [f"{CHAINED}/{number}" for number in range(size)]
     scene.ask([(OpCode.CREATE, CreateRequest(path, b"", OPEN_ACL_UNSAFE, 0)) for path in paths], times=1)
 
 
@@ -206,5 +204,5 @@ STATES: Final[dict[str, State]] = {
     "policies below the client's subtree": policies_below_own,
     "nested quotas": nested_quotas,
     "elements of a merged set": merged_elements,
-    "chained znodes": chained_znodes,
+    "chain znodes": chain_znodes,
 }

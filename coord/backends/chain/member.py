@@ -1,0 +1,151 @@
+"""One member's part in the chain: it renews its read lease, reports its progress, and finds the stable index.
+
+Reports are only an optimization: each request for a lease contains the same index. So a lost report, or a cut link
+between two followers, delays a write by at most one renewal, and no report is ever repeated. The leader also passes on
+the stable index, which saves that delay as long as the leader reaches all holders.
+"""
+
+from collections.abc import Callable
+from math import ceil, inf
+from typing import Final
+
+from coord.backends.chain.reads import ChainReads
+from coord.backends.chain.relay import Relay
+from coord.raft import MemberId, Raft
+from coord.replica.command_queue import CommandQueue
+from coord.replica.frontend.connection import Slot
+from coord.replica.inputs import ChainReport, Event, PeerMessage, RelayedAppend
+from coord.tree import commands
+from coord.tree.chain import LeaseRequest
+from coord.tree.machine import Machine, Outcome
+from coord.tree.outcomes import NO_LEASE
+from coord_protocol.status import ChainStatus
+
+LEASE_DURATION: Final = 2
+"""Election timeouts for which a member uses its lease. Chain writes wait about this long for a member that has died."""
+
+RENEWALS: Final = 4
+"""Number of requests for the lease during its duration."""
+
+
+class ChainMember:
+    def __init__(
+        self,
+        raft: Raft,
+        machine: Machine,
+        command_queue: CommandQueue,
+        reads: ChainReads,
+        on_event: Callable[[Event], None],
+    ) -> None:
+        self._raft = raft
+        self._machine = machine
+        self._command_queue = command_queue
+        self.reads = reads
+        self._relay = Relay(raft, machine, on_event)
+        self._duration = LEASE_DURATION * raft.config.election_timeout
+        self.is_active = False
+        """Whether each turn must call `tick`. A cluster without chain subtrees pays only for this test."""
+        self.next_deadline = inf
+        """Time at which `tick` has work."""
+        self._indexes: dict[int, int] = {}
+        """Index up to which each other member has reported to have the log."""
+        self._reported = ChainReport(0, 0)
+        """The latest report of this member."""
+        self._renew_at = -inf
+        self._request_number = 0
+        """Number of the latest request for the lease in the command queue."""
+        self._request_index = 0
+        """Log index of the latest request that is applied."""
+        self._request_ms = 0
+        """Lease clock at that index."""
+        self.update()
+
+    def on_message(self, sender: MemberId, message: ChainReport | RelayedAppend) -> None:
+        if isinstance(message, RelayedAppend):
+            self._relay.receive(sender, message)
+            self.is_active = True
+        elif sender in self._raft.configuration.members:
+            self._indexes[sender] = max(message.index, self._indexes.get(sender, 0))
+            self.reads.set_stable(min(message.stable, self._raft.last_index))
+
+    def tick(self, now: float) -> list[tuple[MemberId, PeerMessage]]:
+        """Return the messages of this turn. Call it after the proposals of the turn, and before Raft sends them."""
+        messages = self._relay.tick(now)
+        self.update()
+        if self._is_report_due():
+            self._reported = report = ChainReport(self._own_index(), self.reads.stable)
+            raft = self._raft
+            messages += [(member, report) for member in raft.configuration.members if member != raft.member]
+        if now >= self._next_request_at():
+            self._request_lease(now)
+        self.next_deadline = self._next_request_at()
+        return messages
+
+    def update(self) -> None:
+        """Advance the stable index. Call it when this member has applied or stored entries."""
+        machine, reads = self._machine, self.reads
+        policies = machine.tree.policies
+        has_subtrees = policies is not None and bool(policies.chains)
+        if not has_subtrees and machine.chain_index <= min(reads.stable, self._reported.index):
+            # Not earlier: after the last policy is cleared, replies may still wait, here or at other members.
+            self.is_active, self.next_deadline = False, inf
+            return
+        self.is_active = True
+        reads.set_stable(min([machine.applied_index, *map(self._index_of, machine.chain.leases)]))
+        self.next_deadline = -inf if self._is_report_due() else self._next_request_at()
+
+    def _own_index(self) -> int:
+        """Return the index up to which this member has the log."""
+        return min(self._machine.applied_index, self._raft.log.durable_index)
+
+    def _index_of(self, holder: int) -> int:
+        """Return the index up to which a holder is known to have the log."""
+        if holder == self._raft.member:
+            return self._own_index()
+        return max(self._indexes.get(holder, 0), self._machine.chain.leases[holder].last_index)
+
+    def _is_report_due(self) -> bool:
+        """Return whether other members may wait for a report. They wait only for chain writes."""
+        reported, chain_index = self._reported, self._machine.chain_index
+        if reported.index < min(chain_index, self._own_index()):
+            return True
+        return self._raft.is_leader and reported.stable < min(chain_index, self.reads.stable)
+
+    # The lease.
+
+    def _next_request_at(self) -> float:
+        """Return the time of the next request; infinity until this member has applied and stored the previous one."""
+        is_applied = self._command_queue.applied >= self._request_number
+        is_stored = self._raft.log.durable_index >= self._request_index
+        return self._renew_at if self.is_active and is_applied and is_stored else inf
+
+    def _request_lease(self, now: float) -> None:
+        assert self._command_queue.applied >= self._request_number, "one request is under way at a time"
+        self._renew_at = now + self._duration / RENEWALS
+        # The leader's clock may run faster than this member's clock, and the lease clock counts whole milliseconds.
+        duration_ms = ceil(1000 * self._duration / (1 - self._raft.config.max_clock_drift)) + 1
+        request = LeaseRequest(self._raft.member, self._own_index(), self._request_ms, duration_ms)
+        slot = Slot(None, 0, now, finish=self._on_outcome)
+        self._request_number = self._command_queue.add_all([commands.renew_read_lease(request)], slot)
+
+    def _on_outcome(self, slot: Slot, zxid: int, outcome: Outcome) -> None:
+        assert zxid > self._request_index, "requests are applied in order"
+        self._request_index, self._request_ms = zxid, self._machine.clock_ms
+        if outcome is None:
+            assert self._raft.member in self._machine.chain.leases, "the log has granted the lease"
+            # From the time of the request: the lease clock was read later, so the log ends the lease later.
+            self.reads.lease_until = slot.received_at + self._duration
+        elif outcome == NO_LEASE:
+            self._renew_at = -inf  # the next request shows whether this member has caught up
+
+    def status(self, now: float) -> ChainStatus | None:
+        """Return None if there is no chain subtree."""
+        if not self.is_active:
+            return None
+        machine = self._machine
+        return ChainStatus(
+            version=machine.chain.version,
+            members=tuple(machine.chain.order(self._raft.leader)),
+            is_serving=now < self.reads.lease_until,
+            dirty=max(0, machine.chain_index - self.reads.stable),
+        )

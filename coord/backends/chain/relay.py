@@ -1,0 +1,130 @@
+"""Sends entries with chain writes down the chain: the leader sends one copy, and each member passes it on.
+
+Raft does not care which member carries an Append. A member gives a relayed Append to Raft as a message of the leader,
+and acknowledges it directly to the leader. The relay is only a way of transport. If it fails, nothing but time is lost,
+because the leader sends the entries itself in these cases:
+
+* A relayed entry is not acknowledged in time. The relay then pauses, so that a cut link does not delay every write.
+* The log gets any other entry, or a linearizable read arrives. So plain requests never wait for a link of the chain.
+"""
+
+from collections import deque
+from collections.abc import Callable
+from math import inf
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from coord.raft import EntryBatch, Index, MalformedMessage, MemberId, Raft
+from coord.raft.leader import Leader
+from coord.raft.messages import Append
+from coord.raft.progress import Progress
+from coord.raft.types import BEFORE_FIRST
+from coord.replica.inputs import Event, PeerMessage, PeerRefused, RelayedAppend
+from coord.tree import commands
+from coord.tree.machine import Machine
+
+PAUSE_AFTER_FAILURE: Final = 4
+"""Election timeouts after a failure of the relay in which the leader sends all entries itself."""
+
+
+class _InFlight(NamedTuple):
+    """A relayed Append that some members have not acknowledged yet."""
+
+    last: Index
+    route: list[Progress]
+    deadline: float
+
+
+class Relay:
+    def __init__(self, raft: Raft, machine: Machine, on_event: Callable[[Event], None]) -> None:
+        self._raft = raft
+        self._machine = machine
+        self._on_event = on_event
+        self._received: list[tuple[MemberId, RelayedAppend]] = []
+        self._in_flight: deque[_InFlight] = deque()
+        self._paused_until = -inf
+
+    def receive(self, sender: MemberId, message: RelayedAppend) -> None:
+        """Keep a message until the end of the turn. An earlier Append of the leader may wait in another socket."""
+        self._received.append((sender, message))
+
+    def tick(self, now: float) -> list[tuple[MemberId, PeerMessage]]:
+        """Return the messages of this turn."""
+        received, self._received = self._received, []
+        role = self._raft.role
+        if isinstance(role, Leader):
+            self._check_in_flight(role, now)
+            return self._send_new_entries(role, now)
+        self._in_flight.clear()
+        return [passed for sender, message in received for passed in self._pass_on(sender, message, now)]
+
+    # The head.
+
+    def _check_in_flight(self, leader: Leader, now: float) -> None:
+        """Let Raft send the relayed entries itself if they are late, or if a plain read needs them."""
+        in_flight = self._in_flight
+        while in_flight and all(peer.match_index >= in_flight[0].last for peer in in_flight[0].route):
+            in_flight.popleft()
+        if not in_flight:
+            return
+        is_late = now >= in_flight[0].deadline
+        if is_late:
+            self._paused_until = now + PAUSE_AFTER_FAILURE * self._raft.config.election_timeout
+        if is_late or leader.reads.waiting:
+            in_flight.clear()
+            for peer in leader.progress.values():
+                peer.relayed_index = BEFORE_FIRST
+
+    def _send_new_entries(self, leader: Leader, now: float) -> list[tuple[MemberId, PeerMessage]]:
+        raft = self._raft
+        batches = tuple(raft.log.unsaved)  # the entries that this turn has appended
+        if not batches or now < self._paused_until:
+            return []
+        assert batches[-1].last == raft.last_index, "the newest entries are not handed to the disk yet"
+        previous = Index(batches[0].first - 1)
+        route = self._route(leader, previous)
+        is_too_large = sum(len(batch.data) for batch in batches) > raft.config.max_inflight_bytes
+        if len(route) <= 1 or is_too_large or not all(map(self._has_only_chain_writes, batches)):
+            return []
+        for peer in route:
+            assert peer.match_index <= previous, "no peer has the new entries"
+            peer.relayed_index = raft.last_index
+        timeout = raft.config.heartbeat_interval + sum(peer.round_trip or 0.0 for peer in route)
+        self._in_flight.append(_InFlight(raft.last_index, route, now + timeout))
+        append = Append(raft.term, previous, raft.log.term_at(previous), raft.commit_index, leader.round, batches)
+        successor, *rest = (peer.member for peer in route)
+        assert raft.member not in (successor, *rest), "the leader is the head"
+        return [(successor, RelayedAppend(append, tuple(rest)))]
+
+    def _route(self, leader: Leader, previous: Index) -> list[Progress]:
+        """Return the members after the head to which the log up to `previous` is under way. Raft serves the others."""
+        peers = [leader.progress.get(MemberId(holder)) for holder in self._machine.chain.leases]
+        replicating = [peer for peer in peers if peer is not None and not peer.is_probing]
+        return [peer for peer in replicating if previous in (peer.sent_index, peer.relayed_index)]
+
+    def _has_only_chain_writes(self, batch: EntryBatch) -> bool:
+        policies = self._machine.tree.policies
+        if policies is None or batch.is_configuration or len(batch.data) <= commands.BATCH_HEAD.size:
+            return False
+        return all(map(policies.is_in_chain, commands.first_paths(batch.data)))
+
+    # The other members.
+
+    def _pass_on(self, sender: MemberId, message: RelayedAppend, now: float) -> list[tuple[MemberId, PeerMessage]]:
+        """Give a relayed Append to Raft, and return the message for the successor."""
+        raft, append = self._raft, message.append
+        assert not raft.is_leader, "the leader is the head"
+        if raft.leader is None or append.term != raft.term:
+            return []  # only the leader itself can introduce its term
+        # An Append that does not continue the log is dropped. A rejection would make the leader search for a conflict.
+        if raft.log.has(append.prev_index, append.prev_term):
+            if raft.log.reported_term == raft.term and raft.log.reported_commit > append.commit_index:
+                append = replace(append, commit_index=raft.log.reported_commit)  # the commit has overtaken the entries
+            try:
+                raft.step(raft.leader, append, now)
+            except MalformedMessage as error:
+                self._on_event(PeerRefused(sender, f"in a relayed message of the leader: {error}"))
+                return []
+        route = [member for member in message.route if member != raft.member and member in raft.configuration.members]
+        return [(route[0], RelayedAppend(append, tuple(route[1:])))] if route else []

@@ -1,0 +1,80 @@
+"""Read leases in the replicated state. Their holders form the chain (`coord.backends.chain`).
+
+A member asks for its lease with a command, and asks again when it has applied and stored that command. So the time
+between two requests of a member measures how far the member lags. If that time is longer than the lease, the request is
+refused. A member that falls behind thus leaves the chain like a dead one, and returns when it has caught up.
+
+Leases expire by the lease clock, like sessions. That clock stands still while there is no leader.
+"""
+
+from typing import NamedTuple
+
+import msgspec
+
+
+class LeaseRequest(NamedTuple):
+    """A member's request to grant or renew its read lease."""
+
+    member: int
+
+    last_index: int
+    """Index up to which the member has applied and stored the log."""
+
+    previous_ms: int
+    """Lease clock at the member's previous request; 0 for the first request of a process."""
+
+    duration_ms: int
+    """Time for which the cluster must honour the lease."""
+
+
+class ReadLease(NamedTuple):
+    deadline_ms: int
+    """Lease clock after which the holder no longer uses the lease."""
+
+    last_index: int
+    """`LeaseRequest.last_index` of the holder's latest request. It stands in for reports that were lost."""
+
+
+class Chain(msgspec.Struct, array_like=True):
+    version: int = 0
+    """Number of times that a member has joined or left the chain."""
+
+    leases: dict[int, ReadLease] = {}
+    """Leases by their holder, in the order in which the holders joined."""
+
+    def renew(self, request: LeaseRequest, clock_ms: int) -> bool:
+        """Remove the expired leases, and return whether the request is granted.
+
+        >>> chain = Chain()
+        >>> chain.renew(LeaseRequest(1, 7, previous_ms=4900, duration_ms=1000), clock_ms=5000)
+        True
+        >>> chain.renew(LeaseRequest(2, 3, previous_ms=1000, duration_ms=1000), clock_ms=5100)
+        False
+        >>> chain.leases
+        {1: ReadLease(deadline_ms=6000, last_index=7)}
+        """
+        expired = [member for member, lease in self.leases.items() if lease.deadline_ms < clock_ms]
+        for member in expired:
+            del self.leases[member]
+        self.version += len(expired)
+        if clock_ms - request.previous_ms > request.duration_ms:
+            return False
+        deadline_ms = clock_ms + request.duration_ms
+        if request.member in self.leases:
+            deadline_ms = max(deadline_ms, self.leases[request.member].deadline_ms)  # its timeouts may have changed
+        else:
+            self.version += 1
+        self.leases[request.member] = ReadLease(deadline_ms, request.last_index)
+        assert all(lease.deadline_ms >= clock_ms for lease in self.leases.values()), "expired leases are removed"
+        return True
+
+    def copy(self) -> "Chain":
+        return Chain(self.version, dict(self.leases))
+
+    def order(self, leader: int | None) -> list[int]:
+        """Return the holders from the head to the tail.
+
+        >>> Chain(3, dict.fromkeys((3, 1, 2), ReadLease(0, 0))).order(leader=1)
+        [1, 3, 2]
+        """
+        return sorted(self.leases, key=lambda member: member != leader)
