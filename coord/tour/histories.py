@@ -3,7 +3,7 @@
 sequential, not linearizable     Lamport, "How to make a multiprocessor computer …" (1979); Herlihy and Wing (1990)
 lost update                      two clients replace the same value, and a multi-value register keeps both
 concurrent increments            two clients count, and a CRDT counter has both
-dirty read                       a server of the chain has a write that is not committed, and asks the tail (CRAQ)
+dirty read                       a server of the chain has a write, and shows it only when all members have it
 """
 
 from collections.abc import AsyncIterator, Mapping
@@ -17,6 +17,7 @@ from coord.local.cluster import LocalCluster
 from coord_client import Client, connect
 
 LINK_DELAY: Final = 0.1  # seconds; long enough to read while a write is on its way through the chain
+PAUSE: Final = 0.01  # seconds between two reads of a client that waits for a value
 PATIENCE: Final = 20.0  # seconds for each example; all take less than one
 
 
@@ -33,7 +34,7 @@ async def replay(cluster: LocalCluster) -> AsyncIterator[tuple[str, list[str]]]:
             "Sequential, but not linearizable": partial(stale_read, cluster, a, b, follower),
             "A lost update": partial(lost_update, a, b),
             "Concurrent increments": partial(concurrent_increments, a, b),
-            "A dirty read asks the tail": partial(dirty_read, cluster, clients),
+            "A dirty read waits for the chain": partial(dirty_read, cluster, clients),
         }.items():
             with trio.fail_after(PATIENCE):
                 steps = await play()
@@ -70,7 +71,7 @@ async def lost_update(a: Client, b: Client) -> list[str]:
     await of_a.write("red", seen)
     await of_b.write("blue", seen)
     while len((both := await of_b.read()).texts) < 2:
-        await trio.sleep(0.01)
+        await trio.sleep(PAUSE)
     after = await of_b.write("purple", both.seen)
     return [
         "A and B read green. A writes red, then B writes blue, without knowing of red",
@@ -93,7 +94,7 @@ async def concurrent_increments(a: Client, b: Client) -> list[str]:
     await a.counter("/counters/visits").add(1)
     await b.counter("/counters/visits").add(1)
     while (total := await b.counter("/counters/visits").value()) < 2:
-        await trio.sleep(0.01)
+        await trio.sleep(PAUSE)
     return [
         "A and B read 0, add 1, and write the result",
         f"plain znode: {plain.decode()}. With the version that it has read, the second write would raise BadVersion",
@@ -102,29 +103,30 @@ async def concurrent_increments(a: Client, b: Client) -> list[str]:
 
 
 async def dirty_read(cluster: LocalCluster, clients: Mapping[int, Client]) -> list[str]:
-    """Each server is read while a write is on its way through the chain."""
+    """B reads at each server while A's write is on its way through the chain."""
     a = clients[min(clients)]
     await a.set_policy("/flags", "kind=chain")
     await a.create("/flags/beta", b"off")
     for client in clients.values():
-        await client.get("/flags/beta")  # answered as soon as the server belongs to the chain
-    steps = ["The value is off. A writes on, and before that is acknowledged, B reads at each server"]
+        while (chain := (await client.status()).chain) is None or not chain.is_serving:
+            await trio.sleep(PAUSE)
+    steps = [f"The value is off. A writes on, with {LINK_DELAY * 1000:.0f} ms between servers. B reads at each server"]
 
-    async def read(member: int) -> None:
-        begin = trio.current_time()
-        value = (await clients[member].get("/flags/beta")).data.decode()
-        milliseconds = (trio.current_time() - begin) * 1000
-        why = (
-            ": it has a write that may not be committed, and asks the tail" if milliseconds > 1000 * LINK_DELAY else ""
-        )
-        steps.append(f"server {member} answers {value} after {milliseconds:.0f} ms{why}")
+    async def read_until_written(member: int) -> None:
+        old_answers, begin = 0, trio.current_time()
+        while (await clients[member].get("/flags/beta")).data == b"off":
+            await trio.sleep(PAUSE)
+            old_answers, begin = old_answers + 1, trio.current_time()
+        waited = trio.current_time() - begin
+        why = ": the znode was dirty until all members had the write" if waited > LINK_DELAY / 2 else ""
+        steps.append(f"server {member} answers off {old_answers} times, then on after {waited * 1000:.0f} ms{why}")
 
-    cluster.network.delay(LINK_DELAY)
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(a.set, "/flags/beta", b"on")
-        # The write has reached the head, and has not come back from the tail.
-        await trio.sleep(1.5 * LINK_DELAY)
-        for member in clients:
-            nursery.start_soon(read, member)
-    cluster.network.delay(0.0)
+    # A's own connection: on a shared one, B's reads would wait for the reply to A's write.
+    async with connect(cluster.address(await cluster.leader())) as writer:
+        cluster.network.delay(LINK_DELAY)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(writer.set, "/flags/beta", b"on")
+            for member in clients:
+                nursery.start_soon(read_until_written, member)
+        cluster.network.delay(0.0)
     return steps

@@ -25,10 +25,10 @@ Concurrent increments
     A and B read 0, add 1, and write the result
     plain znode: 1. With the version that it has read, the second write would raise BadVersion
     CRDT counter: 2
-A dirty read asks the tail
-    The value is off. A writes on, and before that is acknowledged, B reads at each server
+A dirty read waits for the chain
+    The value is off. A writes on, with 100 ms between servers. B reads at each server
 """
-ANSWER = re.compile(r"    server (\d) answers (?:on|off) after (\d+) ms(: it has a write that may not be committed.*)?")
+ANSWER = re.compile(r"    server (\d) answers off \d+ times, then on after (\d+) ms(: the znode was dirty.*)?")
 
 
 @pytest.mark.ci
@@ -39,8 +39,8 @@ def test_examples_show_what_they_are_named_for() -> None:
     assert printed.startswith(EXAMPLES)
     answers = [ANSWER.fullmatch(line) for line in printed.removeprefix(EXAMPLES).splitlines()]
     assert sorted(answer[1] for answer in answers if answer) == ["1", "2", "3"]
-    # A question to the tail takes two link delays of 100 ms.
-    assert any(answer and answer[3] and int(answer[2]) >= 200 for answer in answers)
+    # The head applies the write first. The commit must reach the followers, and their reports must come back.
+    assert any(answer and answer[3] and int(answer[2]) >= 100 for answer in answers)
 
 
 @pytest.mark.ci
