@@ -163,7 +163,6 @@ def test_no_requests_lead_to_an_invalid_state(seed: int) -> None:
         ("/register", with_znode("/register", data=b"text")),
         ("/register", with_znode("/register", data=b'{"current": {"1.1": {}}}')),
         ("/set", with_znode("/set/element", data=b"1")),
-        ("/chain", with_znode("/chain", data=b"hidden by the chain")),
         ("/counter/stale", with_znode(f"{POLICY_PATH}/counter/stale", data=b"reads=linearizable")),
     ],
 )

@@ -80,16 +80,22 @@ def test_system_znode_that_a_server_refuses_is_dropped(path: str, znode: OldZnod
     assert path not in machine.znodes
 
 
-@pytest.mark.parametrize("policy", [COUNTER, b"kind=crdt type=set", b"kind=chain"])
+@pytest.mark.parametrize("policy", [COUNTER, b"kind=crdt type=set"])
 @pytest.mark.parametrize(
     "znodes", [{"/app": old(b"5")}, {"/app/child": old()}, {"/app": old(owner=7)}, {"/app": old(owner=CONTAINER)}]
 )
-def test_only_an_empty_persistent_subtree_becomes_merged_or_chained(policy: bytes, znodes: dict[str, OldZnode]) -> None:
+def test_only_an_empty_persistent_subtree_becomes_a_crdt_subtree(policy: bytes, znodes: dict[str, OldZnode]) -> None:
     """ZooKeeper has no merged data, also if a znode contains a number."""
     machine, dropped = validated({**znodes, POLICY: old(policy)})
 
     assert [one.path for one in dropped] == [POLICY]
     assert {path: machine.znodes[path].data for path in znodes} == {path: one.data for path, one in znodes.items()}
+
+
+def test_subtree_with_data_keeps_its_chain_policy() -> None:
+    machine, dropped = validated({"/app": old(b"5"), "/app/child": old(), POLICY: old(b"kind=chain")})
+
+    assert (dropped, machine.znodes[POLICY].data) == ([], b"kind=chain")
 
 
 def test_valid_policies_and_quotas_stay_below_dropped_data() -> None:

@@ -30,11 +30,11 @@ from coord_protocol.requests import (
     SetDataRequest,
     SyncRequest,
 )
-from tests.chain.world import chain_world, joined, read
+from tests.chain.world import chain_world, create_subtree, joined, read
 from tests.replica.inline_reader import InlineReader
 from tests.replica.world import Client, World
 
-LARGE = bytes(300_000)
+LARGE = b"x" * 300_000
 
 
 @pytest.fixture(autouse=True)
@@ -183,20 +183,36 @@ def test_chain_change_has_one_event_before_the_reply_that_shows_it() -> None:
     assert GetDataResponse.decode(client.take()[3]).data == b"new"
 
 
+def test_chain_read_does_not_reach_the_member() -> None:
+    world = chain_world(1)
+    reader, client, _ = parts(world)
+
+    client.request(OpCode.GET_DATA, GetDataRequest("/c", False))
+
+    assert reader.turn(world.now).chunks
+
+
+def delegating_world() -> World:
+    """Return a server whose reader delegates the reads of the CRDT subtree /m."""
+    world = World()
+    create_subtree(joined(world, 1), "/m", b"kind=crdt type=register")
+    return world
+
+
 def ask_for_much(world: World) -> tuple[InlineReader, Client]:
     """Send 20 delegated reads with large answers, while the reader receives nothing."""
     reader, client, _ = parts(world)
-    client.ask(*create("/c/a", LARGE))
+    client.ask(*create("/m/a", LARGE))
     reader.is_delayed = True
     for _ in range(20):
-        client.request(OpCode.GET_DATA, GetDataRequest("/c/a", False))
+        client.request(OpCode.GET_DATA, GetDataRequest("/m/a", False))
     world.settle()
     reader.is_delayed = False
     return reader, client
 
 
 def test_proxy_waits_until_its_client_has_read() -> None:
-    world = chain_world(1)
+    world = delegating_world()
     reader, client = ask_for_much(world)
 
     assert MAX_LARGE_BYTES < sum(map(len, reader.stream)) < 2 * MAX_LARGE_BYTES
@@ -216,16 +232,15 @@ def test_each_process_has_its_own_limit_of_watches() -> None:
         assert [watch(client, f"/{number}") for number in range(5)] == [Code.NO_NODE] * 4 + [Code.BAD_ARGUMENTS]
 
 
-def test_reader_disconnects_a_client_with_too_many_chained_watches() -> None:
+def test_reader_disconnects_a_client_with_too_many_crdt_watches() -> None:
     world = World(max_watch_bytes=WATCH_BYTES + 100)
     _, at_reader, direct = parts(world)
-    for path, data in ("/c", b""), (POLICY_PATH, b""), (f"{POLICY_PATH}/c", b"kind=chain"):
+    for path, data in ("/m", b""), (f"{POLICY_PATH}/m", b"kind=crdt type=set"):
         assert direct.ask(*create(path, data))[0] == Code.OK
-    world.pass_time(3.0, step=0.05)
 
-    assert [watch(direct, "/c/1"), watch(direct, "/c/2")] == [Code.NO_NODE, Code.BAD_ARGUMENTS]
-    assert watch(at_reader, "/c/1") == Code.NO_NODE
-    at_reader.request(OpCode.EXISTS, ExistsRequest("/c/2", True))
+    assert [watch(direct, "/m/1"), watch(direct, "/m/2")] == [Code.NO_NODE, Code.BAD_ARGUMENTS]
+    assert watch(at_reader, "/m/1") == Code.NO_NODE
+    at_reader.request(OpCode.EXISTS, ExistsRequest("/m/2", True))
     world.settle()
 
     assert (direct.is_closed, at_reader.is_closed) == (False, True)
@@ -233,7 +248,7 @@ def test_reader_disconnects_a_client_with_too_many_chained_watches() -> None:
 
 def test_large_answers_end_the_connection_and_not_the_reader(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(member, "MAX_ANSWERS_BYTES", 2 * len(LARGE))
-    world = chain_world(1)
+    world = delegating_world()
     reader, client = ask_for_much(world)
     world.settle()
 
@@ -312,11 +327,11 @@ def test_close_session_is_answered_when_the_machine_pauses_before_its_outcome() 
 
 def test_delegated_answer_may_be_as_long_as_at_the_member(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(replies, "MAX_ANSWERED_BYTES", len(LARGE) // 2)
-    _, client, direct = parts(chain_world(1))
-    direct.ask(*create("/c/a", LARGE))
+    _, client, direct = parts(delegating_world())
+    direct.ask(*create("/m/a", LARGE))
 
-    assert read(direct, "/c/a") == LARGE
-    assert read(client, "/c/a") == LARGE
+    assert read(direct, "/m/a") == LARGE
+    assert read(client, "/m/a") == LARGE
 
 
 def test_reader_may_take_as_long_for_a_batch_as_its_member() -> None:
@@ -467,13 +482,13 @@ def test_new_leader_does_not_wait_for_its_reader_before_it_proposes() -> None:
 @pytest.mark.parametrize("cause", ["batches", "answers"])
 def test_commands_of_a_lagging_reader_are_proposed(cause: str) -> None:
     """They include the keep-alives of all its clients."""
-    world = chain_world(1)
+    world = delegating_world()
     reader, client, direct = parts(world)
-    direct.ask(*create("/c/a", LARGE))
+    direct.ask(*create("/m/a", LARGE))
     others = [joined(world, 1) for _ in range(20)]
     for other in others:
         if cause == "answers":
-            other.request(OpCode.GET_DATA, GetDataRequest("/c/a", False))
+            other.request(OpCode.GET_DATA, GetDataRequest("/m/a", False))
         else:
             other.request(OpCode.SET_DATA, SetDataRequest("/", LARGE, -1))
     client.request(*create("/last"))
@@ -488,13 +503,13 @@ def test_commands_of_a_lagging_reader_are_proposed(cause: str) -> None:
 
 @pytest.mark.parametrize("is_busy", [False, True])
 def test_many_large_answers_wait_for_room_in_the_link(is_busy: bool) -> None:
-    world = chain_world(1)
+    world = delegating_world()
     reader, _, direct = parts(world)
-    direct.ask(*create("/c/a", LARGE))
+    direct.ask(*create("/m/a", LARGE))
     clients = [joined(world, 1) for _ in range(40)]
     reader.is_delayed = True
     for client in clients:
-        client.request(OpCode.GET_DATA, GetDataRequest("/c/a", False))
+        client.request(OpCode.GET_DATA, GetDataRequest("/m/a", False))
     reader.turn(world.now)
     if is_busy:  # then the member takes all requests before it serves one
         direct.connection.is_waiting = True
@@ -509,12 +524,12 @@ def test_many_large_answers_wait_for_room_in_the_link(is_busy: bool) -> None:
 
 
 def test_proxies_share_a_full_link_in_rotation() -> None:
-    world = chain_world(1)
+    world = delegating_world()
     _, _, direct = parts(world)
-    direct.ask(*create("/c/a", LARGE * 3))
+    direct.ask(*create("/m/a", LARGE * 3))
     clients = [joined(world, 1) for _ in range(30)]
     for client in clients:
-        client.send(frame(REQUEST_HEADER.pack(1, OpCode.GET_DATA) + GetDataRequest("/c/a", False).encode()) * 20)
+        client.send(frame(REQUEST_HEADER.pack(1, OpCode.GET_DATA) + GetDataRequest("/m/a", False).encode()) * 20)
 
     world.take_turns(25)
 

@@ -1,22 +1,17 @@
-"""Watches that a client sets again after a reconnect, on znodes that are not in the main tree."""
-
-from collections.abc import Callable
+"""Watches that a client sets again after a reconnect, on CRDT znodes."""
 
 import pytest
 
 from coord.tree.acl import OPEN
 from coord_protocol.records import EventType, WatcherEvent
 from coord_protocol.requests import CreateRequest, OpCode, SetWatches
-from tests.chain.world import chain_world
 from tests.replica.test_merged import merged_world
-from tests.replica.world import World
 
 pytestmark = pytest.mark.also_at_readers
 
 
-@pytest.mark.parametrize(("make", "path"), [(chain_world, "/c/a"), (lambda: merged_world("register"), "/m/a")])
-def test_client_reads_again_what_may_have_changed(make: Callable[[], World], path: str) -> None:
-    world = make()
+def test_client_reads_again_what_may_have_changed() -> None:
+    world, path = merged_world("register"), "/m/a"
     client = world.client(2)
     client.connect()
     assert client.ask(OpCode.CREATE, CreateRequest(path, b"", OPEN, 0))[0] == 0

@@ -5,9 +5,8 @@ from hypothesis import strategies as st
 
 from coord.crdt.contribution import Additions, ContributionId, Part
 from coord.crdt.entries import Element, Entry, Highest, Sum, Text
-from coord.raft.messages import Append
 from coord.replica.inputs import ChainReport, Contributions, RelayedAppend, ReplicaMessage
-from tests.raft.test_codec import MESSAGES
+from tests.raft.test_codec import appends
 
 NUMBERS = st.integers(0, 3) | st.integers(0, (1 << 62) - 1)
 INTEGERS = st.integers(-1, 3) | st.integers(-(1 << 63), (1 << 64) - 1)
@@ -49,7 +48,7 @@ CONTRIBUTIONS = st.builds(
 REPORTS = st.builds(ChainReport, st.integers(0, (1 << 64) - 1), st.integers(0, (1 << 64) - 1))
 RELAYED = st.builds(
     RelayedAppend,
-    MESSAGES.filter(lambda message: isinstance(message, Append)),
+    appends(),
     st.lists(st.integers(0, 4) | st.integers(0, (1 << 32) - 1), max_size=4).map(tuple),
 )
 

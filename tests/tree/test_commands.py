@@ -144,7 +144,7 @@ def test_kinds_keep_their_numbers() -> None:
         "RAISE_LEVEL": 38,
         "PRUNE": 39,
         "MERGE": 40,
-        "ARRANGE": 41,
+        "RENEW_READ_LEASE": 41,
         "LIMIT_STATE": 42,
     }
 
