@@ -156,7 +156,7 @@ class Machine:
         """Index after which no command has named or changed a znode of a chain subtree. Not replicated."""
 
         self.acl_index = 0
-        """Index after which no ACL was set. A setACL changes no zxid of its znode. Not replicated."""
+        """Index after which no chain znode got a new ACL. A setACL changes no zxid of its znode. Not replicated."""
 
         self.clock_ms = 0
         """Lease clock in ms: time that leaders have measured while they led and were running. It never decreases."""
@@ -425,8 +425,10 @@ class Machine:
         self, data: bytes, body: int, end: int, session: Session, zxid: int, version: int, path_length: int
     ) -> Outcome:
         path, acl = decode_set_acl(data, body, end, path_length)
-        self.acl_index = zxid
-        return set_acl(self.tree, self.leases, session, path, acl, version)
+        outcome = set_acl(self.tree, self.leases, session, path, acl, version)
+        if self.tree.touches_chain:
+            self.acl_index = zxid
+        return outcome
 
     def _multi(self, data: bytes, body: int, end: int, session: Session, zxid: int, *_: int) -> Steps:
         multi = Multi(self.tree, self.leases, self.watches, session, zxid, self.wall_ms)

@@ -183,6 +183,16 @@ def test_client_that_waits_for_the_chain_is_disconnected_without_a_quorum(opcode
     assert (head.is_closed, head.frames) == (True, [])
 
 
+def test_each_member_writes_four_entries_a_second() -> None:
+    world = chain_world()
+    world.pass_time(0.1)
+    index = world.leader.machine.applied_index
+
+    world.pass_time(2.0)
+
+    assert world.leader.machine.applied_index - index == pytest.approx(3 * 4 * 2, abs=3)
+
+
 def test_cluster_without_chain_subtrees_writes_no_leases() -> None:
     world, (head, _, _) = start()
     assert head.ask(OpCode.DELETE, DeleteRequest(policy_path("/c"), -1))[0] == Code.OK

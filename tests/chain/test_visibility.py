@@ -2,6 +2,7 @@
 
 import pytest
 
+from coord.replica.frontend.connection import MAX_LARGE_BYTES
 from coord.replica.inputs import ChainReport
 from coord.tree.acl import OPEN
 from coord_protocol.errors import Code
@@ -174,6 +175,16 @@ def test_plain_requests_of_other_connections_do_not_wait() -> None:
     assert not head.frames
 
 
+def test_plain_part_of_a_mixed_multi_is_visible_before_its_reply() -> None:
+    world, (head, middle, tail) = start()
+    world.cut_off.add(tail.member)
+
+    head.request(*multi(SET_PLAIN, SET))
+    world.pass_time(0.2)
+
+    assert (read(middle, "/"), head.frames) == (b"new", [])
+
+
 def test_replies_before_a_dirty_one_are_sent_and_later_ones_keep_their_order() -> None:
     world, (head, _, tail) = start()
     world.cut_off.add(tail.member)
@@ -341,3 +352,20 @@ def test_chain_and_crdt_subtrees_cannot_contain_each_other(outer: bytes, inner: 
     ]
 
     assert codes == [Code.OK, Code.BAD_ARGUMENTS]
+
+
+def test_client_that_does_not_read_large_dirty_answers_is_slowed_down() -> None:
+    """Each answer is sent while the next one waits behind a gate. Together they must still count as unread."""
+    world, (head, middle, _) = start()
+    lose(world, lambda sender, receiver, message: isinstance(message, ChainReport))
+    is_full = False
+
+    for _ in range(12):
+        send_set(head, bytes(150_000))
+        world.pass_time(0.15, step=0.05)
+        send_get(middle)
+        world.settle()
+        assert middle.connection.large_bytes <= MAX_LARGE_BYTES + 200_000
+        is_full |= middle.connection.large_bytes > MAX_LARGE_BYTES - 150_000
+
+    assert is_full

@@ -126,6 +126,9 @@ class Connection:
     large_bytes: int = 0
     """Bytes of large answers since the client had last read everything."""
 
+    held_bytes: int = 0
+    """Bytes of its output while it is in `Connections.held`."""
+
     pings: int = 0
     """Number of pings that no keep-alive covers yet."""
 

@@ -447,6 +447,7 @@ class Connections:
     def say(self, connection: Connection, data: bytes) -> None:
         if self.held and connection.id in self.held:
             connection.owe(len(data))
+            connection.held_bytes += len(data)
             self.held_bytes += len(data)
         elif len(data) > SMALL_BYTES:
             connection.owe(len(data))
@@ -529,14 +530,13 @@ class Connections:
         if output:
             replies.chunks.append((connection.id, output))
             # Watch events may close one gate after the other. The client's requests must not wait for the last gate.
-            if connection.is_full and connection.large_bytes <= MAX_LARGE_BYTES:
+            if connection.is_full and connection.held_bytes <= MAX_LARGE_BYTES:
                 replies.full.append(connection.id)
 
     def _hold(self, connection: Connection) -> None:
         self.held[connection.id] = connection
-        size = sum(map(len, connection.out))
-        connection.large_bytes = 0  # `size` contains them
-        connection.owe(size)
+        connection.held_bytes = size = sum(map(len, connection.out))
+        connection.owe(max(0, size - connection.large_bytes))  # the large answers among them are counted already
         self.held_bytes += size
 
 

@@ -193,7 +193,7 @@ class Intake:
         for connection in self._connections.table.values():
             size = len(connection.unread) + connection.queued_bytes
             if connection.id in self._connections.held:
-                size += connection.large_bytes
+                size += connection.held_bytes
             total += size
             if size > SMALL_BYTES:
                 holders.append((size, connection.id, connection))

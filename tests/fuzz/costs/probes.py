@@ -26,7 +26,7 @@ from coord_protocol.policies import POLICY_PATH
 from coord_protocol.records import OPEN_ACL_UNSAFE as OPEN
 from coord_protocol.requests import CreateMode, CreateRequest, DeleteRequest, OpCode, SetDataRequest, WatcherType
 from tests.fuzz.costs.scene import (
-    CHAINED,
+    CHAIN,
     COUNTERS,
     DEEP,
     EMPTY,
@@ -309,8 +309,8 @@ PROBES: Final[dict[str, Probe]] = {
     ),
     "merged counter": _asks((OpCode.MERGED, extensions.MergedRequest(f"{COUNTERS}/own", b"+1", b"", 0, 0, b""))),
     "merged set": _add_element,
-    "chained write": _asks((OpCode.SET_DATA, SetDataRequest(CHAINED, b"", -1))),
-    "chained read": _asks((OpCode.GET_DATA, requests.GetDataRequest(CHAINED, False))),
+    "chain write": _asks((OpCode.SET_DATA, SetDataRequest(CHAIN, b"", -1))),
+    "chain read": _asks((OpCode.GET_DATA, requests.GetDataRequest(CHAIN, False))),
     "sessions": _life_of_sessions,
     "keepAlive": _applies(lambda scene: commands.keep_alive([scene.own.ids])),
     "initCluster": _applies(lambda scene: commands.init_cluster(1, b"secret")),

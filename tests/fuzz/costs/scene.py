@@ -39,11 +39,11 @@ DEEP: Final = "/d" * (MAX_DEPTH - 1)
 """A znode below `NESTED`, whose children have the maximum depth."""
 COUNTERS: Final = "/counters"
 SET: Final = "/set"
-CHAINED: Final = "/chained"
+CHAIN: Final = "/chain"
 OTHERS: Final = "/others"
 
 HARD_LIMITS: Final = b"count=-1,bytes=-1=;byteHardLimit=1000000000000;countHardLimit=1000000000"
-_POLICIES: Final = {COUNTERS: b"kind=crdt type=counter", SET: b"kind=crdt type=set", CHAINED: b"kind=chain"}
+_POLICIES: Final = {COUNTERS: b"kind=crdt type=counter", SET: b"kind=crdt type=set", CHAIN: b"kind=chain"}
 _NOTIFICATION_XID: Final = -1
 
 Request = tuple[OpCode, Record | bytes]

@@ -18,7 +18,7 @@ from coord_protocol.policies import POLICY_PATH
 from coord_protocol.records import MAX_ACL_ENTRIES, OPEN_ACL_UNSAFE
 from coord_protocol.requests import CreateRequest, OpCode
 from tests.fuzz.costs.scene import (
-    CHAINED,
+    CHAIN,
     DEEP,
     EMPTY,
     NESTED,
@@ -142,7 +142,7 @@ def merged_elements(scene: Scene, size: int) -> None:
 
 
 def chain_znodes(scene: Scene, size: int) -> None:
-    paths = [f"{CHAINED}/{number}" for number in range(size)]
+    paths = [f"{CHAIN}/{number}" for number in range(size)]
     scene.ask([(OpCode.CREATE, CreateRequest(path, b"", OPEN_ACL_UNSAFE, 0)) for path in paths], times=1)
 
 
