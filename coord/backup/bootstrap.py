@@ -113,9 +113,7 @@ def found(
         reborn = begin_anew(machine, saved.end, saved.chain, new.configuration, new.founded_ms, is_final=saved.is_final)
     except NoCluster as error:
         raise CannotFound(f"{error}: there is nothing to go on from; start new members on empty directories") from None
-    # The clock may be behind that of the old cluster. The state would ignore contributions of a used incarnation.
-    incarnation = machine.merging.last_incarnation(new.member)
-    identity = Identity(new.member, reborn.cluster.id, incarnation=incarnation, directory=new.directory)
+    identity = Identity(new.member, reborn.cluster.id, incarnation=0, directory=new.directory)
     found_directory(files, identity, reborn.log_id, reborn.chain, _pieces(machine), segment_bytes)
     return reborn
 

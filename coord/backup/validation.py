@@ -20,7 +20,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from coord.backup.errors import CannotFound
-from coord.crdt.entries import is_data_of
+from coord.crdt.entries import Value, is_value_of
 from coord.replica.config import LARGEST_FRAME_BYTES
 from coord.tree import system
 from coord.tree.acl import CLOSED, SUPER, is_storable, shared
@@ -179,18 +179,21 @@ class _Validation:
         subtree = path.removeprefix(POLICY_PATH)
         if is_policy_path(path) and subtree in self._znodes and not system.is_system_path(subtree):
             root = self._znodes[subtree]
-            if self._is_merged_data(subtree, data):  # it was written after the policy was accepted
+            if self._is_crdt_data(subtree, data):  # it was written after the policy was accepted
                 root = replace(root, data=None, children=None, child_count=0)
             self._accepted.znodes[subtree] = root
         return system.refusal(self._accepted, (SUPER,), path, data)
 
-    def _is_merged_data(self, subtree: str, policy_text: bytes | None) -> bool:
+    def _is_crdt_data(self, subtree: str, policy_text: bytes | None) -> bool:
         """Return whether the subtree's znodes can be the result of merged writes under this policy."""
         policy = policy_in(policy_text)
         if policy is None or policy.type is None or not self._machine.merging.numbers:
             return False
         znodes = [self._znodes[path] for path in self._walk(subtree)]
-        return all(not one.owner and not one.ttl_ms and is_data_of(policy.type, one.data) for one in znodes)
+        return all(
+            not one.owner and not one.ttl_ms and is_value_of(policy.type, Value(one.data, one.siblings))
+            for one in znodes
+        )
 
     def _drop_data(self, path: str, reason: str, remedy: str) -> None:
         self.dropped.append(Dropped(path, _bytes_of(self._znodes[path]), reason, remedy))

@@ -17,10 +17,7 @@ import trio
 from coord.cli.cluster import ClusterOptions
 from coord.cli.exit_codes import ExitCode, Failure
 from coord.cli.status import ask_cluster, statuses_of
-from coord.crdt.entries import Texts
 from coord_client import Client
-from coord_protocol.errors import BadVersion, NoNode
-from coord_protocol.paths import join
 from coord_protocol.policies import Policy, policy_path
 from coord_protocol.status import ServerStatus
 
@@ -78,17 +75,3 @@ def _has_merged(status: ServerStatus, path: str, closed_at: int) -> bool:
     """If the status omits the subtree, because of an ACL or of many others, all subtrees must be merged."""
     unmerged = next((subtree.unmerged for subtree in status.subtrees if subtree.path == path), status.unmerged)
     return status.applied_index >= closed_at and not unmerged
-
-
-async def write_texts(client: Client, path: str) -> None:
-    """Replace the data of former registers, which is JSON, by their texts, one per line."""
-    paths = [path]
-    while paths:
-        each = paths.pop()
-        try:
-            paths += [join(each, name) for name in await client.list_children(each)]
-            data, stat = await client.get(each)
-            if data:
-                await client.set(each, Texts.of(data).shown(), stat.version)
-        except (NoNode, BadVersion):
-            continue  # another client uses it already

@@ -12,7 +12,7 @@ from coord.cli.tables import plain_table, print_table
 from coord.cli.znode_paths import path_argument
 from coord_client import OPEN_ACL_UNSAFE, Client
 from coord_protocol.errors import LocalProtocolError, NoNode, NotEmpty
-from coord_protocol.policies import POLICY_PATH, DataType, Policy, parse_policy, policy_path
+from coord_protocol.policies import POLICY_PATH, Policy, parse_policy, policy_path
 
 
 @click.group()
@@ -107,8 +107,6 @@ def clear(cluster: ClusterOptions, *, path: str) -> None:
             await client.set(policy_path(path), b"")
 
     cluster.run(remove, writes=True, or_as_operator=True)
-    if old.type is DataType.REGISTER:
-        cluster.run(partial(merged_policy.write_texts, path=path), writes=True, endless=True, or_as_operator=True)
 
 
 async def _read(client: Client, path: str) -> Policy | None:

@@ -9,13 +9,13 @@ from pathlib import Path
 import click
 from rich.console import Console
 
+from coord.backends.crdt.deltas import unmerged_paths
 from coord.backup.bootstrap import load
 from coord.backup.errors import DATA_ERRORS
 from coord.backup.survivors import Survivor, losses, most_up_to_date
 from coord.cli.bootstrap import Plan, founding_options, policy_warnings
 from coord.cli.exit_codes import errors_as_exit_codes
 from coord.raft.types import MemberId
-from coord.replica.merged.pending import unmerged_paths
 from coord.storage.files import StoppedFiles
 from coord.tree.machine import Machine
 from coord_protocol.printable import printable

@@ -1,17 +1,18 @@
 """The four data types. An entry is the total of what one member has written to one znode.
 
-    type       data of the znode               an entry
-    Sum        a number                        how much was added, and how much was subtracted
-    Highest    a number                        the highest one that was written
-    Text       the current texts (`Texts`)     the new ones, and which others their writers had seen
-    Element    none                            nothing but its existence
+    type       data of the znode                an entry
+    Sum        a number                         how much was added, and how much was subtracted
+    Highest    a number                         the highest one that was written
+    Text       the current texts, one per line  the new texts, and which texts their writers had seen
+    Element    none                             nothing but its existence
 
-Merging does not depend on the order in which contributions of several members arrive.
+Merging does not depend on the order in which deltas of several members arrive.
 """
 
 import re
 from collections.abc import Callable
-from typing import Annotated, Final, TypeAlias
+from dataclasses import dataclass
+from typing import Annotated, Final, NamedTuple, TypeAlias
 
 import msgspec
 
@@ -20,6 +21,9 @@ from coord_protocol.policies import DataType
 
 MAX_TOTAL: Final = (1 << 62) - 1
 """Highest total of an entry. An integer in msgpack has 64 bits."""
+
+MAX_SIBLINGS: Final = 32
+"""Maximum number of concurrent texts in a register, as the member that accepts a write sees it."""
 
 _CHANGE: Final = re.compile(rb"[+-][0-9]{1,18}").fullmatch
 _NUMBER: Final = re.compile(rb"-?[0-9]{1,18}").fullmatch
@@ -45,28 +49,52 @@ class Write(msgspec.Struct, frozen=True):
     """The texts that the client has seen: the newest serial number of each writer."""
 
 
-class Texts(msgspec.Struct):
-    """Data of a register: the current texts of each writer by serial number. Usually there is one in total."""
+class Value(NamedTuple):
+    """Content of a CRDT znode."""
 
-    current: dict[str, dict[int, str]] = {}
-    replaced: dict[str, int] = {}
+    data: bytes | None
+    """The data as clients read it. So the znode needs no conversion when its policy ends."""
+    siblings: bytes | None = None
+    """For a register: the write that each line of `data` comes from (`Texts`)."""
+
+
+@dataclass(slots=True)
+class Texts:
+    """The decoded value of a register."""
+
+    current: dict[str, dict[int, bytes]]
+    """The current texts (siblings) by writer and serial number. Usually there is one in total."""
+    replaced: dict[str, int]
     """Writers whose texts up to this serial number are replaced, although the log does not contain them yet."""
 
     @classmethod
-    def of(cls, data: bytes | None) -> "Texts":
-        return _decode_texts(data) if data else cls()
+    def of(cls, value: Value) -> "Texts":
+        if value.siblings is None:
+            return cls({}, {})
+        lines = (value.data or b"").split(b"\n")
+        current, replaced = _decode_siblings(value.siblings)
+        texts = {writer: {serial: lines[line] for serial, line in own.items()} for writer, own in current.items()}
+        return cls(texts, replaced)
+
+    def value(self) -> Value:
+        """Encode the register. Its data has the different texts in sorted order, one per line."""
+        lines = {text: line for line, text in enumerate(sorted(set(self.all())))}
+        current = {
+            writer: {serial: lines[text] for serial, text in own.items()} for writer, own in self.current.items()
+        }
+        return Value(b"\n".join(lines), _encode_siblings((current, self.replaced)))
+
+    def all(self) -> list[bytes]:
+        """Return the current texts, including equal texts of different writes."""
+        return [text for own in self.current.values() for text in own.values()]
 
     def seen(self) -> dict[str, int]:
-        """Return what a client has seen that reads this register now."""
-        return {writer: max(texts) for writer, texts in self.current.items()}
-
-    def shown(self) -> bytes:
-        """Return the current texts, one per line."""
-        return "\n".join(sorted({text for texts in self.current.values() for text in texts.values()})).encode()
+        """Return the newest serial number of each writer: what a client has seen that reads this register now."""
+        return {writer: max(own) for writer, own in self.current.items()}
 
 
-_encode: Final = msgspec.json.Encoder().encode
-_decode_texts: Final = msgspec.json.Decoder(Texts).decode
+_encode_siblings: Final = msgspec.msgpack.Encoder().encode
+_decode_siblings: Final = msgspec.msgpack.Decoder(tuple[dict[str, dict[int, int]], dict[str, int]]).decode
 
 
 Writes: TypeAlias = Annotated[int, msgspec.Meta(ge=0, lt=1 << 32)]
@@ -84,18 +112,22 @@ class Sum(msgspec.Struct, frozen=True, gc=False, array_like=True, tag=0):
         old = before if isinstance(before, Sum) else cls(0, 0, 0)
         if _CHANGE(write.data) is None:
             raise Unsupported(
-                f"{write.data[:30]!r} is not +N or -N with at most 18 digits: a merged counter is only added to,"
+                f"{write.data[:30]!r} is not +N or -N with at most 18 digits: a CRDT counter is only added to,"
                 " because an absolute value would delete what other clients add at the same time"
             )
         change = int(write.data)
         added, subtracted = old.added + max(change, 0), old.subtracted + max(-change, 0)
         if max(added, subtracted) > MAX_TOTAL:
-            raise Unsupported(f"the totals of a merged counter are limited to {MAX_TOTAL}")
+            raise Unsupported(f"the totals of a CRDT counter are limited to {MAX_TOTAL}")
         return cls(old.writes + 1, added, subtracted)
 
-    def merge(self, data: bytes | None, is_merged: IsMerged) -> bytes:
-        """Return the data of the znode after merging this entry."""
-        return b"%d" % (int(data or 0) + self.added - self.subtracted)
+    def merge(self, value: Value, is_merged: IsMerged) -> Value:
+        """Return the value of the znode after merging this entry."""
+        return Value(b"%d" % (int(value.data or 0) + self.added - self.subtracted))
+
+    def without(self, change: int) -> "Sum":
+        """Return the entry without additions that another delta also contains. `change` is their total."""
+        return Sum(self.writes, self.added - change, self.subtracted)
 
 
 class Highest(msgspec.Struct, frozen=True, gc=False, array_like=True, tag=1):
@@ -111,8 +143,8 @@ class Highest(msgspec.Struct, frozen=True, gc=False, array_like=True, tag=1):
             return cls(before.writes + 1, max(before.value, value))
         return cls(1, value)
 
-    def merge(self, data: bytes | None, is_merged: IsMerged) -> bytes:
-        return b"%d" % (max(int(data), self.value) if data else self.value)
+    def merge(self, value: Value, is_merged: IsMerged) -> Value:
+        return Value(b"%d" % (max(int(value.data), self.value) if value.data else self.value))
 
 
 class Text(msgspec.Struct, frozen=True, array_like=True, tag=2):
@@ -128,26 +160,26 @@ class Text(msgspec.Struct, frozen=True, array_like=True, tag=2):
         try:
             text = write.data.decode()
         except UnicodeDecodeError:
-            raise Unsupported("a merged register contains text in UTF-8") from None
+            raise Unsupported("a CRDT register contains text in UTF-8") from None
         if "\n" in text:
-            raise Unsupported("a merged register contains one line of text: each further line is another value")
+            raise Unsupported("a CRDT register contains one line of text: each further line is another value")
         old = before if isinstance(before, Text) else cls(0, write.writer, {}, {})
         own = write.seen.get(write.writer, 0)
         texts = {serial: text for serial, text in old.texts.items() if serial > own}
         return cls(old.writes + 1, write.writer, {**texts, write.serial: text}, _highest(old.replaced, write.seen))
 
-    def merge(self, data: bytes | None, is_merged: IsMerged) -> bytes:
-        register = Texts.of(data)
+    def merge(self, value: Value, is_merged: IsMerged) -> Value:
+        register = Texts.of(value)
         for writer, last in self.replaced.items():
             texts = register.current.pop(writer, {})
             if later := {serial: text for serial, text in texts.items() if serial > last}:
                 register.current[writer] = later
         replaced = _highest(register.replaced, self.replaced)
         first = replaced.get(self.writer, 0) + 1
-        if texts := {serial: text for serial, text in self.texts.items() if serial >= first}:
+        if texts := {serial: text.encode() for serial, text in self.texts.items() if serial >= first}:
             register.current.setdefault(self.writer, {}).update(texts)
         register.replaced = {writer: last for writer, last in replaced.items() if not is_merged(writer, last)}
-        return _encode(register)
+        return register.value()
 
 
 def _highest(one: dict[str, int], other: dict[str, int]) -> dict[str, int]:
@@ -160,11 +192,11 @@ class Element(msgspec.Struct, frozen=True, gc=False, array_like=True, tag=3):
     @classmethod
     def after(cls, before: "Entry | None", write: Write) -> "Element":
         if write.data:
-            raise Unsupported("the znodes of a merged set have no data: their names are the elements")
+            raise Unsupported("the znodes of a CRDT set have no data: their names are the elements")
         return cls(1 if before is None else before.writes + 1)
 
-    def merge(self, data: bytes | None, is_merged: IsMerged) -> bytes:
-        return b""
+    def merge(self, value: Value, is_merged: IsMerged) -> Value:
+        return Value(b"")
 
 
 Entry: TypeAlias = Sum | Highest | Text | Element
@@ -177,17 +209,16 @@ ENTRY_OF: Final[dict[DataType, type[Entry]]] = {
 }
 
 
-def is_data_of(type_: DataType, data: bytes | None) -> bool:
-    """Return whether merging entries of this type can have left `data` in a znode.
+def is_value_of(type_: DataType, value: Value) -> bool:
+    """Return whether merging entries of this type can have left `value` in a znode.
 
-    >>> is_data_of(DataType.COUNTER, b"-12"), is_data_of(DataType.COUNTER, b"text"), is_data_of(DataType.SET, b"")
-    (True, False, True)
+    >>> is_value_of(DataType.COUNTER, Value(b"-12")), is_value_of(DataType.REGISTER, Value(b"text"))
+    (True, False)
     """
-    if not data:
-        return True
-    if type_ is not DataType.REGISTER:
-        return type_ is not DataType.SET and _MERGED_NUMBER(data) is not None
-    try:
-        return all(Texts.of(data).current.values())
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
-        return False
+    if type_ is DataType.REGISTER and value.siblings is not None:
+        try:
+            return all(Texts.of(value).current.values())
+        except (msgspec.MsgspecError, UnicodeDecodeError, IndexError):
+            return False
+    is_number = type_ in (DataType.COUNTER, DataType.MAXIMUM)
+    return not value.data or (is_number and _MERGED_NUMBER(value.data) is not None)

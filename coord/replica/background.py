@@ -4,6 +4,8 @@ turns with few requests, which are the most frequent, stay cheap."""
 from collections.abc import Callable
 from typing import Final
 
+from coord.backends.crdt.deltas import DeltaStore
+from coord.backends.crdt.exchange import Exchange
 from coord.raft import MemberId, Raft
 from coord.replica.comparison import StateComparison
 from coord.replica.config import ReplicaConfig
@@ -11,7 +13,7 @@ from coord.replica.disk_space import DiskSpace
 from coord.replica.inputs import (
     CompareLog,
     CompareState,
-    Contributions,
+    Deltas,
     DiskFull,
     Event,
     LogHashed,
@@ -23,8 +25,6 @@ from coord.replica.inputs import (
 )
 from coord.replica.leadership.proposer import Proposer
 from coord.replica.log_comparison import LogComparison
-from coord.replica.merged.exchange import Exchange
-from coord.replica.merged.pending import Pending
 from coord.replica.restart import StateDiverged
 from coord.replica.snapshots.disk_work import ReadChain
 from coord.replica.snapshots.installer import SnapshotInstaller
@@ -46,7 +46,7 @@ class Background:
         installation: SnapshotInstaller,
         now: float,
         on_event: Callable[[Event], None],
-        pending: Pending,
+        deltas: DeltaStore,
     ) -> None:
         self._raft = raft
         self._installation = installation
@@ -54,9 +54,9 @@ class Background:
         self.disk_space = DiskSpace(raft)
         self.comparison = StateComparison(raft, machine, now, config.compare_interval)
         self.log_comparison = LogComparison(raft, machine, now)
-        self.pending = pending
-        pending.on_change = self._wake
-        self.exchange = Exchange(raft, machine, pending)
+        self.deltas = deltas
+        deltas.on_change = self._wake
+        self.exchange = Exchange(raft, machine, deltas)
         self.due_at = now
         """Time from which a turn does the tasks."""
         self.next_deadline = now
@@ -72,8 +72,8 @@ class Background:
         messages = comparison.tick(now) + self.log_comparison.tick(now)
         if raft.leader is not None and disk_space.take_report(now):
             messages.append((raft.leader, NoRoom()))
-        commands, contributions = self.exchange.tick(now)
-        messages += contributions
+        commands, exchanged = self.exchange.tick(now)
+        messages += exchanged
         deadline = min(comparison.next_deadline(), disk_space.next_deadline(), self.exchange.next_deadline(now))
         if proposer is not None:
             full = disk_space.without_room(now)
@@ -103,7 +103,7 @@ class Background:
                 log_comparison.on_request(log_id)
             case LogHashed():
                 log_comparison.on_hash(sender, message)
-            case Contributions():
+            case Deltas():
                 self.exchange.on_message(sender, message)
                 self._wake()
             case StateDiffers(index):

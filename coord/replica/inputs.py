@@ -10,7 +10,7 @@ from typing import NewType, final
 
 import msgspec
 
-from coord.crdt.contribution import ContributionId, Part
+from coord.crdt.delta import DeltaId, Part
 from coord.raft.configuration import Membership
 from coord.raft.messages import Append, Message
 from coord.raft.ready import Happened, Persist, ReadReady
@@ -91,14 +91,14 @@ class StateDiffers(ReplicaMessage, frozen=True, gc=False):
     index: Index
 
 
-class Contributions(ReplicaMessage, frozen=True):
-    """Contributions that the receiver lacks (`coord.replica.merged.exchange`)."""
+class Deltas(ReplicaMessage, frozen=True):
+    """Changes of deltas that the receiver lacks (`coord.backends.crdt.exchange`)."""
 
+    writer: str
+    """Name of the sender's process."""
     parts: list[Part]
-    versions: list[tuple[ContributionId, int]]
-    """What the sender has."""
-    leaves_at: int = 0
-    """Index of a change of members that removes the sender, if everything that it has accepted is merged."""
+    versions: list[tuple[DeltaId, int]]
+    """Versions of the deltas that the sender passes on."""
 
 
 class ChainReport(ReplicaMessage, frozen=True, gc=False):

@@ -23,7 +23,8 @@ from msgspec.structs import replace
 
 from coord.backends.chain.member import ChainMember
 from coord.backends.chain.reads import ChainReads
-from coord.crdt.contribution import ContributionId
+from coord.backends.crdt.deltas import DeltaStore
+from coord.crdt.delta import DeltaId
 from coord.raft import EntryBatch, MalformedMessage, MemberId, Raft, Stored
 from coord.raft.candidate import Candidate
 from coord.raft.configuration import MemberInfo, Membership
@@ -77,7 +78,6 @@ from coord.replica.inputs import (
     Woken,
 )
 from coord.replica.leadership.proposer import Proposer
-from coord.replica.merged.pending import Pending
 from coord.replica.read_index import ReadIndexWaiters
 from coord.replica.restart import AddedAgain
 from coord.replica.snapshots.disk_work import (
@@ -155,7 +155,7 @@ class Replica:
         self.member = config.raft.member
         self.config = config
         self.started_at = self.now = now
-        self.watches, apart = self._new_watches()
+        self.watches, crdt_watches = self._new_watches()
         self.machine = Machine(self.watches, config.level)
         if stored.snapshot != BEGINNING:
             self._load(state)
@@ -171,9 +171,9 @@ class Replica:
         self.reads = Reads(self.machine, self.watches, self.status, config.max_frame_bytes, on_event)
         self.snapshots = SnapshotWriter(config, self.raft, self.machine, stored.snapshot, on_event)
         self.installation = SnapshotInstaller(config, self.raft, on_event)
-        pending = Pending(self.machine, apart, self.raft.log, ContributionId(self.member, incarnation, 1))
-        pending.restore(stored.values)
-        self.background = Background(config, self.raft, self.machine, self.installation, now, on_event, pending)
+        first_delta = DeltaId.first(self.member, incarnation, entropy(8))
+        deltas = DeltaStore(self.machine, crdt_watches, self.raft.log, first_delta, stored.values)
+        self.background = Background(config, self.raft, self.machine, self.installation, now, on_event, deltas)
         chain_reads = ChainReads(self.machine, self.connections)
         self.chain = ChainMember(self.raft, self.machine, self.command_queue, chain_reads, on_event)
         self.budget = Budget(stopwatch, config.turn_budget)
@@ -389,6 +389,8 @@ class Replica:
 
         # Raft decides what is sent, written and applied.
         ready = self.raft.take_ready()
+        if ready.persist is not None and ready.persist.values:
+            self.snapshots.stored(ready.persist.values)
         membership = self.raft.log.memberships[-1]
         if membership is not self._reported.membership:
             self._reported.membership = membership
@@ -517,18 +519,18 @@ class Replica:
             operator_socket=self.config.operator_socket,
             subtrees=subtrees,
             more_subtrees=more_subtrees,
-            unmerged=self.background.pending.count_entries(),
+            unmerged=self.background.deltas.count_entries(),
             chain=self.chain.status(self.now),
             is_filtered=viewer.refusals > 0,
         )
 
     def _subtree_statuses(self, viewer: Viewer) -> tuple[tuple[SubtreeStatus, ...], int]:
         """Return the first subtrees with a policy that `viewer` sees, and the number of the others."""
-        policies, pending = self.machine.tree.policies, self.background.pending
+        policies, deltas = self.machine.tree.policies, self.background.deltas
         if policies is None:
             return (), 0
         subtrees = [
-            SubtreeStatus(path=path, policy=str(policies.policy_of(path)), unmerged=pending.count_entries(path))
+            SubtreeStatus(path=path, policy=str(policies.policy_of(path)), unmerged=deltas.count_entries(path))
             for path in sorted(policies.first(MAX_SUBTREES))
             if not viewer.is_spent and viewer.sees(path) and viewer.sees_data(policy_path(path))
         ]
@@ -586,7 +588,7 @@ class Replica:
                 self.connections.close(connection)
         self._applier.clear()
         self.machine.adopt(state)
-        self.background.pending.trim()
+        self.background.deltas.on_new_state()
         self._reported.level = self.machine.levels.in_force
         taken = self.machine.origins.get(self.member)
         if taken is not None and taken.incarnation == self.command_queue.incarnation:

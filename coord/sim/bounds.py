@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from coord.crdt import contribution
+from coord.crdt import delta
 from coord.raft import Persist
 from coord.raft.log import COMMITTED, Log
 from coord.raft.types import EntryBatch, MemberId
@@ -117,7 +117,7 @@ def check_disk(server: "Server", config: ReplicaConfig, entry_bytes: int) -> Non
     """
     files = [inode.cached for name, inode in server.image.names.items() if name.endswith(".wal")]
     other_bytes = sum(len(content) - content.count(0) for content in files) - entry_bytes
-    segment = server.world.machinery.segment_bytes + 2 * contribution.MAX_BYTES
+    segment = server.world.machinery.segment_bytes + 2 * delta.MAX_BYTES
     limit = 2 * (min(config.snapshot_log_bytes, SNAPSHOT_LOG_BYTES) + segment)
     if other_bytes > limit:
         values = Counter[bytes]()
@@ -142,13 +142,13 @@ def check_memory(replica: Replica, servers: int) -> None:
     config, background = replica.config, replica.background
     command = 2 * config.max_frame_bytes + MAX_BLOCK_BYTES  # a limit is checked before a block is added
     answers = len(replica.connections.table) * (MAX_OWED_BYTES + config.max_frame_bytes)
-    contributions = len(background.pending.held) * (contribution.MAX_BYTES + config.max_frame_bytes)
+    deltas = len(background.deltas.unmerged) * (delta.MAX_BYTES + config.max_frame_bytes)
     audit = MAX_UNDECIDED_BYTES + command if config.audit else 0
     requests = [replica.connections.table, replica.command_queue]
     parts: dict[str, tuple[Sequence[object], int]] = {
         "requests and answers": (requests, 2 * config.max_waiting_bytes + config.max_outstanding_bytes + answers),
         "watches": ([replica.watches], config.max_watch_bytes),
-        "merged writes": ([background.pending], 2 * contributions),
+        "deltas": ([background.deltas], 2 * deltas),
         "other data": ([replica], servers * (config.max_outstanding_bytes + command) + MAX_CACHED_BYTES + audit),
     }
     seen = {id(root) for roots, _ in parts.values() for root in roots}

@@ -23,7 +23,7 @@ from coord.raft import Persist, Raft
 from coord.raft.configuration import Configuration
 from coord.raft.messages import Message, ReadIndex, ReadIndexReply
 from coord.raft.types import BEGINNING, EntryBatch, HardState, Index, Integrity, LogId, MemberId
-from coord.replica.inputs import ConnectionId, Contributions, PeerMessage, ReplicaReady, Replies
+from coord.replica.inputs import ConnectionId, Deltas, PeerMessage, ReplicaReady, Replies
 from coord.replica.replica import Replica
 from coord.replica.snapshots.disk_work import (
     BeginSnapshot,
@@ -199,7 +199,7 @@ class Invariants:
         self.consensus.started(raft)
         self._rafts[server.member] = raft
         self._configurations[server.member] = raft.configuration, raft.configuration
-        self._merges.observe(replica, server.world.trace)
+        self._merges.observe(replica)
         if server.world.machinery.readers:
             self._barriers[server.member] = Barrier(server.member)
         steps, adopt, take_ready = machine.steps, machine.adopt, replica.take_ready
@@ -326,7 +326,7 @@ class Invariants:
                     self._on_read_batch(member, message.read_batch)
                 elif isinstance(message, ReadIndexReply):
                     self._check_read_index(member, receiver, message)
-                elif isinstance(message, Contributions):
+                elif isinstance(message, Deltas):
                     self._merges.on_message(member, message)
 
     def _on_read_batch(self, member: MemberId, read_batch: int) -> None:

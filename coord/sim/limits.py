@@ -28,7 +28,9 @@ REQUEST_BYTES: Final = "replica.config.MAX_FRAME_BYTES"
 
 SCALED: Final = (
     REQUEST_BYTES,
-    "crdt.contribution.MAX_BYTES",
+    "backends.crdt.deltas.MAX_OPEN_CHARACTERS",
+    "backends.crdt.exchange.MAX_PART_BYTES",
+    "crdt.delta.MAX_BYTES",
     "raft.types.MAX_BATCH_BYTES",
     "replica.command_queue.MAX_SEALED_BYTES",
     "replica.config.LARGEST_FRAME_BYTES",
@@ -45,7 +47,6 @@ SCALED: Final = (
     "replica.frontend.intake.MAX_UNREAD_BYTES",
     "replica.frontend.listings.MAX_CACHED_BYTES",
     "replica.leadership.proposer.MAX_HELD_BYTES",
-    "replica.merged.pending.MAX_OPEN_CHARACTERS",
     "replica.readers.link.MAX_DELEGATED_BYTES",
     "replica.readers.link.MAX_LAG_BYTES",
     "replica.readers.link.PROBE_BYTES",
@@ -104,7 +105,7 @@ SMALLEST: Final = {
     "replica.leadership.expiry.MAX_LOOKED_AT": 1,
     "replica.leadership.proposer.MAX_HELD_BYTES": 1,
     "replica.leadership.proposer.MIN_BURST": 2,
-    "replica.merged.exchange.MAX_PARTS": 2,
+    "backends.crdt.exchange.MAX_PART_CHANGES": 2,
     "replica.read_index._STEP": 1,
     "replica.replica.MAX_EARLY_BLOCKS": 1,
     "replica.replica.MAX_ENDED": 1,
@@ -141,9 +142,10 @@ SMALLEST: Final = {
     "tree.watches.MAX_DROPPED": 1,
     "tree.znode.MAX_CACHED_DATA_BYTES": 1,
     # Limits above which the server refuses a request, closes a connection, or forgets. The workloads can still proceed.
-    "crdt.contribution.MAX_CLIENTS": 16,
-    "crdt.contribution.MAX_ENTRIES": 4,
-    "crdt.contribution.MAX_OPEN": 2,
+    "crdt.delta.MAX_CLIENTS": 16,
+    "crdt.delta.MAX_ENTRIES": 4,
+    "crdt.delta.MAX_OPEN": 2,
+    "crdt.entries.MAX_SIBLINGS": 4,
     "replica.config.MAX_WAITING_BYTES": 20_000,
     "replica.frontend.audit.MAX_UNDECIDED_BYTES": 1,
     "replica.frontend.proof_requests.MAX_WAITING": 1,
@@ -151,7 +153,6 @@ SMALLEST: Final = {
     "tree.leases.MAX_IDENTITIES": 1,
     "tree.leases.SMALL_BYTES": 1,
     "tree.members.MAX_MEMBERS": 12,
-    "tree.merging.MAX_WRITERS": 5,
 }
 
 SIMULATED: Final = tuple(

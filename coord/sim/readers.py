@@ -8,7 +8,7 @@ from typing import Any, NoReturn, assert_never
 
 import msgspec
 
-from coord.crdt.contribution import ContributionId
+from coord.crdt.delta import Delta
 from coord.replica.inputs import Event, RequestFailed, Woken
 from coord.replica.readers.link import MAX_LAG_BYTES, MAX_LAG_TICKS, ReaderLink
 from coord.replica.readers.member import ReplicaWithReaders
@@ -259,11 +259,12 @@ def fork_machine(original: Machine) -> Machine:
         loader.add(piece)
     machine = Machine(original.watches, original.levels.known)
     machine.adopt(loader.finish())
-    machine.merging.on_merge = _merge_in_member
+    machine.merging.own_writer = original.merging.own_writer
+    machine.merging.on_merged = _merge_in_member
     if machine.tree.policies is not None and original.tree.policies is not None:
         machine.tree.policies.plans.update(original.tree.policies.plans)
     return machine
 
 
-def _merge_in_member(id_: ContributionId) -> NoReturn:
-    raise Violation("a reader uses no object of its member", f"it reports the merge of {id_}")
+def _merge_in_member(delta: Delta) -> NoReturn:
+    raise Violation("a reader uses no object of its member", f"it reports the merge of {delta.id}")

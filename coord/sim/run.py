@@ -19,9 +19,9 @@ from random import Random
 
 import trio
 
+from coord.backends.crdt import exchange
 from coord.raft.types import Integrity, MemberId
 from coord.replica.command_queue import CommandQueue
-from coord.replica.merged import exchange
 from coord.sim.backlogs import bulk, elements, policies
 from coord.sim.clock import Timeline
 from coord.sim.cluster import SimulatedCluster
@@ -383,9 +383,7 @@ class Simulation:
         # A new cluster has what the clients of the old one were working on.
         if remains and not self.beginning.disks and not self.parents_may_stay:
             raise Violation("recipes leave nothing behind", str(remains))
-        await self._wait(
-            "every contribution is merged", self._time_to_merge(), self._is_merged, lambda: "some are still held"
-        )
+        await self._wait("every delta is merged", self._time_to_merge(), self._is_merged, lambda: "some are still held")
         await self._wait(
             "readers leave nothing behind", SETTLE_WITHIN, lambda: not self._reader_leftovers(), self._reader_leftovers
         )
@@ -421,12 +419,12 @@ class Simulation:
     def _time_to_merge(self) -> float:
         """Return the seconds that members may need to merge what they hold. They exchange it in small parts."""
         replicas = [server.process.replica for server in self.cluster.present() if server.process]
-        entries = sum(replica.background.pending.count_entries() for replica in replicas)
-        return SETTLE_WITHIN + exchange.INTERVAL * entries / exchange.MAX_PARTS / self.profile.rates[0]
+        entries = sum(replica.background.deltas.count_entries() for replica in replicas)
+        return SETTLE_WITHIN + exchange.INTERVAL * entries / exchange.MAX_PART_CHANGES / self.profile.rates[0]
 
     def _is_merged(self) -> bool:
         return not any(
-            server.process is None or server.process.replica.background.pending.held
+            server.process is None or server.process.replica.background.deltas.unmerged
             for server in self.cluster.present()
         )
 

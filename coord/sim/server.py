@@ -196,8 +196,12 @@ class Server:
     def mark_unmerged(self) -> None:
         """Mark that writes of this former member may be lost. The leader waits until a member has handed them over, but
         not for one that is down or cut off."""
-        pending = self.process.replica.background.pending if self.process is not None else None
-        if pending is None or pending.held or pending.accepts_writes:
+        replica = self.process.replica if self.process is not None else None
+        if (
+            replica is None
+            or replica.background.deltas.unmerged
+            or replica.requests.crdt.accepts_writes(has_session=True)
+        ):
             self.world.trace.mark("removed with unmerged writes")
 
     def switch_off(self) -> None:

@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from coord.crdt.entries import Texts as Current
 from coord.sim.programs.program import EXPECTED, Program, Znodes
 from coord.sim.verdict import Violation
 from coord.tree.machine import Machine
@@ -91,7 +90,7 @@ def count_in(znodes: Znodes) -> int:
 
 
 def _texts_in(znodes: Znodes) -> set[str]:
-    return set(Current.of(znodes[REGISTER].data).shown().decode().split()) if REGISTER in znodes else set()
+    return set((znodes[REGISTER].data or b"").decode().split()) if REGISTER in znodes else set()
 
 
 def _judge_texts(texts: dict[str, Text], shown: set[str]) -> None:

@@ -18,7 +18,7 @@ Kinds below 64 are Raft messages (`coord.raft.codec`). The others are messages o
     70  StateDiffers     index
     71  CompareLog       index term
     72  LogHashed        index hash (16)
-    74  Contributions    in msgpack
+    74  Deltas           in msgpack
     75  ChainReport      index stable
     76  RelayedAppend    number of members in the route (2), the members (4 each), then the Append
 
@@ -32,7 +32,7 @@ from zlib import crc32
 
 import msgspec
 
-from coord.crdt.contribution import ContributionId, Part
+from coord.crdt.delta import DeltaId, Part
 from coord.raft.codec import MalformedMessage, decode_message, encode_message
 from coord.raft.messages import Append
 from coord.raft.types import MAX_NUMBER, Index, LogId, Term
@@ -40,7 +40,7 @@ from coord.replica.inputs import (
     ChainReport,
     CompareLog,
     CompareState,
-    Contributions,
+    Deltas,
     FetchSnapshot,
     Forward,
     LogHashed,
@@ -62,7 +62,7 @@ STATE_DIGESTED = 69
 STATE_DIFFERS = 70
 COMPARE_LOG = 71
 LOG_HASHED = 72
-CONTRIBUTIONS = 74
+DELTAS = 74
 CHAIN_REPORT = 75
 RELAYED_APPEND = 76
 
@@ -83,7 +83,7 @@ _CHAIN_REPORT = Struct(">BQQ")
 _ROUTE_LENGTH = Struct(">BH")
 _DIGESTED = Struct(">BQ16s")
 _encode_content = msgspec.msgpack.Encoder().encode
-_decode_contributions = msgspec.msgpack.Decoder(tuple[list[Part], list[tuple[ContributionId, int]], int]).decode
+_decode_deltas = msgspec.msgpack.Decoder(tuple[str, list[Part], list[tuple[DeltaId, int]]]).decode
 
 # If several followers have the same progress, the leader sends the same Append to each, alone in its frame. So the last
 # frame is cached. Measured savings for each such follower and turn: 2 µs, 5 µs with 50 kB of entries, 34 µs with 500
@@ -136,8 +136,8 @@ def _encode(message: PeerMessage) -> bytes:
             return _CHAIN_REPORT.pack(CHAIN_REPORT, index, stable)
         case RelayedAppend(append, route):
             return struct.pack(f">BH{len(route)}I", RELAYED_APPEND, len(route), *route) + encode_message(append)
-        case Contributions():
-            return bytes([CONTRIBUTIONS]) + _encode_content((message.parts, message.versions, message.leaves_at))
+        case Deltas():
+            return bytes([DELTAS]) + _encode_content((message.writer, message.parts, message.versions))
         case _:
             raise AssertionError(f"{type(message).__name__} has no encoding")
 
@@ -203,7 +203,7 @@ def _decode(body: bytes) -> PeerMessage:
             case 76:
                 return _decode_relayed(body)
             case 74:
-                return Contributions(*_decode_contributions(memoryview(body)[1:]))
+                return Deltas(*_decode_deltas(memoryview(body)[1:]))
             case kind:
                 raise MalformedMessage(f"no message is of kind {kind}, with {len(body)} bytes")
     except (struct.error, msgspec.MsgspecError, UnicodeDecodeError, RecursionError):

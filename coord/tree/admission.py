@@ -11,7 +11,7 @@ from typing import Final
 
 import msgspec
 
-from coord.crdt.contribution import decode_contribution
+from coord.crdt.delta import decode_delta
 from coord.tree import commands
 from coord.tree.commands import (
     BLOCK_HEAD,
@@ -203,10 +203,15 @@ def _made_again(kind: int, data: bytes, body: int, end: int, number: int, path_l
         case CommandKind.LIMIT_STATE:
             return commands.limit_state(commands.decode_number(data, body)[0])
         case CommandKind.MERGE:
-            contribution = decode_contribution(data[body:end])
-            if contribution.id.member != sender:
-                raise ValueError(f"a contribution of member {contribution.id.member}")
-            return commands.plain(CommandKind.MERGE, contribution.encode())
+            delta = decode_delta(data[body:end])
+            if delta.id.member != sender:
+                raise ValueError(f"a delta of member {delta.id.member}")
+            return commands.plain(CommandKind.MERGE, delta.encode())
+        case CommandKind.HAND_OVER:
+            member, index, leaves_at = commands.decode_numbers(data, body, end)[:3]
+            if member != sender:
+                raise ValueError(f"a hand-over of member {member}")
+            return commands.hand_over(member, index, leaves_at)
         case CommandKind.RENEW_READ_LEASE:
             request = commands.decode_lease_request(data, body)
             if request.member != sender:

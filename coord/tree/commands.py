@@ -38,9 +38,10 @@ Body by kind; `text` and `bytes` are a u32 length followed by that many bytes, t
     GIVE_UP_CHANGE    index i64 of its CHANGE_MEMBERS · reason text
     RAISE_LEVEL       level u32 · members that know it u32 …
     PRUNE             path text …
-    MERGE             in msgpack: a `Contribution` (`coord.crdt`)
+    MERGE             in msgpack: a `Delta` (`coord.crdt`)
     RENEW_READ_LEASE  member u32 · last_index i64 · previous_ms i64 · duration_ms u32 (`coord.tree.chain`)
     LIMIT_STATE       max_bytes i64
+    HAND_OVER         member i64 · index i64 · leaves_at i64
 
 An acl is (perms i32 · scheme text · id text) …. No bytes at all mean world:anyone:31, the ACL of nearly every znode. An
 empty list is therefore encoded as one byte, NO_ENTRIES.
@@ -92,6 +93,7 @@ class CommandKind(IntEnum):
     MERGE = 40
     RENEW_READ_LEASE = 41
     LIMIT_STATE = 42
+    HAND_OVER = 43
 
 
 # The most frequent kinds as ints: in Python 3.11 an Enum look-up takes as long as building the rest of a command.
@@ -454,6 +456,11 @@ def limit_state(max_bytes: int) -> bytes:
 def renew_read_lease(request: LeaseRequest) -> bytes:
     """Return a command that asks for a member's read lease."""
     return _command(CommandKind.RENEW_READ_LEASE, 0, 0, _LEASE_REQUEST.pack(*request))
+
+
+def hand_over(member: int, index: int, leaves_at: int) -> bytes:
+    """Return a member's statement that the log contains its last CRDT writes (`coord.tree.merging.HandOver`)."""
+    return _command(CommandKind.HAND_OVER, 0, 0, _NUMBER.pack(member), _TWO_NUMBERS.pack(index, leaves_at))
 
 
 def prune(paths: Sequence[str]) -> bytes:

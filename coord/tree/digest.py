@@ -54,6 +54,7 @@ class StateDigest:
                 znode.ttl_ms,
                 znode.child_count,
                 znode.renewed_ms,
+                *(() if znode.siblings is None else (znode.siblings,)),
             )
         )
 

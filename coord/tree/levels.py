@@ -66,7 +66,7 @@ LEVELS: Final[dict[int, Level]] = {
     ),
     2: Level(
         "CRDT and chain subtrees, and the limit of the state",
-        frozenset({CommandKind.MERGE, CommandKind.RENEW_READ_LEASE, CommandKind.LIMIT_STATE}),
+        frozenset({CommandKind.MERGE, CommandKind.RENEW_READ_LEASE, CommandKind.LIMIT_STATE, CommandKind.HAND_OVER}),
         frozenset({AUTOMATIC}),
     ),
 }

@@ -27,7 +27,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from coord.crdt.contribution import decode_contribution
+from coord.crdt.delta import decode_delta
 from coord.raft.configuration import Membership, decode_configuration
 from coord.raft.types import EntryBatch, MemberId
 from coord.tree.acl import OPEN, SUPER
@@ -62,7 +62,7 @@ from coord.tree.digest import digest_of
 from coord.tree.leases import ZNODES_NAMED, End, EndedLease, Lease, Leases, Session
 from coord.tree.levels import LEVEL, Levels
 from coord.tree.members import ClusterIdentity, Members, decode_change
-from coord.tree.merging import Departures, Merging
+from coord.tree.merging import HandOver, Merging
 from coord.tree.multi import Multi
 from coord.tree.origins import Origin, Taken
 from coord.tree.outcomes import (
@@ -144,7 +144,6 @@ class Machine:
         self.levels = Levels(level)
         self.merging = Merging()
         self.chain = Chain()
-        self.departures = Departures()
         self.origins: dict[int, Taken] = {}
         """Last applied command by member. Keys are plain ints, like `applied_index`: calling a NewType costs 0.15
         µs."""
@@ -200,6 +199,7 @@ class Machine:
             CommandKind.RAISE_LEVEL: self._raise_level,
             CommandKind.PRUNE: self._prune,
             CommandKind.MERGE: self._merge,
+            CommandKind.HAND_OVER: self._hand_over,
             CommandKind.RENEW_READ_LEASE: self._renew_read_lease,
             CommandKind.LIMIT_STATE: self._limit_state,
         }
@@ -271,6 +271,7 @@ class Machine:
         if state.merging:
             self.merging.restore(state.merging)
             self.chain = state.chain
+        self._count_hand_overs()
         self.tree.index_all()
         self.chain_index = self.acl_index = (
             state.applied_index if self.chain.leases else 0
@@ -557,8 +558,16 @@ class Machine:
             self.watches.fire_deleted(path, parent_path, zxid, acl, parent.acl)
 
     def _merge(self, data: bytes, offset: int, end: int, zxid: int) -> Steps:
-        contribution = decode_contribution(data[offset:end])
-        return self.merging.merge(self.tree, self.watches, contribution, zxid, self.wall_ms)
+        return self.merging.merge(self.tree, self.watches, decode_delta(data[offset:end]), zxid, self.wall_ms)
+
+    def _hand_over(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
+        member, index, leaves_at = decode_numbers(data, offset, end)[:3]
+        self.merging.hand_overs[member] = HandOver(min(index, zxid), leaves_at)
+        self._count_hand_overs()
+        return None
+
+    def _count_hand_overs(self) -> None:
+        self.tree.handed_over = self.merging.handed_over(self.members.membership.configuration.members)
 
     def _renew_read_lease(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
         return None if self.chain.renew(decode_lease_request(data, offset), self.clock_ms) else NO_LEASE
@@ -594,6 +603,7 @@ class Machine:
             del self.origins[member]  # if the member returns with an empty directory, it counts from 1 again
         for member in [member for member in self.levels.announced if not self.members.knows(member)]:
             del self.levels.announced[member]
+        self._count_hand_overs()
         self._show_configuration(batch.first)
 
     def _show_configuration(self, zxid: int) -> None:

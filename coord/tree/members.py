@@ -55,7 +55,7 @@ class MembersChange(msgspec.Struct, frozen=True, array_like=True):
     is_whole: bool = False
     """Whether `joining` is the complete new list of members."""
     needs_hand_over: bool = False
-    """Whether to give up if a leaving member cannot hand over its writes to merged subtrees. Requires level 2."""
+    """Whether to give up if a leaving member cannot hand over its writes to CRDT subtrees. Requires level 2."""
 
 
 class Desired(msgspec.Struct, frozen=True, array_like=True):
@@ -149,6 +149,11 @@ class Members:
         """Return whether commands of this member are applied: it is a current member, or 0, which means the cluster
         itself."""
         return not member or self.membership == UNTOLD or member in self.membership.configuration.members
+
+    def leaves_at(self, member: int) -> int:
+        """Return the index of the change in progress if it removes this member; otherwise 0."""
+        desired = self.desired
+        return 0 if desired is None or member in (*desired.voters, *desired.learners) else desired.index
 
     def ask(self, change: MembersChange, index: int) -> int | Refusal | None:
         """Start a change. Return an error if it is refused."""

@@ -1,104 +1,164 @@
-"""Merge the contributions of members into the tree (`coord.crdt`).
+"""Merge the deltas of members into the tree (`coord.crdt`).
 
-Merging takes one log entry for all znodes of a contribution, so these are merged in one step. What cannot be merged is
-dropped: znodes of a subtree whose policy has changed since.
+One log entry merges all znodes of a delta. A merge is never refused, because the clients already have their replies:
+limits and quotas apply when a member accepts a write.
+
+A delta can only be merged while its subtrees have their policy. So a CRDT policy ends in three steps:
+
+1. A client adds `writes=off` to the policy. Each member refuses further writes as soon as it has applied that.
+2. Each member waits until the log contains all writes that it holds for the subtree, and then proposes a `HandOver`.
+3. When all members have handed over, a client can delete or change the policy (`Policies.conflict`). The znodes already
+   contain the data that clients read, so nothing is converted.
+
+A member that is to be removed hands over all its subtrees in the same way.
 """
 
-from collections.abc import Callable
-from dataclasses import dataclass, field
-from typing import Final
+from collections import Counter
+from collections.abc import Callable, Generator, Iterable
+from typing import Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
 
-from coord.crdt.contribution import Contribution, ContributionId, Known, number_of, without_duplicates
-from coord.crdt.entries import ENTRY_OF, Entry
+from coord.crdt.delta import Delta, DeltaId, MergedAdditions, number_of
+from coord.crdt.entries import ENTRY_OF, Entry, Sum, Value
+from coord.tree.acl import Acl
 from coord.tree.outcomes import MAX_TOLD, STEP, Steps
 from coord.tree.tree import Tree
 from coord.tree.watches import Watches
 from coord.tree.znode import Znode, wrap32
 from coord_protocol.paths import is_valid_path, parent_of
 
-MAX_WRITERS: Final = 1000
-"""Number of processes whose last contribution is remembered. Those of earlier processes are not merged any more."""
+_BYTES_LIKE_A_ZNODE: Final = 4096
+"""Length of a register that takes as long to merge as one small znode."""
 
 
-@dataclass(slots=True)
-class Departures:
-    """What the leader knows of the members that a change removes, identified by the change's index. Not replicated."""
+class HandOver(NamedTuple):
+    """A member's statement that it holds no unmerged write where it may no longer accept writes."""
 
-    merged: dict[int, int] = field(default_factory=dict)
-    """Members that accept no more writes to merged znodes, and have nothing left to merge."""
+    applied_index: int = 0
+    """The statement covers the subtrees that were closed at this index. The member never writes in an older state."""
+    leaves_at: int = 0
+    """Index of the change that removes the member, if the statement covers all subtrees; otherwise 0."""
 
 
 class Merging:
-    """Replicated state that tells which contributions are merged."""
+    """Replicated state that tells exactly which deltas are merged."""
 
     def __init__(self) -> None:
-        self.numbers: dict[str, int] = {}
-        """Number of the last merged contribution by writer; the writer that was merged last comes last."""
-        self.forgotten = 0
-        """Highest incarnation among the processes that are not remembered."""
-        self.known = Known()
-        self.on_merge: Callable[[ContributionId], bool] = lambda id_: False
-        """Called before a contribution is merged. Returns whether this member has already shown its clients all of it,
-        so that no watch has to fire. Not replicated."""
+        self.numbers: dict[str, tuple[int, ...]] = {}
+        """Merged deltas by writer: the number up to which all are merged, then the numbers of later merged deltas.
 
-    def has(self, id_: ContributionId) -> bool:
-        """Return whether a contribution is merged, or cannot be merged any more."""
-        last = self.numbers.get(id_.writer)
-        return id_.incarnation <= self.forgotten if last is None else id_.number <= last
+        A writer is never forgotten: an old copy of a disk can bring back its deltas at any time, and only this row
+        tells whether they are merged. A row takes about 30 bytes in a snapshot.
+        """
+        self.additions = MergedAdditions()
+        self.hand_overs: dict[int, HandOver] = {}
+        """Latest hand-over by member."""
+        self.own_writer = ""
+        """Name of this member's process. Its writes have fired their watches when it accepted them. Not replicated."""
+        self.on_merged: Callable[[Delta], Iterable[None]] = lambda delta: ()
+        """Returns the steps that this member takes after a merge. Not replicated."""
 
-    def last_incarnation(self, member: int) -> int:
-        """Return the highest incarnation of a member for which `has` can be true; 0 if there is none."""
-        writers = [writer.split(".") for writer in self.numbers]
-        return max([self.forgotten, *(int(incarnation) for one, incarnation in writers if int(one) == member)])
+    def has(self, id_: DeltaId) -> bool:
+        """Return whether a delta is merged."""
+        complete, *later = self.numbers.get(id_.writer, (0,))
+        return id_.number <= complete or id_.number in later
 
     def contains(self, writer: str, serial: int) -> bool:
-        """Return whether the writes of `writer` up to this serial number are merged."""
-        return number_of(serial) <= self.numbers.get(writer, 0)
+        """Return whether all writes of `writer` up to this serial number are merged."""
+        return number_of(serial) <= self.numbers.get(writer, (0,))[0]
 
-    def merge(self, tree: Tree, watches: Watches, contribution: Contribution, zxid: int, wall_ms: int) -> Steps:
-        """Merge a contribution, with pauses."""
-        id_ = contribution.id
-        if self.has(id_):
+    def hand_over_of(self, member: int) -> HandOver:
+        return self.hand_overs.get(member, HandOver())
+
+    def handed_over(self, members: Iterable[int]) -> int:
+        """Return the index that the hand-overs of all these members cover."""
+        indexes = [self.hand_over_of(member).applied_index for member in members or self.hand_overs]
+        return min(indexes, default=0)
+
+    def merge(self, tree: Tree, watches: Watches, delta: Delta, zxid: int, wall_ms: int) -> Steps:
+        """Merge a delta, with pauses."""
+        if self.has(delta.id):
             return None
-        self.numbers.pop(id_.writer, None)
-        self.numbers[id_.writer] = id_.number
-        if len(self.numbers) > MAX_WRITERS:
-            writer = next(iter(self.numbers))
-            del self.numbers[writer]
-            self.forgotten = max(self.forgotten, int(writer.partition(".")[2]))
-        is_shown = self.on_merge(id_)
-        entries = without_duplicates(contribution, self.known)
-        policies = tree.policies
-        for count, (path, entry) in enumerate(entries.items(), 1):
-            type_ = policies.type_of(path) if policies is not None else None
-            if type_ is not None and ENTRY_OF[type_] is type(entry) and is_valid_path(path):
-                is_news = not is_shown or entry is not contribution.entries[path]
-                self._merge(tree, watches if is_news else None, path, entry, zxid, wall_ms)
-            if count % STEP == 0 or watches.told > MAX_TOLD:
+        self._record(delta.id)
+        repeated = yield from self._take_additions(delta)
+        is_shown = delta.id.writer == self.own_writer
+        work = 0
+        for path, entry in delta.entries.items():
+            # An entry that does not fit comes from a member that could not hand over: see SECURITY.md.
+            if fits_policy(tree, path, entry) and is_valid_path(path):
+                is_repeated = path in repeated
+                counted = entry.without(repeated[path]) if is_repeated and isinstance(entry, Sum) else entry
+                self._merge(tree, watches if is_repeated or not is_shown else None, path, counted, zxid, wall_ms)
+            work += work_for(tree.znodes.get(path))
+            if work >= STEP or watches.told > MAX_TOLD:
+                work = 0
                 yield from watches.tell_rest()
+        yield from self.on_merged(delta)
         return None
+
+    def _record(self, id_: DeltaId) -> None:
+        complete, *later = self.numbers.get(id_.writer, (0,))
+        later = sorted([*later, id_.number])
+        while later and later[0] == complete + 1:
+            complete = later.pop(0)
+        self.numbers[id_.writer] = complete, *later
+        assert self.has(id_), "a delta is merged once"
+
+    def _take_additions(self, delta: Delta) -> Generator[None, None, Counter[str]]:
+        """Remember the additions of a delta. Return the total by path of the additions that were merged before."""
+        repeated = Counter[str]()
+        work = 0
+        for client, additions in delta.additions.items():
+            numbers = []
+            for number, addition in delta.counted(client):
+                numbers.append(number)
+                if self.additions.has(client, number):
+                    repeated[addition.path] += addition.change
+            self.additions.add(client, additions.first, numbers)
+            work += 1 + len(numbers)
+            if work >= STEP:
+                work = 0
+                yield
+        return repeated
 
     def _merge(self, tree: Tree, watches: Watches | None, path: str, entry: Entry, zxid: int, wall_ms: int) -> None:
         if path not in tree.znodes:
             _create(tree, watches, path, zxid, wall_ms)
         old = tree.znodes[path]
+        assert not old.owner, "a CRDT subtree has no ephemeral znodes"
+        data, siblings = entry.merge(Value(old.data, old.siblings), self.contains)
         version = wrap32(old.version + entry.writes)
-        data = entry.merge(old.data, self.contains)
-        znode = tree.znodes[path] = replace(old, data=data, mzxid=zxid, mtime_ms=wall_ms, version=version, body=None)
+        znode = replace(old, data=data, siblings=siblings, mzxid=zxid, mtime_ms=wall_ms, version=version, body=None)
+        tree.znodes[path] = znode
         tree.changed(path, old, znode)
         if watches is not None and watches.connections:
             watches.fire_data_changed(path, zxid, znode.acl)
 
     def encode(self) -> bytes:
         """Encode the replicated state for snapshots and digests."""
-        return _encode((self.numbers, self.forgotten, self.known.table))
+        return _encode((self.numbers, self.additions.table, self.hand_overs))
 
     def restore(self, encoded: bytes) -> None:
         """Take over the state from a snapshot."""
-        self.numbers, self.forgotten, self.known.table = _decode(encoded)
+        self.numbers, self.additions.table, self.hand_overs = _decode(encoded)
+
+
+def fits_policy(tree: Tree, path: str, entry: Entry) -> bool:
+    """Return whether `path` is in a CRDT subtree whose type has such entries."""
+    type_ = tree.policies.type_of(path) if tree.policies is not None else None
+    return type_ is not None and ENTRY_OF[type_] is type(entry)
+
+
+def work_for(znode: Znode | None) -> int:
+    """Return the time that merging an entry into `znode` takes, in multiples of the time for a small znode."""
+    return 1 if znode is None or znode.data is None else 1 + len(znode.data) // _BYTES_LIKE_A_ZNODE
+
+
+def new_znode(acl: Acl, zxid: int, wall_ms: int) -> Znode:
+    """Return a CRDT znode before its first write, which makes its version 0."""
+    return Znode(b"", acl, zxid, zxid, zxid, wall_ms, wall_ms, -1, 0, 0, 0, 0, None, 0, 0)
 
 
 def _create(tree: Tree, watches: Watches | None, path: str, zxid: int, wall_ms: int) -> None:
@@ -107,11 +167,12 @@ def _create(tree: Tree, watches: Watches | None, path: str, zxid: int, wall_ms: 
     if parent_path not in tree.znodes:
         _create(tree, watches, parent_path, zxid, wall_ms)
     parent = tree.znodes[parent_path]
-    znode = Znode(b"", parent.acl, zxid, zxid, zxid, wall_ms, wall_ms, -1, 0, 0, 0, 0, None, 0, 0)
-    tree.add(path, znode, parent_path, parent, zxid)
+    tree.add(path, new_znode(parent.acl, zxid, wall_ms), parent_path, parent, zxid)
     if watches is not None and watches.connections:
-        watches.fire_created(path, parent_path, zxid, znode.acl, parent.acl)
+        watches.fire_created(path, parent_path, zxid, parent.acl, parent.acl)
 
 
 _encode: Final = msgspec.msgpack.Encoder().encode
-_decode: Final = msgspec.msgpack.Decoder(tuple[dict[str, int], int, dict[bytes, list[int]]]).decode
+_decode: Final = msgspec.msgpack.Decoder(
+    tuple[dict[str, tuple[int, ...]], dict[bytes, tuple[int, bytes]], dict[int, HandOver]]
+).decode

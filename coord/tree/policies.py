@@ -3,7 +3,8 @@
 `coord.tree.system` decides which clients may create, change or delete a policy.
 
 The znodes of a CRDT subtree are written by `coord.tree.merging` only. So such a subtree begins as one empty znode, and
-ordinary commands that would write there are refused. For the same reason, its policy can only end if it is closed.
+ordinary commands that would write there are refused. For the same reason, its policy can only end when it is
+closed, and all members have handed over their writes.
 
 A chain subtree consists of ordinary znodes, so its policy can be set and cleared at any time. It includes all znodes
 below its root, also those with a nearer policy for reads.
@@ -13,6 +14,7 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from enum import Enum, auto
 from itertools import chain, islice
+from math import inf
 from typing import Final, NamedTuple, TypeVar
 
 from coord.tree.outcomes import BAD_ARGUMENTS, NO_NODE, NOT_EMPTY
@@ -34,7 +36,7 @@ class PlanKind(Enum):
 
     PLAIN = auto()
     LINEARIZABLE = auto()
-    MERGED = auto()
+    CRDT = auto()
     CHAIN = auto()
     MIXED = auto()
     """Refused: the znodes include CRDT znodes, and znodes with linearizable reads."""
@@ -51,7 +53,7 @@ class Plan(NamedTuple):
 
 class Policies:
     def __init__(self, znodes: dict[str, Znode], *, allows_types: bool) -> None:
-        """Index the policies among `znodes`. `allows_types`: whether the active level has merged data."""
+        """Index the policies among `znodes`. `allows_types`: whether the active level has CRDT data."""
         self._znodes = znodes
         self.allows_types = allows_types
         self.reads: dict[str, ReadLevel] = {}
@@ -59,11 +61,11 @@ class Policies:
         self.stale_count = 0
         """Number of subtrees that servers without a quorum may read (`reads=any`)."""
         self.types: dict[str, DataType] = {}
-        """Types of merged data by the root of their subtree."""
+        """Types of CRDT data by the root of their subtree."""
         self.chains: dict[str, str] = {}
         """Roots of the chain subtrees, as keys and values."""
-        self.closed: dict[str, str] = {}
-        """Roots of the merged subtrees that accept no writes, as keys and values."""
+        self.closed: dict[str, int] = {}
+        """Roots of the CRDT subtrees that accept no writes, each with the zxid at which its policy was written."""
         self._linearizable: Counter[str] = Counter()
         """Number of linearizable subtrees and chain subtrees below each path that has any."""
         self._crdt: Counter[str] = Counter()
@@ -77,26 +79,26 @@ class Policies:
             paths += znodes[path].children or ()
             self.changed(path, znodes[path].data)
 
-    def conflict(self, subtree: str, policy: Policy) -> int:
-        """Return the error code if the subtree cannot get this policy; else 0."""
+    def conflict(self, subtree: str, policy: Policy, handed_over: int) -> int:
+        """Return the error code if the subtree cannot get this policy; else 0. `handed_over`: see `Tree`."""
         root = self._znodes.get(subtree)
         old_type = self.types.get(subtree)
-        if old_type not in (None, policy.type) and subtree not in self.closed:
+        if old_type not in (None, policy.type) and self.closed.get(subtree, inf) > handed_over:
             return NOT_EMPTY  # also if it is empty here: another server may have accepted writes
         if policy.type is None and not policy.is_chain:
-            if policy.reads is ReadLevel.LINEARIZABLE and self.are_merged([parent_of(subtree)]):
-                return BAD_ARGUMENTS  # merged data has no linearizable reads
+            if policy.reads is ReadLevel.LINEARIZABLE and self.is_crdt(parent_of(subtree)):
+                return BAD_ARGUMENTS  # CRDT data has no linearizable reads
             return BAD_ARGUMENTS if policy.reads is ReadLevel.ANY and not self.allows_types else 0
         if not self.allows_types:
             return BAD_ARGUMENTS  # a member of an earlier release would not know how to merge it
         if policy.is_chain:
-            return BAD_ARGUMENTS if self.is_apart(parent_of(subtree)) or subtree in self._crdt else 0
+            return BAD_ARGUMENTS if self.is_crdt(parent_of(subtree)) or subtree in self._crdt else 0
         if root is None:
             return NO_NODE
         if old_type == policy.type:
             return 0
         parent = parent_of(subtree)
-        if self.is_apart(parent) or self.is_in_chain(parent) or subtree in self._linearizable:
+        if self.is_crdt(parent) or self.is_in_chain(parent) or subtree in self._linearizable:
             return BAD_ARGUMENTS
         return 0 if _is_empty(root) and not root.owner and not root.ttl_ms else NOT_EMPTY
 
@@ -121,7 +123,7 @@ class Policies:
             if policy.is_chain:
                 self.chains[subtree] = subtree
             if policy.is_closed:
-                self.closed[subtree] = subtree
+                self.closed[subtree] = self._znodes[path].mzxid
 
     def _count(self, subtree: str, policy: Policy, change: int) -> None:
         """Add a subtree's policy to the counts (`change` is 1), or remove it (-1)."""
@@ -138,7 +140,7 @@ class Policies:
         """Return how to answer a read of these znodes."""
         kinds = {self._kind_of(path) for path in set(paths)} - {PlanKind.PLAIN}
         if len(kinds) > 1:
-            kind = PlanKind.MIXED if PlanKind.MERGED in kinds else PlanKind.LINEARIZABLE
+            kind = PlanKind.MIXED if PlanKind.CRDT in kinds else PlanKind.LINEARIZABLE
         else:
             kind = next(iter(kinds), PlanKind.PLAIN)
         return Plan(kind, tuple(paths), PlanKind.CHAIN in kinds)
@@ -149,7 +151,7 @@ class Policies:
         if not subtrees:
             return PlanKind.PLAIN
         if not self.types.keys().isdisjoint(subtrees):
-            return PlanKind.MERGED
+            return PlanKind.CRDT
         if not self.chains.keys().isdisjoint(subtrees):
             return PlanKind.CHAIN
         return PlanKind.LINEARIZABLE if self.reads[subtrees[0]] is ReadLevel.LINEARIZABLE else PlanKind.PLAIN
@@ -158,16 +160,16 @@ class Policies:
         """Return whether one of these znodes has linearizable reads. The paths may be invalid, and of any length."""
         return any(self._kind_of(path) in (PlanKind.LINEARIZABLE, PlanKind.CHAIN) for path in set(paths))
 
-    def are_merged(self, paths: Iterable[str]) -> bool:
-        """Return whether one of these znodes belongs to a merged subtree."""
-        return bool(self.types) and any(self.type_of(path) is not None for path in set(paths))
+    def is_crdt(self, path: str) -> bool:
+        """Return whether a znode belongs to a CRDT subtree. The path may be invalid, and of any length."""
+        return bool(self.types) and self.type_of(path) is not None
 
     def is_in_chain(self, path: str) -> bool:
         """Return whether a znode belongs to a chain subtree. The path may be invalid, and of any length."""
         return bool(self.chains) and not self.chains.keys().isdisjoint(subtrees_containing(path))
 
     def is_closed(self, path: str) -> bool:
-        """Return whether a znode belongs to a merged subtree that accepts no writes."""
+        """Return whether a znode belongs to a CRDT subtree that accepts no writes."""
         return _nearest(self.closed, path) is not None
 
     def policy_of(self, subtree: str) -> Policy:
@@ -180,12 +182,8 @@ class Policies:
         tables = chain(self.closed, self.types, self.chains, self.reads)
         return list(dict.fromkeys(islice(tables, 3 * count)))[:count]
 
-    def is_apart(self, path: str) -> bool:
-        """Return whether a znode is not written by majority."""
-        return self.are_merged([path])
-
     def type_of(self, path: str) -> DataType | None:
-        """Return the type of a znode's merged data, or None if it is written by majority."""
+        """Return the type of a znode's CRDT data, or None if it is written by majority."""
         return _nearest(self.types, path)
 
 

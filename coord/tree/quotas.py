@@ -117,10 +117,10 @@ class Quotas:
         """Return the subtrees with a quota that contain `path`."""
         return [subtree for subtree in subtrees_containing(path) if subtree in self.limits]
 
-    def usage(self, subtree: str) -> Size:
-        """Return the size of a subtree, its root included."""
+    def usage(self, subtree: str, unmerged: int = 0) -> Size:
+        """Return the size of a subtree, its root included, plus the sum `unmerged`."""
         root = self._znodes.get(subtree)
-        return Size.unpack(0 if root is None else size_of(subtree, root) + self._sizes.sum_below(subtree))
+        return Size.unpack(unmerged + (0 if root is None else size_of(subtree, root) + self._sizes.sum_below(subtree)))
 
     def changed(self, path: str) -> None:
         """Update the index after the znode `path` was created, written or deleted."""

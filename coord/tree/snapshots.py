@@ -10,7 +10,8 @@ A piece is one msgpack array that starts with its kind. Znodes are stored as col
     0  HEAD    level, applied_index, clock_ms, wall_ms, cluster or nil, members, origins, leases, znodes (how many);
                from level 2 on, the state of `coord.tree.merging`, the chain, and the limit of the state
     1  LEASES  [id, ttl_ms, deadline_ms, name, meta, epoch, identities, znodes in order, their numbers, znodes_made] …
-    2  ZNODES  paths, data, ACLs, position of each znode's ACL among them, then a column for each number of it
+    2  ZNODES  paths, data, ACLs, position of each znode's ACL among them, the siblings of CRDT registers by row,
+               then a column for each number of a znode
 
 The level in the head is the active one, and defines the format of the pieces. A member of the previous release may
 receive our snapshot, and can read it as long as that release's level is active.
@@ -29,6 +30,7 @@ from typing import Annotated, Any, Final
 import msgspec
 from msgspec.structs import force_setattr
 
+from coord.crdt.entries import Value, is_value_of
 from coord.tree.acl import Acl, Identity, shared
 from coord.tree.chain import Chain
 from coord.tree.digest import begin_digest
@@ -42,6 +44,7 @@ from coord.tree.znode import AUTOMATIC_TTL, MAX_INT32, MAX_TTL_MS, MIN_INT32, NE
 from coord_protocol.errors import CoordError
 from coord_protocol.extensions import EXTENSIONS_PATH, extensions_document
 from coord_protocol.paths import parent_of
+from coord_protocol.policies import DataType
 from coord_protocol.records import ACL
 
 HEAD: Final = 0
@@ -117,7 +120,14 @@ _decode_head: Final = msgspec.msgpack.Decoder(_Head).decode
 _decode_leases: Final = msgspec.msgpack.Decoder(
     tuple[int, list[tuple[_Int64, _Count, _Count, str, bytes, _Int64, list[Identity], list[str], list[int], int]]]
 ).decode
-_ZNODE_FIELDS: Final = int, list[str], list[bytes | None], list[list[tuple[_Int32, str, str]]], list[_Count]
+_ZNODE_FIELDS: Final = (
+    int,
+    list[str],
+    list[bytes | None],
+    list[list[tuple[_Int32, str, str]]],
+    list[_Count],
+    dict[_Count, bytes],
+)
 _decode_znodes: Final = msgspec.msgpack.Decoder(
     GenericAlias(tuple, (*_ZNODE_FIELDS, *(GenericAlias(list, number) for number in _NUMBERS.values())))
 ).decode
@@ -227,7 +237,8 @@ class Frozen:
                 size += _size_of_acl(znode.acl)
             size += len(path) + len(znode.data or b"")
         numbers = [[getattr(znode, name) for znode in znodes] for name in _NUMBERS]
-        return _encode([ZNODES, paths, [znode.data for znode in znodes], list(places), positions, *numbers])
+        siblings = {row: znode.siblings for row, znode in enumerate(znodes) if znode.siblings is not None}
+        return _encode([ZNODES, paths, [znode.data for znode in znodes], list(places), positions, siblings, *numbers])
 
 
 def freeze(machine: Machine) -> Frozen:
@@ -361,6 +372,7 @@ class Loader:
         datas: list[bytes | None],
         acls: list[list[tuple[int, str, str]]],
         places: list[int],
+        siblings: dict[int, bytes],
         *columns: list[int],
     ) -> None:
         known: list[Acl] = [shared(tuple(ACL(*entry) for entry in acl)) for acl in acls]
@@ -394,6 +406,10 @@ class Loader:
         znodes.update(zip(paths, mine, strict=True))
         if len(znodes) != before + len(paths):
             raise DamagedState("a znode comes twice")
+        for row, encoded in siblings.items():
+            if not is_value_of(DataType.REGISTER, Value(datas[row], encoded)):
+                raise DamagedState(f"the siblings of {paths[row]} do not match its data")
+            force_setattr(znodes[paths[row]], "siblings", encoded)
         self._child_count += sum(counts)
         # rare; checking each of a million znodes takes 0.1 s
         if any(ttls) or max(*creates, *versions) >= NEAR_OVERFLOW:

@@ -103,7 +103,7 @@ def refusal(tree: Tree, identities: Identities, path: str, data: bytes | None) -
             return QUOTA_EXCEEDED
     if is_policy_path(path):
         assert tree.policies is not None, "the parent of all policies exists"
-        return tree.policies.conflict(subtree, policy_in(data) or Policy())
+        return tree.policies.conflict(subtree, policy_in(data) or Policy(), tree.handed_over)
     return 0
 
 

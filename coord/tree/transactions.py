@@ -117,7 +117,7 @@ def create(
             return refusal or BAD_ARGUMENTS
     elif tree.refuses(path, leases.plain_bytes, 1, len(data or b""), overhead_of(path, acl)):
         return QUOTA_EXCEEDED
-    elif tree.policies is not None and tree.policies.is_apart(path):
+    elif tree.policies is not None and tree.policies.is_crdt(path):
         return BAD_ARGUMENTS
     if holder is not None:
         owner = holder.id
@@ -159,7 +159,7 @@ def delete(tree: Tree, leases: Leases, session: Session, path: str, version: int
     if SYSTEM_ROOT in path and is_system_path(path):
         if refusal := system.refusal(tree, session.identities, path, None):
             return refusal
-    elif tree.policies is not None and tree.policies.is_apart(path):
+    elif tree.policies is not None and tree.policies.is_crdt(path):
         return BAD_ARGUMENTS
     if znode.owner:
         leases.remove_znode(leases.table[znode.owner], path)
@@ -186,7 +186,7 @@ def set_data(
             return refusal
     elif growth > 0 and tree.refuses(path, leases.plain_bytes, data_bytes=growth):
         return QUOTA_EXCEEDED
-    elif tree.policies is not None and tree.policies.is_apart(path):
+    elif tree.policies is not None and tree.policies.is_crdt(path):
         return BAD_ARGUMENTS
     old_version = old.version
     if version != ANY_VERSION and version != old_version:  # noqa: PLR1714  # in half the time of a chain

@@ -5,6 +5,7 @@ by the same string objects, so a path is held in memory once.
 """
 
 from collections import OrderedDict
+from collections.abc import Mapping
 from itertools import islice
 from typing import Final
 
@@ -87,6 +88,8 @@ class Tree:
         self.touches_chain = False
         """Whether the current command names or changes a znode of a chain subtree, so that its reply must wait for the
         chain. The machine resets it after the command."""
+        self.handed_over = 0
+        """Index up to which all members have handed over their CRDT writes (`coord.tree.merging`). Derived."""
 
         self.alerts: list[Alert] = []
         """Alerts since the caller last cleared the list. Not replicated."""
@@ -116,7 +119,7 @@ class Tree:
         return Policies(self.znodes, allows_types=self.allows_types)
 
     def allow_types(self, *, is_allowed: bool) -> None:
-        """Set whether the active level has merged data."""
+        """Set whether the active level has CRDT subtrees."""
         self.allows_types = is_allowed
         if self.policies is not None:
             self.policies.allows_types = is_allowed
@@ -140,13 +143,23 @@ class Tree:
         return size * len(znodes) // min(len(znodes), SAMPLED_ZNODES)
 
     def refuses(
-        self, path: str, leases_bytes: int, znodes: int = 0, data_bytes: int = 0, overhead_bytes: int = 0
+        self,
+        path: str,
+        leases_bytes: int,
+        znodes: int = 0,
+        data_bytes: int = 0,
+        overhead_bytes: int = 0,
+        unmerged: Mapping[str, int] | None = None,
     ) -> bool:
         """Return whether the limit of the state or a hard quota forbids a change at `path` that adds so much.
-        `leases_bytes` is the memory of the plain leases."""
+        `leases_bytes` is the memory of the plain leases. `unmerged` is the size that unmerged deltas add to each
+        subtree, as a sum of `size_of`."""
         more_bytes = data_bytes + overhead_bytes
         if more_bytes <= 0:
             return False
+        if unmerged:
+            waiting = Size.unpack(unmerged[ROOT])
+            more_bytes += waiting.data_bytes + waiting.overhead_bytes
         if self.memory + leases_bytes + more_bytes > self.max_bytes:
             self._report_refusal(ROOT, self.max_bytes)
             return True
@@ -156,7 +169,7 @@ class Tree:
         for subtree in quotas.containing(path):
             limits = quotas.limits[subtree]
             if limits.is_hard:
-                used = quotas.usage(subtree)
+                used = quotas.usage(subtree, unmerged.get(subtree, 0) if unmerged else 0)
                 if limits.refuses(used, Size(znodes, data_bytes, overhead_bytes)):
                     return True
                 if overhead_bytes > 0 and used.overhead_bytes + overhead_bytes > limits.max_overhead_bytes:
@@ -207,6 +220,8 @@ class Tree:
             children,
             parent.child_count + 1,
             parent.renewed_ms,
+            None,
+            parent.siblings,
         )
         if creates == NEAR_OVERFLOW:
             self._runs_out(parent_path, "sequence numbers of its children")

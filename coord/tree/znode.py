@@ -102,6 +102,10 @@ class Znode(msgspec.Struct, frozen=True, gc=False):
     body: bytes | None = None
     """Cached reply to getData; None before the first request."""
 
+    siblings: bytes | None = None
+    """For a CRDT register: the write that each line of the data comes from (`coord.crdt.entries.Texts`). Clients never
+    see it. After the policy has ended, the next set_data drops it."""
+
     def is_over(self, clock_ms: int) -> bool:
         """Return whether the cluster should delete this znode when the lease clock is at `clock_ms`. True for a
         container whose children were all deleted (not for one that never had any), and for a znode with a TTL and no

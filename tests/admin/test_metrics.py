@@ -25,8 +25,8 @@ from tests.admin.example import LEADER
 from tests.admin.test_http import get
 from tests.docs.reader import ROOT, examples_in
 from tests.e2e.clusters import PATIENCE
+from tests.replica.test_crdt import joined
 from tests.replica.test_members import operator
-from tests.replica.test_merged import joined
 from tests.replica.world import World
 
 ALERTS = ROOT / "coord/packaging/monitoring/alerts.yml"

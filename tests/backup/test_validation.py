@@ -16,7 +16,7 @@ from coord.backup.errors import CannotFound
 from coord.backup.validation import validate
 from coord.backup.verification import verify
 from coord.cli.restore import restore
-from coord.crdt.contribution import Contribution, ContributionId
+from coord.crdt.delta import Delta, DeltaId
 from coord.crdt.entries import Element, Entry, Highest, Sum, Text
 from coord.storage import RealFiles
 from coord.storage.files import StoppedFiles
@@ -34,7 +34,8 @@ from tests.tree.world import CONTAINER, EPHEMERAL
 Forgery = Callable[[list[list[Any]]], object]
 """A function that changes the decoded pieces of a snapshot."""
 
-_COLUMNS = "kind path data acls acl czxid mzxid pzxid ctime mtime version aversion creates owner ttl children".split()  # noqa: SIM905
+_NUMBER_COLUMNS = "czxid mzxid pzxid ctime mtime version aversion creates owner ttl children"
+_COLUMNS = ["kind", "path", "data", "acls", "acl", "siblings", *_NUMBER_COLUMNS.split()]
 _POLICIES = {
     "/counter": b"kind=crdt type=counter",
     "/counter/stale": b"reads=any",
@@ -70,7 +71,7 @@ def history() -> History:
         "/register": Text(1, "1.1", {1: "text"}, {}),
         "/set/element": Element(1),
     }
-    world.do(commands.plain(CommandKind.MERGE, Contribution(ContributionId(1, 1, 1), entries).encode()))
+    world.do(commands.plain(CommandKind.MERGE, Delta(DeltaId(1, 1, 1), entries).encode()))
     client.set_data(f"{POLICY_PATH}/set", b"kind=crdt type=set writes=off")
     client.set_acl("/zookeeper/ext", [(1, "ip", "10.0.0.0/8")])
     return history
@@ -137,7 +138,7 @@ def test_no_requests_lead_to_an_invalid_state(seed: int) -> None:
         subtree = random.choice(["/a", "/a/b", "/a/b/c", "/d", "/d/e"])
         path = random.choice([subtree, POLICY_PATH + subtree, QUOTA_PATH + subtree + random.choice([LIMITS, STATS])])
         data = b"" if path == subtree else random.choice(texts)
-        merge = Contribution(ContributionId(1, 1, number), {subtree: random.choice(entries)})
+        merge = Delta(DeltaId(1, 1, number), {subtree: random.choice(entries)})
         match random.randrange(7):
             case 0 | 1:
                 client.create(path, data, mode=random.choice([0, 0, 0, EPHEMERAL, CONTAINER]))
@@ -160,8 +161,7 @@ def test_no_requests_lead_to_an_invalid_state(seed: int) -> None:
         ("/counter", with_znode("/counter/a", data=b"9" * 5000)),
         ("/counter", with_znode("/counter/a/b", ttl=1)),
         ("/max", with_znode("/max", data=b"1.5")),
-        ("/register", with_znode("/register", data=b"text")),
-        ("/register", with_znode("/register", data=b'{"current": {"1.1": {}}}')),
+        ("/max", with_znode(f"{POLICY_PATH}/max", data=b"kind=crdt type=register")),
         ("/set", with_znode("/set/element", data=b"1")),
         ("/counter/stale", with_znode(f"{POLICY_PATH}/counter/stale", data=b"reads=linearizable")),
     ],
@@ -189,6 +189,7 @@ def test_policy_is_dropped_if_the_subtree_does_not_fit(
         pytest.param(with_znode("/app", czxid=2**63), id="zxid that fits in no stat"),
         pytest.param(with_znode("/app", ttl=-7), id="kind of znode that does not exist"),
         pytest.param(with_znode("/app", acl=[[2**40, "world", "anyone"]]), id="permissions that fit in no reply"),
+        pytest.param(with_znode("/max", siblings=b"\xc1"), id="siblings of no register"),
         pytest.param(with_znode("/max", children=1), id="child that does not exist"),
         pytest.param(with_znode("/max", owner=77), id="owner that does not exist"),
         pytest.param(with_znode("/app/held", owner=0), id="persistent znode of a session"),

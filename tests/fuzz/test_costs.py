@@ -16,7 +16,7 @@ from coord.tree.policies import Policies
 from coord.tree.tree import Tree
 from coord_protocol.policies import ReadLevel
 from coord_protocol.requests import AddWatchMode, AddWatchRequest, OpCode
-from tests.fuzz.costs.growth import EXEMPTIONS, KNOWN_DEFECTS, Exemption, check_random_costs, find_growth, probes_for
+from tests.fuzz.costs.growth import EXEMPTIONS, check_random_costs, find_growth, probes_for
 from tests.fuzz.costs.probes import PROBES
 from tests.fuzz.costs.scene import OWN, Scene
 from tests.fuzz.costs.states import COMBINED, STATES
@@ -44,7 +44,7 @@ def test_every_opcode_and_kind_of_command_is_measured() -> None:
 
 
 def test_exemptions_name_probes_and_states() -> None:
-    for exemption in (*EXEMPTIONS, *KNOWN_DEFECTS):
+    for exemption in EXEMPTIONS:
         assert exemption.probe in PROBES
         assert set(exemption.states) <= STATES.keys()
 
@@ -65,13 +65,6 @@ def test_no_cost_grows_with_one_kind_of_state(state: str) -> None:
 def test_no_cost_grows_with_random_states(seed: int) -> None:
     """`python -m tests.fuzz --costs` runs more seeds."""
     assert check_random_costs(seed) > len(OpCode)
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("defect", KNOWN_DEFECTS, ids=lambda defect: defect.probe)
-@pytest.mark.xfail(reason="an open defect of merged subtrees", strict=True)
-def test_cost_of_known_defect_does_not_grow(defect: Exemption) -> None:
-    assert find_growth(defect.states, {defect.probe: PROBES[defect.probe]}, HUGE) == {}
 
 
 def _scan_policies(policies: Policies, subtree: str, *_: object) -> object:

@@ -25,8 +25,8 @@ from coord_protocol.requests import (
     SetDataRequest,
     SyncRequest,
 )
+from tests.replica.test_crdt import joined
 from tests.replica.test_members import operator
-from tests.replica.test_merged import joined
 from tests.replica.world import World
 
 pytestmark = pytest.mark.also_at_readers

@@ -9,13 +9,13 @@ from coord_protocol.policies import POLICY_PATH
 from coord_protocol.requests import CreateRequest, OpCode
 from coord_protocol.status import SubtreeStatus
 from tests.chain.world import chain_world, order
-from tests.replica.test_merged import cut_off, joined, merged_world, reconnected, write
+from tests.replica.test_crdt import crdt_world, cut_off, joined, reconnected, write
 from tests.replica.world import World
 
 
 @pytest.mark.parametrize("type_", ["counter", "max"])
 def test_unmerged_entries_are_counted_once_for_each_znode(type_: str) -> None:
-    world = merged_world(type_)
+    world = crdt_world(type_)
     alone, _ = cut_off(world)
     data = {"counter": b"+1", "max": b"1"}[type_]
     for path in ("/m/a", "/m/a/b"):
@@ -35,7 +35,7 @@ def test_unmerged_entries_are_counted_once_for_each_znode(type_: str) -> None:
 
 def test_status_lists_some_of_many_subtrees() -> None:
     """Merged subtrees are always among them."""
-    world = merged_world("set", 1)
+    world = crdt_world("set", 1)
     client = joined(world, 1)
     for number in range(2 * MAX_SUBTREES):
         policy = CreateRequest(f"{POLICY_PATH}/a{number:02}", b"reads=session", OPEN, 0)

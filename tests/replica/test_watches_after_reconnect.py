@@ -5,13 +5,13 @@ import pytest
 from coord.tree.acl import OPEN
 from coord_protocol.records import EventType, WatcherEvent
 from coord_protocol.requests import CreateRequest, OpCode, SetWatches
-from tests.replica.test_merged import merged_world
+from tests.replica.test_crdt import crdt_world
 
 pytestmark = pytest.mark.also_at_readers
 
 
 def test_client_reads_again_what_may_have_changed() -> None:
-    world, path = merged_world("register"), "/m/a"
+    world, path = crdt_world("register"), "/m/a"
     client = world.client(2)
     client.connect()
     assert client.ask(OpCode.CREATE, CreateRequest(path, b"", OPEN, 0))[0] == 0

@@ -19,8 +19,8 @@ LOST_MERGED_WRITES = (
     "no answered addition is lost",
     "no answered element is lost",
     "a register keeps texts that no writer has seen",
-    "every contribution is merged",  # members keep a dropped contribution for ever
-    "a change of members ends",  # the removal of a member waits until its contributions are merged
+    "every delta is merged",  # members keep a dropped delta for ever
+    "a change of members ends",  # the removal of a member waits until its deltas are merged
     "every wait ends",  # the operator waits for that removal
 )
 
@@ -46,7 +46,7 @@ def _has(faults: Sequence[Fault], kind: type[Fault]) -> bool:
     return any(isinstance(fault, kind) for fault in faults)
 
 
-def _drops_contribution(result: RunResult, situation: str) -> bool:
+def _drops_delta(result: RunResult, situation: str) -> bool:
     """Return whether the run has reached `situation`. If a wait does not end, it must be the operator's wait alone."""
     is_about_merging = result.rule != "every wait ends" or re.search(r"\{\d+: 'operator'\}", str(result.failure))
     return situation in result.reached and bool(is_about_merging)
@@ -61,14 +61,14 @@ KNOWN_DEFECTS = (
         lambda profile, faults: profile.is_chained and _has(faults, RollBack),
     ),
     KnownDefect(
-        "skipped_contribution",
-        "if a later contribution of an ended process is merged first, the earlier contribution is dropped",
+        "skipped_delta",
+        "if a later delta of an ended process is merged first, the earlier delta is dropped",
         LOST_MERGED_WRITES,
-        lambda result: _drops_contribution(result, "contribution skipped"),
+        lambda result: _drops_delta(result, "delta skipped"),
         lambda profile, faults: (
             "elements" in profile.workloads
             and _has(faults, CrashAfterHeal)
-            and value_of(profile.limits, "replica.merged.exchange.MAX_PARTS") < 5
+            and value_of(profile.limits, "backends.crdt.exchange.MAX_PART_CHANGES") < 5
         ),
     ),
     KnownDefect(
@@ -89,7 +89,7 @@ KNOWN_DEFECTS = (
         "forgotten_writer",
         "when the state forgets a writer, the merged writes of all older processes are acknowledged and dropped",
         LOST_MERGED_WRITES,
-        lambda result: _drops_contribution(result, "writer forgotten"),
+        lambda result: _drops_delta(result, "writer forgotten"),
         lambda profile, faults: (
             "elements" in profile.workloads and value_of(profile.limits, "tree.merging.MAX_WRITERS") < 10
         ),

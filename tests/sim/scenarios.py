@@ -357,4 +357,4 @@ LOST_PROPOSALS = scenario(
     think=0.04,
     **FAST_ELECTIONS,
 )
-LATE_CONTRIBUTIONS = MINORITY_RESTARTS.but(weather=replace(PACKETS, spike=0.05))
+LATE_DELTAS = MINORITY_RESTARTS.but(weather=replace(PACKETS, spike=0.05))

@@ -26,11 +26,11 @@ LONG_CHAINED_VALUES = with_bulk(with_limits(replace(CHAIN.profile, workloads=())
 
 SCENARIOS = {
     "rolled_back_head": Scenario(CHAIN.profile, [RollBack(1.8, 1, 0.6, 0.3)]),
-    "skipped_contribution": scenario(
+    "skipped_delta": scenario(
         "elements " * 6,
         3.0,
         CrashAfterHeal(1.0, 2, 1.5, 0.4, 0.1, max_bytes=300),
-        limits={"replica.merged.exchange.MAX_PARTS": 2},
+        limits={"backends.crdt.exchange.MAX_PART_CHANGES": 2},
     ),
     "cut_chain": Scenario(CHAIN.profile, [CutFollowers(2.0, 0.0, holds=False, is_final=True)]),
     "repeated_chained_writes": Scenario(

@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 import coord
-from coord.replica.merged import exchange, pending
+from coord.backends.crdt import deltas, exchange
 from coord.sim.limits import PRODUCTION, SCALED, SIMULATED, SMALLEST, applied, holders_of
 from coord.sim.run import run_seed
 from coord.sim.swarm import draw
@@ -21,6 +21,7 @@ LIMIT_WORDS = {"MAX", "MIN", "BYTES", "STEP", "KEPT", "CHUNK", "CHUNKS", "ROWS",
 
 NOT_DRAWN = {
     "a length or a number in a format": (
+        "backends.crdt.backend.MAX_CLIENT_BYTES",
         "crdt.entries.MAX_TOTAL",
         "raft.configuration.MAX_MEMBER_ID",
         "raft.types.MAX_BATCH_COUNT",
@@ -31,7 +32,6 @@ NOT_DRAWN = {
         "replica.frontend.reads._MIN_NAME_BYTES",
         "replica.frontend.reply_encoding.HEAD_BYTES",
         "replica.frontend.reply_encoding._STAT_REPLY_BYTES",
-        "replica.merged.writes.MAX_CLIENT_BYTES",
         "storage.identity.MAX_IDENTITY_BYTES",
         "storage.merkle.KEPT_LEAVES",
         "storage.merkle.KEPT_LEVEL",
@@ -51,7 +51,8 @@ NOT_DRAWN = {
         "tree.znode.MIN_INT32",
     ),
     "an estimate of the cost of an object": (
-        "replica.chained.data.ZNODE_BYTES",
+        "backends.crdt.backend._REPLY_BYTES",
+        "tree.merging._BYTES_LIKE_A_ZNODE",
         "replica.frontend.connection.SLOT_BYTES",
         "replica.frontend.listings._PATH_BYTES",
         "replica.frontend.reads._NAME_BYTES",
@@ -148,13 +149,13 @@ def test_limit_is_replaced_exactly_in_the_modules_that_import_it(sources: dict[s
 
 
 def test_limits_apply_only_within_their_scope() -> None:
-    before = vars(exchange)["MAX_PARTS"], vars(pending)["MAX_ENTRIES"]
+    before = vars(exchange)["MAX_PART_CHANGES"], vars(deltas)["MAX_ENTRIES"]
 
-    with applied({"replica.merged.exchange.MAX_PARTS": 2, "crdt.contribution.MAX_ENTRIES": 3}):
-        assert (vars(exchange)["MAX_PARTS"], vars(pending)["MAX_ENTRIES"]) == (2, 3)
+    with applied({"backends.crdt.exchange.MAX_PART_CHANGES": 2, "crdt.delta.MAX_ENTRIES": 3}):
+        assert (vars(exchange)["MAX_PART_CHANGES"], vars(deltas)["MAX_ENTRIES"]) == (2, 3)
     run_seed(0, 0.1)
 
-    assert (vars(exchange)["MAX_PARTS"], vars(pending)["MAX_ENTRIES"]) == before
+    assert (vars(exchange)["MAX_PART_CHANGES"], vars(deltas)["MAX_ENTRIES"]) == before
 
 
 def test_seeds_draw_each_limit_at_its_smallest_and_as_in_production() -> None:

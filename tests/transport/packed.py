@@ -3,9 +3,9 @@ within the limits of the decoder."""
 
 from hypothesis import strategies as st
 
-from coord.crdt.contribution import Additions, ContributionId, Part
+from coord.crdt.delta import Addition, Additions, DeltaId, Part
 from coord.crdt.entries import Element, Entry, Highest, Sum, Text
-from coord.replica.inputs import ChainReport, Contributions, RelayedAppend, ReplicaMessage
+from coord.replica.inputs import ChainReport, Deltas, RelayedAppend, ReplicaMessage
 from tests.raft.test_codec import appends
 
 NUMBERS = st.integers(0, 3) | st.integers(0, (1 << 62) - 1)
@@ -31,19 +31,19 @@ ENTRIES: st.SearchStrategy[Entry] = st.one_of(
     ),
     st.builds(Element, WRITES),
 )
-IDS = st.builds(ContributionId, st.integers(0, 4), NUMBERS, NUMBERS)
-ADDITIONS = st.builds(Additions, INTEGERS, st.dictionaries(INTEGERS, st.tuples(PATHS, INTEGERS), max_size=3))
+IDS = st.builds(DeltaId, st.integers(0, 4), NUMBERS, NUMBERS)
+ADDITIONS = st.builds(
+    Additions, NUMBERS, st.dictionaries(NUMBERS, st.builds(Addition, PATHS, INTEGERS, NUMBERS, NUMBERS), max_size=3)
+)
 PARTS = st.builds(
     Part,
     IDS,
     NUMBERS,
     NUMBERS,
-    st.dictionaries(PATHS, ENTRIES, max_size=3),
+    st.dictionaries(PATHS, st.tuples(NUMBERS, ENTRIES), max_size=3),
     st.dictionaries(st.binary(max_size=20), ADDITIONS, max_size=2),
 )
-CONTRIBUTIONS = st.builds(
-    Contributions, st.lists(PARTS, max_size=3), st.lists(st.tuples(IDS, INTEGERS), max_size=3), INTEGERS
-)
+DELTAS = st.builds(Deltas, TEXTS, st.lists(PARTS, max_size=3), st.lists(st.tuples(IDS, INTEGERS), max_size=3))
 
 REPORTS = st.builds(ChainReport, st.integers(0, (1 << 64) - 1), st.integers(0, (1 << 64) - 1))
 RELAYED = st.builds(
@@ -52,4 +52,4 @@ RELAYED = st.builds(
     st.lists(st.integers(0, 4) | st.integers(0, (1 << 32) - 1), max_size=4).map(tuple),
 )
 
-PACKED: st.SearchStrategy[ReplicaMessage] = st.one_of(CONTRIBUTIONS, REPORTS, RELAYED)
+PACKED: st.SearchStrategy[ReplicaMessage] = st.one_of(DELTAS, REPORTS, RELAYED)

@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 from coord.raft import MalformedMessage
 from coord.raft.messages import NewerTerm
 from coord.raft.types import MAX_NUMBER, Index, LogId, Term
-from coord.replica.inputs import Contributions, FetchSnapshot, Forward, PeerMessage, SnapshotChunk
-from coord.transport.codec import CONTRIBUTIONS, MAX_CHUNK_BYTES, decode_frame, encode_frame
+from coord.replica.inputs import Deltas, FetchSnapshot, Forward, PeerMessage, SnapshotChunk
+from coord.transport.codec import DELTAS, MAX_CHUNK_BYTES, decode_frame, encode_frame
 from coord_protocol.frames import FrameSplitter
 from tests.raft.test_codec import MESSAGES
 from tests.transport.packed import PACKED
@@ -95,12 +95,12 @@ def test_wrong_frame_is_refused_or_valid(messages: list[PeerMessage], data: st.D
 
 
 def _has_packed(messages: list[PeerMessage]) -> bool:
-    return any(isinstance(message, Contributions) for message in messages)
+    return any(isinstance(message, Deltas) for message in messages)
 
 
 def test_deeply_nested_message_is_refused() -> None:
     """A decoder that follows each level needs as much stack."""
-    body = bytes([CONTRIBUTIONS]) + b"\x93\x91\x96" + b"\x91" * 100_000
+    body = bytes([DELTAS]) + b"\x93\x91\x96" + b"\x91" * 100_000
     with pytest.raises(MalformedMessage, match="kind 74"):
         decode_frame(checked(len(body).to_bytes(4, "big") + body))
 

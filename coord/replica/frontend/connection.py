@@ -148,7 +148,7 @@ class Connection:
     """Requests that the log does not answer (with None), and the writes after them that wait for their answers (with
     their commands), in order. The first one is always such a request."""
 
-    last_apart: tuple[object, "Slot"] | None = None
+    last_outside_log: tuple[object, "Slot"] | None = None
     """Handler and slot of its newest request outside of the command queue, such as a write to a merged subtree."""
 
     out: list[bytes] = field(default_factory=list)

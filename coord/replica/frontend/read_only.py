@@ -54,14 +54,14 @@ class ReadOnly:
         local: Mapping[int, Local],
         writes: Iterable[int],
         special: Mapping[int, Handler],
-        read_merged: Serve,
-        write_merged: Serve,
+        read_crdt: Serve,
+        write_crdt: Serve,
     ) -> None:
         """`local`, `writes`, `special`: the three kinds of requests, as they are served with a leader."""
         self._is_configured = config.read_only_mode
         self._timeout = PATIENCE * config.raft.election_timeout
-        self._read_merged = read_merged
-        self._write_merged = write_merged
+        self._read_crdt = read_crdt
+        self._write_crdt = write_crdt
         self._machine = machine
         self._connections = connections
         self._replies = replies
@@ -158,15 +158,15 @@ class ReadOnly:
             if policies.need_quorum(paths):
                 self._replies.refuse(connection, xid, int(Code.NOT_READ_ONLY))
                 return
-            if policies.are_merged(paths):
-                self._read_merged(op, connection, xid, frame)
+            if any(map(policies.is_crdt, paths)):
+                self._read_crdt(op, connection, xid, frame)
                 return
         self._replies.answer_in_turn(connection, xid, answer, frame)
 
     def _write(self, op: int, connection: Connection, xid: int, frame: bytes) -> None:
         policies = self._machine.tree.policies
-        if op == OpCode.MERGED or (policies is not None and policies.are_merged(paths_written(op, frame))):
-            self._write_merged(op, connection, xid, frame)
+        if op == OpCode.MERGED or (policies is not None and any(map(policies.is_crdt, paths_written(op, frame)))):
+            self._write_crdt(op, connection, xid, frame)
         else:
             self._replies.refuse(connection, xid, int(Code.NOT_READ_ONLY))
 

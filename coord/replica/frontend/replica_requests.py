@@ -5,6 +5,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from coord.backends.crdt.backend import CrdtBackend
 from coord.raft import Raft
 from coord.raft.types import LogId
 from coord.replica.background import Background
@@ -18,8 +19,6 @@ from coord.replica.frontend.requests import Frontend, Requests
 from coord.replica.frontend.writes import (
     paths_written,
 )
-from coord.replica.merged.reads import MergedReads
-from coord.replica.merged.writes import MergedWrites
 from coord.replica.snapshots.writer import SnapshotWriter
 from coord.tree.policies import Plan, Policies
 from coord.tree.znode import Znode
@@ -35,13 +34,14 @@ class ReplicaRequests(Requests):
         super().__init__(frontend)
         config, machine, replies = frontend.config, frontend.machine, self.replies
         self._snapshots = snapshots
-        self._merged_reads = MergedReads(frontend.reads, background.pending)
-        self.merged = MergedWrites(raft, machine, background.pending, replies, background.disk_space)
+        self.crdt = CrdtBackend(
+            config, raft, machine, background.deltas, frontend.reads, replies, background.disk_space
+        )
         self.members = MemberRequests(config, raft, machine, frontend.command_queue, replies)
         self.freshness = FreshnessRequests(raft, machine, frontend.connections, replies, frontend.read_waiters)
         backups = BackupRequests(raft, machine, snapshots, replies)
         self.proofs = ProofRequests(machine, replies)
-        write_merged = partial(self._serve_outside_log, self.merged.serve)
+        write_crdt = partial(self._serve_outside_log, self.crdt.write)
         self._special |= {
             OpCode.SNAPSHOT: for_operators(self._snapshot),
             OpCode.RECONFIG: self.members.reconfig,
@@ -50,27 +50,27 @@ class ReplicaRequests(Requests):
             OpCode.READ_SNAPSHOT: for_operators(backups.read_snapshot),
             OpCode.READ_LOG: for_operators(backups.read_log),
             OpCode.HISTORY: self.proofs.prove,
-            OpCode.MERGED: partial(write_merged, OpCode.MERGED),
+            OpCode.MERGED: partial(write_crdt, OpCode.MERGED),
             OpCode.FRESHNESS: self.freshness.check,
         }
-        self.read_only = self._new_read_only(config, self._read_merged, write_merged)
+        self.read_only = self._new_read_only(config, self._read_crdt, write_crdt)
 
     def saved(self) -> None:
         """Resume the requests that wait for this server's disk."""
-        self.merged.release()
+        self.crdt.on_saved()
 
-    def _serve_apart(self, policies: Policies, connection: Connection, op: int, xid: int, frame: bytes) -> bool:
-        if not policies.are_merged(paths_written(op, frame)):
+    def _serve_crdt(self, policies: Policies, connection: Connection, op: int, xid: int, frame: bytes) -> bool:
+        if not any(map(policies.is_crdt, paths_written(op, frame))):
             return self._serve_write(connection, self._writes[op], xid, frame)
         self._connections.touch(connection)
-        self._serve_outside_log(self.merged.serve, op, connection, xid, frame)
+        self._serve_outside_log(self.crdt.write, op, connection, xid, frame)
         return True
 
-    def _read_apart(self, plan: Plan, connection: Connection, op: int, xid: int, frame: bytes) -> Local | bool:
-        return self._merged_reads.handlers[op]
+    def _plan_crdt_read(self, plan: Plan, connection: Connection, op: int, xid: int, frame: bytes) -> Local | bool:
+        return self.crdt.read(op)
 
-    def _read_merged(self, op: int, connection: Connection, xid: int, frame: bytes) -> None:
-        self.replies.answer_in_turn(connection, xid, self._merged_reads.handlers[op], frame)
+    def _read_crdt(self, op: int, connection: Connection, xid: int, frame: bytes) -> None:
+        self.replies.answer_in_turn(connection, xid, self.crdt.read(op), frame)
 
     def _find(self, path: str) -> Znode | None:
         """Return the znode that a client's watch was set on.
@@ -79,9 +79,9 @@ class ReplicaRequests(Requests):
         event, and reads them again.
         """
         policies = self._machine.tree.policies
-        if policies is None or not policies.is_apart(path):
+        if policies is None or not policies.is_crdt(path):
             return self._machine.znodes.get(path)
-        znode = self._merged_reads.find(path)
+        znode = self.crdt.find(path)
         return znode and replace(znode, mzxid=_AFTER_ALL, pzxid=_AFTER_ALL)
 
     def _snapshot(self, connection: Connection, xid: int, frame: bytes) -> None:

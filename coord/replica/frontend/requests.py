@@ -73,7 +73,7 @@ _OPEN: Final = Phase.OPEN
 _PLAIN: Final = PlanKind.PLAIN
 _MIXED: Final = PlanKind.MIXED
 _CHAIN: Final = PlanKind.CHAIN
-_MERGED: Final = PlanKind.MERGED
+_CRDT: Final = PlanKind.CRDT
 
 LONG_MULTI_BYTES: Final = 32 * 1024
 """Length from which on a multi is decoded in steps. A shorter one takes up to 5 ms."""
@@ -146,10 +146,10 @@ class Requests(ABC):
             OpCode.SET_WATCHES2: self.set_watches,
         }
 
-    def _new_read_only(self, config: ReplicaConfig, read_merged: Serve, write_merged: Serve) -> ReadOnly:
+    def _new_read_only(self, config: ReplicaConfig, read_crdt: Serve, write_crdt: Serve) -> ReadOnly:
         """Return the read-only mode for the complete tables of handlers."""
         tables = self._local, self._writes, self._special
-        return ReadOnly(config, self._machine, self._connections, self.replies, *tables, read_merged, write_merged)
+        return ReadOnly(config, self._machine, self._connections, self.replies, *tables, read_crdt, write_crdt)
 
     def _serve_audited(self, connection: Connection, frame: bytes) -> bool:
         assert isinstance(self.replies, AuditedReplies)
@@ -204,7 +204,7 @@ class Requests(ABC):
                 policies = self._machine.tree.policies
                 if policies is None or not policies.types:
                     return self._serve_write(connection, write, xid, frame)
-                return self._serve_apart(policies, connection, op, xid, frame)
+                return self._serve_crdt(policies, connection, op, xid, frame)
             if connection.touched_at != self._connections.now:
                 self._connections.touch(connection)
             if connection.pending and op != _PING and (connection.queued_bytes > MAX_QUEUED_BYTES or op in _ALONE):
@@ -242,18 +242,20 @@ class Requests(ABC):
         return connection.large_bytes > 0
 
     @abstractmethod
-    def _serve_apart(self, policies: Policies, connection: Connection, op: int, xid: int, frame: bytes) -> bool:
+    def _serve_crdt(self, policies: Policies, connection: Connection, op: int, xid: int, frame: bytes) -> bool:
         """Serve a write while there are subtrees that are not written by majority."""
 
     def _serve_outside_log(self, serve: Serve, op: int, connection: Connection, xid: int, frame: bytes) -> None:
         """Serve a request that does not pass our command queue. It could overtake earlier requests, so it waits for all
         but those with the same `serve`."""
         pending = connection.pending
-        if pending and (connection.last_apart != (serve, pending[-1]) or connection.queued_bytes > MAX_QUEUED_BYTES):
+        if pending and (
+            connection.last_outside_log != (serve, pending[-1]) or connection.queued_bytes > MAX_QUEUED_BYTES
+        ):
             self._block(connection)
             return
         serve(op, connection, xid, frame)
-        connection.last_apart = (serve, pending[-1]) if pending else None
+        connection.last_outside_log = (serve, pending[-1]) if pending else None
 
     def _plan(self, policies: Policies, op: int, frame: bytes) -> Plan:
         plan = policies.plan(paths_read(op, frame))
@@ -264,7 +266,7 @@ class Requests(ABC):
         return plan
 
     @abstractmethod
-    def _read_apart(self, plan: Plan, connection: Connection, op: int, xid: int, frame: bytes) -> Local | bool:
+    def _plan_crdt_read(self, plan: Plan, connection: Connection, op: int, xid: int, frame: bytes) -> Local | bool:
         """Serve a read of a CRDT subtree. Return the same as `_follow`."""
 
     def _follow(
@@ -272,8 +274,8 @@ class Requests(ABC):
     ) -> Local | bool:
         """Serve a read of a subtree with a policy. Return what answers it now; or, if it has to wait, the result of
         `_serve`."""
-        if plan.kind is _MERGED:
-            return self._read_apart(plan, connection, op, xid, frame)
+        if plan.kind is _CRDT:
+            return self._plan_crdt_read(plan, connection, op, xid, frame)
         if plan.kind is _MIXED:
             return self._refuse_mixed
         if plan.has_chain:

@@ -174,12 +174,21 @@ WRITES: Mapping[int, Write] = {
     OpCode.NAME_SESSION: (_name_session, reply_encoding.done),
 }
 
+_ON_ONE_ZNODE = frozenset({*WRITES, OpCode.CREATE_WITH_LEASE} - {OpCode.MULTI, OpCode.NAME_SESSION})
+"""Writes whose body begins with the path of a znode."""
+
+_LONGEST_ROUTED_MULTI = 4096
+
 
 def paths_written(op: int, frame: bytes) -> list[str]:
-    """Return the paths of the znodes that a write names; none if it cannot be decoded."""
+    """Return the paths of the znodes that a write names; none if it cannot be decoded.
+
+    A long multi has none either: looking up its paths would not fit into a turn. The result only chooses who refuses a
+    multi in a CRDT subtree, and the state machine does that, too.
+    """
     try:
-        if op == OpCode.MULTI:
+        if op == OpCode.MULTI and len(frame) <= _LONGEST_ROUTED_MULTI:
             return [request.path for _, request in iterate_multi_request(frame, BODY)]  # type: ignore[attr-defined]
-        return [SyncRequest.decode_from(frame, BODY)[0].path]
+        return [SyncRequest.decode_from(frame, BODY)[0].path] if op in _ON_ONE_ZNODE else []
     except MarshallingError:
         return []

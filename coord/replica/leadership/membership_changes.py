@@ -9,7 +9,7 @@
 
 A new member that makes no progress for `change_patience` is given up, and the old members are restored. A wrong address
 therefore costs only that time. The requested change is in the log, so the next leader continues it.
-Unless the operator forces it, a change is also given up if a leaving member is down and there are merged subtrees.
+Unless the operator forces it, a change is also given up if a leaving member is down and there are CRDT subtrees.
 
 The leader also writes the data directory ids that members announce into the configuration. A member knows the
 configuration as soon as it has read its log, so it can detect a peer that comes back with another directory and has
@@ -144,7 +144,7 @@ class MembershipChanges:
 
     def _have_left(self, desired: Desired, present: Configuration, now: float) -> bool:
         """Return whether the members that are to be removed have handed over what only they may have: writes to CRDT
-        subtrees (`coord.replica.merged.exchange`). A forced change does not wait for those that do not answer."""
+        subtrees (`coord.backends.crdt.exchange`). A forced change does not wait for those that do not answer."""
         silences = self._unmerged(desired, present, now).values()
         return not any(desired.needs_hand_over or silence < self._raft.config.election_timeout for silence in silences)
 
@@ -157,7 +157,7 @@ class MembershipChanges:
         return {
             member: now - role.progress[member].contact if member in role.progress else 0.0
             for member in sorted(set(present.members).difference(desired.voters, desired.learners))
-            if machine.departures.merged.get(member) != desired.index
+            if machine.merging.hand_over_of(member).leaves_at != desired.index
         }
 
     def _failed_hand_over(self, desired: Desired, present: Configuration, now: float) -> str:
@@ -167,7 +167,7 @@ class MembershipChanges:
         for member, silence in self._unmerged(desired, present, now).items():
             if silence >= patience:
                 return (
-                    f"member {member} is down or cut off, and may have writes to merged subtrees that no other member"
+                    f"member {member} is down or cut off, and may have writes to CRDT subtrees that no other member"
                     " has: start it first, or give up these writes with `coord member remove|replace --force`"
                 )
         return ""

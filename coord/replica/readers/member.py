@@ -95,7 +95,7 @@ class ReplicaWithReaders(Replica):
 
     def _new_watches(self) -> tuple[Watches, Watches]:
         watches = _MemberWatches(self._proxies, self.config.max_watch_bytes)
-        return watches, _ApartWatches(watches, self._broadcast)
+        return watches, _CrdtWatches(watches, self._broadcast)
 
     @property
     def can_attach(self) -> bool:
@@ -324,7 +324,7 @@ class _MemberWatches(Watches):
             super().add(table, connection, path)
 
 
-class _ApartWatches(Watches):
+class _CrdtWatches(Watches):
     """Fires the changes of CRDT subtrees, in the member and in all readers."""
 
     def __init__(self, own: Watches, broadcast: Callable[[Fire], None]) -> None:

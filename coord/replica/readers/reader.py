@@ -6,7 +6,6 @@ from math import inf
 from typing import NamedTuple, NoReturn, assert_never
 
 from coord.backends.chain.reads import ChainReads
-from coord.crdt.contribution import ContributionId
 from coord.raft.types import EntryBatch
 from coord.replica.applier import Applier
 from coord.replica.budget import Budget
@@ -70,7 +69,7 @@ class Reader:
         config = start.config
         self.machine = machine
         self.watches = Watches(max_bytes=config.max_watch_bytes)
-        _detach(machine, self.watches, start.origin)
+        _detach(machine, self.watches)
         self.command_queue = CommandQueue(*start.origin, config.max_outstanding_bytes, _encode_block)
         self._read_waiters = ReadIndexWaiters(retry_after=inf)  # the member repeats its own rounds
         self.connections = Connections(config, machine, self.watches, self.command_queue, self._read_waiters, on_event)
@@ -285,11 +284,10 @@ class Reader:
         return False
 
 
-def _detach(machine: Machine, watches: Watches, origin: Origin) -> None:
+def _detach(machine: Machine, watches: Watches) -> None:
     """Replace all references from a copied machine to the member's other parts."""
     machine.use_watches(watches)
-    writer = ContributionId(*origin, 1).writer
-    machine.merging.on_merge = lambda id_: id_.writer == writer  # the member has sent `Fire` for its own writes
+    machine.merging.on_merged = lambda delta: ()
     if machine.tree.policies is not None:
         machine.tree.policies.plans.clear()
 

@@ -99,14 +99,14 @@ class ReaderRequests(Requests):
         else:
             super().set_watches(connection, xid, frame)
 
-    def _serve_apart(self, policies: Policies, connection: Connection, op: int, xid: int, frame: bytes) -> bool:
-        if not policies.are_merged(paths_written(op, frame)):
+    def _serve_crdt(self, policies: Policies, connection: Connection, op: int, xid: int, frame: bytes) -> bool:
+        if not any(map(policies.is_crdt, paths_written(op, frame))):
             return self._serve_write(connection, self._writes[op], xid, frame)
         self._connections.touch(connection)
         self._delegate_write(op, connection, xid, frame)
         return True
 
-    def _read_apart(self, plan: Plan, connection: Connection, op: int, xid: int, frame: bytes) -> Local | bool:
+    def _plan_crdt_read(self, plan: Plan, connection: Connection, op: int, xid: int, frame: bytes) -> Local | bool:
         self._delegate_read(op, connection, xid, frame)
         return False
 

@@ -18,6 +18,7 @@ from itertools import islice
 from math import inf
 
 from coord.raft import Raft
+from coord.raft.log import COMMITTED
 from coord.raft.types import BEFORE_FIRST, BEGINNING, Index, LogId, MemberId
 from coord.replica.config import ReplicaConfig
 from coord.replica.durations import Durations
@@ -67,7 +68,7 @@ class SnapshotWriter:
         """Times from the beginning of a snapshot until it was durable."""
         self._begun_at = 0.0
         self._log_bytes = 0
-        """Bytes of the entry batches applied since the newest snapshot."""
+        """Bytes of the entry batches applied, and of the values stored, since the newest snapshot."""
         self._log_bytes_frozen = 0
         """The part of `_log_bytes` that the snapshot being written contains."""
         self._frozen: Frozen | None = None
@@ -99,6 +100,10 @@ class SnapshotWriter:
         """Count an applied entry batch of `size` bytes."""
         assert not self.is_freezing, "the state does not change while it is copied"
         self._log_bytes += size
+
+    def stored(self, values: dict[bytes, bytes]) -> None:
+        """Count values of this member alone. They fill the same files as entries, and only a snapshot frees these."""
+        self._log_bytes += sum(len(key) + len(value) for key, value in values.items() if key != COMMITTED)
 
     def request(self, waiter: Waiter) -> None:
         """Begin a snapshot now, unless the newest one contains everything applied."""
@@ -172,7 +177,7 @@ class SnapshotWriter:
         if self._log_bytes < self._config.snapshot_log_bytes:  # the usual case
             return False
         due = max(self._config.snapshot_log_bytes, self.size)
-        if self._log_bytes < due:
+        if self._log_bytes < due or self._machine.applied_index == self.newest.index:
             return False
         lent_at = max(self.lent_at.values(), default=-inf)
         return now >= lent_at + LENDING_PATIENCE or self._log_bytes >= GROWN * due

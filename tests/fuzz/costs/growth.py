@@ -54,11 +54,6 @@ Two small costs do grow, and are not measured. A page in the middle of a list of
 (`coord.replica.frontend.pages`). An ACL takes one look-up for each prefix length of its networks, at most 129.
 """
 
-KNOWN_DEFECTS: Final = (
-    Exemption("merged set", ["elements of a merged set"], "each new element copies the children of its parent"),
-)
-"""Growth that is a defect. `test_costs.py` has an expected failure for each."""
-
 
 def scene_with(states: Collection[str], size: int) -> Scene:
     scene = Scene()
@@ -69,7 +64,7 @@ def scene_with(states: Collection[str], size: int) -> Scene:
 
 def probes_for(states: Collection[str]) -> dict[str, Probe]:
     """Return the probes whose time must not grow with any of these states."""
-    exempt = {one.probe for one in (*EXEMPTIONS, *KNOWN_DEFECTS) if any(name in one.states for name in states)}
+    exempt = {one.probe for one in EXEMPTIONS if any(name in one.states for name in states)}
     return {name: probe for name, probe in PROBES.items() if name not in exempt}
 
 

@@ -9,7 +9,7 @@ from itertools import islice
 from random import Random
 from typing import Final
 
-from coord.crdt.contribution import Contribution, ContributionId
+from coord.crdt.delta import Delta, DeltaId
 from coord.crdt.entries import Sum
 from coord.replica.leadership.expiry import MAX_LOOKED_AT, Expiry
 from coord.tree import commands
@@ -50,7 +50,7 @@ MULTI_REPEATS: Final = 50
 
 _DELETE: Final = OpCode.DELETE, DeleteRequest(NEW, -1)
 _NO_REQUESTS: Final = OpCode.ERROR, OpCode.NOTIFICATION, OpCode.CREATE_SESSION, OpCode.DELETE_CONTAINER, OpCode.CHECK
-_POLICIES: Final = b"kind=crdt type=set writes=off", b"reads=linearizable", b"kind=chain", b"", b"reads=session"
+_POLICIES: Final = b"reads=linearizable", b"kind=chain", b"", b"reads=session"
 
 
 def _asks(*asked: Request, code: int = 0) -> Probe:
@@ -133,8 +133,14 @@ def _add_element(scene: Scene) -> None:
 
 
 def _merge(scene: Scene) -> bytes:
-    contribution = Contribution(ContributionId(3, 1, next(scene.numbers)), {f"{COUNTERS}/own": Sum(1, 1, 0)})
-    return commands.plain(CommandKind.MERGE, contribution.encode())
+    delta = Delta(DeltaId(3, 1, next(scene.numbers)), {f"{COUNTERS}/own": Sum(1, 1, 0)})
+    return commands.plain(CommandKind.MERGE, delta.encode())
+
+
+def _life_of_crdt_policy(scene: Scene) -> None:
+    scene.apply([scene.own.set_data(POLICY_PATH + EMPTY, b"kind=crdt type=set writes=off")])
+    scene.world.pass_time(0.15, step=0.05)  # the hand-over
+    scene.apply([scene.own.set_data(POLICY_PATH + EMPTY, b"")])
 
 
 def _life_of_sessions(scene: Scene) -> None:
@@ -319,6 +325,7 @@ PROBES: Final[dict[str, Probe]] = {
     "raiseLevel": _applies(lambda scene: commands.raise_level(LEVEL, [1])),
     "limitState": _applies(lambda scene: commands.limit_state(scene.machine.tree.max_bytes)),
     "merge": _applies(_merge),
+    "life of a CRDT policy": _life_of_crdt_policy,
     "renewReadLease": _applies(lambda scene: commands.renew_read_lease(LeaseRequest(1, 0, scene.machine.clock_ms, 1))),
     "prune": _prune,
     "search for expired znodes": _search_expired_znodes,

@@ -6,7 +6,7 @@ from functools import partial
 from itertools import cycle, islice
 from typing import Final
 
-from coord.crdt.contribution import Contribution, ContributionId
+from coord.crdt.delta import Delta, DeltaId
 from coord.crdt.entries import Element
 from coord.tree import commands
 from coord.tree.acl import MAX_ID_LENGTH
@@ -138,7 +138,7 @@ def nested_quotas(scene: Scene, size: int) -> None:
 
 def merged_elements(scene: Scene, size: int) -> None:
     entries = {f"{SET}/{number}": Element(1) for number in range(size)}
-    scene.apply([commands.plain(CommandKind.MERGE, Contribution(ContributionId(2, 1, 1), {**entries}).encode())])
+    scene.apply([commands.plain(CommandKind.MERGE, Delta(DeltaId(2, 1, 1), {**entries}).encode())])
 
 
 def chain_znodes(scene: Scene, size: int) -> None:

@@ -1,12 +1,12 @@
-"""Merged subtrees: every server accepts writes alone, all come to the same result, and nothing counts twice."""
+"""CRDT subtrees: every server accepts writes alone, all come to the same result, and nothing counts twice."""
 
 import pytest
 
-from coord.crdt.contribution import MAX_OPEN, ContributionId, Part
+from coord.backends.crdt.exchange import INTERVAL
+from coord.crdt.delta import MAX_OPEN, DeltaId, Part
 from coord.crdt.entries import Sum, Text
 from coord.raft.types import MemberId
-from coord.replica.inputs import Contributions, FromPeer
-from coord.replica.merged.exchange import INTERVAL
+from coord.replica.inputs import Deltas, FromPeer
 from coord.tree.acl import OPEN, WRITE
 from coord.tree.levels import LEVEL, MERGES
 from coord_protocol.errors import Code
@@ -43,7 +43,7 @@ pytestmark = pytest.mark.also_at_readers
 ADD_ONE = SetDataRequest("/m", b"+1", -1)
 
 
-def merged_world(type_: str, size: int = 3) -> World:
+def crdt_world(type_: str, size: int = 3) -> World:
     """Return a cluster with a merged subtree /m."""
     world = World(size)
     client = joined(world, 1)
@@ -71,14 +71,14 @@ def read(client: Client, path: str = "/m") -> bytes | None:
 
 
 def test_counter_has_all_additions_of_all_servers() -> None:
-    world = merged_world("counter")
+    world = crdt_world("counter")
     clients = [joined(world, member) for member in (1, 2, 3)]
     for client, change in zip(clients, (b"+5", b"+7", b"-2"), strict=True):
         assert write(client, change) == Code.OK
     world.pass_time(0.1)
     assert [read(client) for client in clients] == [b"10"] * 3
     assert [one.machine.znodes["/m"].data for one in world.replicas.values()] == [b"10"] * 3
-    assert not any(one.background.pending.held for one in world.replicas.values())
+    assert not any(one.background.deltas.unmerged for one in world.replicas.values())
 
 
 def cut_off(world: World) -> tuple[Client, Client]:
@@ -100,12 +100,12 @@ def reconnected(world: World) -> None:
 
 def agreed(world: World, path: str = "/m") -> set[bytes | None]:
     """Return the data of a znode on all members, once the log has merged everything."""
-    assert not any(one.background.pending.held for one in world.replicas.values())
+    assert not any(one.background.deltas.unmerged for one in world.replicas.values())
     return {one.machine.znodes[path].data for one in world.replicas.values()}
 
 
 def test_servers_without_a_quorum_accept_writes() -> None:
-    world = merged_world("counter")
+    world = crdt_world("counter")
     alone, other = cut_off(world)
     assert write(alone, b"+5") == write(other, b"+7") == Code.OK
     assert write(alone, b"-2") == Code.OK
@@ -115,7 +115,7 @@ def test_servers_without_a_quorum_accept_writes() -> None:
 
 
 def test_members_agree_within_three_exchanges_after_a_partition() -> None:
-    world = merged_world("counter")
+    world = crdt_world("counter")
     alone, other = cut_off(world)
     assert write(alone, b"+5") == write(other, b"+7") == Code.OK
 
@@ -126,7 +126,7 @@ def test_members_agree_within_three_exchanges_after_a_partition() -> None:
 
 
 def test_members_without_a_leader_exchange_their_writes() -> None:
-    world = merged_world("counter", 5)
+    world = crdt_world("counter", 5)
     leader = world.leader.member
     minority = [member for member in world.replicas if member != leader][:2]
     clients = {}
@@ -145,7 +145,7 @@ def test_members_without_a_leader_exchange_their_writes() -> None:
 
 def test_addition_that_is_sent_again_counts_once() -> None:
     """The client did not get the reply of the server that it lost, and asks another one."""
-    world = merged_world("counter")
+    world = crdt_world("counter")
     alone, other = cut_off(world)
     again = MergedRequest("/m", b"+5", b"client 1", 1, 1, None)
     assert alone.call(OpCode.MERGED, again, MergedResponse).data == b"5"
@@ -158,7 +158,7 @@ def test_addition_that_is_sent_again_counts_once() -> None:
 
 def test_member_that_is_removed_hands_over_its_writes() -> None:
     """It answers no addition that the others do not get."""
-    world = merged_world("counter")
+    world = crdt_world("counter")
     leaving = next(member for member in (1, 2, 3) if not world.replicas[MemberId(member)].raft.is_leader)
     client, manager = joined(world, leaving), operator(world, world.leader.member)
     manager.request(OpCode.CHANGE_MEMBERS, ChangeMembersRequest([], [leaving], -1, True))
@@ -176,7 +176,7 @@ def test_member_that_is_removed_hands_over_its_writes() -> None:
 
 @pytest.mark.parametrize("seconds", [0.0, 1.0], ids=["just lost", "lost before"])
 def test_reconfig_removes_a_member_only_after_it_has_handed_over_its_writes(seconds: float) -> None:
-    world = merged_world("counter")
+    world = crdt_world("counter")
     alone, manager = joined(world, 3), operator(world, 2)
     world.cut_off.add(MemberId(3))
     assert alone.ask(OpCode.SET_DATA, ADD_ONE)[0] == Code.OK
@@ -192,16 +192,16 @@ def test_reconfig_removes_a_member_only_after_it_has_handed_over_its_writes(seco
     assert agreed(world) == {b"1"}
 
 
-def test_contribution_of_another_type_is_not_shown() -> None:
+def test_delta_of_another_type_is_not_shown() -> None:
     """The policy was changed before the log had merged it."""
-    world = merged_world("counter")
-    part = Part(ContributionId(2, 9, 1), 0, 1, {"/m": Text(1, "2.9", {1: "red"}, {})}, {})
-    world.give(MemberId(1), FromPeer(MemberId(2), [Contributions([part], [])]))
+    world = crdt_world("counter")
+    part = Part(DeltaId(2, 9, 1), 0, 1, {"/m": (1, Text(1, "2.9", {1: "red"}, {}))}, {})
+    world.give(MemberId(1), FromPeer(MemberId(2), [Deltas("2.9", [part], [])]))
     assert read(joined(world, 1)) == b"0"
 
 
 def test_register_keeps_texts_written_at_the_same_time() -> None:
-    world = merged_world("register")
+    world = crdt_world("register")
     alone, other = cut_off(world)
     assert write(alone, b"red") == write(alone, b"blue") == write(other, b"green") == Code.OK
     reconnected(world)
@@ -213,7 +213,7 @@ def test_register_keeps_texts_written_at_the_same_time() -> None:
 
 
 def test_register_keeps_what_the_writer_has_not_seen() -> None:
-    client = joined(merged_world("register", 1), 1)
+    client = joined(crdt_world("register", 1), 1)
     assert write(client, b"old") == Code.OK
     seen = client.call(OpCode.MERGED, MergedRequest("/m", None, None, 0, 0, None), MergedResponse).seen
     assert write(client, b"new") == Code.OK
@@ -223,21 +223,21 @@ def test_register_keeps_what_the_writer_has_not_seen() -> None:
 
 
 def test_addition_to_a_register_is_refused() -> None:
-    client = joined(merged_world("register", 1), 1, EXTENSIONS_VERSION)
+    client = joined(crdt_world("register", 1), 1, EXTENSIONS_VERSION)
     assert write(client, b"green") == Code.OK
     assert "is not a counter" in refusal(client, OpCode.MERGED, MergedRequest("/m", b"+1", b"client 1", 1, 1, None))
     assert read(client) == b"green"
 
 
 def test_maximum_and_set() -> None:
-    world = merged_world("max")
+    world = crdt_world("max")
     alone, other = cut_off(world)
     assert write(alone, b"7") == write(other, b"12") == write(alone, b"3") == Code.OK
     assert (read(alone), read(other)) == (b"7", b"12")
     reconnected(world)
     assert agreed(world) == {b"12"}
 
-    world = merged_world("set")
+    world = crdt_world("set")
     alone, other = cut_off(world)
     for client, name in ((alone, "red"), (other, "blue"), (other, "red")):
         assert client.ask(OpCode.CREATE, CreateRequest(f"/m/{name}", b"", OPEN, 0))[0] == Code.OK
@@ -252,7 +252,7 @@ def test_maximum_and_set() -> None:
 
 
 def test_watches_fire_once_for_each_change() -> None:
-    world = merged_world("counter")
+    world = crdt_world("counter")
     writer, watcher = joined(world, 1), joined(world, 2)
     for client in (writer, watcher):
         client.call(OpCode.GET_DATA, GetDataRequest("/m", True), GetDataResponse)
@@ -297,22 +297,22 @@ def refusal(client: Client, opcode: OpCode, request: Record | bytes) -> str:
 def test_operations_that_cannot_be_merged_are_refused(
     opcode: OpCode, request_: Record | bytes, code: Code, reason: str
 ) -> None:
-    world = merged_world("counter", 1)
+    world = crdt_world("counter", 1)
     assert joined(world, 1).ask(opcode, request_)[0] == code
     assert reason in refusal(joined(world, 1, EXTENSIONS_VERSION), opcode, request_)
 
 
 @pytest.mark.parametrize("writes", [10_000, pytest.param(100_000, marks=pytest.mark.slow)])
 def test_size_does_not_depend_on_the_number_of_writes(writes: int) -> None:
-    world = merged_world("counter")
+    world = crdt_world("counter")
     alone, _ = cut_off(world)
     sizes = []
     for count in (10, writes):
         for _ in range(count):
             alone.request(OpCode.SET_DATA, ADD_ONE)
         world.settle()
-        pending = world.replicas[alone.member].background.pending
-        sizes.append(len(pending.held[pending.own].contribution.encode()))
+        store = world.replicas[alone.member].background.deltas
+        sizes.append(len(store.unmerged[store.own].delta.encode()))
     assert sizes[1] <= sizes[0] + 8
     reconnected(world)
     assert agreed(world) == {b"%d" % (10 + writes)}
@@ -330,7 +330,7 @@ def test_previous_release_prevents_merged_and_chained_subtrees(text: bytes) -> N
 
 def test_policy_ends_only_after_the_subtree_was_closed() -> None:
     """Another member may have accepted writes, and nothing could merge them without the policy."""
-    world = merged_world("counter")
+    world = crdt_world("counter")
     alone, other = cut_off(world)
     assert write(alone, b"+5") == write(other, b"+7") == Code.OK
     world.pass_time(0.1)
@@ -343,8 +343,11 @@ def test_policy_ends_only_after_the_subtree_was_closed() -> None:
     assert write(other, b"+1") == Code.BAD_ARGUMENTS
     assert "accepts no writes" in refusal(joined(world, other.member, EXTENSIONS_VERSION), OpCode.SET_DATA, ADD_ONE)
     assert read(other) == b"7"
+    world.pass_time(1.0)
+    assert other.ask(OpCode.DELETE, DeleteRequest(policy, -1))[0] == Code.NOT_EMPTY
+    assert write(alone, b"+3") == Code.OK
     reconnected(world)
-    assert agreed(world) == {b"12"}
+    assert agreed(world) == {b"15"}
 
     assert other.ask(OpCode.DELETE, DeleteRequest(policy, -1))[0] == Code.OK
     assert write(other, b"an ordinary znode") == Code.OK
@@ -352,7 +355,7 @@ def test_policy_ends_only_after_the_subtree_was_closed() -> None:
 
 def test_addition_that_is_sent_again_is_confirmed_in_a_closed_subtree() -> None:
     """The client did not get the reply. An error would mean that the addition does not count."""
-    world = merged_world("counter", 1)
+    world = crdt_world("counter", 1)
     client = joined(world, 1, EXTENSIONS_VERSION)
     again = MergedRequest("/m", b"+5", b"client 1", 1, 1, None)
     assert client.call(OpCode.MERGED, again, MergedResponse).data == b"5"
@@ -362,7 +365,7 @@ def test_addition_that_is_sent_again_is_confirmed_in_a_closed_subtree() -> None:
 
 
 def test_closed_subtree_can_be_opened_again() -> None:
-    world = merged_world("counter", 1)
+    world = crdt_world("counter", 1)
     client = joined(world, 1)
     assert write(client, b"+1") == Code.OK
     for text in (b"kind=crdt type=counter writes=off", b"kind=crdt type=counter"):
@@ -373,7 +376,7 @@ def test_closed_subtree_can_be_opened_again() -> None:
 
 def test_policy_of_an_empty_subtree_ends_only_when_it_accepts_no_writes() -> None:
     """Another server may have accepted writes that are not merged yet."""
-    world = merged_world("counter")
+    world = crdt_world("counter")
     alone, other = cut_off(world)
     assert write(alone, b"+1") == Code.OK
     assert other.ask(OpCode.DELETE, DeleteRequest(f"{POLICY_PATH}/m", -1))[0] == Code.NOT_EMPTY
@@ -381,8 +384,8 @@ def test_policy_of_an_empty_subtree_ends_only_when_it_accepts_no_writes() -> Non
     assert read(joined(world, 1)) == b"1"
 
 
-def test_contribution_is_never_too_long_for_the_log() -> None:
-    world = merged_world("register")
+def test_delta_is_never_too_long_for_the_log() -> None:
+    world = crdt_world("register")
     alone, other = cut_off(world)
     codes = []
     for number in range(40):
@@ -396,27 +399,26 @@ def test_contribution_is_never_too_long_for_the_log() -> None:
 
 @pytest.mark.ci
 def test_a_client_cannot_make_the_replicated_state_grow_with_its_additions() -> None:
-    world = merged_world("counter", size=1)
+    world = crdt_world("counter", size=1)
     client = joined(world, 1)
     for first in (20_000, 10_000, 1):
         for number in range(first, first + MAX_OPEN):
             client.request(OpCode.MERGED, MergedRequest("/m", b"+1", b"id", number, first, None))
         world.settle()
-    known = world.leader.machine.merging.known
-    assert sum(map(len, known.table.values())) <= MAX_OPEN
+    assert len(world.leader.machine.merging.additions.table[b"id"][1]) <= MAX_OPEN // 8
 
 
 def test_reports_of_an_ended_process_do_not_count() -> None:
     """The last writes of a process that ended without a quorum are only on its own disk."""
-    world = merged_world("counter")
+    world = crdt_world("counter")
     leader = world.leader.raft.member
     third, ended = (member for member in world.replicas if member != leader)
-    id_ = ContributionId(ended, 1, 1)
+    id_ = DeltaId(ended, 1, 1)
     world.cut_off.add(ended)
     for member in (leader, third):  # what they have heard from the process
-        part = Part(id_, 0, 1, {"/m": Sum(1, 1, 0)}, {})
-        world.give(member, FromPeer(ended, [Contributions([part], [(id_, 1)])]))
-    world.replicas[ended].background.pending.take(id_, {"/m": Sum(2, 2, 0)}, {}, 2)
+        part = Part(id_, 0, 1, {"/m": (1, Sum(1, 1, 0))}, {})
+        world.give(member, FromPeer(ended, [Deltas(id_.writer, [part], [(id_, 1)])]))
+    world.replicas[ended].background.deltas.add(Part(id_, 0, 2, {"/m": (2, Sum(2, 2, 0))}, {}))
     world.pass_time(1.0)
     reconnected(world)
     assert [one.machine.znodes["/m"].data for one in world.replicas.values()] == [b"2"] * 3
@@ -438,13 +440,13 @@ def test_reply_to_a_write_needs_the_permission_to_read() -> None:
 
 
 def test_number_of_an_addition_cannot_be_used_for_another_znode() -> None:
-    client = joined(merged_world("counter", size=1), 1)
+    client = joined(crdt_world("counter", size=1), 1)
     assert client.ask(OpCode.MERGED, MergedRequest("/m/a", b"+1", b"id", 1, 1, None))[0] == Code.OK
     assert client.ask(OpCode.MERGED, MergedRequest("/m/b", b"+1", b"id", 1, 1, None))[0] == Code.BAD_ARGUMENTS
 
 
 def test_an_addition_writes_little_to_the_disk() -> None:
-    client = joined(merged_world("counter", size=1), 1)
+    client = joined(crdt_world("counter", size=1), 1)
     path = "/m/" + "x" * 4000
     for number in range(1, 101):
         client.request(OpCode.MERGED, MergedRequest(path, b"+1", b"id", number, 1, None), number)

@@ -1,0 +1,354 @@
+"""The deltas that the log does not contain yet: those of this process, and copies of the deltas of other processes."""
+
+from bisect import bisect_right
+from collections import Counter
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from operator import itemgetter
+from struct import Struct
+from typing import Final, NamedTuple, TypeAlias
+
+import msgspec
+
+from coord.backends.crdt.view import View
+from coord.crdt.delta import (
+    MAX_BYTES,
+    MAX_ENTRIES,
+    MAX_OPEN,
+    VERSION_BITS,
+    Addition,
+    Additions,
+    Delta,
+    DeltaId,
+    Part,
+    encode,
+)
+from coord.crdt.entries import ENTRY_OF, Entry, Unsupported, Write
+from coord.raft.log import COMMITTED, Log
+from coord.tree.machine import Machine
+from coord.tree.merging import work_for
+from coord.tree.outcomes import MAX_TOLD, STEP
+from coord.tree.watches import Watches
+from coord_protocol.paths import parent_of
+from coord_protocol.policies import DataType, subtrees_containing
+
+MAX_OPEN_CHARACTERS: Final = 256 * 1024
+"""Limit for the total path length of one client's open additions. Each addition stores the whole list again."""
+
+_KEY: Final = Struct(">cIQQ")
+"""`_KIND` and the id of the delta. On the disk, the path of an entry or the id of a client follows it."""
+
+_KIND: Final = b"m"
+
+_CLIENT: Final = b"\0"
+"""Precedes the id of a client in a key; paths begin with a slash."""
+
+_decode_entry: Final = msgspec.msgpack.Decoder(tuple[int, Entry]).decode
+_decode_additions: Final = msgspec.msgpack.Decoder(Additions).decode
+
+_Name: TypeAlias = str | tuple[bytes, int]
+"""The path of an entry, or the client and number of an addition."""
+
+
+class AdditionId(NamedTuple):
+    """Identity of an addition, so that it counts once if the client sends it again."""
+
+    client: bytes
+    number: int
+    first: int
+    """The client has the replies to all additions with lower numbers."""
+
+
+@dataclass(slots=True)
+class UnmergedDelta:
+    """A delta, and the history of its changes that a transfer in parts needs."""
+
+    delta: Delta
+    version: int = 0
+    """Number of writes in the delta."""
+    versions: dict[_Name, int] = field(default_factory=dict)
+    """Version at the last change of each entry, and of each open addition."""
+    _changes: list[tuple[int, _Name]] = field(default_factory=list)
+    """The items of `versions` in the order of their versions, mixed with outdated items."""
+    counts: Counter[str] = field(default_factory=Counter)
+    """Number of entries in each subtree that can have a policy."""
+
+    def take(self, part: Part) -> None:
+        """Take over the changes of a part that are newer than this version."""
+        assert part.after <= self.version < part.version, "a part continues the delta without a gap"
+        changes: list[tuple[int, _Name]] = []
+        for path, (version, entry) in part.entries.items():
+            if version > self.version:
+                if path not in self.delta.entries:
+                    self.counts.update(subtrees_containing(path))
+                self.delta.entries[path] = entry
+                changes.append((version, path))
+        for client, additions in part.additions.items():
+            old = self.delta.additions.get(client) or Additions(0, {})
+            new = self.delta.additions[client] = old.joined(additions)
+            for number in old.open.keys() - new.open.keys():
+                self.versions.pop((client, number), None)
+            newer = [(one.version, number) for number, one in additions.open.items() if one.version > self.version]
+            changes += [(version, (client, number)) for version, number in newer if number in new.open]
+        changes.sort(key=itemgetter(0))
+        self.versions.update({name: version for version, name in changes})
+        self._changes += changes
+        self.version = part.version
+        if len(self._changes) > 2 * len(self.versions):
+            self._changes = [change for change in self._changes if self.versions.get(change[1]) == change[0]]
+
+    def part(self, after: int, max_changes: int, max_bytes: int) -> Part:
+        """Return the oldest changes after a version. An addition is never in a later part than its entry, so the
+        receiver can always recognize an addition that it has twice."""
+        assert after < self.version, "the receiver lacks a change"
+        entries: dict[str, tuple[int, Entry]] = {}
+        additions: dict[bytes, Additions] = {}
+        start = bisect_right(self._changes, after, key=itemgetter(0))
+        last, size = after, 0
+        for position in range(start, len(self._changes)):
+            version, name = self._changes[position]
+            if version > last > after and (position - start >= max_changes or size >= max_bytes):
+                return Part(self.delta.id, after, min(last, self.version), entries, additions)
+            last = version
+            if self.versions.get(name) != version:
+                continue
+            if isinstance(name, str):
+                entries[name] = version, self.delta.entries[name]
+                size += len(name) + len(encode(entries[name]))
+            else:
+                client, number = name
+                known = self.delta.additions[client]
+                additions.setdefault(client, Additions(known.first, {})).open[number] = known.open[number]
+                size += len(known.open[number].path)
+        return Part(self.delta.id, after, self.version, entries, additions)
+
+
+class DeltaStore:
+    def __init__(self, machine: Machine, watches: Watches, log: Log, own: DeltaId, values: dict[bytes, bytes]) -> None:
+        """`own`: id of the first delta of this process. `values`: this member's values on its disk."""
+        self._machine = machine
+        self._watches = watches
+        self._log = log
+        self.own = own
+        """Id of the delta to which writes are added."""
+        self._own_bytes = 0
+        """Approximate encoded length of that delta."""
+        self.unmerged: dict[DeltaId, UnmergedDelta] = {}
+        self._view = View(machine)
+        self._repeated: dict[bytes, list[Addition]] = {}
+        """The additions of each client that the view subtracts, because another delta or the tree has them, too."""
+        self._stored_index = int.from_bytes(values.get(COMMITTED, b""))
+        """Commit index at the last write to the disk. The stored deltas and hand-overs refer to the state there."""
+        self._has_replayed = False
+        self.on_change: Callable[[], None] = lambda: None
+        """Called when there may be something to propose or to exchange."""
+        for part in _stored_parts(values):
+            self.unmerged[part.id] = UnmergedDelta(Delta(part.id))
+            self.unmerged[part.id].take(part)
+        machine.merging.own_writer = own.writer
+        machine.merging.on_merged = self._on_merged
+
+    @property
+    def view(self) -> View:
+        """The tree as clients see it."""
+        self.finish_replay()
+        return self._view
+
+    def finish_replay(self) -> bool:
+        """Return whether the state is as recent as before the restart. Show the stored deltas as soon as it is."""
+        if not self._has_replayed and self._machine.applied_index >= self._stored_index:
+            self._has_replayed = True
+            self.on_new_state()
+        return self._has_replayed
+
+    def on_new_state(self) -> None:
+        """Drop the deltas that a loaded state contains, and show the other deltas on top of it."""
+        for id_ in [id_ for id_ in self.unmerged if self._machine.merging.has(id_)]:
+            self._drop(id_)
+        self._view, self._repeated = View(self._machine), {}
+        for id_, one in self.unmerged.items():
+            for client in one.delta.additions:
+                self._find_repeated(client)
+            for path, entry in one.delta.entries.items():
+                self._view.put(id_, path, entry)
+                self._view.refresh(path)
+
+    def count_entries(self, subtree: str = "") -> int:
+        """Return the number of unmerged entries in a subtree with a policy, or in all subtrees."""
+        return sum(one.counts[subtree] if subtree else len(one.delta.entries) for one in self.unmerged.values())
+
+    # Writes of clients
+
+    def is_repeated(self, addition: AdditionId) -> bool:
+        """Return whether the tree or a delta contains this addition, or the client has confirmed its reply."""
+        client, number, _ = addition
+        merged = self._machine.merging.additions
+        if merged.has(client, number) or number < merged.first(client):
+            return True
+        return any(
+            number < delta.additions[client].first
+            or (number in delta.additions[client].open and number in dict(delta.counted(client)))
+            for delta in (one.delta for one in self.unmerged.values())
+            if client in delta.additions
+        )
+
+    def prepare(
+        self, path: str, type_: DataType, data: bytes, seen: dict[str, int], addition: AdditionId | None
+    ) -> Part:
+        """Return the change of the own delta for a client's write, without making it. Raises `Unsupported`."""
+        own = self.unmerged.get(self.own) or UnmergedDelta(Delta(self.own))
+        before, version = own.delta.entries.get(path), own.version + 1
+        if before is None and len(own.delta.entries) >= MAX_ENTRIES:
+            raise Unsupported(f"the log has not merged the last {MAX_ENTRIES} znodes yet; existing ones can be written")
+        if version >> VERSION_BITS:
+            raise Unsupported(f"the log has not merged the last {own.version} writes yet: try again later")
+        entry = ENTRY_OF[type_].after(before, Write(data, self.own.writer, self.own.serial(version), seen))
+        additions = {}
+        if addition is not None:
+            client, number, first = addition
+            if not 0 <= first <= number < min(first + MAX_OPEN, 1 << 62):
+                raise Unsupported(f"a client may have up to {MAX_OPEN} additions without a reply")
+            additions[client] = Additions(first, {number: Addition(path, int(data), entry.writes, version)})
+        return Part(self.own, own.version, version, {path: (version, entry)}, additions)
+
+    def accept(self, part: Part) -> None:
+        """Make a change from `prepare`. Raises `Unsupported` if the own delta would get too long."""
+        assert part.id == self.own, "a delta does not change after it was proposed"
+        delta = self.unmerged[self.own].delta if self.own in self.unmerged else Delta(self.own)
+        growth = 0
+        for path, (_, entry) in part.entries.items():
+            before = delta.entries.get(path)
+            growth += len(encode((path, entry))) - (0 if before is None else len(encode((path, before))))
+        for client, additions in part.additions.items():
+            old = delta.additions.get(client)
+            new = additions if old is None else old.joined(additions)
+            if sum(len(one.path) for one in new.open.values()) > MAX_OPEN_CHARACTERS:
+                raise Unsupported(f"additions of this client to {len(new.open)} long paths are not answered yet")
+            growth += len(encode((client, new))) - (0 if old is None else len(encode((client, old))))
+        if self._own_bytes and self._own_bytes + growth > MAX_BYTES:
+            raise Unsupported(f"the log has not merged the last {MAX_BYTES} bytes yet: try again later")
+        self._own_bytes += growth
+        self.add(part)
+
+    # Deltas of all processes
+
+    def add(self, part: Part) -> None:
+        """Store the next part of a delta, show it, and notify the clients that watch its znodes."""
+        assert not self._machine.merging.has(part.id), "a merged delta is not shown again"
+        view, delta = self.view, self._take(part)
+        key, versions = _KEY.pack(_KIND, *part.id), self.unmerged[part.id].versions
+        paths = [path for path in part.entries if path in delta.entries]
+        values = {key + path.encode(): encode((versions[path], delta.entries[path])) for path in paths}
+        values |= {key + _CLIENT + client: encode(delta.additions[client]) for client in part.additions}
+        # Copies are urgent, too: the reply to a repeated addition relies on them.
+        self._log.keep(values, is_urgent=True)
+        for path in paths:
+            if not self._fire_created(view.refresh(path)) and self._watches.connections and view.exists(path):
+                self._watches.fire_data_changed(path, self._machine.applied_index, view.acl_of(path))
+        self._finish_firing()
+        self.on_change()
+
+    def show_hidden(self) -> None:
+        """Show entries that have arrived before this member knew their policy."""
+        self._fire_created(self._view.refresh_hidden())
+        self._finish_firing()
+
+    def store_commit_index(self) -> None:
+        """Store the commit index with the next write to the disk, so that a restart replays the log up to there."""
+        self._log.keep({COMMITTED: self._machine.applied_index.to_bytes(8)}, is_urgent=True)
+
+    def seal(self) -> Delta | None:
+        """Return the own delta for the log, and begin the next delta. Return None if there is nothing to merge, or if
+        the previous delta is still on its way: the next delta then collects more writes."""
+        own = self.own
+        if own not in self.unmerged or own._replace(number=own.number - 1) in self.unmerged:
+            return None
+        self.own, self._own_bytes = own._replace(number=own.number + 1), 0
+        return self.unmerged[own].delta
+
+    def _take(self, part: Part) -> Delta:
+        unmerged = self.unmerged.get(part.id)
+        if unmerged is None:
+            unmerged = self.unmerged[part.id] = UnmergedDelta(Delta(part.id))
+        unmerged.take(part)
+        delta = unmerged.delta
+        for path in part.entries:
+            if path in delta.entries:
+                self._view.put(part.id, path, delta.entries[path])
+        for client in part.additions:
+            if part.id != self.own or client in self._repeated:  # `is_repeated` has checked the own additions
+                self._find_repeated(client)
+        return delta
+
+    def _find_repeated(self, client: bytes) -> None:
+        """Make the view count each addition of a client once, as the log will."""
+        for addition in self._repeated.pop(client, ()):
+            self._view.count_repeated(addition.path, -addition.change)
+        numbers: set[int] = set()
+        for one in self.unmerged.values():
+            for number, addition in one.delta.counted(client):
+                if number in numbers or self._machine.merging.additions.has(client, number):
+                    self._repeated.setdefault(client, []).append(addition)
+                    self._view.count_repeated(addition.path, addition.change)
+                numbers.add(number)
+
+    def _fire_created(self, paths: list[str]) -> bool:
+        """Notify the clients that watch these new znodes or their parents. Return whether there is a new znode."""
+        if self._watches.connections:
+            for path in paths:
+                acl = self._view.acl_of(path)  # inherited from the parent
+                self._watches.fire_created(path, parent_of(path), self._machine.applied_index, acl, acl)
+        return bool(paths)
+
+    def _finish_firing(self) -> None:
+        if self._watches.told > MAX_TOLD:
+            for _ in self._watches.tell_rest():
+                pass
+
+    def _on_merged(self, merged: Delta) -> Iterator[None]:
+        """Drop the copy of a delta that the tree now contains, in steps. The copy may be of another version."""
+        copy = self._drop(merged.id) if merged.id in self.unmerged else Delta(merged.id)
+        if not copy.entries and not self.unmerged and not self._repeated:
+            return
+        work = 0
+        for client in merged.additions | copy.additions:
+            self._find_repeated(client)
+            work += 1
+            if work % STEP == 0:
+                yield
+        for path in merged.entries | copy.entries:
+            self._view.remove(merged.id, path)
+            self._view.refresh(path)
+            work += work_for(self._machine.znodes.get(path))
+            if work >= STEP:
+                work = 0
+                yield
+        self.on_change()
+
+    def _drop(self, id_: DeltaId) -> Delta:
+        assert self._machine.merging.has(id_), "a delta is kept until it is merged"
+        self._log.keep({_KEY.pack(_KIND, *id_): b""}, is_urgent=False)
+        return self.unmerged.pop(id_).delta
+
+
+def _stored_parts(values: dict[bytes, bytes]) -> Iterator[Part]:
+    """Yield each delta among a member's stored values as one part."""
+    found: dict[DeltaId, Part] = {}
+    for key, value in values.items():
+        if key.startswith(_KIND):
+            id_, name = DeltaId(*_KEY.unpack_from(key)[1:]), key[_KEY.size :]
+            part = found.get(id_) or found.setdefault(id_, Part(id_, 0, 0, {}, {}))
+            if name.startswith(_CLIENT):
+                part.additions[name[1:]] = _decode_additions(value)
+            else:
+                part.entries[name.decode()] = _decode_entry(value)
+    for part in found.values():
+        versions = [version for version, _ in part.entries.values()]
+        versions += [one.version for additions in part.additions.values() for one in additions.open.values()]
+        if any(versions):
+            yield msgspec.structs.replace(part, version=max(versions))
+
+
+def unmerged_paths(values: dict[bytes, bytes], machine: Machine) -> set[str]:
+    """Return the znodes with writes that a member's disk contains and the state does not."""
+    return {path for part in _stored_parts(values) if not machine.merging.has(part.id) for path in part.entries}

@@ -1,0 +1,150 @@
+"""The writes that one process has accepted since its previous delta, in a form that is stored, sent and merged."""
+
+from collections.abc import Iterator
+from typing import Annotated, Final, NamedTuple, TypeAlias
+
+import msgspec
+
+from coord.crdt.entries import Entry
+
+MAX_ENTRIES: Final = 50_000
+"""Maximum number of znodes in a delta, which is merged as one command. Without a quorum, clients can go on writing to
+these znodes."""
+
+MAX_BYTES: Final = 8 * 1024 * 1024
+"""Maximum bytes of a delta with several writes. A command that is too long for the log would never be merged."""
+
+MAX_OPEN: Final = 1000
+"""Number of additions that a client may send without having the reply to the first of them."""
+
+MAX_CLIENTS: Final = 100_000
+"""Number of connections whose last additions the state remembers. A repeated addition counts twice if so many other
+connections add between the merges of its two copies."""
+
+VERSION_BITS: Final = 32
+
+_Number: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=(1 << 62) - 1)]
+"""Decoders refuse other numbers, which a key on the disk cannot contain."""
+
+
+class DeltaId(NamedTuple):
+    """Identifies a delta by member, process and sequence number."""
+
+    member: Annotated[int, msgspec.Meta(ge=0, lt=1 << 32)]
+    process: _Number
+    """Random. An incarnation can repeat: on an old copy of a disk, in a restored cluster, or if the clock is wrong."""
+    number: _Number
+    """1, 2, 3, … for each process."""
+
+    @classmethod
+    def first(cls, member: int, incarnation: int, random: bytes) -> "DeltaId":
+        """Return the id of a process's first delta."""
+        return cls(member, (incarnation + int.from_bytes(random)) % (1 << 62), 1)
+
+    @property
+    def writer(self) -> str:
+        """Name of the process."""
+        return f"{self.member}.{self.process:x}"
+
+    def serial(self, version: int) -> int:
+        """Return the serial number of the write that leads to this version of the delta."""
+        assert version < 1 << VERSION_BITS, "serial numbers of different deltas do not overlap"
+        return self.number << VERSION_BITS | version
+
+
+def number_of(serial: int) -> int:
+    """Return the number of the delta that contains the write with this serial number."""
+    return serial >> VERSION_BITS
+
+
+class Addition(msgspec.Struct, frozen=True, gc=False, array_like=True):
+    """An addition to a counter that the client may send again."""
+
+    path: str
+    change: int
+    writes: _Number
+    """`Sum.writes` of the counter's entry after this addition."""
+    version: _Number
+    """Version of the delta after this addition."""
+
+
+class Additions(msgspec.Struct, array_like=True):
+    """The additions of one connection whose replies the client may not have received. The client may send them again,
+    also to another member; then it uses another id for new additions."""
+
+    first: _Number
+    """The client has the replies to all additions with lower numbers."""
+
+    open: dict[_Number, Addition]
+    """Additions by the client's own number."""
+
+    def joined(self, newer: "Additions") -> "Additions":
+        """Return the additions of both records, without those whose replies the client has."""
+        first = max(self.first, newer.first)
+        return Additions(first, {number: one for number, one in (self.open | newer.open).items() if number >= first})
+
+
+class Delta(msgspec.Struct, array_like=True):
+    id: DeltaId
+
+    entries: dict[str, Entry] = {}
+    """Totals by path."""
+
+    additions: dict[bytes, Additions] = {}
+    """Open additions by the random id of the client's connection."""
+
+    def encode(self) -> bytes:
+        return encode(self)
+
+    def counted(self, client: bytes) -> Iterator[tuple[int, Addition]]:
+        """Yield the open additions of a client that the entries contain, with their numbers. In a delta that is only
+        partly transferred, an addition may have arrived before its entry."""
+        if (additions := self.additions.get(client)) is not None:
+            for number, addition in additions.open.items():
+                entry = self.entries.get(addition.path)
+                if entry is not None and entry.writes >= addition.writes:
+                    yield number, addition
+
+
+encode: Final = msgspec.msgpack.Encoder().encode
+decode_delta: Final = msgspec.msgpack.Decoder(Delta).decode
+
+
+class Part(msgspec.Struct, frozen=True, array_like=True):
+    """The changes of a delta after the version `after`, up to `version`."""
+
+    id: DeltaId
+    after: _Number
+    version: _Number
+    entries: dict[str, tuple[_Number, Entry]]
+    """Entries by path, each with the version of the delta at its last change."""
+    additions: dict[bytes, Additions]
+
+
+class MergedAdditions:
+    """The merged additions that each client may still send again. Replicated."""
+
+    def __init__(self) -> None:
+        self.table: dict[bytes, tuple[int, bytes]] = {}
+        """`Additions.first` by client, and a bit for each number from there on. The latest client comes last."""
+
+    def first(self, client: bytes) -> int:
+        """Return the number below which the client has all replies."""
+        return self.table.get(client, (0, b""))[0]
+
+    def has(self, client: bytes, number: int) -> bool:
+        first, bits = self.table.get(client, (0, b""))
+        return number >= first and bool(int.from_bytes(bits) >> (number - first) & 1)
+
+    def add(self, client: bytes, first: int, numbers: list[int]) -> None:
+        """Remember additions of a client that has the replies to all numbers below `first`."""
+        old_first, old_bits = self.table.pop(client, (0, b""))
+        # A client has at most `MAX_OPEN` additions without a reply, so it does not send older additions again.
+        first = max(old_first, first, max(numbers, default=0) - MAX_OPEN + 1)
+        bits = int.from_bytes(old_bits) >> (first - old_first)
+        for number in numbers:
+            if number >= first:
+                bits |= 1 << (number - first)
+        self.table[client] = first, bits.to_bytes((bits.bit_length() + 7) // 8)
+        if len(self.table) > MAX_CLIENTS:
+            del self.table[next(iter(self.table))]
