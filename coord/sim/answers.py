@@ -20,16 +20,24 @@ class OpenRequests:
         self._waiting: dict[int, tuple[float, int]] = {}
         """Time of arrival and opcode, by xid. Pings are left out: a server may answer several with one reply."""
 
-    def on_received(self, data: bytes, now: float) -> None:
-        for frame in self._requests.feed(data):
+    def on_received(self, data: bytes, now: float) -> list[bytes]:
+        """Return the requests that `data` completes."""
+        frames = self._requests.feed(data)
+        if frames and not self._has_begun:
+            self._has_begun = True
+            del frames[0]  # the handshake, which has no header
+        for frame in frames:
             xid, opcode = REQUEST_HEADER.unpack_from(frame)
-            if self._has_begun and xid > 0:
+            if xid > 0:
                 self._waiting[xid] = now, opcode
-            self._has_begun = True  # the first frame is the handshake, which has no header
+        return frames
 
-    def on_sent(self, data: bytes) -> None:
-        for frame in self._replies.feed(data):
+    def on_sent(self, data: bytes) -> list[bytes]:
+        """Return the replies and events that `data` completes."""
+        frames = self._replies.feed(data)
+        for frame in frames:
             self._waiting.pop(_XID.unpack_from(frame)[0], None)
+        return frames
 
     @property
     def oldest(self) -> tuple[float, int] | None:

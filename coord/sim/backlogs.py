@@ -1,20 +1,19 @@
 """Workloads that reach the server's limits (`coord.sim.limits`), or that change what the other requests mean.
 
-    bulk       bursts of values and names that are as long as the limits allow; in the chained subtree, if there is one
+    bulk       bursts of values and names that are as long as the limits allow; in the chain subtree, if there is one
     elements   bursts of new znodes in a merged set. In the end, the set has each element that was acknowledged
     policies   changes the policy of a subtree again and again, and uses the subtree in between
 
-The replay of the writes (`coord.sim.replay`) checks the answers about plain znodes.
+The replay of the writes (`coord.sim.replay`) checks the answers about plain znodes and chain znodes.
 """
 
 from typing import Final
 
 import trio
 
-from coord.sim.registers import CHAIN_IS_FULL
 from coord.sim.session import CheckedSession, SimulatedRequest
 from coord.sim.workloads import set_data
-from coord.sim.world import CHAINED, SET, World, children, create, ensure, ensure_policy, read
+from coord.sim.world import CHAIN_ROOT, SET, World, children, create, ensure, ensure_policy, read
 from coord_protocol.frames import REQUEST_HEADER
 from coord_protocol.paths import MAX_PATH_LENGTH
 from coord_protocol.policies import DataType, Policy, ReadLevel, policy_path
@@ -28,9 +27,9 @@ MAX_ELEMENTS: Final = 60
 
 
 async def bulk(client: CheckedSession, world: World) -> None:
-    chance, root = world.chance, CHAINED if world.is_chained else "/b"
+    chance, root = world.chance, CHAIN_ROOT if world.has_chain else "/b"
     await ensure(client, world, root)
-    if world.is_chained:
+    if world.has_chain:
         await ensure_policy(client, world, root, Policy(is_chain=True))
     path = _name(f"{root}/bulk-{client.number}", world)
     await ensure(client, world, path)
@@ -49,9 +48,6 @@ async def bulk(client: CheckedSession, world: World) -> None:
         if chance.random() < 0.2:
             calls.append(children(client, root))
         await _all_of(calls)
-        if any(call.error in CHAIN_IS_FULL for call in calls):
-            await client.send(OpCode.DELETE, DeleteRequest(path, -1))
-            await ensure(client, world, path)
     await client.connected()
     await client.send(OpCode.DELETE, DeleteRequest(path, -1))
 

@@ -1,7 +1,9 @@
 """Workload for servers with readers: pipelines of requests that a reader delegates, forwards or answers itself.
 
-It watches the merged counter and the chained registers of other workloads, if the run has them. Their events reach a
-reader outside of the log. `SessionChecker` checks the order of all replies and events.
+It watches the CRDT counter and the chain's registers of other workloads, if the run has them. The counter's events
+reach a reader outside of the log, and the chain's events wait behind gates.
+
+`SessionChecker` checks the order of all replies and events.
 """
 
 from collections.abc import Callable
@@ -11,7 +13,7 @@ import trio
 from coord.sim.session import CheckedSession, SimulatedRequest
 from coord.sim.tally import PATH as COUNTER
 from coord.sim.workloads import set_data, watch_for_ever
-from coord.sim.world import CHAINED, World, ensure, exists, read, sync
+from coord.sim.world import CHAIN_ROOT, World, ensure, exists, read, sync
 from coord_protocol.extensions import CheckLevel, FreshnessRequest
 from coord_protocol.requests import AddWatchMode, GetDataRequest, GetDataResponse, OpCode
 
@@ -28,7 +30,7 @@ async def delegated(client: CheckedSession, world: World) -> None:
         lambda: sync(client, world),
         lambda: client.send(OpCode.FRESHNESS, FreshnessRequest(chance.choice(list(CheckLevel)), -1)),
         lambda: _watch_counter(client),
-        lambda: exists(client, f"{CHAINED}/0", watch=True),
+        lambda: exists(client, f"{CHAIN_ROOT}/0", watch=True),
     ]
     await ensure(client, world, PATH)
     while not world.is_stopping:

@@ -2,7 +2,7 @@
 
 There are three checks, from the strictest to the loosest:
 
-    linearizable   writes, and reads after a `sync`, of each key: one order that respects real time
+    linearizable   writes, chain reads and reads after a `sync`, of each key: one order that respects real time
     sequential     all reads of a session: they never go back in time, and include the session's own writes
     global         one version of a znode has the same value for all readers, at all times
 
@@ -22,10 +22,10 @@ NO_NODE, BAD_VERSION, NODE_EXISTS = -101, -103, -110
 class Register:
     """A znode, modelled as a register with versions. The state is None, or (version, value).
 
-    Calls: ("create", value) ("write", value) ("cas", version, value) ("delete", version) ("read",).
+    Calls: ("create", value) ("write", value) ("cas", version, value) ("delete", version) ("read",) ("exists",).
 
     Results: ("ok", version) with the new version, ("gone",) for a delete, ("is", version, value) for a read,
-    ("refused", code).
+    ("present",) for an existence test, ("refused", code).
     """
 
     initial: State = (None,)
@@ -51,6 +51,8 @@ def _answer(znode: Znode, call: tuple[Hashable, ...]) -> tuple[tuple[Hashable, .
             return ("refused", NO_NODE), None
         case ("read",):
             return ("is", *znode), znode
+        case ("exists",):
+            return ("present",), znode
         case ("write", value):
             return ("ok", znode[0] + 1), (znode[0] + 1, value)
         case ("cas", version, value):
@@ -91,7 +93,7 @@ class OperationHistory:
     def lose(self, pending: Pending) -> None:
         """Record that no answer will arrive. The operation may have been applied, or may still be. A lost read is
         dropped."""
-        if pending.call[0] == "read":
+        if pending.call[0] in ("read", "exists"):
             self.forget(pending)
         else:
             self._close(pending, inf, None)

@@ -10,6 +10,7 @@ Raft's invariants are in `coord.sim.consensus`. This module checks the other inv
 - A level or a policy is active only if all members support it.
 - Reads are answered only by a leader that knows the commit index.
 - Decisions of a leader have a quorum (`quorums`), and merges lose and repeat nothing (`merges`).
+- No client sees a change of a chain subtree before all lease holders have it (`chain_checks`).
 - Memory, disk space, messages and turns stay within their limits (`bounds`).
 
 A model of the durable data is built from the completed writes (`durability`). Whenever a server starts, the model is
@@ -33,6 +34,7 @@ from coord.replica.snapshots.disk_work import (
     SnapshotWork,
 )
 from coord.sim.bounds import TurnMeter, check_disk, check_memory, space_for
+from coord.sim.chain_checks import ChainChecks
 from coord.sim.clock import Timeline
 from coord.sim.consensus import InvariantChecker
 from coord.sim.disk import VirtualFiles
@@ -80,6 +82,7 @@ class Invariants:
         """
         self._merges = Merges()
         self._quorums = Quorums()
+        self.chain = ChainChecks()
         self._configurations: dict[MemberId, tuple[Configuration, Configuration]] = {}
         """Configuration of each member before and after its last turn."""
         self.consensus = InvariantChecker(beginning)
@@ -198,6 +201,7 @@ class Invariants:
         machine, raft = replica.machine, replica.raft
         self.consensus.started(raft)
         self._rafts[server.member] = raft
+        self.chain.on_replica(server, replica)
         self._configurations[server.member] = raft.configuration, raft.configuration
         self._merges.observe(replica)
         if server.world.machinery.readers:
@@ -223,7 +227,7 @@ class Invariants:
             yield from meter.timed(steps(batch, origin, self._observed(server, machine, on_outcome)))
             if machine.levels.in_force != level:
                 self._on_level(server.member, machine.levels.in_force)
-            self._on_applied(server.member, machine, batch)
+            self._on_applied(server, machine, batch)
 
         def observed_adopt(state: ReplicatedState) -> None:
             self.consensus.installed(raft, raft.snapshot)
@@ -244,7 +248,7 @@ class Invariants:
             if batch != self.consensus.committed_at(batch.last):
                 raise Violation("a reader applies the committed log", f"a reader of member {server.member}: {batch}")
             yield from steps(batch, origin, self._observed(server, machine, on_outcome))
-            self._on_applied(server.member, machine, batch)
+            self._on_applied(server, machine, batch)
 
         machine.steps = observed_steps  # type: ignore[method-assign]
         if machine.applied_index:
@@ -367,18 +371,19 @@ class Invariants:
 
     # -- the state
 
-    def _on_applied(self, member: MemberId, machine: Machine, batch: EntryBatch) -> None:
+    def _on_applied(self, server: Server, machine: Machine, batch: EntryBatch) -> None:
         """Check the state of a member or of its reader, which may be the first to finish a batch."""
         if batch.last > self.frontier:
             self.frontier = batch.last
             self._on_new_state(machine)
+            self.chain.on_new_state(machine, server.world.trace)
             _check_departed(machine)
             if batch.is_configuration:
                 self._check_voters(machine.members.membership.configuration)
                 present = machine.members.membership.configuration.members
                 self._relics = {member: disk for member, disk in self._relics.items() if member in present}
         if batch.first % DIGEST_EVERY == 0:
-            self.check_digest(member, machine)
+            self.check_digest(server.member, machine)
 
     def _check_voters(self, configuration: Configuration) -> None:
         if absent := [voter for voter in configuration.voters if voter not in self._durable]:

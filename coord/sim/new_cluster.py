@@ -9,7 +9,7 @@ The following must hold:
 - The new cluster's indexes and counters continue above all numbers that were ever visible.
 - A merged counter has no addition twice. From a majority of the disks, it has all merged additions; unmerged ones are
   lost. The new cluster counts each of its own additions once.
-- Chained subtrees are empty, and linearizable from then on.
+- Chain subtrees are recovered like plain subtrees, and are linearizable in the new cluster.
 """
 
 from collections.abc import Mapping

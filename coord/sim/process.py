@@ -86,7 +86,8 @@ class Process(TurnLoop):
             state=store.read_state(),
             stopwatch=stopwatch,
         )
-        self.connections = self.replica.connections
+        self.connections, self.machine = self.replica.connections, self.replica.machine
+        self.chain_reads = self.replica.chain.reads
         self.readers = Readers(self, self.replica) if isinstance(self.replica, ReplicaWithReaders) else None
         world.observer.on_replica(server, self.replica, self.meter)
         self.disk = VirtualDisk(self, store, files)

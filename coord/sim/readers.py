@@ -126,7 +126,7 @@ class ReaderProcess(TurnLoop):
             self._on_event,
             RandomStopwatch(world.chance.getrandbits(32)),
         )
-        self.connections = self.core.connections
+        self.connections, self.machine, self.chain_reads = self.core.connections, machine, self.core.chain_reads
         world.trace.tell(world.timeline.now, f"server {self.member} forks a reader at {machine.applied_index}")
         world.observer.on_reader(server, replica.machine, machine)
 

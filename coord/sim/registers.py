@@ -1,7 +1,7 @@
 """Workload for the linearizability checker: writes, compare-and-set, sync + read, and plain reads of a few keys.
 
 In a third of the runs, a policy makes the plain reads linearizable, too. In a quarter, the keys are replicated along a
-chain, and half of the clients only read.
+chain, half of the clients only read, and reads also use exists and getChildren.
 """
 
 from collections.abc import Callable
@@ -11,7 +11,7 @@ import trio
 
 from coord.sim.history import Pending
 from coord.sim.session import CheckedSession, SimulatedRequest
-from coord.sim.world import CHAINED, SESSION_GONE, World, create, ensure, ensure_policy, read, sync
+from coord.sim.world import CHAIN_ROOT, SESSION_GONE, World, children, create, ensure, ensure_policy, exists, read, sync
 from coord_protocol.errors import Code
 from coord_protocol.jute import Record
 from coord_protocol.policies import Policy, ReadLevel
@@ -19,32 +19,31 @@ from coord_protocol.records import Stat
 from coord_protocol.requests import (
     Create2Response,
     DeleteRequest,
+    GetChildren2Response,
     OpCode,
     SetDataRequest,
     SetDataResponse,
 )
 
-CHAIN_IS_FULL = (Code.QUOTA_EXCEEDED, Code.EXTENSION_ERROR)
-"""Errors for a write that does not fit into the chained subtrees. They say nothing about the key."""
-
 
 async def register(client: CheckedSession, world: World) -> None:
-    root = CHAINED if world.is_chained else "/r"
+    root = CHAIN_ROOT if world.has_chain else "/r"
     await ensure(client, world, root)
-    has_policy = world.is_chained or world.keys % 2 == 1
+    has_policy = world.has_chain or world.keys % 2 == 1
     if has_policy:
-        policy = Policy(is_chain=True) if world.is_chained else Policy(ReadLevel.LINEARIZABLE)
+        policy = Policy(is_chain=True) if world.has_chain else Policy(ReadLevel.LINEARIZABLE)
         await ensure_policy(client, world, root, policy)
     user = RegisterUser(client, world)
     # At a member that was cut off, a client waits for its first write, and would not notice that reads are answered.
-    only_reads = world.is_chained and client.number % 2 == 0
+    only_reads = world.has_chain and client.number % 2 == 0
     while not world.is_stopping:
         await trio.sleep(world.think_time())
         await client.connected()
         path = f"{root}/{world.chance.randrange(world.keys)}"
         dice = world.chance.random()
-        if world.is_chained and (only_reads or dice < 0.5):
-            await user.read(path)
+        if (only_reads or dice < 0.5) and world.has_chain:
+            reads = (user.read, user.read, user.read, user.test_existence, user.find_in_parent)
+            await world.chance.choice(reads if only_reads else (*reads, user.sync_and_read))(path)
         elif dice < 0.35:
             await user.sync_and_read(path)
         elif dice < 0.5 and has_policy:
@@ -92,7 +91,7 @@ class RegisterUser:
 
     def _on_changed(self, pending: Pending, call: SimulatedRequest, data: bytes) -> None:
         path = pending.key
-        if call.error in SESSION_GONE or (self.world.is_chained and call.error in CHAIN_IS_FULL):
+        if call.error in SESSION_GONE:
             return
         if not call.is_ok:
             assert call.error is not None
@@ -116,17 +115,41 @@ class RegisterUser:
         """Send a linearizable read. It takes effect between the sending of the sync and the answer to the read."""
         pending = self._invoke(path, "read")
         synced = sync(self.client, self.world, path)
-        await self._read(pending, lambda: synced.is_ok)
+        await self._read(pending, lambda call: synced.is_ok)
 
     async def read(self, path: str) -> None:
         """Send a read that is linearizable because of the policy."""
-        await self._read(self._invoke(path, "read"), lambda: True)
+        await self._read(self._invoke(path, "read"), self._has_policy)
 
-    async def _read(self, pending: Pending, is_linearizable: Callable[[], bool]) -> None:
+    def _has_policy(self, call: SimulatedRequest) -> bool:
+        """Return whether the server has answered under the policy that is still in force."""
+        return call.zxid >= self.world.chain_since
+
+    async def test_existence(self, path: str) -> None:
+        pending = self._invoke(path, "exists")
+        call = exists(self.client, path, watch=self.world.chance.random() < 0.5)
+        await call
+        self._close_test(pending, call, is_present=call.is_ok)
+
+    async def find_in_parent(self, path: str) -> None:
+        pending = self._invoke(path, "exists")
+        parent, _, name = path.rpartition("/")
+        call = children(self.client, parent)
+        await call
+        self._close_test(
+            pending, call, is_present=call.is_ok and name in GetChildren2Response.decode(call.answer).children
+        )
+
+    def _close_test(self, pending: Pending, call: SimulatedRequest, *, is_present: bool) -> None:
+        if call.error in (Code.OK, Code.NO_NODE) and self._has_policy(call):
+            self._answer(pending, *(("present",) if is_present else ("refused", Code.NO_NODE.value)))
+        self._close(pending, call)
+
+    async def _read(self, pending: Pending, is_linearizable: Callable[[SimulatedRequest], bool]) -> None:
         path = pending.key
 
         def judge(stat: Stat | None, data: bytes | None) -> None:
-            if not is_linearizable():
+            if not is_linearizable(call):
                 return
             if stat is None or data is None:
                 self.versions.pop(path, None)

@@ -61,9 +61,8 @@ READS: dict[int, type[GetDataRequest | ExistsRequest | GetChildrenRequest]] = {
     OpCode.EXISTS: ExistsRequest,
     OpCode.GET_CHILDREN2: GetChildrenRequest,
 }
-is_apart = re.compile(r"/zookeeper|/f(/|$)|/[st](/|$)").match
-"""Tells whether the replay ignores a path. Those of the chain have an order of their own, which `coord.sim.history`
-checks. The merged counter and set have none."""
+is_apart = re.compile(r"/zookeeper|/[st](/|$)").match
+"""Tells whether the replay ignores a path. The writes of the CRDT counter and set have no order."""
 
 PERMANENT = (CreateMode.PERSISTENT, CreateMode.PERSISTENT_SEQUENTIAL)
 SUFFIX_DIGITS = 10

@@ -23,6 +23,8 @@ from coord.backends.crdt import exchange
 from coord.raft.types import Integrity, MemberId
 from coord.replica.command_queue import CommandQueue
 from coord.sim.backlogs import bulk, elements, policies
+from coord.sim.chain_checks import has_lease
+from coord.sim.chains import chain_end, chain_spread, chain_switch
 from coord.sim.clock import Timeline
 from coord.sim.cluster import SimulatedCluster
 from coord.sim.delegated import delegated
@@ -45,6 +47,7 @@ from coord.sim.stale_reads import stale_reads
 from coord.sim.swarm import LEASE_DRIFT, MIXED_WORKLOADS, NEVER, Profile, draw, draw_for_recipes
 from coord.sim.tally import carry_over, judge, tally, texts
 from coord.sim.trace import Trace
+from coord.sim.turns import TurnLoop
 from coord.sim.verdict import Crash, Violation
 from coord.sim.workloads import audit, ephemeral, pair, probe, queue, watch
 from coord.sim.world import World
@@ -55,7 +58,11 @@ from coord_protocol.requests import OpCode
 Workload = Callable[[CheckedSession, World], Awaitable[None]]
 
 WORKLOADS: dict[str, Workload] = {
-    one.__name__: one for one in (register, queue, pair, watch, probe, ephemeral, delegated, bulk, elements, policies)
+    one.__name__: one
+    for one in (
+        *(register, queue, pair, watch, probe, ephemeral, delegated, bulk, elements, policies),
+        *(chain_spread, chain_switch),
+    )
 }
 
 PROGRAMS: dict[str, Callable[[Program], Awaitable[None]]] = {
@@ -184,7 +191,7 @@ class Simulation:
             think=profile.think,
             keys=profile.keys,
             request_bytes=value_of(profile.limits, REQUEST_BYTES),
-            is_chained=profile.is_chained,
+            has_chain=profile.has_chain,
         )
         disks = self.beginning.disks
         self.cluster = SimulatedCluster(profile, self.timeline, self.chance, self.trace, self.invariants, disks)
@@ -372,6 +379,8 @@ class Simulation:
         # Later commands do not count: with keep-alives, the queues may never be empty at the same time.
         last = {queue: queue.applied + len(queue.slots) for queue in self._command_queues()}
         await self._wait("every command is applied", SETTLE_WITHIN, lambda: self._has_applied(last), self._unrest)
+        if self.profile.has_chain:
+            await self._end_chain()
         self._switch_off_clients()
         longest = max((server.longest_lease() for server in self.cluster.present()), default=0.0)
         patience = longest / self.profile.rates[0] + END_AFTER if self.profile.keeps_drift else END_ANYHOW_WITHIN
@@ -400,6 +409,29 @@ class Simulation:
         await self._wait(
             "a removed member stops serving", SETTLE_WITHIN, lambda: not self._former(), lambda: str(self._former())
         )
+
+    async def _end_chain(self) -> None:
+        """Check that the chain releases the output that it holds now, and has all members. Then clear its policies."""
+        index = self.invariants.frontier
+
+        def with_gates() -> str:
+            gates = [
+                (one.member, *ahead) for one in self._processes() for ahead in one.connections.gates.closed.values()
+            ]
+            return ", ".join(f"server {member}: {first}" for member, first, *_ in gates if first.index <= index)
+
+        def without_lease() -> str:
+            policies = self.invariants.policies
+            processes = self._processes() if policies is not None and policies.chains else []
+            return ", ".join(f"server {one.member}" for one in processes if not has_lease(one))
+
+        await self._wait("no output stays behind a gate", SETTLE_WITHIN, lambda: not with_gates(), with_gates)
+        await self._wait("each member gets a read lease", SETTLE_WITHIN, lambda: not without_lease(), without_lease)
+        self._begin(self.profile.clients + 3, "chain_end", chain_end)
+        await self._wait("every wait ends", FINISH_WITHIN, lambda: not self.working, lambda: "a chain policy remains")
+
+    def _processes(self) -> list[TurnLoop]:
+        return [*(server.process for server in self.cluster.present() if server.process), *self._readers()]
 
     def _readers(self) -> list[ReaderProcess]:
         return [reader for server in self.cluster.present() for reader in server.readers]

@@ -57,7 +57,7 @@ SOLITARY_SHARE = 0.5
 """Share of the calm seeds with several members that have these faults."""
 
 UPGRADE_SHARE = 0.3
-"""Share of the other seeds, except `MERGED` and `CHAINED`, in which a cluster is upgraded to this release while other
+"""Share of the other seeds, except `MERGED` and `CHAIN`, in which a cluster is upgraded to this release while other
 faults happen."""
 
 MOVING_SHARE = 0.5
@@ -74,15 +74,15 @@ NEVER = 1 << 40
 """Number of bytes that no run of the simulator writes."""
 
 MERGED = 1
-CHAINED = 2
-"""Remainders of the seeds, divided by 4, whose clients use merged or chained subtrees."""
+CHAIN = 2
+"""Remainders of the seeds, divided by 4, whose clients use CRDT or chain subtrees."""
 
 LOST = 11
 """Remainder of the seeds, divided by 12, in which the cluster is lost and a new one is made of its disks."""
 
 MIXED = range(700, 800)
-"""Remainders of the seeds, divided by 1000, whose clients use merged and chained subtrees and `reads=any` together.
-Odd seeds have the timeouts of `MERGED`, even seeds those of `CHAINED`."""
+"""Remainders of the seeds, divided by 1000, whose clients use CRDT and chain subtrees and `reads=any` together.
+Odd seeds have the timeouts of `MERGED`, even seeds those of `CHAIN`."""
 
 MIXED_LOST = range(700, 740)
 MIXED_UPGRADED = range(740, 770)
@@ -108,8 +108,11 @@ MAX_SEGMENT_BYTES = 16 << 20
 """The checks copy the log files at each start of a server, so larger segments would be slow."""
 
 CREATED_WITHIN = 1.5
-"""Seconds without faults in seeds with merged or chained subtrees, so that these are created before most of the
+"""Seconds without faults in seeds with CRDT or chain subtrees, so that these are created before most of the
 faults. Only `MIXED_UPGRADED` has upgrades: the subtrees can only be created after them."""
+
+CHAIN_FAULTS = (*("cut followers", "roll back") * 2, "isolate", "freeze", "slow disk", "fill disk")
+"""Kinds of faults that break a link of the chain, or make a lease holder lag."""
 
 RECIPES = (
     *("lock", "read_write_lock", "semaphore", "election", "lease", "threads", "counter", "mail", "jobs"),
@@ -181,7 +184,7 @@ class Profile:
     audit: bool = False
     """Whether the servers create the records of an audit log."""
 
-    is_chained: bool = False
+    has_chain: bool = False
     """Whether the keys of the workload `register` are replicated along a chain."""
 
     inflight_bytes: int = 8 << 20
@@ -267,6 +270,9 @@ def _add_limits(profile: Profile, chance: Random) -> Profile:
         profile = replace(profile, workloads=(*profile.workloads, *["elements"] * 3))
     if chance.random() < 0.2:
         profile = replace(profile, workloads=(*profile.workloads, "policies"))
+    if profile.has_chain:
+        added = chance.choice(((), ("chain_switch",), ("chain_spread",), ("chain_spread",)))
+        profile = replace(profile, workloads=(*profile.workloads, *added))
     return with_bulk(profile) if chance.random() < BULK_SHARE / (4 if scale == 1 else 1) else profile
 
 
@@ -286,8 +292,7 @@ def with_limits(profile: Profile, limits: Limits) -> Profile:
 
 def with_bulk(profile: Profile) -> Profile:
     """Add two clients that write long values. Segments and snapshot pieces get room for such values."""
-    # Each segment begins with all chained data. As in production, that must be a small part of a segment.
-    room = (64 if profile.is_chained else 2) * (value_of(profile.limits, REQUEST_BYTES) + 1)
+    room = 2 * (value_of(profile.limits, REQUEST_BYTES) + 1)
     segment_bytes = max(profile.machinery.segment_bytes, min(room, MAX_SEGMENT_BYTES))
     return replace(
         profile,
@@ -299,17 +304,24 @@ def with_bulk(profile: Profile) -> Profile:
 
 def _add_subtree_faults(profile: Profile, faults: list[Fault], chance: Random) -> list[Fault]:
     """Add faults that subtrees with a policy are sensitive to. Among all kinds of faults, they would be too rare."""
-    has_subtrees = profile.is_chained or "tally" in profile.workloads
+    has_subtrees = profile.has_chain or "tally" in profile.workloads
     added = []
     if (has_subtrees or "policies" in profile.workloads) and chance.random() < 0.3:
         added.append(_crash_after_policy(_Draw(chance, profile, chance.choice((0.0, profile.duration / 2)))))
+    if profile.has_chain and chance.random() < 0.5:
+        added += _extreme_rates(chance, profile)
     if has_subtrees and profile.members > 1 and chance.random() < 0.6:
-        kinds = ("cut followers", "roll back") if profile.is_chained else ("crash after heal",)
-        at = chance.uniform(CREATED_WITHIN, max(CREATED_WITHIN, profile.duration - 2.0))
-        added.append(MAKERS[chance.choice(kinds)](_Draw(chance, profile, at)))
+        for kind in chance.sample(CHAIN_FAULTS, 3) if profile.has_chain else ("crash after heal",):
+            at = chance.uniform(CREATED_WITHIN, max(CREATED_WITHIN, profile.duration - 2.0))
+            added.append(MAKERS[kind](_Draw(chance, profile, at)))
         if chance.random() < 0.5 and not profile.early:  # other faults often prevent the situation that it needs
             faults = []
     return sorted([*faults, *added], key=lambda fault: fault.at)
+
+
+def _extreme_rates(chance: Random, profile: Profile) -> list[Fault]:
+    """Give each clock the lowest or the highest rate. Random rates rarely use up the drift that a read lease allows."""
+    return [ChangeRate(0.0, member, chance.choice(profile.rates)) for member in range(1, profile.members + 1)]
 
 
 def has_readers(seed: int) -> bool:
@@ -337,13 +349,13 @@ def _draw_without_readers(seed: int, duration: float, chance: Random) -> tuple[P
     profile, faults = _draw(seed, seed % 4, duration, chance)
     if not faults:
         return profile, _draw_solitary(profile)
-    if seed % 4 not in (MERGED, CHAINED):
+    if seed % 4 not in (MERGED, CHAIN):
         return profile, faults
     return profile, _for_subtrees(faults, chance, profile)
 
 
 def _draw_mixed(seed: int, duration: float, chance: Random) -> tuple[Profile, list[Fault]]:
-    profile, faults = _draw(seed, MERGED if seed % 2 else CHAINED, duration, chance, is_mixed=True)
+    profile, faults = _draw(seed, MERGED if seed % 2 else CHAIN, duration, chance, is_mixed=True)
     if seed % 1000 not in MIXED_UPGRADED:
         return replace(profile, is_lost=seed % 1000 in MIXED_LOST), _for_subtrees(faults, chance, profile)
     upgrades = _draw_upgrades(chance, replace(profile, duration=duration / 2))  # leaves time to use the subtrees
@@ -385,14 +397,14 @@ def draw_for_recipes(seed: int, duration: float, chance: Random) -> tuple[Profil
 def _draw(
     seed: int, kind: int, duration: float, chance: Random, *, is_mixed: bool = False
 ) -> tuple[Profile, list[Fault]]:
-    of_kind = {MERGED: ("tally", "texts") * 3, CHAINED: ("register",) * 4}.get(kind, ())
+    of_kind = {MERGED: ("tally", "texts") * 3, CHAIN: ("register",) * 4}.get(kind, ())
     is_calm = chance.random() < CALM_SHARE
-    keeps_drift = chance.random() < 0.85 or kind == CHAINED or is_mixed  # reads of the chain depend on leases
+    keeps_drift = chance.random() < 0.85 or kind == CHAIN or is_mixed  # reads of the chain depend on leases
     slowest = chance.uniform(0.9, 1.0)
     heartbeat = chance.choice((0.05, 0.1, 0.1, 0.15))
     # A minority gets the clients of merged subtrees when their sessions have ended. It keeps those of the chain until
     # their sessions end, which must be after the chain has gone on without it.
-    timeout = {MERGED: 1.0, CHAINED: 6.0}.get(kind) or chance.choice((1.0, 2.0, 3.0))
+    timeout = {MERGED: 1.0, CHAIN: 3.0}.get(kind) or chance.choice((1.0, 2.0, 3.0))
     profile = Profile(
         seed=seed,
         members=chance.choice((1, 3, 5, 5, 5) if kind == MERGED else (1, 3, 3, 3, 3, 3, 5)),
@@ -405,7 +417,7 @@ def _draw(
             segment_bytes=chance.choice((2048, 8192, 65536)),
         ),
         heartbeat=heartbeat,
-        election_timeout=heartbeat * (4 if kind in (MERGED, CHAINED) else chance.choice((4, 6, 10))),
+        election_timeout=heartbeat * (4 if kind in (MERGED, CHAIN) else chance.choice((4, 6, 10))),
         append_bytes=chance.choice((200, 4096, 1 << 20)),
         appends_in_flight=chance.choice((1, 4, 64)),
         entries_per_turn=chance.choice((1, 20, 10_000)),
@@ -418,12 +430,12 @@ def _draw(
         keeps_drift=keeps_drift,
         session_timeout=(timeout * 0.7, timeout * 1.3),
         workloads=_draw_workloads(chance) + (MIXED_WORKLOADS if is_mixed else of_kind),
-        think=0.06 if kind == CHAINED else chance.choice((0.06, 0.15, 0.4)),
-        keys=chance.choice((1, 2) if kind == CHAINED else (1, 2, 4)),
+        think=0.06 if kind == CHAIN else chance.choice((0.06, 0.15, 0.4)),
+        keys=chance.choice((1, 2) if kind == CHAIN else (1, 2, 4)),
         snapshot_log_bytes=chance.choice((300, 300, 1000, 5000, 20_000, NEVER)),
         snapshot_piece_znodes=chance.choice((1, 10, 1000)),
         snapshot_piece_bytes=chance.choice((100, 2000, 1 << 17)),
-        is_chained=kind == CHAINED or is_mixed,
+        has_chain=kind == CHAIN or is_mixed,
         is_lost=seed % 12 == LOST and not is_calm,
         lease_reads=keeps_drift and seed % 3 == 0,
         change_patience=chance.choice((0.5, 1.0, 2.0)),
@@ -432,7 +444,7 @@ def _draw(
     if is_calm:
         return profile, []
     faults = _draw_faults(chance, profile)
-    if kind not in (MERGED, CHAINED) and chance.random() < UPGRADE_SHARE:
+    if kind not in (MERGED, CHAIN) and chance.random() < UPGRADE_SHARE:
         upgrades = _draw_upgrades(chance, profile)
         early = tuple(sorted(upgrade.member for upgrade in upgrades))
         return replace(profile, early=early, is_lost=False), sorted([*faults, *upgrades], key=lambda fault: fault.at)

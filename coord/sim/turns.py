@@ -8,11 +8,13 @@ from abc import ABC, abstractmethod
 from math import inf
 from typing import TYPE_CHECKING
 
+from coord.backends.chain.reads import ChainReads
 from coord.replica.frontend.connections import Connections
 from coord.replica.inputs import Closed, ConnectionId, Input, Opened, Received, Replies
 from coord.sim.bounds import check_replies
 from coord.sim.streams import Wire
 from coord.sim.writer import Killed
+from coord.tree.machine import Machine
 
 if TYPE_CHECKING:
     from coord.sim.server import Server
@@ -20,7 +22,9 @@ if TYPE_CHECKING:
 
 class TurnLoop(ABC):
     connections: Connections
-    """Set by the subclass."""
+    machine: Machine
+    chain_reads: ChainReads
+    """These three are set by the subclass."""
 
     def __init__(self, server: "Server") -> None:
         self.server = server
@@ -61,6 +65,7 @@ class TurnLoop(ABC):
     def _end_turn(self, until: float, takes_clients: bool) -> None:
         """Schedule the next turn, at the latest for the local time `until`."""
         world = self.server.world
+        world.observer.chain.on_turn(self)
         self._until, self._takes_clients = until, takes_clients
         self._busy_until = self._timeline.now + world.machinery.turn * 2 * world.chance.random()
         self.reschedule()
@@ -80,7 +85,7 @@ class TurnLoop(ABC):
                 self.reach("reply half")
             wire = self.wires.get(connection)
             if wire is not None and data:
-                wire.requests.on_sent(data)
+                world.observer.chain.on_output(self, connection, wire.requests.on_sent(data))
                 world.streams.send_down(wire, data)
         for connection in replies.full:
             if connection in self.wires:
@@ -146,7 +151,7 @@ class TurnLoop(ABC):
         world = self.server.world
         world.trace.note(world.timeline.now, "to server", self.member, wire.id, data)
         world.observer.on_requests(self, wire.id, data)
-        wire.requests.on_received(data, world.timeline.now)
+        world.observer.chain.on_requests(self, wire.id, wire.requests.on_received(data, world.timeline.now))
         self.deliver_from_client(Received(wire.id, data))
 
     def closed(self, wire: Wire) -> None:

@@ -33,8 +33,8 @@ from coord_protocol.requests import (
     SyncRequest,
 )
 
-CHAINED = "/f"
-"""Root of the chained subtree."""
+CHAIN_ROOT = "/f"
+"""Root of the registers' chain subtree."""
 
 SET = "/s"
 """Root of the merged set."""
@@ -74,8 +74,12 @@ class World:
     request_bytes: int = MAX_FRAME_BYTES
     """Length of the longest request that the servers accept."""
 
-    is_chained: bool = False
+    has_chain: bool = False
     """Whether the registers are replicated along a chain."""
+
+    chain_since: float = 0
+    """Zxid of the latest write that has set the policy of `CHAIN_ROOT` again; infinity from the moment when a client
+    begins to clear the policy. A read at a lower zxid need not be linearizable."""
 
     effects: defaultdict[str, Effects] = field(default_factory=lambda: defaultdict(Effects))
     steps: int = 0

@@ -1,4 +1,4 @@
-"""Open defects of chained and merged subtrees that the simulator finds.
+"""Open defects of merged subtrees that the simulator finds.
 
 A failed run is an expected failure only if it breaks one of a defect's rules, and has reached the situation that the
 defect needs. Every other failure fails the tests. When a defect is fixed, `test_known_defects.py` fails until the
@@ -9,8 +9,7 @@ import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from coord.sim import bounds
-from coord.sim.faults import CrashAfterHeal, CutFollowers, Fault, RollBack
+from coord.sim.faults import CrashAfterHeal, Fault
 from coord.sim.limits import value_of
 from coord.sim.run import RunResult
 from coord.sim.swarm import Profile
@@ -54,13 +53,6 @@ def _drops_delta(result: RunResult, situation: str) -> bool:
 
 KNOWN_DEFECTS = (
     KnownDefect(
-        "rolled_back_head",
-        "if the volume of the chain's head is rolled back, its old data replaces the data of all other members",
-        ("linearizability", "a session never sees a znode older", "one value per zxid"),
-        lambda result: "volume rolled back" in result.reached and " /f/" in str(result.failure),
-        lambda profile, faults: profile.is_chained and _has(faults, RollBack),
-    ),
-    KnownDefect(
         "skipped_delta",
         "if a later delta of an ended process is merged first, the earlier delta is dropped",
         LOST_MERGED_WRITES,
@@ -72,20 +64,6 @@ KNOWN_DEFECTS = (
         ),
     ),
     KnownDefect(
-        "cut_chain",
-        "the chain stops while the link between two followers is cut",
-        ("every request is answered or its connection closed",),
-        lambda result: result.profile.is_chained and "while the link" in str(result.failure),
-        lambda profile, faults: profile.is_chained and _has(faults, CutFollowers),
-    ),
-    KnownDefect(
-        "repeated_chained_writes",
-        "the head appends a waiting write again twice a second, until memory and messages exceed their limits",
-        (bounds.MEMORY, bounds.MESSAGES),
-        lambda result: "chained writes" in str(result.failure) or "InChain" in str(result.failure),
-        lambda profile, faults: profile.is_chained and "bulk" in profile.workloads and _has(faults, CutFollowers),
-    ),
-    KnownDefect(
         "forgotten_writer",
         "when the state forgets a writer, the merged writes of all older processes are acknowledged and dropped",
         LOST_MERGED_WRITES,
@@ -93,13 +71,6 @@ KNOWN_DEFECTS = (
         lambda profile, faults: (
             "elements" in profile.workloads and value_of(profile.limits, "tree.merging.MAX_WRITERS") < 10
         ),
-    ),
-    KnownDefect(
-        "values_fill_the_disk",
-        "chained and merged writes are stored in the log files, but do not make a snapshot due",
-        (bounds.DISK,),
-        lambda result: str(result.failure).endswith(("begin with b'c'", "begin with b'm'")),
-        lambda profile, faults: profile.is_chained and "bulk" in profile.workloads,
     ),
 )
 

@@ -11,6 +11,7 @@ from typing import Any, TypeAlias
 from coord.sim.faults import (
     LEADER,
     BreakClient,
+    ChangeRate,
     CrashReader,
     CutClient,
     DamageSnapshot,
@@ -309,24 +310,26 @@ READER_HANGS = scenario(
     "register", 1.0, HangReader(0.8, 1, REPLACED_WITHIN, is_final=True), members=1, machinery=_TWO_READERS
 )
 
-# -- chained subtrees
+# -- chain subtrees
 
 
 def chain(duration: float, *faults: Fault) -> Scenario:
-    """Return a scenario with chained registers. Sessions outlast the leases of the chain."""
-    return scenario(
-        "register " * 6, duration, *faults, is_chained=True, think=0.06, session_timeout=(6.0, 6.0), **FAST_ELECTIONS
-    )
+    """Return a scenario with registers in a chain subtree. Sessions outlast the read leases, which last 0.4 s."""
+    return scenario("register " * 6, duration, *faults, has_chain=True, think=0.06, **LONG_SESSIONS, **FAST_ELECTIONS)
 
 
-CHAIN = scenario("register " * 4, 2.0, is_chained=True, think=0.04, weather=SLOW_NETWORK, session_timeout=(6.0, 6.0))
-CHAIN_LOSES_MEMBER = chain(2.8, cut(1.0, 2, 9.0))
-CHAIN_LOSES_LEADER = chain(2.5, cut(1.0, LEADER, 9.0))
-CHAIN_LOSES_POWER = chain(3.5, cut(1.0, 1, 1.8), KillAll(2.7, 0.05))
-CHAIN_RESTARTS = chain(3.0, kill(1.0, 2, 0.05), kill(1.7, 3, 0.05), kill(2.4, 1, 0.05)).but(weather=SLOW_NETWORK)
-SLOW_CHAIN_RESTARTS = chain(
-    3.0, *[kill(1.0 + 0.3 * number, member, 0.05) for number, member in enumerate((1, 2, 3, 3, 2, 1))]
-).but(machinery=SLOW_DISKS, think=0.02)
+CHAIN = scenario("register " * 6, 2.0, has_chain=True, think=0.02, weather=SLOW_NETWORK, client_delay=0.0002)
+CHAIN_LOSES_MEMBER = chain(2.0, cut(1.0, 2, 9.0))
+CHAIN_LOSES_READERS = CHAIN_LOSES_MEMBER.but(machinery=Machinery(readers=1, reader_delay=0.001))
+CHAIN_AT_READERS = chain(5.0).but(members=1, machinery=_TWO_READERS, think=0.2, session_timeout=(1.0, 1.0))
+CHAIN_GRANTS_LATE = chain(
+    3.0, *[Isolate(at, 2, 0.7, deaf=True, mute=False, holds=True) for at in times(1.0, 1.0, 2)]
+).but(weather=SLOW_NETWORK, think=0.02)
+CHAIN_LOSES_SLOW_CLOCK = chain(
+    5.0,
+    *[ChangeRate(0.0, member, 1.0 if member == 2 else 1.1) for member in (1, 2, 3)],
+    *[cut(at, 2, 0.6) for at in times(1.0, 1.0, 4)],
+).but(rates=(1.0, 1.1))
 
 # -- merged subtrees
 

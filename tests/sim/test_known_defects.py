@@ -5,45 +5,32 @@ and keep its scenario as an ordinary test.
 """
 
 from collections.abc import Iterable
-from dataclasses import replace
 from itertools import count, islice
 from random import Random
 
 import pytest
 
-from coord.sim.faults import CrashAfterHeal, CutFollowers, RollBack
-from coord.sim.limits import scaled
+from coord.sim.faults import CrashAfterHeal
 from coord.sim.run import DEFAULT_DURATION, RunResult, run
-from coord.sim.swarm import draw, with_bulk, with_limits
+from coord.sim.swarm import draw
 from tests.sim.known_defects import KNOWN_DEFECTS, KnownDefect, defect_behind
-from tests.sim.scenarios import TRIES, Scenario, kill, scenario, times
+from tests.sim.scenarios import TRIES, kill, scenario, times
 
 LIKELY_SEEDS = 300
 """Number of seeds that suit a defect, among which one must find it. Usually the first twenty are enough."""
 
-CHAIN = scenario("register register register", 3.0, is_chained=True, session_timeout=(6.0, 6.0))
-LONG_CHAINED_VALUES = with_bulk(with_limits(replace(CHAIN.profile, workloads=()), scaled(128)))
-
 SCENARIOS = {
-    "rolled_back_head": Scenario(CHAIN.profile, [RollBack(1.8, 1, 0.6, 0.3)]),
     "skipped_delta": scenario(
         "elements " * 6,
         3.0,
         CrashAfterHeal(1.0, 2, 1.5, 0.4, 0.1, max_bytes=300),
         limits={"backends.crdt.exchange.MAX_PART_CHANGES": 2},
     ),
-    "cut_chain": Scenario(CHAIN.profile, [CutFollowers(2.0, 0.0, holds=False, is_final=True)]),
-    "repeated_chained_writes": Scenario(
-        replace(LONG_CHAINED_VALUES, duration=12.0), [CutFollowers(2.0, 10.0, holds=False, is_final=False)]
-    ),
     "forgotten_writer": scenario(
         "elements " * 6,
         4.0,
         *[kill(at, number % 2 + 1, 0.05) for number, at in enumerate(times(1.5, 0.6, 4))],
         limits={"tree.merging.MAX_WRITERS": 3},
-    ),
-    "values_fill_the_disk": Scenario(
-        replace(LONG_CHAINED_VALUES, members=1, think=0.002, snapshot_log_bytes=20_000), []
     ),
 }
 

@@ -9,7 +9,7 @@ from coord.sim.swarm import RECIPES
 from tests.sim.known_defects import defect_behind
 
 SEEDS = range(11, 27)
-"""Each kind of seed is among these: plain, merged, chained, with a lost cluster, and with readers."""
+"""Each kind of seed is among these: plain, merged, chain, with a lost cluster, and with readers."""
 
 MANY_SEEDS = range(100, 200)
 

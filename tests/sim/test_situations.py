@@ -1,13 +1,18 @@
 """Tests of rare situations in the simulator. Each one sets up its situation, or searches for a run that reaches it."""
 
+from dataclasses import replace
+
 import pytest
 import trio
 
-from coord.sim.faults import SlowDisk, Upgrade
+from coord.sim.faults import CutFollowers, RollBack, SlowDisk, Upgrade
+from coord.sim.limits import scaled
 from coord.sim.programs.program import Program
 from coord.sim.run import PROGRAMS
 from coord.sim.server import Machinery
-from tests.sim.scenarios import FAST_ELECTIONS, Scenario, kill, scenario, times
+from coord.sim.swarm import with_bulk, with_limits
+from tests.sim import scenarios
+from tests.sim.scenarios import FAST_ELECTIONS, Scenario, chain, kill, scenario, times
 
 ALL_SUBTREES = "texts tally stale_reads register"
 
@@ -21,7 +26,29 @@ ALL_SUBTREES = "texts tally stale_reads register"
     ],
 )
 def test_all_kinds_of_subtrees_break_no_rule(mixed: Scenario, situation: str) -> None:
-    mixed.but(is_chained=True, think=0.2).reach(situation)
+    mixed.but(has_chain=True, think=0.2).reach(situation)
+
+
+LONG_CHAIN_VALUES = with_bulk(with_limits(replace(chain(4.0).profile, workloads=()), scaled(128)))
+
+CHAIN_SITUATIONS = {
+    "append passed on": scenarios.CHAIN,
+    "dirty read": scenarios.CHAIN,
+    "clean read at a reader": scenarios.CHAIN_AT_READERS,
+    "chain read without a lease": scenarios.CHAIN_LOSES_MEMBER,
+    "read lease expired": scenarios.CHAIN_LOSES_MEMBER,
+    "read lease refused for lag": chain(2.5, SlowDisk(1.0, 2, 1.0, 0.6)),
+    "relay failed": chain(2.0, CutFollowers(1.0, 0.0, holds=True, is_final=True)),
+    "link stays cut": Scenario(LONG_CHAIN_VALUES, [CutFollowers(1.0, 0.0, holds=False, is_final=True)]),
+    "volume rolled back": chain(2.5, RollBack(1.0, 1, 0.6, 0.3)),
+    "SnapshotTaken": Scenario(replace(LONG_CHAIN_VALUES, members=1, think=0.01, snapshot_log_bytes=20_000), []),
+}
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("situation", CHAIN_SITUATIONS)
+def test_chain_breaks_no_rule(situation: str) -> None:
+    CHAIN_SITUATIONS[situation].reach(situation)
 
 
 def test_disk_continues_with_queued_writes_after_slow_phase() -> None:

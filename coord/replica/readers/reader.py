@@ -76,8 +76,8 @@ class Reader:
         self.connections.now = now
         self.reads = Reads(machine, self.watches, _no_status, config.max_frame_bytes, on_event)
         self._budget = Budget(stopwatch, config.turn_budget)
-        self._chain_reads = ChainReads(machine, self.connections)
-        parts = machine, self.command_queue, self._read_waiters, self.connections, self.reads, self._chain_reads
+        self.chain_reads = ChainReads(machine, self.connections)
+        parts = machine, self.command_queue, self._read_waiters, self.connections, self.reads, self.chain_reads
         self.requests = ReaderRequests(Frontend(config, *parts, self._budget, on_event, entropy), self._send)
         for_batch = Budget(stopwatch, config.turn_budget)
         self._applier = Applier(machine, for_batch, start.origin, self._on_outcome, self._on_pause, self._on_applied)
@@ -226,8 +226,8 @@ class Reader:
                 self.requests.read_only.leader_is(leader)
                 self.connections.leader_is(self._has_leader)
             case ChainState(lease_until, stable):
-                self._chain_reads.lease_until = lease_until
-                self._chain_reads.set_stable(stable)
+                self.chain_reads.lease_until = lease_until
+                self.chain_reads.set_stable(stable)
             case Congested(is_on):
                 self._is_member_congested = is_on
             case Probe():

@@ -30,7 +30,7 @@ def reader_has_no_barrier(patch: pytest.MonkeyPatch) -> None:
 
 @bug(scenarios.READERS_OF_A_COUNTER, "event before the reply that reveals it")
 def changes_outside_the_log_fire_no_watch_of_a_reader(patch: pytest.MonkeyPatch) -> None:
-    """A reader ignores the events of merged and chained znodes."""
+    """A reader ignores the events of CRDT znodes."""
     handle = Reader._handle_message
     patch.setattr(
         Reader, "_handle_message", lambda self, message: None if type(message) is Fire else handle(self, message)

@@ -1,0 +1,74 @@
+"""Workloads that set and clear the policy `kind=chain` while other clients use the subtrees.
+
+    chain_spread   makes chain subtrees of the other workloads' subtrees, so that all their checks apply to the chain
+    chain_switch   clears the policy of the registers' chain subtree, and sets it again
+    chain_end      runs last, and clears all these policies
+
+`coord.sim.chain_checks` checks the answers about all chain znodes.
+"""
+
+from math import inf
+from typing import Final
+
+import trio
+
+from coord.sim.chain_checks import CHAIN_POLICY
+from coord.sim.session import CheckedSession
+from coord.sim.world import CHAIN_ROOT, World, ensure, ensure_policy, read, sync
+from coord_protocol.errors import Code
+from coord_protocol.policies import POLICY_PATH, Policy, ReadLevel, policy_path
+from coord_protocol.requests import GetDataResponse, OpCode, SetDataRequest
+
+SUBTREES: Final = ("/w", "/e", "/p/a", "/q", "/d", "/rights", "/queues", "/groups")
+"""Subtrees of other workloads. "/p/b" stays plain, so the multis of `pair` span plain znodes and chain znodes."""
+
+OTHER_POLICIES: Final = (b"", b"", str(Policy(ReadLevel.LINEARIZABLE)).encode())
+
+
+async def chain_spread(client: CheckedSession, world: World) -> None:
+    await ensure(client, world, POLICY_PATH)
+    await ensure(client, world, policy_path("/p"))
+    for root in SUBTREES:
+        await ensure(client, world, policy_path(root), CHAIN_POLICY)
+
+
+async def chain_switch(client: CheckedSession, world: World) -> None:
+    await ensure_policy(client, world, CHAIN_ROOT, Policy(is_chain=True))
+    while not world.is_stopping:
+        await trio.sleep(world.chance.expovariate(1 / 0.7))
+        world.chain_since = inf
+        await _write_policy(client, world, world.chance.choice(OTHER_POLICIES))
+        await trio.sleep(world.chance.choice((0.0, 0.05, 1.0)) * world.chance.random())
+        world.chain_since = await _write_policy(client, world, CHAIN_POLICY)
+
+
+async def chain_end(client: CheckedSession, world: World) -> None:
+    """While a chain subtree exists, the members renew their leases, so the cluster would never be idle."""
+    paths = [policy_path(root) for root in (CHAIN_ROOT, *SUBTREES)]
+    while paths:
+        await client.connected()
+        calls = {path: client.send(OpCode.SET_DATA, SetDataRequest(path, b"", -1)) for path in paths}
+        for call in calls.values():
+            await call
+        paths = [path for path, call in calls.items() if call.error not in (Code.OK, Code.NO_NODE)]
+
+
+async def _write_policy(client: CheckedSession, world: World, text: bytes) -> float:
+    """Return the zxid of the write; infinity if the workloads stop first.
+
+    The write is conditional, so that an earlier attempt without an answer cannot take effect after it.
+    """
+    path = policy_path(CHAIN_ROOT)
+    while not world.is_stopping:
+        await client.connected()
+        sync(client, world)
+        current = read(client, world, path)
+        await current
+        if current.is_ok:
+            version = GetDataResponse.decode(current.answer).stat.version
+            written = client.send(OpCode.SET_DATA, SetDataRequest(path, text, version))
+            await written
+            if written.is_ok:
+                return written.zxid
+        await trio.sleep(0.05)
+    return inf
