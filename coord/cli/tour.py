@@ -31,14 +31,18 @@ def tour(*, quick: bool, svg: Path | None) -> None:
     how long they take, how many reads are stale, and how many acknowledged writes are lost. It ends with a
     recommendation: which choice fits which need. Takes three minutes, with --quick 20 seconds.
     """
+    plan = QUICK if quick else FULL
     with (
         tempfile.TemporaryDirectory(prefix="coord-tour-", ignore_cleanup_errors=True) as directory,
         errors_as_exit_codes(MemberEnded, NoFreePorts, NoLeader),
     ):
-        rows = trio.run(_run, Path(directory), QUICK if quick else FULL)
+        rows = trio.run(_run, Path(directory), plan)
     if rows is None:
         raise click.Abort
     print_table(_table(rows))
+    if len(plan.delays) > 1:
+        delays = joined(f"{delay * 1000:.0f}" for delay in plan.delays)
+        click.echo(f"Figures with a slash are for {delays} ms of delay between the servers.\n")
     _print_recommendation(rows)
     if svg is not None:
         svg.write_text(plot(rows))
