@@ -49,13 +49,10 @@ def test_invalid_policy_is_explained(coord_address: str, arguments: tuple[str, .
     assert complaint in " ".join(refused.stderr.split())
 
 
-def test_merged_znodes_remain_without_their_policy(coord_address: str) -> None:
+def test_crdt_znodes_remain_without_their_policy(coord_address: str) -> None:
     shell = Shell(coord_address)
     assert shell.ask("policy", "set", "/names", "kind=crdt", "type=register").code == 0
     assert shell.ask("create", "/names/first", "ada").code == 0
-    refused = shell.ask("policy", "set", "/names", "reads=session")
-    assert refused.code == ExitCode.NO
-    assert "run `coord policy clear /names` first" in refused.stderr
     nested = shell.ask("policy", "set", "/names/first", "kind=crdt", "type=set")
     assert "/names/first cannot have inside a merged or chained subtree" in nested.stderr
 
@@ -97,10 +94,13 @@ def test_unwritten_counter_is_zero_and_negative_values_subtract(coord_address: s
     assert shell.ask("get", "/totals-missing").code == shell.ask("set", "/totals-missing", "-2").code == ExitCode.NO
 
 
-def test_servers_with_a_root_are_refused(coord_address: str) -> None:
-    refused = Shell(f"{coord_address}/app").ask("policy", "list")
-    assert refused.code == 2
-    assert "use --servers without a ROOT" in refused.stderr
+def test_paths_are_relative_to_the_root_of_the_servers(coord_address: str) -> None:
+    tenant = Shell(f"{coord_address}/policy-tenant")
+    assert tenant.ask("policy", "set", "/a", "reads=linearizable").code == 0
+
+    assert json.loads(tenant.ask("policy", "list", "--json").text) == [{"path": "/a", "reads": "linearizable"}]
+    assert "/policy-tenant/a" in Shell(coord_address).ask("policy", "list").text
+    assert tenant.ask("policy", "clear", "/a").code == 0
 
 
 @pytest.mark.needs("zookeeper")

@@ -138,6 +138,26 @@ async def test_crdt_policy_is_replaced_unless_data_would_be_converted(client: Cl
     assert str(await client.get_policy("/totals")) == "reads=linearizable"
 
 
+async def test_crdt_policy_stays_open_until_each_member_has_merged(coord_world: SimulatedWorld) -> None:
+    client = await coord_world.connect(servers=[1])
+    await client.set_policy("/totals", COUNTER)
+    await trio.sleep(1)
+    coord_world.partition({1, 2}, {3})
+    await trio.sleep(5)
+    await (await coord_world.connect(servers=[3], read_only=True)).counter("/totals").add(5)
+
+    with pytest.raises(ExtensionError, match="/totals: refused: the subtree keeps its CRDT policy"):
+        await client.clear_policy("/totals", timeout=0.5)
+    assert await client.counter("/totals").add(1) == 1
+    with trio.move_on_after(0.5):
+        await client.clear_policy("/totals")
+    assert await client.counter("/totals").add(1) == 2
+    coord_world.heal()
+
+    assert await client.clear_policy("/totals")
+    assert (await client.get("/totals")).data == b"7"
+
+
 def test_policy_is_relative_to_the_chroot(coord_address: str) -> None:
     with connect_in_thread(f"{coord_address}/crdt-tenant") as tenant, connect_in_thread(coord_address) as outside:
         tenant.set_policy("/totals", COUNTER)
