@@ -7,12 +7,13 @@ A policy is a znode below POLICY_PATH, so any ZooKeeper client can set it, and A
     /zookeeper/policy/visits    kind=crdt type=counter
     /zookeeper/policy/flags     kind=chain
 
-While clients may write to a merged subtree, its policy cannot be deleted: other servers may have accepted writes that
-are not merged yet. So `coord policy clear` first adds `writes=off` to the policy, and waits until all servers have
-merged everything.
+A policy applies to all clients, and to every znode at or below its path that has no nearer policy. A chain policy or a
+CRDT policy also covers the znodes that have a nearer `reads=` policy. A policy znode without data has no effect of its
+own; it may be the parent of others.
 
-It applies to all clients, and to every znode at or below that path that has no nearer policy. A policy znode without
-data has no effect of its own; it may be the parent of others.
+A CRDT policy cannot be deleted or replaced at once, because any member may have accepted writes that are not merged
+yet. A client first adds `writes=off` to the policy. The cluster allows the change when all members have merged their
+writes (`coord_client.policies`).
 """
 
 from enum import StrEnum
@@ -50,7 +51,7 @@ class ReadLevel(StrEnum):
 
 
 class DataType(StrEnum):
-    """What the znodes of a merged subtree (`kind=crdt`) contain.
+    """What the znodes of a CRDT subtree (`kind=crdt`) contain.
 
     Each server accepts writes alone, also without a quorum, and the servers merge them later. No write is lost.
     """
@@ -74,12 +75,12 @@ class Policy(NamedTuple):
 
     reads: ReadLevel = ReadLevel.SESSION
     type: DataType | None = None
-    """Type of merged data; None for data that has one order of all writes."""
+    """Type of a CRDT subtree; None for all other subtrees."""
     is_chain: bool = False
     """Whether the subtree is replicated along a chain (`kind=chain`): each server answers linearizable reads from
     memory. A write needs all servers of the chain, one after another."""
     is_closed: bool = False
-    """Whether servers refuse writes to this merged subtree (`writes=off`)."""
+    """Whether servers refuse writes to this CRDT subtree (`writes=off`)."""
 
     def __str__(self) -> str:
         """Return the data of the policy's znode."""
@@ -132,7 +133,7 @@ def reason_for(code: int, path: str) -> str:
     """Return why servers refuse to write the system znode `path` with this error code; "" for other znodes.
 
     >>> reason_for(Code.NOT_EMPTY, "/zookeeper/policy/visits")
-    'the subtree /visits must be empty before it is merged or chained'
+    '/visits must be empty to get a CRDT policy, and a CRDT policy ends only with `coord policy clear`'
     """
     if not path.startswith("/zookeeper/"):
         return ""
@@ -143,9 +144,12 @@ def reason_for(code: int, path: str) -> str:
     if path.startswith(f"{POLICY_PATH}/"):
         subtree = path.removeprefix(POLICY_PATH)
         reasons[Code.BAD_ARGUMENTS] = (
-            f"no valid policy, or one that {subtree} cannot have inside a merged or chained subtree; {_SYSTEM_RULE}"
+            f"no valid policy, or one that conflicts with a policy above or below {subtree}: CRDT subtrees cannot be"
+            f" inside CRDT or chain subtrees, nor contain chain or linearizable subtrees; {_SYSTEM_RULE}"
         )
-        reasons[Code.NOT_EMPTY] = f"the subtree {subtree} must be empty before it is merged or chained"
+        reasons[Code.NOT_EMPTY] = (
+            f"{subtree} must be empty to get a CRDT policy, and a CRDT policy ends only with `coord policy clear`"
+        )
         reasons[Code.NO_NODE] = f"create {subtree} first, and the policy znode"
     return reasons.get(code, "")
 

@@ -185,7 +185,7 @@ class _Validation:
         return system.refusal(self._accepted, (SUPER,), path, data)
 
     def _is_crdt_data(self, subtree: str, policy_text: bytes | None) -> bool:
-        """Return whether the subtree's znodes can be the result of merged writes under this policy."""
+        """Return whether the subtree's znodes can be the result of CRDT writes under this policy."""
         policy = policy_in(policy_text)
         if policy is None or policy.type is None or not self._machine.merging.numbers:
             return False

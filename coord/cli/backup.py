@@ -44,12 +44,11 @@ def backup(cluster: ClusterOptions, *, directory: Path, full: bool, as_json: boo
         closing(Archive(str(directory))) as archive,
         Console(stderr=True).status("saving"),
     ):
-        merged = subtrees_of_kind(cluster, "crdt")
+        crdt_roots = subtrees_of_kind(cluster, "crdt")
         done = cluster.run(lambda client: back_up(client, archive, is_whole=full), endless=True)
-    for path in map(printable, merged):
-        click.echo(
-            f"warning: {path} is merged, and unmerged writes are not in the backup: see `coord status`", err=True
-        )
+    for path in map(printable, crdt_roots):
+        warning = f"warning: {path} is a CRDT subtree, and its unmerged writes are not in the backup"
+        click.echo(f"{warning}: see `coord status`", err=True)
     if as_json:
         saved = "nothing" if not done.size else "new" if done.whole is None else "all"
         click.echo(json.dumps(_document(done.manifest) | {"saved": saved, "saved_bytes": done.size}))

@@ -33,13 +33,14 @@ _COPIED: Final = ("path", "ttl_ms", "name", "joining", "leaving", "new_members")
 """Fields of requests that are recorded as they are."""
 
 _OPERATIONS: Final = {int(op): "create" if op.name.startswith("CREATE") else op.name.lower() for op in OpCode}
+_OPERATIONS[OpCode.MERGED] = "crdt_write"
 _RESULTS: Final = {int(code): code.name.lower() for code in Code}
 _MODES: Final = {int(mode): mode.name.lower() for mode in CreateMode}
 _LETTERS: Final = {int(Permission[name]): name[0].lower() for name in ("CREATE", "DELETE", "READ", "WRITE", "ADMIN")}
 
 
 def record_of_request(event: Audited) -> Fields | None:
-    """Return the record of a request; None for a read of merged data, which has the opcode of a write."""
+    """Return the record of a request; None for a read of a CRDT znode, which has the opcode of a write."""
     op, reply = opcode_of(event.request), event.reply
     fields: Fields = {
         "session": hex(event.session),

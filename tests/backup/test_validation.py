@@ -50,7 +50,7 @@ _POLICIES = {
 
 @pytest.fixture(scope="module")
 def history() -> History:
-    """A cluster with each kind of policy, merged data of each type, quotas, and unusual ACLs."""
+    """A cluster with each kind of policy, CRDT data of each type, quotas, and unusual ACLs."""
     history = History()
     world, client = history.world, history.client
     world.do(commands.raise_level(LEVEL, list(MEMBERS)))
@@ -230,7 +230,7 @@ def test_restore_reports_dropped_policy_with_reason_and_remedy(history: History,
     assert dropped["path"] == f"{POLICY_PATH}/max"
     assert f"{dropped['reason']}; {dropped['remedy']}" in result.stderr
     assert "/max must be empty" in dropped["reason"]
-    assert "/max is merged" not in result.stderr
+    assert "/max is a CRDT subtree" not in result.stderr
 
 
 def test_verify_tells_what_a_restore_would_drop(history: History, tmp_path: Path) -> None:

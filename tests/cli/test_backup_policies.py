@@ -1,4 +1,4 @@
-"""`coord backup`, `restore` and `recover` with merged and chained subtrees."""
+"""`coord backup`, `restore` and `recover` with CRDT and chain subtrees."""
 
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
@@ -60,7 +60,7 @@ def incarnation_in(data: Path, skipped: int = 0) -> int:
 
 
 @pytest.mark.parametrize("command", ["restore", "recover"])
-def test_new_cluster_counts_each_addition_once_and_has_an_empty_chain(command: str, tmp_path: Path) -> None:
+def test_new_cluster_counts_each_addition_once_and_keeps_chain_data(command: str, tmp_path: Path) -> None:
     """The clock of the old server was ahead, so the clock alone does not make the new incarnations higher."""
     old, backup, new = tmp_path / "old", tmp_path / "backup", tmp_path / "new"
     Store.open(RealFiles(str(old)), MemberId(1)).close()
@@ -78,14 +78,13 @@ def test_new_cluster_counts_each_addition_once_and_has_an_empty_chain(command: s
 
     with serving(new) as shell:
         assert [add_five(shell.servers, number) for number in (1, 2, 2)] == [5, 10, 10]
-        assert shell.ask("create", "/flags/dark", "off").code == 0
-        assert shell.ask("get", "/flags/dark").text == "off"
+        assert shell.ask("get", "/flags/dark").text == "on"
         wait_until_merged(shell)
         assert shell.ask("get", "/visits").text == "10"
     assert incarnation_in(new) > incarnation_in(old)
     for ended in (saved, done):
-        assert "/flags is chained" in ended.stderr
-        assert "/visits is merged" in ended.stderr
+        assert "/flags" not in ended.stderr
+        assert "/visits is a CRDT subtree" in ended.stderr
     assert "nothing that was acknowledged is missing" not in done.stderr
     assert "has unmerged writes" not in done.stderr
 

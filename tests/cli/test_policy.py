@@ -1,7 +1,6 @@
 """`coord policy`, with real servers."""
 
 import json
-from pathlib import Path
 
 import pytest
 
@@ -54,7 +53,7 @@ def test_crdt_znodes_remain_without_their_policy(coord_address: str) -> None:
     assert shell.ask("policy", "set", "/names", "kind=crdt", "type=register").code == 0
     assert shell.ask("create", "/names/first", "ada").code == 0
     nested = shell.ask("policy", "set", "/names/first", "kind=crdt", "type=set")
-    assert "/names/first cannot have inside a merged or chained subtree" in nested.stderr
+    assert "conflicts with a policy above or below /names/first" in nested.stderr
 
     assert shell.ask("policy", "clear", "/names").code == 0
     assert shell.ask("get", "/names/first").text == "ada"
@@ -64,20 +63,15 @@ def test_crdt_znodes_remain_without_their_policy(coord_address: str) -> None:
     assert shell.ask("rm", "--recursive", "--yes", "/names").code == 0
 
 
-def test_chained_subtree_must_be_empty_before_its_policy_is_cleared(coord_address: str) -> None:
+def test_chain_znodes_remain_without_their_policy(coord_address: str) -> None:
     shell = Shell(coord_address)
     assert shell.ask("policy", "set", "/flags", "kind=chain").code == 0
     assert shell.ask("create", "/flags/dark", "on").code == 0
-    status = " ".join(shell.ask("status").text.split())
-    assert "/flags kind=chain members 1; dirty 0" in status
+    until(lambda: "/flags kind=chain members 1; dirty 0" in " ".join(shell.ask("status").text.split()))
 
-    refused = shell.ask("policy", "clear", "/flags")
-    assert refused.code == ExitCode.CANNOT
-    assert "delete the znodes below /flags" in refused.stderr
-    assert shell.ask("get", "/flags/dark").text == "on"
-
-    assert shell.ask("rm", "/flags/dark").code == 0
     assert shell.ask("policy", "clear", "/flags").code == 0
+
+    assert shell.ask("get", "/flags/dark").text == "on"
 
 
 def test_unwritten_counter_is_zero_and_negative_values_subtract(coord_address: str) -> None:
@@ -149,12 +143,3 @@ def test_member_without_a_quorum_counts_and_is_removed_only_by_force(coord_clust
     assert minority.ask("set", "/visits", "+5").code == 0
     assert minority.ask("create", "/plain", "--timeout", "0.5").code == ExitCode.UNREACHABLE
     assert majority.ask("member", "remove", str(alone), "--force").code == 0
-
-
-@pytest.mark.ci
-def test_backup_names_the_chained_subtrees_that_it_lacks(coord_cluster: Cluster, tmp_path: Path) -> None:
-    shell = Shell(coord_cluster.address(1))
-    shell.ask("create", "/fast")
-    assert shell.ask("policy", "set", "/fast", "kind=chain").code == 0
-
-    assert "/fast is chained" in shell.ask("backup", str(tmp_path / "saved")).stderr

@@ -30,7 +30,7 @@ async def test_counter_keeps_what_all_servers_accept_while_its_policy_is_cleared
                 while True:
                     try:
                         await client.counter("/visits").add(1)
-                    except ExtensionError:  # the subtree is closed, or is not merged any more
+                    except ExtensionError:  # the subtree is closed, or has no policy any more
                         return
                     accepted += 1
 

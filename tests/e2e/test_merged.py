@@ -1,4 +1,4 @@
-"""Merged subtrees with real servers: a counter goes on in a minority, through a crash, and nothing counts twice."""
+"""CRDT subtrees with real servers: a counter goes on in a minority, through a crash, and nothing counts twice."""
 
 from pathlib import Path
 
@@ -48,7 +48,7 @@ async def test_minority_counts_through_a_crash(tmp_path: Path) -> None:
                     await trio.sleep(0.05)
 
 
-def test_kazoo_writes_to_merged_znodes(coord_address: str) -> None:
+def test_kazoo_writes_to_crdt_znodes(coord_address: str) -> None:
     """Unmodified clients use set, get, create and get_children."""
     client = KazooClient(coord_address)
     client.start()

@@ -85,7 +85,7 @@ def test_system_znode_that_a_server_refuses_is_dropped(path: str, znode: OldZnod
     "znodes", [{"/app": old(b"5")}, {"/app/child": old()}, {"/app": old(owner=7)}, {"/app": old(owner=CONTAINER)}]
 )
 def test_only_an_empty_persistent_subtree_becomes_a_crdt_subtree(policy: bytes, znodes: dict[str, OldZnode]) -> None:
-    """ZooKeeper has no merged data, also if a znode contains a number."""
+    """ZooKeeper has no CRDT subtrees, also if a znode contains a number."""
     machine, dropped = validated({**znodes, POLICY: old(policy)})
 
     assert [one.path for one in dropped] == [POLICY]

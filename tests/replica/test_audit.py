@@ -130,7 +130,7 @@ def test_writes_outside_of_the_log_are_recorded(policy: bytes) -> None:
     client.leave()
     world.settle()
 
-    merged = "merged /p ok" if b"crdt" in policy else "merged /p bad_arguments"
+    merged = "crdt_write /p ok" if b"crdt" in policy else "crdt_write /p bad_arguments"
     assert take_lines(world) == ["set_data /p/x no_node", merged, "set_data /p ok"]
 
 

@@ -32,7 +32,7 @@ from coord.tree.znode import Znode
 from coord_protocol.errors import Code, MarshallingError
 from coord_protocol.extensions import MergedRequest, MergedResponse
 from coord_protocol.paths import is_valid_path, parent_of
-from coord_protocol.policies import DataType
+from coord_protocol.policies import DataType, type_mismatch
 from coord_protocol.requests import ANY_VERSION, CreateRequest, OpCode, SetDataRequest
 
 _CREATES: Final[dict[int, Encode]] = {OpCode.CREATE: reply_encoding.created, OpCode.CREATE2: reply_encoding.created2}
@@ -197,7 +197,7 @@ class CrdtBackend:
     def _serve_sdk(self, connection: Connection, request: MergedRequest) -> _Reply:
         """Serve the request of our SDK. A write creates the znode if it does not exist. Its reply contains data of
         other clients, so it needs the permission to read, too."""
-        path, type_, view = request.path, self._type(request.path), self._store.view
+        path, type_, view = request.path, self._type(request.path, request.type), self._store.view
         if not is_valid_path(path):
             raise _Refused(Code.BAD_ARGUMENTS)
         if not permits(view.acl_of(path), READ, connection.identities):
@@ -264,10 +264,11 @@ class CrdtBackend:
                 " register, and replace its texts"
             )
 
-    def _type(self, path: str) -> DataType:
+    def _type(self, path: str, expected: DataType | None = None) -> DataType:
         type_ = self._store.view.type_of(path)
-        if type_ is None:
-            raise Unsupported("this znode is not in a CRDT subtree: run `coord policy set PATH kind=crdt type=…`")
+        if reason := type_mismatch(expected, type_):
+            raise Unsupported(reason)
+        assert type_ is not None, "a znode without a type matches no request"
         return type_
 
     def _check_access(self, connection: Connection, path: str, permission: int) -> None:

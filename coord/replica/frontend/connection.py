@@ -149,7 +149,7 @@ class Connection:
     their commands), in order. The first one is always such a request."""
 
     last_outside_log: tuple[object, "Slot"] | None = None
-    """Handler and slot of its newest request outside of the command queue, such as a write to a merged subtree."""
+    """Handler and slot of its newest request outside of the command queue, such as a write to a CRDT subtree."""
 
     out: list[bytes] = field(default_factory=list)
     is_speaking: bool = False
