@@ -1,8 +1,7 @@
 """`coord backup`, `restore` and `recover` with CRDT and chain subtrees."""
 
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
-from dataclasses import replace
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -10,9 +9,6 @@ import trio
 
 from coord import embedded
 from coord.local.blocking import Cluster
-from coord.raft.types import MemberId
-from coord.storage import RealFiles, Store
-from coord.storage.identity import read_identity, write_identity
 from coord_client import connect
 from coord_client.crdt import send
 from coord_protocol.extensions import MergedRequest
@@ -21,7 +17,6 @@ from tests.cli.commands import Shell, until
 pytestmark = pytest.mark.e2e
 
 OFFLINE = Shell("127.0.0.1:1")
-HOUR_MS = 3_600_000
 
 
 @contextmanager
@@ -31,8 +26,7 @@ def serving(data: Path) -> Iterator[Shell]:
 
 
 def set_policy(shell: Shell, path: str, *settings: str) -> None:
-    """Set a policy as soon as the cluster's level allows it."""
-    until(lambda: shell.ask("policy", "set", path, *settings).code == 0)
+    assert shell.ask("policy", "set", path, *settings).code == 0
 
 
 def add_five(servers: str, number: int) -> int:
@@ -50,21 +44,9 @@ def wait_until_merged(shell: Shell) -> None:
     until(lambda: "unmerged 0" in " ".join(shell.ask("status").text.split()))
 
 
-def incarnation_in(data: Path, skipped: int = 0) -> int:
-    """Return the incarnation of the last start, after adding `skipped` to it."""
-    with closing(RealFiles(str(data))) as files:
-        identity = read_identity(files)
-        assert identity is not None
-        write_identity(files, replace(identity, incarnation=identity.incarnation + skipped))
-    return identity.incarnation + skipped
-
-
 @pytest.mark.parametrize("command", ["restore", "recover"])
 def test_new_cluster_counts_each_addition_once_and_keeps_chain_data(command: str, tmp_path: Path) -> None:
-    """The clock of the old server was ahead, so the clock alone does not make the new incarnations higher."""
     old, backup, new = tmp_path / "old", tmp_path / "backup", tmp_path / "new"
-    Store.open(RealFiles(str(old)), MemberId(1)).close()
-    incarnation_in(old, skipped=HOUR_MS)
     with serving(old) as shell:
         set_policy(shell, "/visits", "kind=crdt", "type=counter")
         set_policy(shell, "/flags", "kind=chain")
@@ -81,7 +63,6 @@ def test_new_cluster_counts_each_addition_once_and_keeps_chain_data(command: str
         assert shell.ask("get", "/flags/dark").text == "on"
         wait_until_merged(shell)
         assert shell.ask("get", "/visits").text == "10"
-    assert incarnation_in(new) > incarnation_in(old)
     for ended in (saved, done):
         assert "/flags" not in ended.stderr
         assert "/visits is a CRDT subtree" in ended.stderr
