@@ -124,7 +124,8 @@ class Merging:
         return repeated
 
     def _merge(self, tree: Tree, watches: Watches | None, path: str, entry: Entry, zxid: int, wall_ms: int) -> None:
-        if path not in tree.znodes:
+        is_new = path not in tree.znodes
+        if is_new:
             _create(tree, watches, path, zxid, wall_ms)
         old = tree.znodes[path]
         assert not old.owner, "a CRDT subtree has no ephemeral znodes"
@@ -133,7 +134,8 @@ class Merging:
         znode = replace(old, data=data, siblings=siblings, mzxid=zxid, mtime_ms=wall_ms, version=version, body=None)
         tree.znodes[path] = znode
         tree.changed(path, old, znode)
-        if watches is not None and watches.connections:
+        # A create is one event, as in a plain subtree.
+        if watches is not None and watches.connections and (not is_new or entry.writes > 1):
             watches.fire_data_changed(path, zxid, znode.acl)
 
     def encode(self) -> bytes:
