@@ -1,0 +1,35 @@
+"""Rules that a kind of subtree breaks on purpose. `test_coverage.py` compares them with `coord/SUBTREES.md`."""
+
+from enum import Enum
+
+from tests.conformance.kinds import Kind
+
+
+class Exemption(Enum):
+    """The first two cells of a row in the table: the subject, and the settings of the policies that are exempt."""
+
+    DATA = "Data of a znode", "kind=crdt"
+    VERSION = "Write with a version", "kind=crdt"
+    DELETE = "Delete", "kind=crdt"
+    MODES = "Ephemeral, sequential, container and TTL znodes", "kind=crdt"
+    MULTI = "Multi", "kind=crdt"
+    OWN_ACL = "ACL of a znode", "kind=crdt"
+    EXISTING_ZNODES = "Policy for a subtree that has znodes", "kind=crdt"
+    CLEARING = "Clearing the policy", "kind=crdt"
+    ALWAYS_READ_ONLY_MODE = "Connection without a quorum", "reads=any", "kind=crdt"
+    NO_STALE_READS = "Read without a quorum", "reads=linearizable", "kind=chain"
+    NO_QUORUM = "Write without a quorum", "kind=crdt"
+    LOST_MEMBER = "Write after the loss of a member", "kind=chain"
+    QUOTA_IN_PARTITION = "Hard quota during a partition", "kind=crdt"
+    LONG_REGISTER = "Size of a znode after a partition", "type=register"
+    WATCH_AT_READER = "Too many watches at a reader process", "kind=crdt"
+    RESTORED_WATCH = "Watch after a reconnection", "kind=crdt"
+    AUDIT_ZXID = "Audit record", "kind=crdt"
+    UNMERGED_BACKUP = "Backup and `coord recover`", "kind=crdt"
+    UNMERGED_DISK = "Loss of one disk", "kind=crdt"
+    STOPPED_MEMBER = "Removal of a stopped member", "kind=crdt"
+    OWN_DISK = "Write at a member with a full disk", "kind=crdt"
+
+    def covers(self, kind: Kind) -> bool:
+        _, *settings = self.value
+        return any(setting in kind.policy.split() for setting in settings)

@@ -1,0 +1,99 @@
+"""ACLs decide who may read and write, and who learns of a change."""
+
+from typing import Final
+
+import pytest
+
+from coord.tree.acl import digest_of
+from coord_protocol.errors import Code
+from coord_protocol.policies import policy_path
+from coord_protocol.records import ACL, EventType, Permission
+from coord_protocol.requests import (
+    ANY_VERSION,
+    AddWatchMode,
+    AddWatchRequest,
+    CreateRequest,
+    OpCode,
+    SetACLRequest,
+    SetDataRequest,
+)
+from tests.conformance.exemptions import Exemption
+from tests.conformance.kinds import Kind
+from tests.conformance.stage import Session, Stage
+
+pytestmark = pytest.mark.also_at_readers
+
+PASSWORD: Final = b"alice:secret"
+OWNER: Final = ACL(Permission.ALL, "digest", digest_of(PASSWORD))
+
+
+def without(permission: int, kind: Kind) -> tuple[Stage, Session, Session]:
+    """Return a stage whose root and znode deny a permission to all clients but their owner; the owner; a stranger."""
+    acl = OWNER, ACL(Permission.ALL & ~permission & ~Permission.ADMIN, "world", "anyone")
+    stage = Stage(kind, acl)
+    owner = stage.session(password=PASSWORD)
+    code = owner.create(stage.znode) if Exemption.OWN_ACL.covers(kind) else owner.create(stage.znode, acl)
+    assert code == Code.OK
+    stage.pass_time()
+    return stage, owner, stage.session(stage.other_follower)
+
+
+def test_read_needs_its_permission(kind: Kind) -> None:
+    stage, owner, stranger = without(Permission.READ, kind)
+
+    assert stranger.read(stage.znode) == stranger.children(stage.root) == Code.NO_AUTH
+    assert owner.content() == {stage.znode: kind.shown(1)}
+
+
+def test_write_needs_its_permission(kind: Kind) -> None:
+    stage, owner, stranger = without(Permission.WRITE, kind)
+
+    assert stranger.write(stage.znode, 7) == Code.NO_AUTH
+    assert owner.write(stage.znode, 2) == Code.OK
+    assert stage.content() == {stage.znode: kind.shown(2)}
+
+
+def test_create_needs_its_permission(kind: Kind) -> None:
+    stage, _, stranger = without(Permission.CREATE, kind)
+
+    assert stranger.create(f"{stage.root}/b") == stranger.create(f"{stage.znode}/b") == Code.NO_AUTH
+    assert list(stage.content()) == [stage.znode]
+
+
+def test_watch_reveals_no_znode_that_the_client_may_not_read(kind: Kind) -> None:
+    stage, owner, stranger = without(Permission.READ, kind)
+    neighbour = stage.session()
+    for client in (owner, stranger, neighbour):
+        assert client.ask(OpCode.ADD_WATCH, AddWatchRequest("/app", AddWatchMode.PERSISTENT_RECURSIVE))[0] == Code.OK
+
+    owner.write(stage.znode, 2)
+
+    assert owner.take_events() == [(EventType.DATA_CHANGED, stage.znode)]
+    assert stranger.take_events() == neighbour.take_events() == []
+
+
+def test_only_an_administrator_of_the_subtree_changes_its_policy(kind: Kind) -> None:
+    stage, _, stranger = without(Permission.ADMIN, kind)
+    path, policy = policy_path(stage.root), b"reads=session"
+    if kind.policy:
+        assert stranger.ask(OpCode.SET_DATA, SetDataRequest(path, policy, ANY_VERSION))[0] == Code.NO_AUTH
+        assert stranger.delete(path) == Code.NO_AUTH
+    else:
+        stage.operator.put(policy_path("/app"), b"")
+        assert stranger.ask(OpCode.CREATE, CreateRequest(path, policy, (OWNER,), 0))[0] == Code.NO_AUTH
+
+
+def test_znode_has_its_own_acl(stage: Stage, kind: Kind) -> None:
+    owner, stranger = stage.session(password=PASSWORD), stage.session()
+    secret = f"{stage.root}/secret"
+    owner.create(stage.znode)
+
+    created = owner.create(secret, [OWNER])
+    changed, _ = owner.ask(OpCode.SET_ACL, SetACLRequest(stage.znode, (OWNER,), ANY_VERSION))
+
+    if Exemption.OWN_ACL.covers(kind):
+        assert (created, changed) == (Code.INVALID_ACL, Code.BAD_ARGUMENTS)
+        assert stranger.content() == {stage.znode: kind.shown(1)}
+    else:
+        assert created == changed == Code.OK
+        assert stranger.read(secret) == stranger.read(stage.znode) == Code.NO_AUTH

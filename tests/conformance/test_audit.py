@@ -1,0 +1,46 @@
+"""Each write has exactly one audit record, with its client and its true result. `test_commands.py` reads the file."""
+
+import pytest
+
+from coord_protocol.records import ACL, Permission
+from tests.conformance.exemptions import Exemption
+from tests.conformance.kinds import Kind
+from tests.conformance.stage import Stage
+from tests.replica.test_audit import take_lines, take_records
+
+pytestmark = pytest.mark.also_at_readers
+
+
+def test_each_write_has_one_record_and_a_read_has_none(kind: Kind) -> None:
+    stage = Stage(kind, [ACL(Permission.ALL & ~Permission.WRITE, "world", "anyone")], audit=True)
+    client = stage.session()
+    take_records(stage.world)
+
+    client.create(stage.znode)
+    client.create(stage.znode)
+    client.write(stage.root, 1)
+    client.write(f"{stage.root}/missing", 1)
+    client.delete(stage.znode)
+    stage.content()
+
+    assert take_lines(stage.world) == [
+        f"create {stage.znode} ok",
+        f"create {stage.znode} node_exists",
+        f"set_data {stage.root} no_auth",
+        f"set_data {stage.root}/missing no_node",
+        f"delete {stage.znode} {'unimplemented' if Exemption.DELETE.covers(kind) else 'ok'}",
+    ]
+
+
+def test_record_names_the_client_and_the_zxid(kind: Kind) -> None:
+    stage = Stage(kind, audit=True)
+    client = stage.session(password=b"alice:secret")
+    client.create(stage.znode)
+    take_records(stage.world)
+
+    client.write(stage.znode, 2)
+
+    (record,) = take_records(stage.world)
+    assert (record["users"], record["result"], record["bytes"]) == (["digest:alice"], "ok", len(kind.data(2)))
+    zxid = stage.world.leader.machine.znodes[stage.znode].mzxid
+    assert record.get("zxid") == (None if Exemption.AUDIT_ZXID.covers(kind) else zxid)

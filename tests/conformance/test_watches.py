@@ -1,0 +1,105 @@
+"""Watches fire once for each change, at the writer's member and at the others, and before a read shows the change."""
+
+import pytest
+
+from coord_protocol.errors import Code
+from coord_protocol.records import EventType
+from coord_protocol.requests import (
+    AddWatchMode,
+    AddWatchRequest,
+    ExistsRequest,
+    GetDataRequest,
+    OpCode,
+    RemoveWatchesRequest,
+    SetWatches,
+    WatcherType,
+)
+from tests.conformance.exemptions import Exemption
+from tests.conformance.stage import EVENT_XID, Session, Stage
+
+pytestmark = pytest.mark.also_at_readers
+
+
+def at_each_member(stage: Stage) -> list[Session]:
+    return [stage.session(member) for member in stage.world.replicas]
+
+
+def test_one_time_watches_fire_once(stage: Stage) -> None:
+    writer, watchers = stage.session(), at_each_member(stage)
+    for watcher in watchers:
+        assert watcher.ask(OpCode.EXISTS, ExistsRequest(stage.znode, True))[0] == Code.NO_NODE
+        assert watcher.children(stage.root, watch=True) == []
+
+    writer.create(stage.znode)
+    writer.create(f"{stage.root}/b")
+    for watcher in watchers:
+        assert watcher.take_events() == [(EventType.CREATED, stage.znode), (EventType.CHILDREN_CHANGED, stage.root)]
+        watcher.read(stage.znode, watch=True)
+    writer.write(stage.znode, 2)
+    writer.write(stage.znode, 3)
+
+    for watcher in watchers:
+        assert watcher.take_events() == [(EventType.DATA_CHANGED, stage.znode)]
+
+
+def test_recursive_watch_above_the_subtree_reports_each_change_until_it_is_removed(stage: Stage) -> None:
+    writer, watchers = stage.session(), at_each_member(stage)
+    for watcher in watchers:
+        watcher.ask(OpCode.ADD_WATCH, AddWatchRequest("/app", AddWatchMode.PERSISTENT_RECURSIVE))
+
+    writer.create(stage.znode)
+    stage.pass_time()
+    writer.write(stage.znode, 2)
+    for watcher in watchers:
+        assert watcher.take_events() == [(EventType.CREATED, stage.znode), (EventType.DATA_CHANGED, stage.znode)]
+        assert watcher.ask(OpCode.REMOVE_WATCHES, RemoveWatchesRequest("/app", WatcherType.ANY))[0] == Code.OK
+    writer.write(stage.znode, 3)
+
+    assert [watcher.take_events() for watcher in watchers] == [[], [], []]
+
+
+def test_event_precedes_the_first_read_that_shows_the_change(stage: Stage) -> None:
+    writer, watchers = stage.session(), at_each_member(stage)
+    for watcher in watchers:
+        watcher.ask(OpCode.EXISTS, ExistsRequest(stage.znode, True))
+
+    writer.client.request(OpCode.CREATE, writer.creation(stage.znode))
+    for _ in range(20):
+        for watcher in watchers:
+            watcher.client.request(OpCode.GET_DATA, GetDataRequest(stage.znode, False))
+        stage.world.now += 0.005
+        stage.world.take_turns(1)
+    stage.pass_time()
+
+    for watcher in watchers:
+        frames = [watcher.client.take() for _ in range(21)]
+        event = [xid for xid, *_ in frames].index(EVENT_XID)
+        assert {code for _, _, code, _ in frames[:event]} <= {Code.NO_NODE}
+        assert {code for _, _, code, _ in frames[event + 1 :]} == {Code.OK}
+
+
+def test_watches_are_restored_at_another_member(stage: Stage) -> None:
+    """The client learns of the changes that it has missed, and its other watches stay."""
+    writer, unchanged, missing = stage.session(), f"{stage.root}/unchanged", f"{stage.root}/missing"
+    writer.create(stage.znode)
+    writer.create(unchanged)
+    stage.pass_time()
+    writer.read(stage.znode)
+    seen = writer.zxid
+    writer.write(stage.znode, 2)
+    writer.create(missing)
+    stage.pass_time()
+    watcher = stage.session(stage.other_follower)
+
+    watcher.ask(OpCode.SET_WATCHES, SetWatches(seen, [stage.znode, unchanged], [missing], [stage.root]), xid=-8)
+
+    missed = [
+        (EventType.CREATED, missing),
+        (EventType.DATA_CHANGED, stage.znode),
+        (EventType.CHILDREN_CHANGED, stage.root),
+    ]
+    other = [(EventType.DATA_CHANGED, unchanged)]
+    early, late = (other, []) if Exemption.RESTORED_WATCH.covers(stage.kind) else ([], other)
+    assert sorted(watcher.take_events()) == sorted(missed + early)
+    writer.write(unchanged, 2)
+    assert watcher.take_events() == late
