@@ -133,7 +133,7 @@ def reason_for(code: int, path: str) -> str:
     """Return why servers refuse to write the system znode `path` with this error code; "" for other znodes.
 
     >>> reason_for(Code.NOT_EMPTY, "/zookeeper/policy/visits")
-    '/visits must be empty to get a CRDT policy, and a CRDT policy ends only with `coord policy clear`'
+    'the subtree /visits must be empty to get a CRDT policy; to end one, run `coord policy clear`'
     """
     if not path.startswith("/zookeeper/"):
         return ""
@@ -148,7 +148,7 @@ def reason_for(code: int, path: str) -> str:
             f" inside CRDT or chain subtrees, nor contain chain or linearizable subtrees; {_SYSTEM_RULE}"
         )
         reasons[Code.NOT_EMPTY] = (
-            f"{subtree} must be empty to get a CRDT policy, and a CRDT policy ends only with `coord policy clear`"
+            f"the subtree {subtree} must be empty to get a CRDT policy; to end one, run `coord policy clear`"
         )
         reasons[Code.NO_NODE] = f"create {subtree} first, and the policy znode"
     return reasons.get(code, "")
