@@ -47,8 +47,6 @@ class Plan(NamedTuple):
 
     kind: PlanKind
     paths: tuple[str, ...]
-    has_chain: bool
-    """Whether a znode belongs to a chain subtree. A read that also needs a quorum round has the kind LINEARIZABLE."""
 
 
 class Policies:
@@ -143,7 +141,7 @@ class Policies:
             kind = PlanKind.MIXED if PlanKind.CRDT in kinds else PlanKind.LINEARIZABLE
         else:
             kind = next(iter(kinds), PlanKind.PLAIN)
-        return Plan(kind, tuple(paths), PlanKind.CHAIN in kinds)
+        return Plan(kind, tuple(paths))
 
     def _kind_of(self, path: str) -> PlanKind:
         # One walk up the path, not one for each kind: a multiRead of 10,000 deep paths is planned in one turn.

@@ -297,6 +297,23 @@ def test_write_that_was_sent_before_the_policy_was_known_waits_for_the_tail() ->
     assert (take_code(head), middle.frames) == (Code.OK, [])
 
 
+@pytest.mark.parametrize("earlier_policy", [b"", b"reads=linearizable"])
+def test_read_that_was_sent_before_the_policy_was_known_waits_for_the_tail(earlier_policy: bytes) -> None:
+    world, (head, middle, tail) = start()
+    create_subtree(head, "/d", earlier_policy)
+    world.cut_off.add(tail.member)
+
+    head.request(OpCode.SET_DATA, SetDataRequest(policy_path("/d"), b"kind=chain", -1))
+    send_set(head, b"new", "/d")
+    middle.request(*SET_PLAIN)
+    send_get(middle, "/d")
+    world.pass_time(0.2)
+
+    assert (take_code(middle), middle.frames) == (Code.OK, [])
+    world.pass_time(LEASE_ENDS)
+    assert take_data(middle) == b"new"
+
+
 def test_policy_is_set_and_cleared_on_a_subtree_with_data() -> None:
     world = World(3)
     one, other = joined(world, 1), joined(world, 2)

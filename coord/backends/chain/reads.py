@@ -10,8 +10,10 @@ from math import inf
 
 from coord.replica.frontend.connection import Connection, Local, Steps
 from coord.replica.frontend.connections import Connections
+from coord.replica.frontend.reads import paths_read
 from coord.tree.machine import Machine
 from coord_protocol.paths import is_valid_path, parent_of
+from coord_protocol.requests import OpCode
 
 
 class ChainReads:
@@ -36,10 +38,13 @@ class ChainReads:
         """Return whether this server has a lease, and no znode is dirty. A read then needs no other check."""
         return now < self.lease_until and self._machine.chain_index <= self._gates.stable
 
-    def gated(self, answer: Local, path: str | None) -> Local:
-        """Return `answer` with a reply that waits while the znode is dirty. `path` is None if the reply depends on
-        several znodes."""
-        return partial(self._answer, answer, path)
+    def gated(self, answer: Local, op: int) -> Local:
+        """Return `answer` with a reply that waits while it shows a dirty znode.
+
+        Every read that is not answered at once needs this, also a plain read: its znode may join a chain subtree before
+        the answer.
+        """
+        return partial(self._answer, answer, op)
 
     def hold_if_dirty(self, connection: Connection, path: str | None) -> None:
         """Hold back the next output of a connection until the present state of a znode is stable; of all chain znodes
@@ -59,14 +64,23 @@ class ChainReads:
         znode = znodes[path]
         return max(znode.mzxid, znode.pzxid, self._machine.acl_index)
 
-    def _answer(self, answer: Local, path: str | None, connection: Connection, xid: int, frame: bytes) -> bytes | Steps:
+    def _answer(self, answer: Local, op: int, connection: Connection, xid: int, frame: bytes) -> bytes | Steps:
         reply = answer(connection, xid, frame)
         if not isinstance(reply, bytes):
-            return self._answer_in_steps(reply, path, connection)
-        self.hold_if_dirty(connection, path)
+            return self._answer_in_steps(reply, op, connection, frame)
+        self._hold_reply(connection, op, frame)
         return reply
 
-    def _answer_in_steps(self, steps: Steps, path: str | None, connection: Connection) -> Steps:
+    def _answer_in_steps(self, steps: Steps, op: int, connection: Connection, frame: bytes) -> Steps:
         reply = yield from steps
-        self.hold_if_dirty(connection, path)  # only now: the reply shows the state at the last step
+        self._hold_reply(connection, op, frame)  # only now: the reply shows the state at the last step
         return reply
+
+    def _hold_reply(self, connection: Connection, op: int, frame: bytes) -> None:
+        policies = self._machine.tree.policies
+        if policies is None or self._machine.chain_index <= self._gates.stable:
+            return
+        paths = paths_read(op, frame)
+        if any(map(policies.is_in_chain, paths)):
+            is_of_one_znode = len(paths) == 1 and op != OpCode.GET_ALL_CHILDREN_NUMBER
+            self.hold_if_dirty(connection, paths[0] if is_of_one_znode else None)

@@ -214,11 +214,14 @@ class Requests(ABC):
         if connection.touched_at != self._connections.now:
             self._connections.touch(connection)
         policies = self._machine.tree.policies
+        is_plain = True
         if policies is not None:
             plan = policies.plans.get(frame[_OP:]) or self._plan(policies, op, frame)
-            # A clean chain read is a plain read, if it is answered at once.
-            is_at_once = plan.kind is _CHAIN and op <= _LAST_CHEAP and not connection.pending
-            if not (self._chain.is_clean(self._connections.now) if is_at_once else plan.kind is _PLAIN):
+            if plan.kind is _CHAIN and op <= _LAST_CHEAP and not connection.pending:
+                is_plain = self._chain.is_clean(self._connections.now)  # it is answered at once
+            else:
+                is_plain = plan.kind is _PLAIN
+            if not is_plain:
                 follow = self._follow(plan, connection, op, local, xid, frame)
                 if isinstance(follow, bool):
                     return follow
@@ -229,11 +232,12 @@ class Requests(ABC):
                 weight = max(weight, connection.longest_write)
             if connection.queued_bytes + weight > MAX_QUEUED_BYTES:
                 return self._block(connection)
+            local = self._chain.gated(local, op)
             connection.pending.append(Slot(connection, xid, self._connections.now, None, None, local, frame, weight))
             self._count_queued(connection, weight)
             return False
-        if op > _LAST_CHEAP:
-            self.replies.answer_locally(connection, local, xid, frame)
+        if op > _LAST_CHEAP or not is_plain:
+            self.replies.answer_locally(connection, self._chain.gated(local, op), xid, frame)
             return True
         try:  # as `answer_locally`, whose call would take a tenth of the time of a getData
             self._connections.say(connection, local(connection, xid, frame))  # type: ignore[arg-type]  # never in steps
@@ -278,9 +282,6 @@ class Requests(ABC):
             return self._plan_crdt_read(plan, connection, op, xid, frame)
         if plan.kind is _MIXED:
             return self._refuse_mixed
-        if plan.has_chain:
-            is_of_one_znode = len(plan.paths) == 1 and op != OpCode.GET_ALL_CHILDREN_NUMBER
-            local = self._chain.gated(local, plan.paths[0] if is_of_one_znode else None)
         is_confirmed, connection.confirmed_xid = connection.confirmed_xid == xid, None
         if is_confirmed or (plan.kind is _CHAIN and self._connections.now < self._chain.lease_until):
             return local
@@ -290,7 +291,8 @@ class Requests(ABC):
                 connection.confirmed_xid = xid
                 self._read_when_current(self.replies.expect(connection, xid), lambda *_: b"")
             return self._block(connection)
-        self._read_when_current(self.replies.expect(connection, xid, frame=frame, weight=weight), local)
+        slot = self.replies.expect(connection, xid, frame=frame, weight=weight)
+        self._read_when_current(slot, self._chain.gated(local, op))
         return False
 
     def _refuse_mixed(self, connection: Connection, xid: int, frame: bytes) -> bytes:

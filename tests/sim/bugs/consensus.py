@@ -295,4 +295,4 @@ def isolated_leader_answers_reads(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.DISTANT_REGISTERS, "linearizability", is_slow=True)
 def policy_of_a_subtree_has_no_effect(patch: pytest.MonkeyPatch) -> None:
     """Members answer reads from their own state, although clients rely on linearizable reads."""
-    patch.setattr(Policies, "plan", lambda self, paths: Plan(PlanKind.PLAIN, tuple(paths), has_chain=False))
+    patch.setattr(Policies, "plan", lambda self, paths: Plan(PlanKind.PLAIN, tuple(paths)))
