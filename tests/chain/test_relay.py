@@ -7,7 +7,9 @@ from msgspec.structs import replace
 
 from coord.raft.messages import Append
 from coord.raft.types import Index, MemberId, Term
+from coord.replica.config import MAX_BATCH_BYTES
 from coord.replica.inputs import FromPeer, PeerMessage, PeerRefused, RelayedAppend
+from coord.sim.limits import applied
 from coord_protocol.errors import Code
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.requests import OpCode, SetDataRequest, SyncRequest
@@ -52,6 +54,19 @@ def test_leader_sends_a_plain_write_to_each_member() -> None:
     assert head.ask(OpCode.SET_DATA, SetDataRequest("/", b"payload", -1))[0] == Code.OK
 
     assert sorted(links) == sorted([(head.member, middle.member), (head.member, tail.member)])
+
+
+def test_leader_sends_more_batches_than_fit_into_one_append_itself() -> None:
+    world, (head, middle, tail) = start()
+    links = links_with(world, b"payload")
+
+    with applied({"raft.types.MAX_BATCHES": 1}):
+        for client in middle, tail:
+            send_set(client, b"payload".ljust(MAX_BATCH_BYTES))
+        world.settle()
+
+    assert (take_code(middle), take_code(tail)) == (Code.OK, Code.OK)
+    assert {sender for sender, _ in links} == {head.member}
 
 
 def test_cut_link_delays_one_write_and_no_member_leaves_the_chain() -> None:

@@ -19,7 +19,7 @@ from coord.raft import EntryBatch, Index, MalformedMessage, MemberId, Raft
 from coord.raft.leader import Leader
 from coord.raft.messages import Append
 from coord.raft.progress import Progress
-from coord.raft.types import BEFORE_FIRST
+from coord.raft.types import BEFORE_FIRST, MAX_BATCHES
 from coord.replica.inputs import Event, PeerMessage, PeerRefused, RelayedAppend
 from coord.tree import commands
 from coord.tree.machine import Machine
@@ -84,7 +84,8 @@ class Relay:
         assert batches[-1].last == raft.last_index, "the newest entries are not handed to the disk yet"
         previous = Index(batches[0].first - 1)
         route = self._route(leader, previous)
-        is_too_large = sum(len(batch.data) for batch in batches) > raft.config.max_inflight_bytes
+        size = sum(len(batch.data) for batch in batches)
+        is_too_large = size > raft.config.max_inflight_bytes or len(batches) > MAX_BATCHES
         if len(route) <= 1 or is_too_large or not all(map(self._has_only_chain_writes, batches)):
             return []
         for peer in route:
