@@ -283,6 +283,13 @@ class Machine:
         """Memory that counts for the limit of the state (`Tree.max_bytes`): znodes and plain leases."""
         return self.tree.memory + self.leases.plain_bytes
 
+    def is_chain_change(self, path: str, zxid: int) -> bool:
+        """Return whether a change of this znode by the current command, or by an earlier one, waits for the chain."""
+        policies = self.tree.policies
+        # The policy alone does not tell: a multi may set it after it has changed the znode.
+        may_be = self.tree.touches_chain or zxid <= self.chain_index
+        return may_be and policies is not None and policies.is_in_chain(path)
+
     def digest(self) -> bytes:
         """Return 16 bytes over the whole replicated state, equal on all members at the same applied_index. Slow."""
         return digest_of(self)

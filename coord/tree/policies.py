@@ -12,10 +12,11 @@ below its root, also those with a nearer policy for reads.
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 from enum import Enum, auto
 from itertools import chain, islice
 from math import inf
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, TypeVar
 
 from coord.tree.outcomes import BAD_ARGUMENTS, NO_NODE, NOT_EMPTY
 from coord.tree.znode import Znode
@@ -42,7 +43,8 @@ class PlanKind(Enum):
     """Refused: the znodes include CRDT znodes, and znodes with linearizable reads."""
 
 
-class Plan(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class Plan:
     """How to answer a read of these znodes."""
 
     kind: PlanKind

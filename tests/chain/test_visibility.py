@@ -226,6 +226,17 @@ def test_watch_event_waits_for_the_tail() -> None:
     assert len(middle.frames) == 2
 
 
+def test_event_of_a_plain_write_is_sent_if_the_same_multi_sets_the_policy() -> None:
+    world, (head, middle, _) = start()
+    assert middle.ask(OpCode.EXISTS, GetDataRequest("/d", True))[0] == Code.NO_NODE
+    creates = CreateRequest("/d", b"", OPEN, 0), CreateRequest(policy_path("/d"), b"kind=chain", OPEN, 0)
+
+    head.request(*multi(*[(OpCode.CREATE, request) for request in creates]))
+    world.settle()
+
+    assert len(middle.frames) == 1
+
+
 def test_closed_connection_gets_no_output_that_has_waited() -> None:
     world, (head, _, tail) = start()
     world.cut_off.add(tail.member)

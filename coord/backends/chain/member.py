@@ -67,11 +67,13 @@ class ChainMember:
         elif sender in self._raft.configuration.members:
             self._indexes[sender] = max(message.index, self._indexes.get(sender, 0))
             self.reads.set_stable(min(message.stable, self._raft.last_index))
+            self.update()
 
     def tick(self, now: float) -> list[tuple[MemberId, PeerMessage]]:
         """Return the messages of this turn. Call it after the proposals of the turn, and before Raft sends them."""
-        messages = self._relay.tick(now)
-        self.update()
+        messages = self._relay.tick(now) if self._relay.has_work() else []
+        if now < self.next_deadline:
+            return messages
         if self._is_report_due():
             self._reported = report = ChainReport(self._own_index(), self.reads.stable)
             raft = self._raft
@@ -82,7 +84,7 @@ class ChainMember:
         return messages
 
     def update(self) -> None:
-        """Advance the stable index. Call it when this member has applied or stored entries."""
+        """Advance the stable index, and set `next_deadline`. Call it when this member has applied or stored entries."""
         machine, reads = self._machine, self.reads
         policies = machine.tree.policies
         has_subtrees = policies is not None and bool(policies.chains)
@@ -91,7 +93,8 @@ class ChainMember:
             self.is_active, self.next_deadline = False, inf
             return
         self.is_active = True
-        reads.set_stable(min([machine.applied_index, *map(self._index_of, machine.chain.leases)]))
+        if reads.stable < machine.chain_index:  # no output waits for a later index
+            reads.set_stable(min([machine.applied_index, *map(self._index_of, machine.chain.leases)]))
         self.next_deadline = -inf if self._is_report_due() else self._next_request_at()
 
     def _own_index(self) -> int:
@@ -107,9 +110,9 @@ class ChainMember:
     def _is_report_due(self) -> bool:
         """Return whether other members may wait for a report. They wait only for chain writes."""
         reported, chain_index = self._reported, self._machine.chain_index
-        if reported.index < min(chain_index, self._own_index()):
+        if reported.index < chain_index and reported.index < self._own_index():
             return True
-        return self._raft.is_leader and reported.stable < min(chain_index, self.reads.stable)
+        return self._raft.is_leader and reported.stable < chain_index and reported.stable < self.reads.stable
 
     # The lease.
 

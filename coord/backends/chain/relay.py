@@ -49,6 +49,10 @@ class Relay:
         """Keep a message until the end of the turn. An earlier Append of the leader may wait in another socket."""
         self._received.append((sender, message))
 
+    def has_work(self) -> bool:
+        """Return whether this turn must call `tick`."""
+        return bool(self._received or self._in_flight or (self._raft.is_leader and self._raft.log.unsaved))
+
     def tick(self, now: float) -> list[tuple[MemberId, PeerMessage]]:
         """Return the messages of this turn."""
         received, self._received = self._received, []
@@ -79,14 +83,13 @@ class Relay:
     def _send_new_entries(self, leader: Leader, now: float) -> list[tuple[MemberId, PeerMessage]]:
         raft = self._raft
         batches = tuple(raft.log.unsaved)  # the entries that this turn has appended
-        if not batches or now < self._paused_until:
+        if not batches or now < self._paused_until or not all(map(self._has_only_chain_writes, batches)):
             return []
         assert batches[-1].last == raft.last_index, "the newest entries are not handed to the disk yet"
         previous = Index(batches[0].first - 1)
         route = self._route(leader, previous)
         size = sum(len(batch.data) for batch in batches)
-        is_too_large = size > raft.config.max_inflight_bytes or len(batches) > MAX_BATCHES
-        if len(route) <= 1 or is_too_large or not all(map(self._has_only_chain_writes, batches)):
+        if len(route) <= 1 or size > raft.config.max_inflight_bytes or len(batches) > MAX_BATCHES:
             return []
         for peer in route:
             assert peer.match_index <= previous, "no peer has the new entries"

@@ -465,8 +465,7 @@ class Connections:
         if permits(acl, READ, connection.identities):
             self.events += 1
             if self.events <= MAX_EVENTS:
-                policies = self._machine.tree.policies
-                if policies is not None and policies.is_in_chain(path):
+                if self._machine.is_chain_change(path, zxid):
                     self.gates.close(connection, zxid)
                 self.say(connection, reply_encoding.notification(zxid, event_type, path))
             else:
