@@ -219,7 +219,7 @@ class ChainStatus:
     """The chain of the members that answer reads of chain subtrees from memory."""
 
     version: int
-    """Number of times that a member has joined or left the chain."""
+    """Increases with each change of `members`."""
 
     members: tuple[int, ...]
     """Ids of the members that hold a read lease, from the head to the tail."""

@@ -159,7 +159,8 @@ class CheckedSession(Session):
     def _check(self, connection: Connection, event: ConnectionEvent) -> None:
         match event:
             case Request():
-                self.checker.on_reply(event.zxid)
+                if event.zxid:  # 0 if the pong has passed replies that wait for the chain
+                    self.checker.on_reply(event.zxid)
                 self._calls_since_pong += 1
                 if event.opcode == OpCode.SET_WATCHES2:
                     self._trace.mark("watches set again")

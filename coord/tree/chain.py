@@ -7,9 +7,13 @@ refused. A member that falls behind thus leaves the chain like a dead one, and r
 Leases expire by the lease clock, like sessions. That clock stands still while there is no leader.
 """
 
-from typing import NamedTuple
+from collections.abc import Iterable
+from typing import Final, NamedTuple
 
 import msgspec
+
+START_MS: Final = 1000
+"""Time for which a new chain waits for members that have not asked for a lease yet. Changing it needs a new level."""
 
 
 class LeaseRequest(NamedTuple):
@@ -32,15 +36,25 @@ class ReadLease(NamedTuple):
     """Lease clock after which the holder no longer uses the lease."""
 
     last_index: int
-    """`LeaseRequest.last_index` of the holder's latest request. It stands in for reports that were lost."""
+    """`LeaseRequest.last_index` of the holder's latest request. Other members use it if reports are lost."""
 
 
 class Chain(msgspec.Struct, array_like=True):
     version: int = 0
-    """Number of times that a member has joined or left the chain."""
+    """Increases with each change of the holders."""
 
     leases: dict[int, ReadLease] = {}
     """Leases by their holder, in the order in which the holders joined."""
+
+    def start_if_idle(self, members: Iterable[int], clock_ms: int) -> None:
+        """Make all members holders for a short time, unless a member holds a lease.
+
+        A member answers reads as plain reads until it has applied the policy. So the command that sets the first
+        policy, and the writes after it, must wait for members that cannot have asked for a lease yet.
+        """
+        if all(lease.deadline_ms < clock_ms for lease in self.leases.values()):
+            self.leases = dict.fromkeys(members, ReadLease(clock_ms + START_MS, 0))
+            self.version += 1
 
     def renew(self, request: LeaseRequest, clock_ms: int) -> bool:
         """Remove the expired leases, and return whether the request is granted.
@@ -61,7 +75,8 @@ class Chain(msgspec.Struct, array_like=True):
             return False
         deadline_ms = clock_ms + request.duration_ms
         if request.member in self.leases:
-            deadline_ms = max(deadline_ms, self.leases[request.member].deadline_ms)  # its timeouts may have changed
+            # The member may have been restarted with shorter timeouts.
+            deadline_ms = max(deadline_ms, self.leases[request.member].deadline_ms)
         else:
             self.version += 1
         self.leases[request.member] = ReadLease(deadline_ms, request.last_index)

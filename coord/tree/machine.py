@@ -66,6 +66,7 @@ from coord.tree.merging import HandOver, Merging
 from coord.tree.multi import Multi
 from coord.tree.origins import Origin, Taken
 from coord.tree.outcomes import (
+    LAGS,
     MAX_TOLD,
     NO_LEASE,
     NO_NODE,
@@ -152,7 +153,8 @@ class Machine:
         """Index of the last applied entry; exact also within `on_outcome`, in the middle of an entry batch."""
 
         self.chain_index = 0
-        """Index after which no command has named or changed a znode of a chain subtree. Not replicated."""
+        """Index after which no command has named or changed a chain znode, or changed a chain policy. Not
+        replicated."""
 
         self.acl_index = 0
         """Index after which no chain znode got a new ACL. A setACL changes no zxid of its znode. Not replicated."""
@@ -273,22 +275,14 @@ class Machine:
             self.chain = state.chain
         self._count_hand_overs()
         self.tree.index_all()
-        self.chain_index = self.acl_index = (
-            state.applied_index if self.chain.leases else 0
-        )  # the snapshot does not tell
+        # A snapshot does not contain these indexes. Without leases, every entry is stable.
+        self.chain_index = self.acl_index = state.applied_index if self.chain.leases else 0
         self.departed, self.ended = [], []
 
     @property
     def state_bytes(self) -> int:
         """Memory that counts for the limit of the state (`Tree.max_bytes`): znodes and plain leases."""
         return self.tree.memory + self.leases.plain_bytes
-
-    def is_chain_change(self, path: str, zxid: int) -> bool:
-        """Return whether a change of this znode by the current command, or by an earlier one, waits for the chain."""
-        policies = self.tree.policies
-        # The policy alone does not tell: a multi may set it after it has changed the znode.
-        may_be = self.tree.touches_chain or zxid <= self.chain_index
-        return may_be and policies is not None and policies.is_in_chain(path)
 
     def digest(self) -> bytes:
         """Return 16 bytes over the whole replicated state, equal on all members at the same applied_index. Slow."""
@@ -378,9 +372,12 @@ class Machine:
         return zxid
 
     def _note_chain_access(self, zxid: int) -> None:
-        if self.tree.touches_chain:
-            assert zxid >= self.chain_index, "commands are applied in order"
-            self.chain_index, self.tree.touches_chain = zxid, False
+        if not self.tree.touches_chain:
+            return
+        assert zxid >= self.chain_index, "commands are applied in order"
+        self.chain_index, self.tree.touches_chain = zxid, False
+        if self.tree.policies is not None and self.tree.policies.chains:
+            self.chain.start_if_idle(self.members.membership.configuration.members, self.clock_ms)
 
     # Operations on znodes
 
@@ -577,7 +574,7 @@ class Machine:
         self.tree.handed_over = self.merging.handed_over(self.members.membership.configuration.members)
 
     def _renew_read_lease(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
-        return None if self.chain.renew(decode_lease_request(data, offset), self.clock_ms) else NO_LEASE
+        return None if self.chain.renew(decode_lease_request(data, offset), self.clock_ms) else LAGS
 
     # The cluster
 

@@ -37,6 +37,8 @@ SESSION_MOVED: Final = int(Code.SESSION_MOVED)
 QUOTA_EXCEEDED: Final = int(Code.QUOTA_EXCEEDED)
 NO_LEASE: Final = int(Code.NO_LEASE)
 NOT_OPERATOR: Final = int(Code.NOT_OPERATOR)
+LAGS: Final = int(Code.STALE_STATE)
+"""Outcome of a request for a read lease that is refused (`coord.tree.chain`). No client receives it."""
 
 
 class Created(msgspec.Struct, frozen=True, gc=False):

@@ -70,6 +70,8 @@ class Policies:
         """Number of linearizable subtrees and chain subtrees below each path that has any."""
         self._crdt: Counter[str] = Counter()
         """Number of CRDT subtrees below each path that has any."""
+        self._last_asked = "", False
+        """Argument and result of the last call of `is_in_chain`. A watch event asks once for each of its clients."""
         self.plans: dict[bytes, Plan] = {}
         """Cache for the frontend: plans by request. Every change of a policy clears it."""
 
@@ -102,12 +104,15 @@ class Policies:
             return BAD_ARGUMENTS
         return 0 if _is_empty(root) and not root.owner and not root.ttl_ms else NOT_EMPTY
 
-    def changed(self, path: str, data: bytes | None) -> None:
-        """Update the index after a change of the znode `path`. `data` is None if it was deleted."""
+    def changed(self, path: str, data: bytes | None) -> bool:
+        """Update the index after a change of the znode `path`. `data` is None if it was deleted. Return whether the
+        znode contains a chain policy, or has contained one before."""
         if not path.startswith(_BELOW):
-            return
+            return False
         self.plans.clear()
+        self._last_asked = "", False
         subtree = path[len(POLICY_PATH) :]
+        was_chain = subtree in self.chains
         if subtree in self.reads:
             self._count(subtree, self.policy_of(subtree), -1)
             del self.reads[subtree]
@@ -124,6 +129,7 @@ class Policies:
                 self.chains[subtree] = subtree
             if policy.is_closed:
                 self.closed[subtree] = self._znodes[path].mzxid
+        return was_chain or subtree in self.chains
 
     def _count(self, subtree: str, policy: Policy, change: int) -> None:
         """Add a subtree's policy to the counts (`change` is 1), or remove it (-1)."""
@@ -166,7 +172,11 @@ class Policies:
 
     def is_in_chain(self, path: str) -> bool:
         """Return whether a znode belongs to a chain subtree. The path may be invalid, and of any length."""
-        return bool(self.chains) and not self.chains.keys().isdisjoint(subtrees_containing(path))
+        if not self.chains:
+            return False
+        if path != self._last_asked[0]:
+            self._last_asked = path, not self.chains.keys().isdisjoint(subtrees_containing(path))
+        return self._last_asked[1]
 
     def is_closed(self, path: str) -> bool:
         """Return whether a znode belongs to a CRDT subtree that accepts no writes."""

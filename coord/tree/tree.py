@@ -86,8 +86,8 @@ class Tree:
         self.allows_types = False
 
         self.touches_chain = False
-        """Whether the current command names or changes a znode of a chain subtree, so that its reply must wait for the
-        chain. The machine resets it after the command."""
+        """Whether the current command names or changes a chain znode or changes a chain policy, so that its reply must
+        wait for the chain. The machine resets it after the command."""
         self.handed_over = 0
         """Index up to which all members have handed over their CRDT writes (`coord.tree.merging`). Derived."""
 
@@ -257,7 +257,7 @@ class Tree:
         if self.quotas is not None:
             self.quotas.changed(path)
         if self.policies is not None:
-            self.policies.changed(path, znode.data)
+            self.touches_chain |= self.policies.changed(path, znode.data)
 
     def close_root(self) -> None:
         """Leave the root and the system znodes to the operators. All clients may still list the root."""
@@ -306,7 +306,7 @@ class Tree:
         elif parent_path == QUOTA_PATH:
             self.quotas = Quotas(self.znodes, self.sizes)
         if self.policies is not None:
-            self.policies.changed(path, znode.data)
+            self.touches_chain |= self.policies.changed(path, znode.data)
         elif path == POLICY_PATH:
             self.policies = self._new_policies()
 
@@ -320,7 +320,7 @@ class Tree:
         if path == POLICY_PATH:
             self.policies = None
         elif self.policies is not None:
-            self.policies.changed(path, None)
+            self.touches_chain |= self.policies.changed(path, None)
 
     def _count(self, parent_path: str, znodes: int, data_bytes: int, overhead_bytes: int) -> None:
         self.sizes.noted[parent_path] += ZNODE * znodes + DATA_BYTE * data_bytes + overhead_bytes

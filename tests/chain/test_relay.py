@@ -12,7 +12,8 @@ from coord.replica.inputs import FromPeer, PeerMessage, PeerRefused, RelayedAppe
 from coord.sim.limits import applied
 from coord_protocol.errors import Code
 from coord_protocol.multi import encode_multi_request
-from coord_protocol.requests import OpCode, SetDataRequest, SyncRequest
+from coord_protocol.policies import policy_path
+from coord_protocol.requests import DeleteRequest, OpCode, SetDataRequest, SyncRequest
 from tests.chain.world import heal, joined, lose, read, send_set, start, take_code
 from tests.replica.world import World
 
@@ -83,6 +84,24 @@ def test_cut_link_delays_one_write_and_no_member_leaves_the_chain() -> None:
     for client in head, middle, tail:  # no time passes
         assert client.ask(OpCode.SET_DATA, SetDataRequest("/c/a", b"newer", -1))[0] == Code.OK
     assert world.leader.machine.chain.version == version
+
+
+def test_lost_entry_is_sent_again_after_the_last_policy_is_cleared() -> None:
+    """The write is relayed while the deletion of the policy is in the log, and not applied yet."""
+    world, (head, _, _) = start()
+    other = joined(world, head.member)
+    lose(world, lambda sender, receiver, message: isinstance(message, RelayedAppend))
+    other.request(OpCode.DELETE, DeleteRequest(policy_path("/c"), -1))
+    world.turn(head.member)
+    world.now += 2 * world.leader.config.max_hold
+    send_set(head, b"new")
+    world.turn(head.member)
+    world.settle()
+    assert (take_code(other), head.frames) == (Code.OK, [])
+
+    world.pass_time(0.06)
+
+    assert take_code(head) == Code.OK
 
 
 def test_relay_resumes_after_a_failure() -> None:

@@ -2,10 +2,13 @@
 
 import pytest
 
+from coord.raft.types import MemberId
 from coord.replica.frontend.connection import MAX_LARGE_BYTES
 from coord.replica.inputs import ChainReport
 from coord.tree.acl import OPEN
 from coord_protocol.errors import Code
+from coord_protocol.extensions import EXTENSIONS_VERSION
+from coord_protocol.frames import PING_XID
 from coord_protocol.jute import Record
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.policies import policy_path
@@ -237,6 +240,65 @@ def test_event_of_a_plain_write_is_sent_if_the_same_multi_sets_the_policy() -> N
     assert len(middle.frames) == 1
 
 
+@pytest.mark.parametrize("version", [0, EXTENSIONS_VERSION])
+def test_ping_is_answered_while_a_reply_waits(version: int) -> None:
+    world, (head, _, tail) = start()
+    client = world.client(head.member)
+    client.connect(version=version)
+    world.cut_off.add(tail.member)
+    client.request(*SET)
+    world.settle()
+
+    client.request(OpCode.PING, xid=PING_XID)
+    world.pass_time(0.2)
+    assert [client.take()[:2] for _ in range(len(client.frames))] == [(PING_XID, 0)]
+
+    world.pass_time(LEASE_ENDS)
+    assert client.take()[0] == 1
+
+
+def test_missed_event_waits_for_the_tail_beside_a_crdt_subtree() -> None:
+    """A reader then delegates setWatches to the main process."""
+    world, (head, middle, tail) = start()
+    create_subtree(head, "/m", b"kind=crdt type=counter")
+    world.cut_off.add(tail.member)
+    head.request(*SET)
+    world.settle()
+
+    middle.request(OpCode.SET_WATCHES, SetWatches(0, ["/c/a"], [], []))
+    world.pass_time(0.2)
+    assert not middle.frames
+
+    world.pass_time(LEASE_ENDS)
+    assert len(middle.frames) == 2
+
+
+def test_read_only_connection_does_not_wait_for_the_chain() -> None:
+    world, (head, middle, tail) = start()
+    create_subtree(head, "/any", b"reads=any")
+    world.cut_off.add(tail.member)
+    head.request(*SET)
+    world.settle()
+    world.cut_off.add(middle.member)
+    world.pass_time(4.0, step=0.05)
+    client = world.client(middle.member)
+    assert client.connect(read_only=True).read_only
+
+    assert client.ask(OpCode.SET_WATCHES, SetWatches(1 << 40, ["/c/a"], [], []))[0] == Code.OK
+    assert client.ask(*GET)[0] == Code.NOT_READ_ONLY
+
+
+def test_reads_of_plain_ancestors_do_not_wait() -> None:
+    world, (head, middle, tail) = start()
+    count = OpCode.GET_ALL_CHILDREN_NUMBER, GetAllChildrenNumberRequest("/")
+    before = middle.ask(*count)
+    world.cut_off.add(tail.member)
+    head.request(*CREATE)
+    world.settle()
+
+    assert middle.ask(*count) != before
+
+
 def test_closed_connection_gets_no_output_that_has_waited() -> None:
     world, (head, _, tail) = start()
     world.cut_off.add(tail.member)
@@ -305,7 +367,21 @@ def test_write_that_was_sent_before_the_policy_was_known_waits_for_the_tail() ->
     send_set(middle, b"new", "/d")
     world.pass_time(0.2)
 
-    assert (take_code(head), middle.frames) == (Code.OK, [])
+    assert (head.frames, middle.frames) == ([], [])
+
+
+def test_first_policy_is_answered_when_every_member_has_it() -> None:
+    world = World(3)
+    world.pass_time(0.1)
+    client = joined(world, world.leader.member)
+    world.cut_off.add(MemberId(client.member % 3 + 1))
+
+    client.request(OpCode.CREATE, CreateRequest(policy_path("/c"), b"kind=chain", OPEN, 0))
+    world.pass_time(0.3)
+    assert not client.frames
+
+    world.pass_time(LEASE_ENDS - 0.3)
+    assert take_code(client) == Code.OK, "a member that does not answer is given up"
 
 
 @pytest.mark.parametrize("earlier_policy", [b"", b"reads=linearizable"])
@@ -346,10 +422,12 @@ def test_write_that_waits_is_answered_after_the_policy_is_cleared() -> None:
     head.request(*SET)
     world.settle()
 
-    assert middle.ask(OpCode.DELETE, DeleteRequest(policy_path("/c"), -1))[0] == Code.OK
+    middle.request(OpCode.DELETE, DeleteRequest(policy_path("/c"), -1))
+    world.pass_time(0.2)
+    assert not middle.frames
     world.pass_time(LEASE_ENDS)
 
-    assert take_code(head) == Code.OK
+    assert take_code(head) == take_code(middle) == Code.OK
     assert [world.replicas[client.member].chain.is_active for client in (head, middle)] == [False, False]
 
 

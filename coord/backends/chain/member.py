@@ -18,7 +18,7 @@ from coord.replica.inputs import ChainReport, Event, PeerMessage, RelayedAppend
 from coord.tree import commands
 from coord.tree.chain import LeaseRequest
 from coord.tree.machine import Machine, Outcome
-from coord.tree.outcomes import NO_LEASE
+from coord.tree.outcomes import LAGS
 from coord_protocol.status import ChainStatus
 
 LEASE_DURATION: Final = 2
@@ -44,7 +44,7 @@ class ChainMember:
         self._relay = Relay(raft, machine, on_event)
         self._duration = LEASE_DURATION * raft.config.election_timeout
         self.is_active = False
-        """Whether each turn must call `tick`. A cluster without chain subtrees pays only for this test."""
+        """Whether each turn must call `tick`. False in a cluster without chain subtrees."""
         self.next_deadline = inf
         """Time at which `tick` has work."""
         self._indexes: dict[int, int] = {}
@@ -71,31 +71,38 @@ class ChainMember:
 
     def tick(self, now: float) -> list[tuple[MemberId, PeerMessage]]:
         """Return the messages of this turn. Call it after the proposals of the turn, and before Raft sends them."""
-        messages = self._relay.tick(now) if self._relay.has_work() else []
-        if now < self.next_deadline:
-            return messages
+        raft = self._raft
+        has_entries = raft.is_leader and raft.log.unsaved
+        if now < self.next_deadline and not has_entries and not self._relay.has_messages():
+            return []
+        messages = self._relay.tick(now)
         if self._is_report_due():
             self._reported = report = ChainReport(self._own_index(), self.reads.stable)
-            raft = self._raft
             messages += [(member, report) for member in raft.configuration.members if member != raft.member]
         if now >= self._next_request_at():
             self._request_lease(now)
-        self.next_deadline = self._next_request_at()
+        self.update()
         return messages
 
     def update(self) -> None:
         """Advance the stable index, and set `next_deadline`. Call it when this member has applied or stored entries."""
         machine, reads = self._machine, self.reads
-        policies = machine.tree.policies
-        has_subtrees = policies is not None and bool(policies.chains)
-        if not has_subtrees and machine.chain_index <= min(reads.stable, self._reported.index):
-            # Not earlier: after the last policy is cleared, replies may still wait, here or at other members.
+        if not self._is_needed():
             self.is_active, self.next_deadline = False, inf
             return
         self.is_active = True
         if reads.stable < machine.chain_index:  # no output waits for a later index
             reads.set_stable(min([machine.applied_index, *map(self._index_of, machine.chain.leases)]))
-        self.next_deadline = -inf if self._is_report_due() else self._next_request_at()
+        deadline = min(self._next_request_at(), self._relay.next_deadline())
+        self.next_deadline = -inf if self._is_report_due() else deadline
+
+    def _is_needed(self) -> bool:
+        """Return whether there is a chain subtree, or work that is left after the last policy was cleared."""
+        policies, chain_index = self._machine.tree.policies, self._machine.chain_index
+        if policies is not None and policies.chains:
+            return True
+        has_waiting_output, owes_report = self.reads.stable < chain_index, self._reported.index < chain_index
+        return has_waiting_output or owes_report or self._relay.has_messages()
 
     def _own_index(self) -> int:
         """Return the index up to which this member has the log."""
@@ -136,13 +143,13 @@ class ChainMember:
         self._request_index, self._request_ms = zxid, self._machine.clock_ms
         if outcome is None:
             assert self._raft.member in self._machine.chain.leases, "the log has granted the lease"
-            # From the time of the request: the lease clock was read later, so the log ends the lease later.
+            # This member counts from its request. The log counts from a later time, so it ends the lease later.
             self.reads.lease_until = slot.received_at + self._duration
-        elif outcome == NO_LEASE:
+        elif outcome == LAGS:
             self._renew_at = -inf  # the next request shows whether this member has caught up
 
     def status(self, now: float) -> ChainStatus | None:
-        """Return None if there is no chain subtree."""
+        """Return the state of the chain as this member knows it, or None while the chain is not needed."""
         if not self.is_active:
             return None
         machine = self._machine

@@ -47,8 +47,8 @@ class ChainReads:
         return partial(self._answer, answer, op)
 
     def hold_if_dirty(self, connection: Connection, path: str | None) -> None:
-        """Hold back the next output of a connection until the present state of a znode is stable; of all chain znodes
-        if `path` is None."""
+        """Hold back the next output of a connection until the present state of a znode is stable. If `path` is None,
+        the state of all chain znodes must be stable."""
         index = self._machine.chain_index
         if index > self._gates.stable and path is not None:
             index = min(index, self._last_change(path))

@@ -1,11 +1,12 @@
 """Sends entries with chain writes down the chain: the leader sends one copy, and each member passes it on.
 
 Raft does not care which member carries an Append. A member gives a relayed Append to Raft as a message of the leader,
-and acknowledges it directly to the leader. The relay is only a way of transport. If it fails, nothing but time is lost,
-because the leader sends the entries itself in these cases:
+and acknowledges it directly to the leader. The relay is only a way of transport. The leader still sends the entries
+itself in these cases:
 
 * A relayed entry is not acknowledged in time. The relay then pauses, so that a cut link does not delay every write.
-* The log gets any other entry, or a linearizable read arrives. So plain requests never wait for a link of the chain.
+* The log gets any other command, or a linearizable read arrives. So plain requests never wait for a link of the chain,
+  and chain writes that share a turn with plain writes are not relayed. A multi counts as its first operation.
 """
 
 from collections import deque
@@ -46,12 +47,17 @@ class Relay:
         self._paused_until = -inf
 
     def receive(self, sender: MemberId, message: RelayedAppend) -> None:
-        """Keep a message until the end of the turn. An earlier Append of the leader may wait in another socket."""
+        """Keep a message until the end of the turn. It may continue an Append that arrives from the leader in the same
+        turn, and that is handled later."""
         self._received.append((sender, message))
 
-    def has_work(self) -> bool:
-        """Return whether this turn must call `tick`."""
-        return bool(self._received or self._in_flight or (self._raft.is_leader and self._raft.log.unsaved))
+    def has_messages(self) -> bool:
+        """Return whether messages wait to be passed on, or to be acknowledged."""
+        return bool(self._received or self._in_flight)
+
+    def next_deadline(self) -> float:
+        """Return the time at which the oldest unacknowledged message is late."""
+        return self._in_flight[0].deadline if self._in_flight else inf
 
     def tick(self, now: float) -> list[tuple[MemberId, PeerMessage]]:
         """Return the messages of this turn."""
@@ -102,7 +108,7 @@ class Relay:
         return [(successor, RelayedAppend(append, tuple(rest)))]
 
     def _route(self, leader: Leader, previous: Index) -> list[Progress]:
-        """Return the members after the head to which the log up to `previous` is under way. Raft serves the others."""
+        """Return the holders after the head that were sent all entries up to `previous`. Raft serves the others."""
         peers = [leader.progress.get(MemberId(holder)) for holder in self._machine.chain.leases]
         replicating = [peer for peer in peers if peer is not None and not peer.is_probing]
         return [peer for peer in replicating if previous in (peer.sent_index, peer.relayed_index)]

@@ -417,7 +417,7 @@ class Connections:
                     connection.covered_at = max(connection.covered_at, touched_at)
                     self.release(connection)
                     if pings:
-                        self.say(connection, reply_encoding.ok(PING_XID, zxid) * pings)
+                        self.answer_pings(connection, pings)
 
         alive = [(one.session, one.epoch) for one, _, _ in promises if one.session]
         self._command_queue.add(commands.keep_alive(alive), Slot(None, 0, self.now, finish=keep))
@@ -457,6 +457,16 @@ class Connections:
             connection.is_speaking = True
             self._speaking.append(connection)
 
+    def answer_pings(self, connection: Connection, count: int) -> None:
+        """Reply to pings. The replies pass closed gates, so that a client that waits for the chain stays connected."""
+        if connection not in self.gates.closed:
+            self.say(connection, reply_encoding.ok(PING_XID, self._machine.applied_index) * count)
+            return
+        # Zxid 0: after a higher one, a client that reconnects would not ask for the events behind the gates.
+        self.say(connection, reply_encoding.ok(PING_XID, 0) * count)
+        self.gates.pass_last_output(connection)
+        self.release(connection)
+
     def _notify(self, connection_id: int, event_type: int, path: str, zxid: int, acl: Acl) -> None:
         """Send a watch event to a client, unless it may not read the znode (CVE-2024-23944)."""
         connection = self.table.get(connection_id)  # type: ignore[call-overload]
@@ -465,7 +475,8 @@ class Connections:
         if permits(acl, READ, connection.identities):
             self.events += 1
             if self.events <= MAX_EVENTS:
-                if self._machine.is_chain_change(path, zxid):
+                policies = self._machine.tree.policies
+                if policies is not None and policies.is_in_chain(path):
                     self.gates.close(connection, zxid)
                 self.say(connection, reply_encoding.notification(zxid, event_type, path))
             else:

@@ -8,7 +8,7 @@ affected.
 from collections import deque
 from dataclasses import dataclass
 
-from coord.replica.frontend.connection import Connection
+from coord.replica.frontend.connection import Connection, Phase
 
 
 @dataclass(slots=True)
@@ -27,11 +27,16 @@ class Gates:
         self.closed: dict[Connection, deque[_Gate]] = {}
         """Closed gates of each connection that has any. Their indexes and positions increase."""
         self.turn = 0
-        """Increases whenever output is sent. The gates of a connection in one turn are joined."""
+        """Increases with each turn. A connection gets at most one gate in a turn, with the highest index: the entries
+        of one turn become stable at about the same time, and thousands of gates would take time."""
 
     def close(self, connection: Connection, index: int) -> None:
-        """Make all further output of a connection wait until `index` is stable."""
-        if index <= self.stable:
+        """Make all further output of a connection wait until `index` is stable.
+
+        A read-only connection gets no gate: without a quorum, the gate would not open. Its reads of chain znodes are
+        refused, so it can only receive events for watches that it has set again.
+        """
+        if index <= self.stable or connection.phase is Phase.READ_ONLY:
             return
         gates = self.closed.setdefault(connection, deque())
         if gates and (index <= gates[-1].index or gates[-1].turn == self.turn):
@@ -52,6 +57,18 @@ class Gates:
             if not gates:
                 del self.closed[connection]
         return opened
+
+    def index_for(self, connection: Connection) -> int:
+        """Return the index that the next output of a connection waits for; 0 if it does not wait."""
+        gates = self.closed.get(connection)
+        return gates[-1].index if gates else 0
+
+    def pass_last_output(self, connection: Connection) -> None:
+        """Move the newest item of a connection's output in front of its closed gates."""
+        gates = self.closed[connection]
+        connection.out.insert(gates[0].position, connection.out.pop())
+        for gate in gates:
+            gate.position += 1
 
     def take_output(self, connection: Connection) -> bytes:
         """Remove and return the output before the first closed gate of a connection."""

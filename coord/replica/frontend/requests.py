@@ -63,7 +63,6 @@ from coord.tree.policies import Plan, PlanKind, Policies
 from coord.tree.watches import TooManyWatches
 from coord.tree.znode import Znode
 from coord_protocol.errors import Code, MarshallingError
-from coord_protocol.frames import PING_XID
 from coord_protocol.requests import OpCode, SyncRequest
 
 _unpack_header: Final = Struct(">ii").unpack_from
@@ -369,7 +368,7 @@ class Requests(ABC):
             connection.pings += 1
             self._connections.touch(connection)
         else:
-            self._connections.say(connection, reply_encoding.ok(PING_XID, self._machine.applied_index))
+            self._connections.answer_pings(connection, 1)
 
     def _sync(self, connection: Connection, xid: int, frame: bytes) -> None:
         _, end = SyncRequest.decode_from(frame, BODY)
@@ -422,7 +421,7 @@ class Requests(ABC):
         if connection.phase is _OPEN:
             # Or the end of the session would end the connection at once (`Connections.session_changed`).
             self._connections.by_session.pop(connection.session, None)
-            if self._machine.tree.touches_chain:  # it had ephemeral znodes there
+            if self._machine.tree.touches_chain:  # the session had ephemeral chain znodes
                 self._connections.gates.close(connection, zxid)
             self.replies.settle(slot, lambda _, xid, __: reply_encoding.done(xid, self._machine.applied_index, outcome))
 

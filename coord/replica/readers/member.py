@@ -9,6 +9,7 @@ from typing import Any, Final
 from coord.raft.types import EntryBatch, LogId
 from coord.replica.command_queue import MAX_SEALED_BYTES
 from coord.replica.frontend.connection import SMALL_BYTES, Connection, Phase, Slot, ignore_outcome
+from coord.replica.frontend.gates import Gates
 from coord.replica.inputs import ConnectionId, LimitReached, ReplicaReady, Replies
 from coord.replica.readers.link import MAX_LAG_BYTES, MESSAGE_BYTES, PROBE_INTERVAL, ReaderLink
 from coord.replica.readers.messages import (
@@ -85,7 +86,7 @@ class ReplicaWithReaders(Replica):
         self._begun_at_tick = self._begun
         self._probe_at = self.now
         self._chain_state = ChainState(-inf, 0)
-        """The newest one in the streams."""
+        """The newest `ChainState` that was sent to the readers."""
         self._is_taking = True
         """Whether this turn takes requests."""
         self._is_waiting = False
@@ -183,7 +184,7 @@ class ReplicaWithReaders(Replica):
 
     def _send_chain_state(self) -> None:
         reads, sent = self.chain.reads, self._chain_state
-        # No gate waits for a stable index after the last chain write.
+        # Gates wait for indexes up to `chain_index`. A reader that knows that index to be stable needs no higher one.
         if reads.lease_until != sent.lease_until or sent.stable < min(reads.stable, self.machine.chain_index):
             self._chain_state = ChainState(reads.lease_until, reads.stable)
             self._broadcast(self._chain_state)
@@ -250,7 +251,7 @@ class ReplicaWithReaders(Replica):
             new.link = link
             new.phase = Phase.OPEN if client.is_open else Phase.READ_ONLY
             new.session, new.epoch, new.has_extensions = client.session, client.epoch, client.has_extensions
-            new.out = self._proxies[new.id] = _Proxy(new, link, self.machine, self._on_event)
+            new.out = self._proxies[new.id] = _Proxy(new, link, self.machine, self.connections.gates, self._on_event)
             self.connections.table[new.id] = new
         connection = self._proxies[client.connection].connection
         connection.identities, connection.is_operator = client.identities, client.is_operator
@@ -292,6 +293,7 @@ class _Proxy(list[bytes]):
     connection: Connection
     link: ReaderLink
     machine: Machine
+    gates: Gates
     on_event: Callable[[LimitReached], None]
     is_cut_off: bool = False
     answered_at: int = 0
@@ -306,7 +308,8 @@ class _Proxy(list[bytes]):
             self.on_event(LimitReached(connection.address, "disconnected", f"MAX_ANSWERS_BYTES = {MAX_ANSWERS_BYTES}"))
             link.add(Disconnect(connection.id).encode())
         else:
-            link.add_answer(Answer(connection.id, data, connection.is_full, self.machine.applied_index).encode())
+            index, gate = self.machine.applied_index, self.gates.index_for(connection)
+            link.add_answer(Answer(connection.id, data, connection.is_full, index, gate).encode())
             self.answered_at = link.answer_bytes
 
 

@@ -108,7 +108,7 @@ class LeaderIs(Message, frozen=True):
 
 
 class ChainState(Message, frozen=True):
-    """What the member knows of the chain. The fields are those of `ChainReads`; both processes read the same clock."""
+    """The member's read lease and stable index, as in `ChainReads`. Both processes read the same clock."""
 
     lease_until: float
     stable: int
@@ -124,6 +124,9 @@ class Answer(Message, frozen=True):
 
     index: int
     """The member's applied index. The reader handles the answer at the same index."""
+
+    gate: int
+    """Index that must be stable before the client receives the answer (`coord.replica.frontend.gates`); 0 for none."""
 
 
 class AddWatch(Message, frozen=True):

@@ -67,6 +67,7 @@ class ReaderRequests(Requests):
             return
         if answer.is_full:
             connection.is_full = connection.is_halted = True
+        self._connections.gates.close(connection, answer.gate)
         data = answer.data
         if data[REPLY_ZXID] == _MISSED_EVENT:
             self._connections.say(connection, data)
@@ -76,8 +77,6 @@ class ReaderRequests(Requests):
             self.replies.settle(slot, lambda *_: self._with_own_zxid(data))
             return
         assert connection.pending[0] is slot, "it was delegated only behind requests that the member has answered"
-        if self._machine.tree.touches_chain:  # the answer to an audited write is handled at the write's index
-            self._connections.gates.close(connection, answer.index)
         self._connections.say(connection, data)  # not by `settle`, whose limit is for reads behind a write
         self.replies.settle(slot, lambda *_: b"")
 
