@@ -45,7 +45,7 @@ from coord.sim.scheduler import Scheduler, virtual_time
 from coord.sim.session import CheckedSession
 from coord.sim.stale_reads import stale_reads
 from coord.sim.swarm import LEASE_DRIFT, MIXED_WORKLOADS, NEVER, Profile, draw, draw_for_recipes
-from coord.sim.tally import carry_over, judge, tally, texts
+from coord.sim.tally import carry_over, judge, rounds, tally, texts
 from coord.sim.trace import Trace
 from coord.sim.turns import TurnLoop
 from coord.sim.verdict import Crash, Violation
@@ -69,7 +69,7 @@ PROGRAMS: dict[str, Callable[[Program], Awaitable[None]]] = {
     one.__name__: one
     for one in (
         *(rights.lock, rights.read_write_lock, rights.semaphore, rights.election, rights.lease, rights.threads),
-        *(once.counter, once.mail, once.jobs, tally, texts, stale_reads),
+        *(once.counter, once.mail, once.jobs, tally, rounds, texts, stale_reads),
         *(following.tree_cache, following.settings, following.party, following.services),
         *(following.barrier, following.double_barrier),
     )
@@ -261,7 +261,7 @@ class Simulation:
             await workload(session, self.world)
             del self.working[host.number]
             return
-        needs_no_quorum = name in ("tally", "texts", "stale_reads")
+        needs_no_quorum = name in ("tally", "rounds", "texts", "stale_reads")
         async with host.connect(
             members,
             name=f"client {host.number}",

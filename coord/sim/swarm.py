@@ -397,7 +397,7 @@ def draw_for_recipes(seed: int, duration: float, chance: Random) -> tuple[Profil
 def _draw(
     seed: int, kind: int, duration: float, chance: Random, *, is_mixed: bool = False
 ) -> tuple[Profile, list[Fault]]:
-    of_kind = {MERGED: ("tally", "texts") * 3, CHAIN: ("register",) * 4}.get(kind, ())
+    of_kind = {MERGED: ("tally", "texts", "rounds") * 2, CHAIN: ("register",) * 4}.get(kind, ())
     is_calm = chance.random() < CALM_SHARE
     keeps_drift = chance.random() < 0.85 or kind == CHAIN or is_mixed  # reads of the chain depend on leases
     slowest = chance.uniform(0.9, 1.0)

@@ -57,6 +57,7 @@ class World:
     ledger: Ledger = field(default_factory=Ledger)
     values: Values = field(default_factory=Values)
     tally: Tally = field(default_factory=Tally)
+    rounds: Tally = field(default_factory=Tally)
     texts: dict[str, Text] = field(default_factory=dict)
     """Writes to the merged register, by text."""
 

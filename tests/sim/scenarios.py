@@ -360,4 +360,7 @@ LOST_PROPOSALS = scenario(
     think=0.04,
     **FAST_ELECTIONS,
 )
+CLEARED_POLICIES = scenario(
+    "rounds " * 4, 3.0, *[kill(at, number + 1, 0.4) for number, at in enumerate(times(1.0, 0.7, 3))], think=0.03
+)
 LATE_DELTAS = MINORITY_RESTARTS.but(weather=replace(PACKETS, spike=0.05))

@@ -1,6 +1,6 @@
 """Run new seeds of the simulator for a given time, on all cores: `python -m tests.sim.seeds --minutes 10`.
 
-Exits with 1 if a seed fails, unless a known defect explains the failure (`tests.sim.known_defects`).
+Exits with 1 if a seed fails.
 """
 
 import os
@@ -14,7 +14,6 @@ from typing import NamedTuple
 import click
 
 from coord.sim.run import run_seed
-from tests.sim.known_defects import defect_behind
 
 RECIPES_EVERY = 7
 """One seed in this many tests only the client library. No kind of seed has this period, so each kind is still run."""
@@ -25,15 +24,13 @@ class Outcome(NamedTuple):
     """Command that repeats the run."""
 
     failure: str | None
-    known_defect: str | None
 
 
 def try_seed(seed: int) -> Outcome:
     recipes_only = seed % RECIPES_EVERY == 0
     result = run_seed(seed, recipes_only=recipes_only)
-    defect = defect_behind(result)
     command = f"coord sim --seed {seed}" + (" --recipes" if recipes_only else "")
-    return Outcome(command, result.failure, defect.name if defect else None)
+    return Outcome(command, result.failure)
 
 
 @click.command(help=__doc__)
@@ -53,17 +50,14 @@ def main(minutes: float, first: int | None, processes: int) -> None:
             if time.monotonic() < ends_at:
                 running.append(pool.submit(try_seed, seed))
                 seed += 1
-    click.echo(f"{totals['passed']} passed, {totals['failed']} failed, {totals['expected']} expected failures")
+    click.echo(f"{totals['passed']} passed, {totals['failed']} failed")
     sys.exit(1 if totals["failed"] else 0)
 
 
 def report(outcome: Outcome) -> str:
-    """Print a failure. Return "passed", "expected" or "failed"."""
+    """Print a failure. Return "passed" or "failed"."""
     if outcome.failure is None:
         return "passed"
-    if outcome.known_defect is not None:
-        click.echo(f"expected failure, {outcome.known_defect}: {outcome.command}")
-        return "expected"
     click.echo(f"FAILED: {outcome.command}\n  {outcome.failure}")
     return "failed"
 

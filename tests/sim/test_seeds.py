@@ -6,7 +6,6 @@ import pytest
 
 from coord.sim.run import RunResult, run_seed
 from coord.sim.swarm import RECIPES
-from tests.sim.known_defects import defect_behind
 
 SEEDS = range(11, 27)
 """Each kind of seed is among these: plain, merged, chain, with a lost cluster, and with readers."""
@@ -21,8 +20,6 @@ def test_seed_breaks_no_rule(seed: int) -> None:
     result = run_seed(seed, 4.0)
 
     assert_all_well([result])
-    if (defect := defect_behind(result)) is not None:
-        pytest.xfail(defect.description)
 
 
 def test_recipes_break_no_rule() -> None:
@@ -33,8 +30,8 @@ def test_recipes_break_no_rule() -> None:
 
 
 def assert_all_well(outcomes: Sequence[RunResult]) -> None:
-    """Check that no run has failed, except for known defects."""
-    failed = [outcome for outcome in outcomes if outcome.failure is not None and defect_behind(outcome) is None]
+    """Check that no run has failed."""
+    failed = [outcome for outcome in outcomes if outcome.failure is not None]
     assert not failed, "\n".join(
         f"{one.failure}\nagain: coord sim --seed {one.seed} --time {one.profile.duration:g}" for one in failed
     )

@@ -14,6 +14,7 @@ from coord.backends.crdt.exchange import Exchange
 from coord.crdt.delta import Delta, DeltaId, MergedAdditions, Part
 from coord.crdt.entries import IsMerged, Sum, Text, Texts, Value
 from coord.tree.merging import Merging
+from coord.tree.policies import Policies
 from tests.sim import scenarios
 from tests.sim.bugs.registry import Stop, bug
 
@@ -96,7 +97,7 @@ def delta_is_deleted_when_it_is_proposed(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(DeltaStore, "seal", forget)
 
 
-@bug(scenarios.LATE_DELTAS, Stop("CannotApply", "a delta is merged once"), is_slow=True)
+@bug(scenarios.LATE_DELTAS, Stop("AssertionError", "a delta is merged once"), is_slow=True)
 def last_delta_is_merged_again(patch: pytest.MonkeyPatch) -> None:
     """A member does not recognise the last delta of another process as merged, but only earlier ones."""
 
@@ -160,3 +161,15 @@ def replaced_text_returns(patch: pytest.MonkeyPatch) -> None:
         return register.value()
 
     patch.setattr(Text, "merge", forgetful)
+
+
+@bug(scenarios.CLEARED_POLICIES, "no answered addition is lost", is_slow=True)
+def policy_ends_without_hand_over(patch: pytest.MonkeyPatch) -> None:
+    """A closed policy can be deleted at once, although members still have unmerged writes."""
+    patch.setattr(Merging, "handed_over", lambda self, members: 1 << 62)
+
+
+@bug(scenarios.CLEARED_POLICIES, "no answered addition is lost", is_slow=True)
+def closed_subtree_accepts_writes(patch: pytest.MonkeyPatch) -> None:
+    """A member goes on accepting writes after its hand-over."""
+    patch.setattr(Policies, "is_closed", lambda self, path: False)

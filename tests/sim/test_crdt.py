@@ -1,0 +1,40 @@
+"""Situations in which CRDT subtrees must not lose a write, and must not fill the disk."""
+
+from dataclasses import replace
+
+import pytest
+
+from coord.sim.faults import CrashAfterHeal
+from coord.sim.limits import scaled
+from coord.sim.swarm import with_bulk, with_limits
+from tests.sim import scenarios
+from tests.sim.scenarios import Scenario, kill, scenario, times
+
+SEEDS = 3
+
+LONG_VALUES = with_bulk(with_limits(scenarios.MERGES.profile, scaled(128)))
+
+SCENARIOS = {
+    "a long delta arrives after its successor": scenario(
+        "elements " * 6,
+        3.0,
+        CrashAfterHeal(1.0, 2, 1.5, 0.4, 0.1, max_bytes=300),
+        limits={"backends.crdt.exchange.MAX_PART_CHANGES": 2},
+    ),
+    "processes come and go": scenario(
+        "elements " * 6, 4.0, *[kill(at, number % 2 + 1, 0.05) for number, at in enumerate(times(1.5, 0.6, 4))]
+    ),
+    "long values on one member": Scenario(replace(LONG_VALUES, members=1, think=0.01, snapshot_log_bytes=20_000), []),
+    "the policy ends under load": scenarios.CLEARED_POLICIES,
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", SCENARIOS)
+def test_scenario_breaks_no_rule(name: str) -> None:
+    assert [SCENARIOS[name].run(seed).failure for seed in range(SEEDS)] == [None] * SEEDS
+
+
+@pytest.mark.ci
+def test_policy_ends_and_is_set_again() -> None:
+    assert any("CRDT policy set again" in scenarios.CLEARED_POLICIES.run(seed).reached for seed in range(SEEDS))
