@@ -33,7 +33,7 @@ from coord.replica.snapshots.disk_work import SnapshotWork, WritePiece
 from coord.replica.snapshots.installer import SnapshotInstaller
 from coord.sim.clock import RandomStopwatch
 from coord.sim.verdict import Violation
-from coord.storage.records import RecordKind
+from coord.storage.records import SECTOR_BYTES, RecordKind
 from coord.transport.codec import MAX_FRAME_BYTES
 from coord.tree.commands import MAX_BLOCK_BYTES
 from coord.tree.machine import Machine
@@ -109,7 +109,8 @@ class TurnMeter:
 
 
 def check_disk(server: "Server", config: ReplicaConfig, entry_bytes: int) -> None:
-    """Check a server's log files. `entry_bytes`: space for all entries that were ever written to them.
+    """Check a server's log files. `entry_bytes`: space for all entries that were ever written to them, and for
+    the values that the member has written while it was stalled.
 
     Other data may take twice the size of the log that makes a snapshot due, because two snapshots are kept.
     Each segment also begins with the member's unmerged writes.
@@ -135,6 +136,16 @@ def check_disk(server: "Server", config: ReplicaConfig, entry_bytes: int) -> Non
 def space_for(persist: Persist) -> int:
     """Return the bytes that the entries of a write take in a log file, at most."""
     return sum(len(batch.data) + ENTRY_OVERHEAD_BYTES for batch in persist.batches)
+
+
+def is_stalled(replica: Replica) -> bool:
+    """Return whether a member applies no entries, so that no snapshot can free the files of its log."""
+    return replica.raft.leader is None or replica.machine.applied_index == replica.snapshots.newest.index
+
+
+def space_for_values(values: dict[bytes, bytes]) -> int:
+    """Return the bytes that a write of these values takes in log files, with the copies at the start of segments."""
+    return 2 * (SECTOR_BYTES + sum(ENTRY_OVERHEAD_BYTES + len(key) + len(value) for key, value in values.items()))
 
 
 def check_memory(replica: Replica, servers: int) -> None:

@@ -33,7 +33,7 @@ from coord.replica.snapshots.disk_work import (
     SnapshotSaved,
     SnapshotWork,
 )
-from coord.sim.bounds import TurnMeter, check_disk, check_memory, space_for
+from coord.sim.bounds import TurnMeter, check_disk, check_memory, is_stalled, space_for, space_for_values
 from coord.sim.chain_checks import ChainChecks
 from coord.sim.clock import Timeline
 from coord.sim.consensus import InvariantChecker
@@ -285,6 +285,8 @@ class Invariants:
         for persist in persists:
             durable.begin(persist)
             self._entry_bytes[server.member] += space_for(persist)
+            if persist.values and server.process is not None and is_stalled(server.process.replica):
+                self._entry_bytes[server.member] += space_for_values(persist.values)
 
     def on_durable(self, server: Server, persists: Sequence[Persist]) -> None:
         durable = self._durable[server.member]

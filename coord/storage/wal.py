@@ -259,7 +259,8 @@ class Wal:
             parts[1] = self._segment_record(position)
             length += len(parts[1])
             extent = padded(BATCH_HEAD.size + length)
-            self._roll(extent, position)
+            # Room for as much as the copied values take. Otherwise each small write could copy them to a new segment.
+            self._roll(extent, 2 * padded(len(parts[1])), position)
         parts[0] = encode_batch_head(self._number, length, position.chain, self._seed)
         end = self._offset + extent
         parts.append(bytes(extent - BATCH_HEAD.size - length))
@@ -285,14 +286,14 @@ class Wal:
         head, _ = encode_record(RecordKind.SEGMENT, data, position.chain, first=position.index)
         return b"".join([head, data, *(encode_value(*item, position.chain) for item in self._values.items())])
 
-    def _roll(self, needed: int, position: Position) -> None:
-        """Create the next segment, with the usual size or as large as its first batch. On a nearly full disk it takes
-        half of the free space."""
+    def _roll(self, needed: int, wanted: int, position: Position) -> None:
+        """Create the next segment, with the usual size or `wanted` bytes, and at least as large as its first batch. On
+        a nearly full disk it takes half of the free space."""
         self._sequence += 1
         self._segments.append((self._sequence, position.index))
         self._name = segment_name(self._sequence)
         self._seed = segment_seed(self._sequence, position.chain)
-        size = min(self._segment_bytes, self._files.free_bytes() // 2 // SECTOR_BYTES * SECTOR_BYTES)
+        size = min(max(self._segment_bytes, wanted), self._files.free_bytes() // 2 // SECTOR_BYTES * SECTOR_BYTES)
         self._size = max(size, needed)
         self._files.create(self._name, self._size)
         self._offset = self._zeroed = 0

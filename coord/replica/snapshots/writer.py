@@ -45,6 +45,8 @@ LENDING_PATIENCE = 2.0  # seconds after a member's last request for a chunk unti
 GROWN = 4
 RETRY_AFTER = 5.0  # seconds after a snapshot that did not fit on the disk
 
+_SECTOR = 512  # bytes that the shortest write takes in the files of the log
+
 CLIENTS = MemberId(0)
 """Key for clients in `lent_at`; no member has this id."""
 
@@ -103,7 +105,8 @@ class SnapshotWriter:
 
     def stored(self, values: dict[bytes, bytes]) -> None:
         """Count values of this member alone. They fill the same files as entries, and only a snapshot frees these."""
-        self._log_bytes += sum(len(key) + len(value) for key, value in values.items() if key != COMMITTED)
+        if size := sum(len(key) + len(value) for key, value in values.items() if key != COMMITTED):
+            self._log_bytes += max(size, _SECTOR)
 
     def request(self, waiter: Waiter) -> None:
         """Begin a snapshot now, unless the newest one contains everything applied."""
