@@ -1,5 +1,7 @@
 """A test with the parameter `kind` runs once for each kind of subtree."""
 
+from typing import Final
+
 import pytest
 
 from tests.conformance.kinds import KINDS, Kind
@@ -8,8 +10,13 @@ from tests.replica.conftest import process, pytest_generate_tests
 
 __all__ = ["process", "pytest_generate_tests"]  # they implement the mark `also_at_readers`
 
+VARIANTS: Final = {"any", "max", "set"}
+"""Kinds that run only in the slow tier, to save time: they share nearly all of their code with another kind."""
 
-@pytest.fixture(params=KINDS, ids=str)
+
+@pytest.fixture(
+    params=[pytest.param(kind, marks=[pytest.mark.slow] if kind.name in VARIANTS else []) for kind in KINDS], ids=str
+)
 def kind(request: pytest.FixtureRequest) -> Kind:
     assert isinstance(request.param, Kind)
     return request.param

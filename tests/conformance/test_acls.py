@@ -1,4 +1,4 @@
-"""ACLs decide who may read and write, and who learns of a change."""
+"""ACLs decide which clients may read and write, and which clients learn of a change."""
 
 from typing import Final
 
@@ -6,6 +6,7 @@ import pytest
 
 from coord.tree.acl import digest_of
 from coord_protocol.errors import Code
+from coord_protocol.multi import culprit_of, decode_multi_response, encode_multi_request
 from coord_protocol.policies import policy_path
 from coord_protocol.records import ACL, EventType, Permission
 from coord_protocol.requests import (
@@ -13,6 +14,7 @@ from coord_protocol.requests import (
     AddWatchMode,
     AddWatchRequest,
     CreateRequest,
+    GetDataRequest,
     OpCode,
     SetACLRequest,
     SetDataRequest,
@@ -43,6 +45,18 @@ def test_read_needs_its_permission(kind: Kind) -> None:
 
     assert stranger.read(stage.znode) == stranger.children(stage.root) == Code.NO_AUTH
     assert owner.content() == {stage.znode: kind.shown(1)}
+
+
+def test_multi_read_needs_the_permission_for_each_znode(kind: Kind) -> None:
+    stage, owner, stranger = without(Permission.READ, kind)
+    reads = encode_multi_request([(OpCode.GET_DATA, GetDataRequest(path, False)) for path in ("/app", stage.znode)])
+
+    allowed, refused = (
+        decode_multi_response(client.ask(OpCode.MULTI_READ, reads)[1], 0) for client in (owner, stranger)
+    )
+
+    assert culprit_of(allowed) is None
+    assert culprit_of(refused) == (1, Code.NO_AUTH)
 
 
 def test_write_needs_its_permission(kind: Kind) -> None:

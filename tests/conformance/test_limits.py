@@ -23,7 +23,7 @@ def test_request_that_is_too_long_ends_its_connection(stage: Stage) -> None:
     assert stage.content() == {}
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_znode_fits_into_a_reply_after_long_writes_on_both_sides_of_a_partition(kind: Kind) -> None:
     stage = Stage(kind, read_only_mode=True)
     stage.session().create(stage.znode)
@@ -50,6 +50,7 @@ def test_length_and_characters_of_a_path_are_limited(stage: Stage) -> None:
     assert list(stage.content()) == [longest]
 
 
+@pytest.mark.slow
 def test_depth_of_a_path_is_limited(stage: Stage) -> None:
     session, room = stage.session(), MAX_DEPTH - stage.root.count("/")
 

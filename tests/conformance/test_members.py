@@ -25,7 +25,7 @@ def has_members(stage: Stage, members: set[int]) -> bool:
     return not configuration.is_joint and set(configuration.members) == members
 
 
-@pytest.mark.parametrize("is_learner", [False, True], ids=["voter", "learner"])
+@pytest.mark.parametrize("is_learner", [False, pytest.param(True, marks=pytest.mark.slow)], ids=["voter", "learner"])
 def test_new_member_serves_the_subtree(stage: Stage, kind: Kind, is_learner: bool) -> None:
     stage.session().create(stage.znode)
     stage.world.join(NEW)

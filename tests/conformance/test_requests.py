@@ -15,6 +15,8 @@ from coord_protocol.requests import (
     ExistsResponse,
     GetAllChildrenNumberRequest,
     GetAllChildrenNumberResponse,
+    GetDataRequest,
+    GetDataResponse,
     OpCode,
     SetDataRequest,
 )
@@ -37,6 +39,24 @@ def test_client_reads_its_own_writes_and_all_members_agree(stage: Stage, kind: K
         assert writer.write(stage.znode, number) == Code.OK
         assert writer.read(stage.znode) == kind.shown(number)
         assert stage.content() == {stage.znode: kind.shown(number)}
+
+
+def test_pipelined_requests_inside_and_outside_take_effect_in_their_order(stage: Stage, kind: Kind) -> None:
+    session = stage.session()
+    session.create(stage.znode)
+    session.create("/outside")
+
+    for number in range(2, 6):
+        for path in (stage.znode, "/outside"):
+            session.client.request(OpCode.SET_DATA, SetDataRequest(path, kind.data(number), ANY_VERSION))
+            session.client.request(OpCode.GET_DATA, GetDataRequest(path, False))
+    stage.until(lambda: len(session.client.frames) == 16)
+
+    replies = [session.client.take() for _ in range(16)]
+    shown = [GetDataResponse.decode(body).data or b"" for *_, body in replies[1::2]]
+    assert shown == [data for number in range(2, 6) for data in (kind.shown(number), kind.data(number))]
+    zxids = [zxid for _, zxid, *_ in replies]
+    assert zxids == sorted(zxids)
 
 
 def test_stats_describe_what_reads_show(stage: Stage, kind: Kind) -> None:
@@ -86,7 +106,7 @@ def test_deleted_znode_is_gone(stage: Stage, kind: Kind) -> None:
     assert (code, list(stage.content())) == expected
 
 
-def test_znodes_of_all_modes_can_be_created_and_end_on_time(stage: Stage, kind: Kind) -> None:
+def test_znodes_of_all_modes_can_be_created(stage: Stage, kind: Kind) -> None:
     client, root = stage.session(), stage.root
     with_ttl = CreateTTLRequest(f"{root}/ttl", kind.data(1), OPEN, CreateMode.PERSISTENT_WITH_TTL, 60_000)
 
@@ -188,3 +208,20 @@ def test_clearing_the_policy_keeps_the_data_and_makes_it_plain(stage: Stage, kin
 
     assert stage.content() == {stage.znode: kind.shown(2)}
     assert client.delete(stage.znode) == Code.OK
+
+
+@pytest.mark.slow
+def test_clearing_the_policy_under_load_loses_no_acknowledged_write(stage: Stage, kind: Kind) -> None:
+    writers = [stage.session(member) for member in stage.world.replicas]
+    for number in range(90):
+        writer = writers[number % len(writers)]
+        writer.client.request(OpCode.CREATE, writer.creation(f"{stage.root}/{number}"), xid=number)
+        stage.world.take_turns(1)
+        if number == 45:
+            stage.clear_policy()
+    stage.until(lambda: sum(len(writer.client.frames) for writer in writers) == 90)
+
+    replies = [writer.client.take() for writer in writers for _ in range(30)]
+    acknowledged = [f"{stage.root}/{xid}" for xid, _, code, _ in replies if code == Code.OK]
+    assert stage.content().keys() == set(acknowledged)
+    assert len(acknowledged) == 90 or Exemption.CLEARING.covers(kind)
