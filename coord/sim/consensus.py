@@ -25,6 +25,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from itertools import pairwise
+from operator import attrgetter
 from types import MappingProxyType
 
 from coord.raft.configuration import UNTOLD, Configuration, Membership, decode_configuration, encode_configuration
@@ -51,6 +52,8 @@ class _Seen:
     """Term that it led at the last check; None if it was not the leader."""
     last: EntryBatch | None = None
     """Last entry batch of its log that was checked."""
+    log_ids: tuple[LogId, ...] = ()
+    """Starts of its log and positions of its snapshots, in memory and on disk, at the last check."""
 
 
 class InvariantChecker:
@@ -105,8 +108,11 @@ class InvariantChecker:
         if raft.commit_index < seen.commit_index:
             raise Violation("State Machine Safety", f"member {raft.member} decreased its commit index")
         disk = disks[raft.member]
-        for log_id in (raft.log.start, raft.snapshot, disk.start, disk.snapshot):
-            self._check_log_id(raft.member, log_id)
+        log_ids = raft.log.start, raft.snapshot, disk.start, disk.snapshot
+        if log_ids != seen.log_ids:  # the committed history only grows, so a valid position stays valid
+            seen.log_ids = log_ids
+            for log_id in log_ids:
+                self._check_log_id(raft.member, log_id)
         if raft.log.start.index > raft.snapshot.index:
             raise Violation("valid snapshots", f"member {raft.member} removed entries that are in no snapshot")
         if disk.snapshot.index < raft.snapshot.index:
@@ -247,6 +253,8 @@ class InvariantChecker:
         batch before it."""
         batches, start = raft.log.batches, raft.log.start
         known = 0
+        if batches and batches[-1] is seen.last:
+            return  # as in most turns
         if seen.last is not None and seen.last.last > start.index:
             known = bisect_right(batches, seen.last.last, key=lambda batch: batch.last)
             if not known or batches[known - 1] is not seen.last:
@@ -366,7 +374,7 @@ class InvariantChecker:
 
     def membership_at(self, index: Index) -> Membership:
         """Return the newest committed configuration at or before `index`."""
-        return next(one for one in reversed(self._memberships) if one.index <= index)
+        return self._memberships[bisect_right(self._memberships, index, key=attrgetter("index")) - 1]
 
     def _is_decided(self, membership: Membership) -> bool:
         """Return whether a configuration is committed. The initial one is: members have it without a log entry."""

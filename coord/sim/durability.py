@@ -4,6 +4,7 @@ The model is built from the completed writes. A disk holds an entry batch if the
 snapshot covers it. While a write that removes data is in progress, the removed data may or may not be on the disk.
 """
 
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from math import inf
 
@@ -127,6 +128,22 @@ class Durable:
         newest = [found.snapshot] if found.snapshot != BEGINNING else []
         batches = list(found.batches)
         return Durable(self.member, found.hard_state, batches, found.start, older + newest, found.integrity)
+
+
+class Disks(Mapping[MemberId, Stored]):
+    """View of what each member would recover. It is checked in every turn, and most turns need only one member."""
+
+    def __init__(self, models: Mapping[MemberId, Durable]) -> None:
+        self._models = models
+
+    def __getitem__(self, member: MemberId) -> Stored:
+        return self._models[member].stored
+
+    def __iter__(self) -> Iterator[MemberId]:
+        return iter(self._models)
+
+    def __len__(self) -> int:
+        return len(self._models)
 
 
 def check_safe(member: MemberId, found: Stored, safe: Stored) -> None:

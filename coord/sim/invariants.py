@@ -38,7 +38,7 @@ from coord.sim.chain_checks import ChainChecks
 from coord.sim.clock import Timeline
 from coord.sim.consensus import InvariantChecker
 from coord.sim.disk import VirtualFiles
-from coord.sim.durability import Durable, check_safe
+from coord.sim.durability import Disks, Durable, check_safe
 from coord.sim.exclusivity import LeaseBook
 from coord.sim.growth import surplus
 from coord.sim.leaseclock import LeaseClock
@@ -212,10 +212,8 @@ class Invariants:
             ready = take_ready()
             if raft.integrity is not Integrity.INTACT:
                 self._aware.add(raft.member)
-            disks = {member: disk.stored for member, disk in self._durable.items()}
-            lost = {member: disk.stored for member, disk in self._relics.items()}
             committed = self.consensus.end
-            self.consensus.check(raft, disks, lost)
+            self.consensus.check(raft, Disks(self._durable), Disks(self._relics))
             used = self._configurations[raft.member] = self._configurations[raft.member][1], raft.configuration
             if raft.commit_index > committed:
                 self._quorums.check_commit(raft.member, raft.term, raft.commit_index, used)

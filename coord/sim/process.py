@@ -172,6 +172,8 @@ class Process(TurnLoop):
 
     def send(self, messages: Sequence[tuple[MemberId, Sequence[PeerMessage]]]) -> None:
         self.reach("send")
+        if not messages:
+            return
         world = self.server.world
         world.observer.on_messages(self.server, messages)
         for position, (receiver, content) in enumerate(messages):
