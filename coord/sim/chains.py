@@ -13,6 +13,7 @@ from typing import Final
 import trio
 
 from coord.sim.chain_checks import CHAIN_POLICY
+from coord.sim.programs.program import Znodes
 from coord.sim.session import CheckedSession
 from coord.sim.world import CHAIN_ROOT, World, ensure, ensure_policy, read, sync
 from coord_protocol.errors import Code
@@ -23,6 +24,16 @@ SUBTREES: Final = ("/w", "/e", "/p/a", "/q", "/d", "/rights", "/queues", "/group
 """Subtrees of other workloads. "/p/b" stays plain, so the multis of `pair` span plain znodes and chain znodes."""
 
 OTHER_POLICIES: Final = (b"", b"", str(Policy(ReadLevel.LINEARIZABLE)).encode())
+
+
+def carry_registers_over(world: World, znodes: Znodes) -> None:
+    """Tell the clients of a recovered cluster which registers it has, and whether their policy is set."""
+    for path in (f"{CHAIN_ROOT}/{key}" for key in range(world.keys)):
+        if path in znodes:
+            world.history.initial[path] = znodes[path].version, (znodes[path].data or b"").decode()
+    policy = znodes.get(policy_path(CHAIN_ROOT))
+    if policy is not None and policy.data != CHAIN_POLICY:
+        world.chain_since = inf
 
 
 async def chain_spread(client: CheckedSession, world: World) -> None:

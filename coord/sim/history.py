@@ -28,7 +28,8 @@ class Register:
     ("present",) for an existence test, ("refused", code).
     """
 
-    initial: State = (None,)
+    def __init__(self, znode: "Znode" = None) -> None:
+        self.initial: State = (znode,)
 
     def apply(self, state: State, operation: Operation) -> State | None:
         assert isinstance(state, tuple)
@@ -83,6 +84,8 @@ class OperationHistory:
     """Linearizable operations by key."""
 
     operations: dict[str, list[Operation]] = field(default_factory=dict)
+    initial: dict[str, Znode] = field(default_factory=dict)
+    """State of the keys that exist at the beginning, as in a recovered cluster."""
 
     def invoke(self, client: int, key: str, now: float, *call: Hashable) -> Pending:
         return Pending(client, key, now, call)
@@ -112,10 +115,9 @@ class OperationHistory:
     def judge(self, max_steps: int = MAX_STEPS) -> Iterator[str]:
         """Check all keys. Yields the keys that could not be decided, and raises `Violation` for a key that is
         inconsistent."""
-        model = Register()
         for key, operations in self.operations.items():
             try:
-                right = is_linearizable(operations, model, max_steps)
+                right = is_linearizable(operations, Register(self.initial.get(key)), max_steps)
             except Undecided:
                 yield key
                 continue

@@ -24,7 +24,7 @@ from coord.raft.types import Integrity, MemberId
 from coord.replica.command_queue import CommandQueue
 from coord.sim.backlogs import bulk, elements, policies
 from coord.sim.chain_checks import has_lease
-from coord.sim.chains import chain_end, chain_spread, chain_switch
+from coord.sim.chains import carry_registers_over, chain_end, chain_spread, chain_switch
 from coord.sim.clock import Timeline
 from coord.sim.cluster import SimulatedCluster
 from coord.sim.delegated import delegated
@@ -239,6 +239,7 @@ class Simulation:
             profile, faults, self.chance, self.trace, Timeline(self.timeline.now), beginning=beginning
         )
         carry_over(self.world, self.heir.world, beginning.znodes)
+        carry_registers_over(self.heir.world, beginning.znodes)
 
     def _begin(self, number: int, name: str, workload: Workload | None = None) -> Host:
         """Start a client with one of `PROGRAMS`, or with this workload."""
