@@ -235,7 +235,8 @@ class Replica:
                 self._on_event(PeerRefused(item.sender, str(error)))
         elif type(item) is Persisted:
             self.raft.persisted(item.token, self.now)
-            self.requests.saved()
+            if not self._applier.is_interrupted:  # reads behind a write would see half of a merge
+                self.requests.saved()
             if self.chain.is_active:
                 self.chain.update()
         else:
@@ -433,6 +434,7 @@ class Replica:
                 postponed, applier.postponed = applier.postponed, []
                 for item in postponed:
                     self.handle(item)
+                self.requests.saved()
                 self.requests.members.tick()
         if not applier.is_interrupted:
             self.read_waiters.release(self.machine.applied_index, self.budget)

@@ -18,7 +18,7 @@ The simulator runs the production code, injects faults and checks invariants aft
     backlogs                      clients with long values, long names and bursts, which reach the limits
     delegated                     clients whose requests a reader passes to its member
     chains  chain_checks          clients that set and clear chain policies; the invariants of the chain
-    programs  tally               clients that use recipes, caches, threads and merged data
+    programs  tally               clients that use recipes, caches, threads and CRDT data
     invariants  leaseclock        invariants that are checked after every turn
     consensus                     the invariants of Raft
     quorums  merges               checks of each decision of a leader, and of each merge

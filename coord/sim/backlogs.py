@@ -1,7 +1,7 @@
 """Workloads that reach the server's limits (`coord.sim.limits`), or that change what the other requests mean.
 
     bulk       bursts of values and names that are as long as the limits allow; in the chain subtree, if there is one
-    elements   bursts of new znodes in a merged set. In the end, the set has each element that was acknowledged
+    elements   bursts of new znodes in a CRDT set. In the end, the set has each element that was acknowledged
     policies   changes the policy of a subtree again and again, and uses the subtree in between
 
 The replay of the writes (`coord.sim.replay`) checks the answers about plain znodes and chain znodes.

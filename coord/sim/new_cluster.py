@@ -7,7 +7,7 @@ The following must hold:
 - The remaining directories are valid.
 - A majority of them has everything that any client was told. Fewer have a prefix of the same history.
 - The new cluster's indexes and counters continue above all numbers that were ever visible.
-- A merged counter has no addition twice. From a majority of the disks, it has all merged additions; unmerged ones are
+- A CRDT counter has no addition twice. From a majority of the disks, it has all merged additions; unmerged ones are
   lost. The new cluster counts each of its own additions once.
 - Chain subtrees are recovered like plain subtrees, and are linearizable in the new cluster.
 """

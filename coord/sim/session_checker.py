@@ -66,7 +66,7 @@ class SessionChecker:
                 counter.check(self.who, path, stat)
 
     def on_counter(self, path: str, count: int) -> None:
-        """Check a read with a watch of a merged counter. Its value is the mark: its mzxid differs between servers."""
+        """Check a read with a watch of a CRDT counter. Its value is the mark: its mzxid differs between servers."""
         self._check_told(path, count)
         self.data_watches[path] = count
 

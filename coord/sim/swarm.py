@@ -402,7 +402,7 @@ def _draw(
     keeps_drift = chance.random() < 0.85 or kind == CHAIN or is_mixed  # reads of the chain depend on leases
     slowest = chance.uniform(0.9, 1.0)
     heartbeat = chance.choice((0.05, 0.1, 0.1, 0.15))
-    # A minority gets the clients of merged subtrees when their sessions have ended. It keeps those of the chain until
+    # A minority gets the clients of CRDT subtrees when their sessions have ended. It keeps those of the chain until
     # their sessions end, which must be after the chain has gone on without it.
     timeout = {MERGED: 1.0, CHAIN: 3.0}.get(kind) or chance.choice((1.0, 2.0, 3.0))
     profile = Profile(

@@ -37,7 +37,7 @@ CHAIN_ROOT = "/f"
 """Root of the registers' chain subtree."""
 
 SET = "/s"
-"""Root of the merged set."""
+"""Root of the CRDT set."""
 
 SESSION_GONE = (Code.SESSION_EXPIRED, Code.SESSION_MOVED)
 """Errors that say nothing about the znode, because the request was not executed."""
@@ -59,10 +59,10 @@ class World:
     tally: Tally = field(default_factory=Tally)
     rounds: Tally = field(default_factory=Tally)
     texts: dict[str, Text] = field(default_factory=dict)
-    """Writes to the merged register, by text."""
+    """Writes to the CRDT register, by text."""
 
     elements: set[str] = field(default_factory=set)
-    """Paths of the acknowledged elements of the merged set."""
+    """Paths of the acknowledged elements of the CRDT set."""
 
     calls: list[SimulatedRequest] = field(default_factory=list)
     """All requests that clients have sent, for the replay."""

@@ -73,8 +73,8 @@ class Merging:
         return self.hand_overs.get(member, HandOver())
 
     def handed_over(self, members: Iterable[int]) -> int:
-        """Return the index that the hand-overs of all these members cover."""
-        indexes = [self.hand_over_of(member).applied_index for member in members or self.hand_overs]
+        """Return the index that the hand-overs of all these members cover; 0 while the members are unknown."""
+        indexes = [self.hand_over_of(member).applied_index for member in members]
         return min(indexes, default=0)
 
     def merge(self, tree: Tree, watches: Watches, delta: Delta, zxid: int, wall_ms: int) -> Steps:

@@ -44,7 +44,7 @@ ADD_ONE = SetDataRequest("/m", b"+1", -1)
 
 
 def crdt_world(type_: str, size: int = 3) -> World:
-    """Return a cluster with a merged subtree /m."""
+    """Return a cluster with a CRDT subtree /m."""
     world = World(size)
     client = joined(world, 1)
     for path, data in (("/m", b""), (POLICY_PATH, b""), (f"{POLICY_PATH}/m", f"kind=crdt type={type_}".encode())):

@@ -1,18 +1,22 @@
 """CRDT subtrees keep the promises of the tree: no write is forgotten, no read is invented, and all limits apply."""
 
+from functools import partial
+from itertools import count
+
 import pytest
 
 from coord.backends.crdt import exchange
 from coord.backends.crdt.deltas import AdditionId, DeltaStore
 from coord.crdt.delta import Delta, DeltaId, Part
-from coord.crdt.entries import MAX_SIBLINGS, Sum
+from coord.crdt.entries import MAX_SIBLINGS, Entry, Sum
 from coord.raft.log import COMMITTED
 from coord.raft.types import Integrity, MemberId
-from coord.replica.inputs import Audited, SnapshotTaken
+from coord.replica.inputs import Audited, Input, Persisted, SnapshotTaken
 from coord.tree import commands
 from coord.tree.acl import OPEN
 from coord.tree.commands import CommandKind
 from coord.tree.machine import Machine
+from coord.tree.outcomes import STEP
 from coord.tree.snapshots import Loader, freeze
 from coord.tree.watches import Watches
 from coord_protocol.errors import Code
@@ -25,6 +29,8 @@ from coord_protocol.requests import (
     DeleteRequest,
     GetAllChildrenNumberRequest,
     GetAllChildrenNumberResponse,
+    GetDataRequest,
+    GetDataResponse,
     OpCode,
     SetDataRequest,
 )
@@ -232,6 +238,16 @@ def test_hard_quota_counts_unmerged_writes(limits: bytes, accepted: int) -> None
     assert codes == [Code.OK] * accepted + [Code.QUOTA_EXCEEDED] * (5 - accepted)
 
 
+def test_unmerged_shrinking_leaves_room_for_the_merged_size() -> None:
+    world = crdt_world("register")
+    client = joined(world, 1)
+    set_quota(client, b"byteHardLimit=4")
+    assert write(client, b"four") == Code.OK
+    world.pass_time(0.1)
+    alone, _ = cut_off(world)
+    assert [write(alone, text) for text in (b"1", b"four", b"five!")] == [Code.OK, Code.OK, Code.QUOTA_EXCEEDED]
+
+
 def test_each_side_of_a_partition_can_use_the_rest_of_a_quota() -> None:
     world = crdt_world("set")
     set_quota(joined(world, 1), b"countHardLimit=4")
@@ -272,7 +288,7 @@ def test_count_of_descendants_includes_unmerged_znodes() -> None:
         alone.call(OpCode.GET_ALL_CHILDREN_NUMBER, GetAllChildrenNumberRequest(path), GetAllChildrenNumberResponse)
         for path in ("/m", "/m/a", "/m/c", "/m/c/d")
     ]
-    assert counts == [GetAllChildrenNumberResponse(count) for count in (4, 1, 1, 0)]
+    assert counts == [GetAllChildrenNumberResponse(number) for number in (4, 1, 1, 0)]
 
 
 def test_request_without_a_path_creates_no_crdt_znode() -> None:
@@ -305,3 +321,39 @@ def test_stored_writes_make_a_snapshot_due() -> None:
         assert write(client, b"x" * 10_000) == Code.OK
     world.pass_time(1.0, step=0.05)
     assert any(isinstance(event, SnapshotTaken) for event in world.events)
+
+
+def test_read_behind_a_write_waits_for_the_end_of_a_merge(monkeypatch: pytest.MonkeyPatch) -> None:
+    """In the middle of a long merge, both the tree and the unmerged delta contain an addition."""
+    world = World(3, stopwatch=partial(next, count()))  # each step ends its turn
+    follower = next(replica for replica in world.replicas.values() if replica is not world.leader)
+    client = joined(world, follower.member)
+    assert create(client, "/m") == create(client, POLICY, OPEN_COUNTER) == Code.OK
+    entries: dict[str, tuple[int, Entry]] = {f"/m/{number}": (1, Sum(1, 1, 0)) for number in range(10 * STEP)}
+    for replica in (world.leader, follower):
+        replica.background.deltas.add(Part(DeltaId(9, 1, 1), 0, 1, entries, {}))
+    world.settle()
+    give, confirmations = world.give, list[Input]()
+
+    def give_from_slow_disk(member: MemberId, item: Input) -> None:
+        if member == follower.member and isinstance(item, Persisted):
+            confirmations.append(item)
+        else:
+            give(member, item)
+
+    monkeypatch.setattr(world, "give", give_from_slow_disk)
+    client.request(OpCode.SET_DATA, SetDataRequest("/m", b"+1", -1))
+    client.request(OpCode.GET_DATA, GetDataRequest("/m/0", False))
+    for _ in range(1000):
+        world.now += 0.002
+        world.take_turns(1)
+        if "/m/0" in follower.machine.znodes:
+            break
+    assert "/m/0" in follower.machine.znodes
+    assert f"/m/{len(entries) - 1}" not in follower.machine.znodes
+
+    give(follower.member, confirmations[-1])
+    world.settle()
+
+    client.take()
+    assert GetDataResponse.decode(client.take()[3]).data == b"1"

@@ -34,7 +34,7 @@ def test_unmerged_entries_are_counted_once_for_each_znode(type_: str) -> None:
 
 
 def test_status_lists_some_of_many_subtrees() -> None:
-    """Merged subtrees are always among them."""
+    """CRDT subtrees are always among them."""
     world = crdt_world("set", 1)
     client = joined(world, 1)
     for number in range(2 * MAX_SUBTREES):

@@ -331,11 +331,11 @@ CHAIN_LOSES_SLOW_CLOCK = chain(
     *[cut(at, 2, 0.6) for at in times(1.0, 1.0, 4)],
 ).but(rates=(1.0, 1.1))
 
-# -- merged subtrees
+# -- CRDT subtrees
 
 
 def minority(workloads: str, *faults: Fault) -> Scenario:
-    """Return a scenario in which two of five members accept writes to merged subtrees while the others are down."""
+    """Return a scenario in which two of five members accept writes to CRDT subtrees while the others are down."""
     down = [kill(1.0, member, 9.0) for member in (3, 4, 5)]
     return scenario(workloads, 3.5, *down, *faults, members=5, session_timeout=(0.6, 0.6), think=0.05, **FAST_ELECTIONS)
 

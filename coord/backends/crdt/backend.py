@@ -21,13 +21,13 @@ from coord.raft import Raft
 from coord.replica.config import ReplicaConfig
 from coord.replica.disk_space import DiskSpace
 from coord.replica.frontend import reply_encoding
-from coord.replica.frontend.connection import BODY, Connection, Encode, Local, Slot
+from coord.replica.frontend.connection import BODY, LONG_WRITE_BYTES, Connection, Encode, Local, Slot
 from coord.replica.frontend.reads import Find, Reads
 from coord.replica.frontend.replies import ReplyQueue
 from coord.tree.acl import CREATE, OPEN, READ, WRITE, permits
 from coord.tree.machine import Created, Machine
 from coord.tree.outcomes import Outcome
-from coord.tree.sizes import overhead_of
+from coord.tree.sizes import Size, overhead_of
 from coord.tree.znode import Znode
 from coord_protocol.errors import Code, MarshallingError
 from coord_protocol.extensions import MergedRequest, MergedResponse
@@ -110,6 +110,11 @@ class CrdtBackend:
     def find(self, path: str) -> Znode | None:
         """Return a znode as clients see it, or None if it does not exist."""
         return self._store.view.find(path)
+
+    def is_large(self, path: str) -> bool:
+        """Return whether unmerged writes can make the answer to a read much longer than the tree suggests."""
+        unmerged = Size.unpack(self._store.view.sizes.get(path, 0))
+        return unmerged.data_bytes + unmerged.overhead_bytes > LONG_WRITE_BYTES
 
     def read(self, op: int) -> Local:
         """Return the function that answers a read with this opcode."""
@@ -245,7 +250,8 @@ class CrdtBackend:
         if type_ is DataType.REGISTER:
             self._check_siblings(Texts.of(after).all())
         is_new = not view.exists(path)
-        growth = len(after.data or b"") - len(before.data or b"")
+        merged = machine.znodes.get(path)  # its data counts until a shorter value is merged
+        growth = len(after.data or b"") - max(len(before.data or b""), 0 if merged is None else len(merged.data or b""))
         overhead = overhead_of(path, view.acl_of(path)) if is_new else 0
         if machine.tree.refuses(path, machine.leases.plain_bytes, int(is_new), growth, overhead, view.sizes):
             raise _Refused(Code.QUOTA_EXCEEDED)

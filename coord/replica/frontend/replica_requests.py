@@ -67,6 +67,8 @@ class ReplicaRequests(Requests):
         return True
 
     def _plan_crdt_read(self, plan: Plan, connection: Connection, op: int, xid: int, frame: bytes) -> Local | bool:
+        if connection.pending and any(map(self.crdt.is_large, plan.paths)):
+            return self._block(connection)  # only short answers wait behind a write
         return self.crdt.read(op)
 
     def _read_crdt(self, op: int, connection: Connection, xid: int, frame: bytes) -> None:

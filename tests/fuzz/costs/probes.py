@@ -313,8 +313,8 @@ PROBES: Final[dict[str, Probe]] = {
     "transferLeadership": _operator_asks(
         (OpCode.TRANSFER_LEADERSHIP, extensions.TransferLeadershipRequest(0)), code=Code.CHANGE_REFUSED
     ),
-    "merged counter": _asks((OpCode.MERGED, extensions.MergedRequest(f"{COUNTERS}/own", b"+1", b"", 0, 0, b""))),
-    "merged set": _add_element,
+    "CRDT counter": _asks((OpCode.MERGED, extensions.MergedRequest(f"{COUNTERS}/own", b"+1", b"", 0, 0, b""))),
+    "CRDT set": _add_element,
     "chain write": _asks((OpCode.SET_DATA, SetDataRequest(CHAIN, b"", -1))),
     "chain read": _asks((OpCode.GET_DATA, requests.GetDataRequest(CHAIN, False))),
     "sessions": _life_of_sessions,

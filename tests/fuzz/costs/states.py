@@ -203,6 +203,6 @@ STATES: Final[dict[str, State]] = {
     **{f"policies {text.decode()}": partial(policies, [text]) for text in _TEXTS},
     "policies below the client's subtree": policies_below_own,
     "nested quotas": nested_quotas,
-    "elements of a merged set": merged_elements,
+    "elements of a CRDT set": merged_elements,
     "chain znodes": chain_znodes,
 }

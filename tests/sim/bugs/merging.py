@@ -73,7 +73,7 @@ def process_continues_the_name_of_its_predecessor(patch: pytest.MonkeyPatch) -> 
 
 @bug(scenarios.TORN_ADDITIONS, "no answered addition is lost")
 def addition_is_answered_before_the_disk_has_it(patch: pytest.MonkeyPatch) -> None:
-    """A client's write to merged data is answered at once."""
+    """A client's write to CRDT data is answered at once."""
 
     def at_once(self: CrdtBackend) -> None:
         while self._waiting:
