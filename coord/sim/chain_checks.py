@@ -1,7 +1,8 @@
 """Invariants of chain subtrees (`coord.backends.chain`), across all members and readers.
 
     leases   When a client is sent a chain change, each process with a valid read lease has applied that change.
-             The same holds when any process takes an index to be stable.
+             The same holds when any process takes an index to be stable, and for the readers of a member that
+             reports an index.
     reads    The answer to a chain read includes each chain change that any client was sent before the read arrived.
 
 The checks take the changes from the bytes on the clients' connections, and the policies from the policy znodes. So they
@@ -13,13 +14,13 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from coord.raft.types import MemberId
 from coord.replica.frontend.connection import Slot
-from coord.replica.inputs import ConnectionId, RelayedAppend
+from coord.replica.inputs import ChainReport, ConnectionId, RelayedAppend
 from coord.replica.replica import Replica
 from coord.sim.trace import Trace
 from coord.sim.turns import TurnLoop
 from coord.sim.verdict import Violation
 from coord.tree.machine import Machine
-from coord.tree.outcomes import NO_LEASE, Outcome
+from coord.tree.outcomes import LAGS, Outcome
 from coord_protocol.errors import Code
 from coord_protocol.frames import REPLY_HEADER, REQUEST_HEADER
 from coord_protocol.multi import culprit_of, decode_multi_request, decode_multi_response
@@ -33,6 +34,7 @@ if TYPE_CHECKING:
 
 SHOWN: Final = "each lease holder has a chain change before a client sees it"
 STABLE: Final = "each lease holder has a stable index"
+REPORTED: Final = "a lease holder has the index that it reports"
 READS: Final = "a chain read includes all chain changes that were shown"
 
 CHAIN_POLICY: Final = str(Policy(is_chain=True)).encode()
@@ -137,7 +139,7 @@ class ChainChecks:
         on_outcome, tick = chain._on_outcome, chain._relay.tick
 
         def observed_outcome(slot: Slot, zxid: int, outcome: Outcome) -> None:
-            if outcome == NO_LEASE and chain._request_index:  # the first request of a process is always refused
+            if outcome == LAGS and chain._request_index:  # the first request of a process is always refused
                 trace.mark("read lease refused for lag")
             on_outcome(slot, zxid, outcome)
 
@@ -158,6 +160,11 @@ class ChainChecks:
             if self._holders.difference(machine.chain.leases):
                 trace.mark("read lease expired")
             self._holders = set(machine.chain.leases)
+
+
+def check_report(server: "Server", report: ChainReport) -> None:
+    """Check a report when it is sent: the member may be stopped before the end of this turn."""
+    _check_holders(server, report.index, REPORTED, f"member {server.member} reports")
 
 
 def has_lease(process: TurnLoop) -> bool:

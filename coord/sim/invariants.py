@@ -24,7 +24,7 @@ from coord.raft import Persist, Raft
 from coord.raft.configuration import Configuration
 from coord.raft.messages import Message, ReadIndex, ReadIndexReply
 from coord.raft.types import BEGINNING, EntryBatch, HardState, Index, Integrity, LogId, MemberId
-from coord.replica.inputs import ConnectionId, Deltas, PeerMessage, ReplicaReady, Replies
+from coord.replica.inputs import ChainReport, ConnectionId, Deltas, PeerMessage, ReplicaReady, Replies
 from coord.replica.replica import Replica
 from coord.replica.snapshots.disk_work import (
     BeginSnapshot,
@@ -34,7 +34,7 @@ from coord.replica.snapshots.disk_work import (
     SnapshotWork,
 )
 from coord.sim.bounds import TurnMeter, check_disk, check_memory, is_stalled, space_for, space_for_values
-from coord.sim.chain_checks import ChainChecks
+from coord.sim.chain_checks import ChainChecks, check_report
 from coord.sim.clock import Timeline
 from coord.sim.consensus import InvariantChecker
 from coord.sim.disk import VirtualFiles
@@ -328,6 +328,8 @@ class Invariants:
                     self._quorums.on_message(member, receiver, message, self.consensus.end)
                 if isinstance(message, ReadIndex):
                     self._on_read_batch(member, message.read_batch)
+                elif isinstance(message, ChainReport):
+                    check_report(server, message)
                 elif isinstance(message, ReadIndexReply):
                     self._check_read_index(member, receiver, message)
                 elif isinstance(message, Deltas):

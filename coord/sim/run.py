@@ -412,14 +412,10 @@ class Simulation:
         )
 
     async def _end_chain(self) -> None:
-        """Check that the chain releases the output that it holds now, and has all members. Then clear its policies."""
-        index = self.invariants.frontier
+        """Check that the chain releases all output, and has all members. Then clear its policies."""
 
         def with_gates() -> str:
-            gates = [
-                (one.member, *ahead) for one in self._processes() for ahead in one.connections.gates.closed.values()
-            ]
-            return ", ".join(f"server {member}: {first}" for member, first, *_ in gates if first.index <= index)
+            return ", ".join(f"server {one.member}" for one in self._processes() if one.connections.gates.closed)
 
         def without_lease() -> str:
             policies = self.invariants.policies

@@ -321,7 +321,16 @@ def chain(duration: float, *faults: Fault) -> Scenario:
 CHAIN = scenario("register " * 6, 2.0, has_chain=True, think=0.02, weather=SLOW_NETWORK, client_delay=0.0002)
 CHAIN_LOSES_MEMBER = chain(2.0, cut(1.0, 2, 9.0))
 CHAIN_LOSES_READERS = CHAIN_LOSES_MEMBER.but(machinery=Machinery(readers=1, reader_delay=0.001))
-CHAIN_AT_READERS = chain(5.0).but(members=1, machinery=_TWO_READERS, think=0.2, session_timeout=(1.0, 1.0))
+CHAIN_INSTALLS_AT_READERS = scenario(
+    "register " * 6 + "pair",
+    4.0,
+    *[Isolate(at, 2, 0.3, deaf=True, mute=False, holds=False) for at in times(1.0, 1.0, 3)],
+    has_chain=True,
+    think=0.02,
+    **LONG_SESSIONS,
+    **SNAPSHOTS,
+).but(machinery=Machinery(segment_bytes=2048, readers=1, reader_delay=0.001))
+CHAIN_AT_READERS = chain(1.5).but(members=1, machinery=_TWO_READERS)
 CHAIN_GRANTS_LATE = chain(
     3.0, *[Isolate(at, 2, 0.7, deaf=True, mute=False, holds=True) for at in times(1.0, 1.0, 2)]
 ).but(weather=SLOW_NETWORK, think=0.02)

@@ -19,7 +19,7 @@ from coord.replica.frontend.gates import Gates
 from coord.replica.frontend.replies import ReplyQueue
 from coord.replica.readers.messages import ChainState
 from coord.replica.readers.reader import Reader
-from coord.sim.chain_checks import READS, SHOWN, STABLE
+from coord.sim.chain_checks import READS, REPORTED, SHOWN, STABLE
 from coord.tree.chain import Chain, LeaseRequest
 from coord.tree.outcomes import Outcome
 from tests.sim import scenarios
@@ -95,7 +95,7 @@ def stable_index_ignores_the_tail(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ChainMember, "_index_of", without_tail)
 
 
-@bug(scenarios.CHAIN, STABLE, SHOWN, is_slow=True)
+@bug(scenarios.CHAIN, REPORTED)
 def member_reports_entries_that_it_has_not_applied(patch: pytest.MonkeyPatch) -> None:
     """A member reports an entry when its disk has stored the entry."""
     patch.setattr(ChainMember, "_own_index", lambda self: self._raft.log.durable_index)
@@ -162,7 +162,7 @@ def reader_ignores_the_end_of_the_lease(patch: pytest.MonkeyPatch) -> None:
     _change_chain_state(patch, lambda state: replace(state, lease_until=inf) if state.lease_until > 0 else state)
 
 
-@bug(scenarios.CHAIN_AT_READERS, "an undisturbed cluster keeps its clients", "every wait ends", is_slow=True)
+@bug(scenarios.CHAIN_AT_READERS, "every request is answered or its connection closed", is_slow=True)
 def reader_ignores_the_stable_index(patch: pytest.MonkeyPatch) -> None:
     """A reader never opens its gates."""
     _change_chain_state(patch, lambda state: replace(state, stable=0))

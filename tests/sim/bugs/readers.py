@@ -87,7 +87,7 @@ def reader_ignores_the_end_of_a_session(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.READERS, "event before the reply that reveals it", "a persistent watch fires once per change")
 def reader_keeps_references_to_its_member(patch: pytest.MonkeyPatch) -> None:
     """The copied state of a reader fires the watches of the member."""
-    patch.setattr(reader, "_detach", lambda machine, watches, origin: None)
+    patch.setattr(reader, "_detach", lambda machine, watches: None)
 
 
 @bug(scenarios.READER_HANGS, "a reader that hangs is replaced")
