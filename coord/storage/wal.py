@@ -260,7 +260,7 @@ class Wal:
             length += len(parts[1])
             extent = padded(BATCH_HEAD.size + length)
             # Room for as much as the copied values take. Otherwise each small write could copy them to a new segment.
-            self._roll(extent, 2 * padded(len(parts[1])), position)
+            self._roll(extent, padded(2 * len(parts[1])), position)
         parts[0] = encode_batch_head(self._number, length, position.chain, self._seed)
         end = self._offset + extent
         parts.append(bytes(extent - BATCH_HEAD.size - length))

@@ -204,3 +204,14 @@ def test_zeros_are_written_ahead_in_pieces_that_suit_the_batch(size: int) -> Non
     assert all(sum(one) == following for one, (following, _) in pairwise(writes))
     assert sum(zeros) == ZERO_AHEAD_BYTES
     assert max(zeros) == max(2 * batch, MIN_ZEROS_BYTES)
+
+
+def test_small_writes_do_not_copy_large_values_again_and_again() -> None:
+    files = SimulatedFiles()
+    wal = open_wal(files, segment_bytes=1024)
+    wal.write([Persist(1, None, None, [], values={b"large": b"x" * 20_000})])
+
+    for token in range(2, 22):
+        wal.write([Persist(token, None, None, [], values={b"small": b"%d" % token})])
+
+    assert len([name for name in files.names() if name.endswith(".wal")]) <= 3
