@@ -34,7 +34,7 @@ from coord_protocol.errors import (
     NotEmpty,
 )
 from coord_protocol.jute import Record
-from coord_protocol.policies import Policy, parse_policy, policy_path, subtrees_containing
+from coord_protocol.policies import DataType, Policy, parse_policy, policy_path, subtrees_containing
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE
 from coord_protocol.requests import (
     ANY_VERSION,
@@ -144,8 +144,8 @@ async def _replace(client: Client, full: str, new: Policy | None, deadline: floa
     try:
         return await _put(session, full, new)
     except NotEmpty:
-        await _require_empty(client, full, new)
         old, version = await _read(session, full)
+        await _require_empty(client, full, old, new)
         if old is None or old.type is None:
             raise
     try:
@@ -154,7 +154,7 @@ async def _replace(client: Client, full: str, new: Policy | None, deadline: floa
         while True:
             with suppress(NotEmpty):
                 return await _put(session, full, new)
-            await _require_empty(client, full, new)  # the last deltas may have created znodes
+            await _require_empty(client, full, old, new)  # the last deltas may have created znodes
             if anyio.current_time() >= deadline:
                 raise ExtensionError(session.watches.shown(full), _UNMERGED)
             await anyio.sleep(PAUSE)
@@ -166,13 +166,16 @@ async def _replace(client: Client, full: str, new: Policy | None, deadline: floa
         raise
 
 
-async def _require_empty(client: Client, full: str, new: Policy | None) -> None:
+async def _require_empty(client: Client, full: str, old: Policy | None, new: Policy | None) -> None:
     """Raise `NotEmpty` if `new` is a CRDT policy, and the subtree has data."""
     if new is None or new.type is None:
         return
     path = client.session.watches.shown(full)
     stat = await client.exists(path)
-    if stat is not None and (stat.num_children or stat.data_length):
+    if stat is None:
+        return
+    is_unwritten_counter = old is not None and old.type is DataType.COUNTER and stat.version == 0  # it reads as 0
+    if stat.num_children or (stat.data_length and not is_unwritten_counter):
         remedy = "clear its policy if it has one, and delete its znodes and its data first"
         raise NotEmpty(path, f"existing data cannot be converted to {new}: {remedy}") from None
 

@@ -163,7 +163,7 @@ class ChildrenPageRequest(Record):
 
 
 class ChildrenPage(Record):
-    """`older`: number of children that are left for later pages. After deletions, a later page may repeat names."""
+    """`older`: position at which the next page begins; 0 after the last page. A later page may repeat names."""
 
     names: list[ustring]
     older: int32

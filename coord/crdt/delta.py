@@ -8,8 +8,11 @@ import msgspec
 from coord.crdt.entries import Entry
 
 MAX_ENTRIES: Final = 50_000
-"""Maximum number of znodes in a delta, which is merged as one command. Without a quorum, clients can go on writing to
-these znodes."""
+"""Maximum number of znodes in a delta, which is merged as one command. A full delta still takes writes to the znodes
+that it contains."""
+
+MAX_ADDITIONS: Final = 50_000
+"""Maximum number of additions in a delta whose clients may lack the reply. A delta is decoded in one turn."""
 
 MAX_BYTES: Final = 8 * 1024 * 1024
 """Maximum bytes of a delta with several writes. A command that is too long for the log would never be merged."""

@@ -4,7 +4,7 @@
     Sum        a number                         how much was added, and how much was subtracted
     Highest    a number                         the highest one that was written
     Text       the current texts, one per line  the new texts, and which texts their writers had seen
-    Element    none                             nothing but its existence
+    Element    none                             only the number of writes
 
 Merging does not depend on the order in which deltas of several members arrive.
 """

@@ -80,6 +80,8 @@ class Background:
             if bool(full) is not proposer.is_disk_full:
                 proposer.is_disk_full = bool(full)
                 self._on_event(DiskFull(full))
+            if full and disk_space.take_warning(now):
+                messages += [(member, NoRoom()) for member in raft.configuration.members if member != raft.member]
             commands += proposer.commands_due(now)
             if raft.can_propose:
                 deadline = min(deadline, proposer.next_deadline(now))

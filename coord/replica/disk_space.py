@@ -4,6 +4,9 @@ A member reports to the leader, once per second, that its disk has no more room 
 of the voters have room, the leader refuses commands that need space. All others go on, in the space that is left:
 heartbeats of sessions, closing sessions, releasing locks, deletions. The leader accepts all commands again when a
 majority has room.
+
+Members accept writes to CRDT subtrees without the leader. So the leader tells them, once per second, while it refuses
+commands.
 """
 
 from math import inf
@@ -16,6 +19,9 @@ REPORT_INTERVAL: Final = 1.0
 REPORT_LASTS: Final = 4.0
 """Seconds for which a report is valid: some may be lost."""
 
+WARNING_LASTS: Final = 1.5
+"""Seconds for which a follower refuses CRDT writes after the leader has said that most disks are full."""
+
 
 class DiskSpace:
     def __init__(self, raft: Raft) -> None:
@@ -25,6 +31,8 @@ class DiskSpace:
         self._report_at = inf
         self._reports: dict[MemberId, float] = {}
         """Time of the latest report of each member without room."""
+        self._warned_at = -inf
+        """Time at which the leader, which may be this member, has last said that most disks are full."""
 
     def changed(self, now: float, *, has_room: bool) -> None:
         """Record that this member's disk has room, or no longer has."""
@@ -43,7 +51,21 @@ class DiskSpace:
         return not self._raft.is_leader
 
     def on_report(self, member: MemberId, now: float) -> None:
-        self._reports[member] = now
+        if member == self._raft.leader:
+            self._warned_at = now
+        else:
+            self._reports[member] = now
+
+    def take_warning(self, now: float) -> bool:
+        """Return whether to tell the followers now that most disks are full. The leader calls it while they are."""
+        if now < self._warned_at + REPORT_INTERVAL:
+            return False
+        self._warned_at = now
+        return True
+
+    def is_cluster_full(self, now: float) -> bool:
+        """Return whether the leader refuses commands that need space."""
+        return now < self._warned_at + WARNING_LASTS
 
     def without_room(self, now: float) -> list[MemberId]:
         """Return the members whose disks have no room, if they leave no majority; otherwise an empty list."""

@@ -54,7 +54,8 @@ class SnapshotChunk(ReplicaMessage, frozen=True, gc=False):
 
 
 class NoRoom(ReplicaMessage, frozen=True, gc=False):
-    """Tells the leader that the sender's disk has no room for new data (`coord.replica.disk_space`)."""
+    """Tells the leader that the sender's disk has no room for new data; or, from the leader, that most disks have none
+    (`coord.replica.disk_space`)."""
 
 
 class CompareState(ReplicaMessage, frozen=True, gc=False):

@@ -105,6 +105,7 @@ SMALLEST: Final = {
     "replica.leadership.expiry.MAX_LOOKED_AT": 1,
     "replica.leadership.proposer.MAX_HELD_BYTES": 1,
     "replica.leadership.proposer.MIN_BURST": 2,
+    "backends.crdt.deltas.MAX_REBUILT": 2,
     "backends.crdt.exchange.MAX_PART_CHANGES": 2,
     "replica.read_index._STEP": 1,
     "replica.replica.MAX_EARLY_BLOCKS": 1,
@@ -142,6 +143,7 @@ SMALLEST: Final = {
     "tree.watches.MAX_DROPPED": 1,
     "tree.znode.MAX_CACHED_DATA_BYTES": 1,
     # Limits above which the server refuses a request, closes a connection, or forgets. The workloads can still proceed.
+    "crdt.delta.MAX_ADDITIONS": 4,
     "crdt.delta.MAX_CLIENTS": 16,
     "crdt.delta.MAX_ENTRIES": 4,
     "crdt.delta.MAX_OPEN": 2,

@@ -155,6 +155,14 @@ class Members:
         desired = self.desired
         return 0 if desired is None or member in (*desired.voters, *desired.learners) else desired.index
 
+    def may_be_removed(self, member: int) -> bool:
+        """Return whether the change in progress removes this member, or would remove it if the change is given up."""
+        desired = self.desired
+        if desired is None:
+            return False
+        is_new = member in desired.newcomers(self.membership.configuration) and member not in desired.learners_before
+        return is_new or bool(self.leaves_at(member))
+
     def ask(self, change: MembersChange, index: int) -> int | Refusal | None:
         """Start a change. Return an error if it is refused."""
         present = self.membership.configuration

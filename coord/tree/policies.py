@@ -187,13 +187,13 @@ class Policies:
         return Policy(self.reads[subtree], self.types.get(subtree), subtree in self.chains, subtree in self.closed)
 
     def first(self, count: int) -> list[str]:
-        """Return up to `count` subtrees with a policy. Those that are closed, CRDT or chain subtrees come first."""
+        """Return up to `count` subtrees with a policy. CRDT and chain subtrees come first."""
         # Each subtree is in at most three of the tables.
         tables = chain(self.closed, self.types, self.chains, self.reads)
         return list(dict.fromkeys(islice(tables, 3 * count)))[:count]
 
     def type_of(self, path: str) -> DataType | None:
-        """Return the type of a znode's CRDT data, or None if it is written by majority."""
+        """Return the type of a znode's CRDT data, or None outside of CRDT subtrees."""
         return _nearest(self.types, path)
 
 

@@ -23,11 +23,14 @@ class Exemption(Enum):
     QUOTA_IN_PARTITION = "Hard quota during a partition", "kind=crdt"
     LONG_REGISTER = "Size of a znode after a partition", "type=register"
     WATCH_AT_READER = "Too many watches at a reader process", "kind=crdt"
+    UNSAVED_READ = "Read before the disk has a write", "kind=crdt"
+    ZXIDS = "Zxids in a stat", "kind=crdt"
     RESTORED_WATCH = "Watch after a reconnection", "kind=crdt"
     AUDIT_ZXID = "Audit record", "kind=crdt"
     UNMERGED_BACKUP = "Backup and `coord recover`", "kind=crdt"
     UNMERGED_DISK = "Loss of one disk", "kind=crdt"
     STOPPED_MEMBER = "Removal of a stopped member", "kind=crdt"
+    NEW_MEMBER = "Write at a new member", "kind=crdt"
     OWN_DISK = "Write at a member with a full disk", "kind=crdt"
 
     def covers(self, kind: Kind) -> bool:

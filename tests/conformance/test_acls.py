@@ -101,13 +101,18 @@ def test_znode_has_its_own_acl(stage: Stage, kind: Kind) -> None:
     owner, stranger = stage.session(password=PASSWORD), stage.session()
     secret = f"{stage.root}/secret"
     owner.create(stage.znode)
+    stage.pass_time()
 
     created = owner.create(secret, [OWNER])
     changed, _ = owner.ask(OpCode.SET_ACL, SetACLRequest(stage.znode, (OWNER,), ANY_VERSION))
 
     if Exemption.OWN_ACL.covers(kind):
-        assert (created, changed) == (Code.INVALID_ACL, Code.BAD_ARGUMENTS)
-        assert stranger.content() == {stage.znode: kind.shown(1)}
+        assert created == Code.INVALID_ACL
     else:
-        assert created == changed == Code.OK
-        assert stranger.read(secret) == stranger.read(stage.znode) == Code.NO_AUTH
+        assert (created, stranger.read(secret)) == (Code.OK, Code.NO_AUTH)
+    stage.pass_time()
+    assert (changed, stranger.read(stage.znode), stranger.write(stage.znode, 2)) == (
+        Code.OK,
+        Code.NO_AUTH,
+        Code.NO_AUTH,
+    )

@@ -115,3 +115,9 @@ def test_one_full_disk_refuses_no_write(stage: Stage, kind: Kind) -> None:
 
     assert code == (Code.QUOTA_EXCEEDED if Exemption.OWN_DISK.covers(kind) else Code.OK)
     assert stage.content() == {stage.znode: kind.shown(1 if code else 2)}
+
+
+def test_member_with_room_refuses_writes_if_most_disks_are_full(stage: Stage) -> None:
+    set_room(stage, stage.leader, stage.other_follower, has_room=False)
+
+    assert stage.session().create(stage.znode) == Code.QUOTA_EXCEEDED

@@ -4,6 +4,7 @@ from itertools import count
 
 import pytest
 
+from coord.raft.types import MemberId
 from coord_protocol.errors import Code
 from coord_protocol.extensions import ChangeMembersRequest, JoiningMember
 from coord_protocol.requests import OpCode
@@ -31,7 +32,7 @@ def test_new_member_serves_the_subtree(stage: Stage, kind: Kind, is_learner: boo
     stage.world.join(NEW)
 
     assert change(stage, [JoiningMember(NEW, address_of(NEW), is_learner)], []) == Code.OK
-    stage.until(lambda: has_members(stage, {1, 2, 3, NEW}))
+    stage.until(lambda: has_members(stage, {1, 2, 3, NEW}) and not stage.world.leader.machine.members.desired)
 
     client = stage.session(NEW)
     assert client.read(stage.znode) == kind.shown(1)
@@ -75,3 +76,17 @@ def test_stopped_member_can_be_removed(stage: Stage, kind: Kind) -> None:
 
     assert stage.session(stage.other_follower).write(stage.znode, 2) == Code.OK
     assert stage.content() == {stage.znode: kind.shown(2)}
+
+
+def test_write_at_a_new_member_survives_an_addition_that_is_given_up(stage: Stage, kind: Kind) -> None:
+    """The second new member never starts."""
+    stage.world.join(NEW)
+    assert change(stage, [JoiningMember(new, address_of(new), False) for new in (NEW, NEW + 1)], []) == Code.OK
+    stage.until(lambda: has_members(stage, {1, 2, 3, NEW, NEW + 1}))
+
+    code = stage.session(NEW).create(stage.znode)
+    stage.world.cut_off.add(MemberId(NEW))
+    stage.until(lambda: has_members(stage, {1, 2, 3}))
+
+    assert code == (Code.CONNECTION_LOSS if Exemption.NEW_MEMBER.covers(kind) else Code.OK)
+    assert stage.content() == ({} if code else {stage.znode: kind.shown(1)})

@@ -2,6 +2,7 @@
 
 import pytest
 
+from coord.replica.inputs import Persisted
 from coord.tree.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.multi import encode_multi_request
@@ -20,6 +21,7 @@ from coord_protocol.requests import (
     OpCode,
     SetDataRequest,
 )
+from tests.chain.world import intercept
 from tests.conformance.exemptions import Exemption
 from tests.conformance.kinds import Kind
 from tests.conformance.stage import Session, Stage
@@ -225,3 +227,35 @@ def test_clearing_the_policy_under_load_loses_no_acknowledged_write(stage: Stage
     acknowledged = [f"{stage.root}/{xid}" for xid, _, code, _ in replies if code == Code.OK]
     assert stage.content().keys() == set(acknowledged)
     assert len(acknowledged) == 90 or Exemption.CLEARING.covers(kind)
+
+
+def test_read_shows_no_write_that_no_disk_has(stage: Stage, kind: Kind) -> None:
+    writer, reader = stage.session(), stage.session()
+    intercept(stage.world, lambda member, item: None if isinstance(item, Persisted) else item)
+
+    writer.client.request(OpCode.CREATE, writer.creation(stage.znode))
+    stage.world.settle()
+
+    assert not writer.client.frames
+    assert reader.read(stage.znode) == (kind.shown(1) if Exemption.UNSAVED_READ.covers(kind) else Code.NO_NODE)
+
+
+def test_mzxid_increases_with_each_write(stage: Stage, kind: Kind) -> None:
+    client = stage.session()
+    client.create(stage.znode)
+    stage.pass_time()
+
+    def mzxid() -> int:
+        return ExistsResponse.decode(client.ask(OpCode.EXISTS, ExistsRequest(stage.znode, False))[1]).stat.mzxid
+
+    if Exemption.ZXIDS.covers(kind):
+        stage.world.unheard.add(stage.follower)  # so that one entry merges many writes
+    seen = [mzxid()]
+    for number in range(2, 30):
+        assert client.write(stage.znode, number) == Code.OK
+        seen.append(mzxid())
+    stage.world.unheard.clear()
+    stage.pass_time(1.5)
+
+    assert seen == sorted(set(seen))
+    assert (mzxid() < seen[-1]) == Exemption.ZXIDS.covers(kind)

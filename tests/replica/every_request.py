@@ -5,6 +5,7 @@ from itertools import product
 from typing import Any, get_args, get_origin
 
 from coord.tree.acl import OPEN
+from coord_protocol.extensions import OptionalDataType
 from coord_protocol.jute import Counted, Fixed, Record
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.records import AclsField, RequestAclsField
@@ -33,6 +34,8 @@ def _value(hint: Any, text: str, id_: int) -> Any:
         return [_value(get_args(hint)[0], text, id_)]
     if hint in (AclsField, RequestAclsField):
         return OPEN
+    if hint is OptionalDataType:
+        return None
     if hint is OptionalFlag:
         return False
     if isinstance(hint, type) and issubclass(hint, Record):

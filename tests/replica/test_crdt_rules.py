@@ -130,9 +130,9 @@ def test_restarted_member_waits_for_the_state_that_its_disk_had() -> None:
     replica = world.leader
     stored = {COMMITTED: (replica.machine.applied_index + 1).to_bytes(8)}
     store = DeltaStore(replica.machine, Watches(), replica.raft.log, DeltaId(1, 1, 1), stored)
-    assert not store.finish_replay()
+    assert not store.is_ready()
     joined(world, 1)
-    assert store.finish_replay()
+    assert store.is_ready()
 
 
 def test_member_that_has_lost_data_accepts_no_writes_without_a_quorum() -> None:

@@ -3,5 +3,5 @@
 backend.py    requests of clients: checks, and replies that wait for this member's disk
 deltas.py     the deltas that the log does not contain yet, in memory and on the disk
 view.py       the tree with these deltas, as clients see it
-exchange.py   the way of deltas into the log and to other members, and the hand-over
+exchange.py   proposals of deltas, their transfer to other members, and the hand-over
 """

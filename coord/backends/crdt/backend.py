@@ -22,25 +22,26 @@ from coord.replica.config import ReplicaConfig
 from coord.replica.disk_space import DiskSpace
 from coord.replica.frontend import reply_encoding
 from coord.replica.frontend.connection import BODY, LONG_WRITE_BYTES, Connection, Encode, Local, Slot
+from coord.replica.frontend.pages import Page
 from coord.replica.frontend.reads import Find, Reads
 from coord.replica.frontend.replies import ReplyQueue
-from coord.tree.acl import CREATE, OPEN, READ, WRITE, permits
+from coord.tree.acl import ADMIN, CREATE, OPEN, READ, WRITE, permits
 from coord.tree.machine import Created, Machine
 from coord.tree.outcomes import Outcome
 from coord.tree.sizes import Size, overhead_of
 from coord.tree.znode import Znode
 from coord_protocol.errors import Code, MarshallingError
-from coord_protocol.extensions import MergedRequest, MergedResponse
+from coord_protocol.extensions import ChildrenPage, MergedRequest, MergedResponse
 from coord_protocol.paths import is_valid_path, parent_of
 from coord_protocol.policies import DataType, type_mismatch
-from coord_protocol.requests import ANY_VERSION, CreateRequest, OpCode, SetDataRequest
+from coord_protocol.requests import ANY_VERSION, CreateRequest, OpCode, SetACLRequest, SetDataRequest
 
 _CREATES: Final[dict[int, Encode]] = {OpCode.CREATE: reply_encoding.created, OpCode.CREATE2: reply_encoding.created2}
 
 _UNSUPPORTED: Final[dict[int, str]] = {
     OpCode.DELETE: "CRDT znodes are not deleted, because another server may be writing to them: clear the policy of"
     " the subtree first",
-    OpCode.SET_ACL: "CRDT znodes have the ACL that their subtree had when they were created",
+    OpCode.SET_ACL: "the ACL of a CRDT znode can be changed as soon as the log has merged the znode: try again",
     OpCode.CREATE_CONTAINER: "a CRDT znode is persistent",
     OpCode.CREATE_TTL: "a CRDT znode is persistent",
     OpCode.CREATE_WITH_LEASE: "a CRDT znode is persistent",
@@ -58,6 +59,9 @@ _Reply = Callable[[int, int], bytes]
 """Encodes a reply: (xid, zxid) → frame."""
 
 MAX_CLIENT_BYTES: Final = 16
+
+_FIRST_UNMERGED: Final = 1 << 30
+"""Position of the oldest unmerged child in a paged listing. No znode has so many children in the tree."""
 
 _REPLY_BYTES: Final = 128 + 64 * MAX_SIBLINGS
 """Upper bound for the length of a reply with a register, without the texts."""
@@ -85,6 +89,16 @@ class _ViewReads(Reads):
     def _descendants(self, path: str) -> int:
         return self._store.view.descendants(path)
 
+    def _page(self, page: Page, path: str, znode: Znode, before: int) -> ChildrenPage:
+        """List the unmerged children first, with positions of their own. A merge moves a child to the end of the tree's
+        children, which are listed later, so no child is skipped."""
+        unmerged = self._store.view.new_children(path)
+        if unmerged and (before > _FIRST_UNMERGED or not before):
+            listed = page.children(path, unmerged, before - _FIRST_UNMERGED)
+            return ChildrenPage(listed.names, _FIRST_UNMERGED + listed.older)
+        merged = self._machine.znodes.get(path)
+        return page.children(path, {} if merged is None else merged.children or {}, before)
+
 
 class CrdtBackend:
     def __init__(
@@ -106,6 +120,8 @@ class CrdtBackend:
         self._disk_space = disk_space
         self._waiting: deque[tuple[int, Slot, _Reply]] = deque()
         """Replies that wait for the disk, and the tokens that confirm them."""
+        self._stored_parts = self._token = 0
+        """`DeltaStore.stored_parts` at the latest request, and a token that confirms these parts."""
 
     def find(self, path: str) -> Znode | None:
         """Return a znode as clients see it, or None if it does not exist."""
@@ -126,8 +142,7 @@ class CrdtBackend:
         # A reader's request may arrive after its session has ended or moved. The log does not check this write.
         has_departed = connection.is_open and (session is None or session.epoch != connection.epoch)
         if has_departed or not self.accepts_writes(has_session=connection.is_open):
-            lost = reply_encoding.error(xid, self._machine.applied_index, int(Code.CONNECTION_LOSS))
-            self._replies.end(connection, xid, lost)  # the client then tries another server
+            self.send_away(connection, xid)
             return
         try:
             reply = self._serve(connection, op, frame)
@@ -140,8 +155,23 @@ class CrdtBackend:
         except MarshallingError as error:
             self._replies.refuse_undecodable(connection, xid, error)
             return
-        self._waiting.append((self._raft.unsaved_token(), self._replies.expect(connection, xid), reply))
+        self._waiting.append((self._unsaved_token(), self._replies.expect(connection, xid), reply))
         self.on_saved()  # at once if nothing was written
+
+    def can_read(self) -> bool:
+        """Return whether the view is complete. It is not for a short time after a restart or a new snapshot."""
+        return self._store.is_ready()
+
+    def send_away(self, connection: Connection, xid: int) -> None:
+        """Close a connection whose request this member cannot serve now. The client then tries another server."""
+        lost = reply_encoding.error(xid, self._machine.applied_index, int(Code.CONNECTION_LOSS))
+        self._replies.end(connection, xid, lost)
+
+    def _unsaved_token(self) -> int:
+        """Return the token of the last write to the disk that contains a delta. Other writes do not delay a reply."""
+        if self._store.stored_parts != self._stored_parts:
+            self._stored_parts, self._token = self._store.stored_parts, self._raft.unsaved_token()
+        return self._token
 
     def on_saved(self) -> None:
         """Send the replies whose writes are on the disk."""
@@ -157,7 +187,7 @@ class CrdtBackend:
         the log after this process started. Without a session, the disk must be the same as before, and complete.
         """
         member, members = self._raft.member, self._machine.members
-        if not members.knows(member) or members.leaves_at(member) or not self._store.finish_replay():
+        if not members.knows(member) or members.may_be_removed(member) or not self._store.is_ready():
             return False
         if has_session:
             return True
@@ -176,6 +206,8 @@ class CrdtBackend:
             return self._set_data(connection, SetDataRequest.decode(frame, BODY))
         if op in _CREATES:
             return self._create(connection, CreateRequest.decode(frame, BODY), _CREATES[op])
+        if op == OpCode.SET_ACL:
+            self._check_access(connection, SetACLRequest.decode(frame, BODY).path, ADMIN)
         assert op in _UNSUPPORTED, "only writes that name a znode belong to a subtree"
         raise _Refused(Code.UNIMPLEMENTED if op == OpCode.DELETE else Code.BAD_ARGUMENTS, _UNSUPPORTED[op])
 
@@ -243,6 +275,8 @@ class CrdtBackend:
             )
         if not self._disk_space.has_room:
             raise _Refused(Code.QUOTA_EXCEEDED, "the disk of this server is full")
+        if self._disk_space.is_cluster_full(self._replies.now):
+            raise _Refused(Code.QUOTA_EXCEEDED, "the disks of most servers are full")
         before = view.value(path)
         replaced = _replaced_texts(path, before, seen) if type_ is DataType.REGISTER else {}
         part = store.prepare(path, type_, data, replaced, addition)
@@ -297,7 +331,7 @@ def _replaced_texts(path: str, value: Value, encoded: bytes | None) -> dict[str,
         return current
     try:
         seen = _decode_seen(encoded)
-    except msgspec.MsgspecError as error:
+    except (msgspec.MsgspecError, UnicodeDecodeError) as error:
         raise MarshallingError(path, f"`seen`: {error}") from None
     return {writer: min(last, seen[writer]) for writer, last in current.items() if seen.get(writer, 0) > 0}
 

@@ -12,6 +12,7 @@ import msgspec
 
 from coord.backends.crdt.view import View
 from coord.crdt.delta import (
+    MAX_ADDITIONS,
     MAX_BYTES,
     MAX_ENTRIES,
     MAX_OPEN,
@@ -26,7 +27,6 @@ from coord.crdt.delta import (
 from coord.crdt.entries import ENTRY_OF, Entry, Unsupported, Write
 from coord.raft.log import COMMITTED, Log
 from coord.tree.machine import Machine
-from coord.tree.merging import work_for
 from coord.tree.outcomes import MAX_TOLD, STEP
 from coord.tree.watches import Watches
 from coord_protocol.paths import parent_of
@@ -34,6 +34,9 @@ from coord_protocol.policies import DataType, subtrees_containing
 
 MAX_OPEN_CHARACTERS: Final = 256 * 1024
 """Limit for the total path length of one client's open additions. Each addition stores the whole list again."""
+
+MAX_REBUILT: Final = 200
+"""Number of small entries that one turn adds to a new view: about 5 ms of work."""
 
 _KEY: Final = Struct(">cIQQ")
 """`_KIND` and the id of the delta. On the disk, the path of an entry or the id of a client follows it."""
@@ -132,7 +135,7 @@ class DeltaStore:
         self.own = own
         """Id of the delta to which writes are added."""
         self._own_bytes = 0
-        """Approximate encoded length of that delta."""
+        """Approximate encoded length of the own delta."""
         self.unmerged: dict[DeltaId, UnmergedDelta] = {}
         self._view = View(machine)
         self._repeated: dict[bytes, list[Addition]] = {}
@@ -140,6 +143,10 @@ class DeltaStore:
         self._stored_index = int.from_bytes(values.get(COMMITTED, b""))
         """Commit index at the last write to the disk. The stored deltas and hand-overs refer to the state there."""
         self._has_replayed = False
+        self._rebuilding: Iterator[int] | None = None
+        """Remaining steps of `_show_all`."""
+        self.stored_parts = 0
+        """Number of parts that this process has given to its disk."""
         self.on_change: Callable[[], None] = lambda: None
         """Called when there may be something to propose or to exchange."""
         for part in _stored_parts(values):
@@ -150,28 +157,47 @@ class DeltaStore:
 
     @property
     def view(self) -> View:
-        """The tree as clients see it."""
-        self.finish_replay()
+        """The tree as clients see it. It is complete if `is_ready`."""
         return self._view
 
-    def finish_replay(self) -> bool:
-        """Return whether the state is as recent as before the restart. Show the stored deltas as soon as it is."""
+    def is_ready(self) -> bool:
+        """Return whether the state is as recent as before the restart, and the view shows all deltas on top of it."""
         if not self._has_replayed and self._machine.applied_index >= self._stored_index:
-            self._has_replayed = True
             self.on_new_state()
-        return self._has_replayed
+        return self._has_replayed and self._rebuilding is None
 
     def on_new_state(self) -> None:
-        """Drop the deltas that a loaded state contains, and show the other deltas on top of it."""
+        """Drop the deltas that a loaded state contains, and begin to show the other deltas on top of that state."""
+        self._has_replayed = self._machine.applied_index >= self._stored_index
         for id_ in [id_ for id_ in self.unmerged if self._machine.merging.has(id_)]:
             self._drop(id_)
         self._view, self._repeated = View(self._machine), {}
-        for id_, one in self.unmerged.items():
-            for client in one.delta.additions:
+        self._rebuilding = self._show_all()
+        self.continue_rebuilding()
+
+    def continue_rebuilding(self) -> bool:
+        """Add more entries to a view that is being rebuilt. Return whether entries are left."""
+        work = 0
+        for cost in self._rebuilding or ():
+            work += cost
+            if work >= MAX_REBUILT:
+                return True
+        self._rebuilding = None
+        return False
+
+    def _show_all(self) -> Iterator[int]:
+        """Add all deltas to the view, and yield the cost of each step. Deltas may grow or be merged between steps."""
+        for id_, one in list(self.unmerged.items()):
+            for client in list(one.delta.additions):
                 self._find_repeated(client)
-            for path, entry in one.delta.entries.items():
-                self._view.put(id_, path, entry)
-                self._view.refresh(path)
+                yield 1 + len(one.delta.additions[client].open) // STEP
+            for path in list(one.delta.entries):
+                if id_ not in self.unmerged:
+                    break
+                self._view.put(id_, path, one.delta.entries[path])
+                self._fire_created(self._view.refresh(path))
+                self._finish_firing()
+                yield self._view.work_for(path)
 
     def count_entries(self, subtree: str = "") -> int:
         """Return the number of unmerged entries in a subtree with a policy, or in all subtrees."""
@@ -199,7 +225,10 @@ class DeltaStore:
         own = self.unmerged.get(self.own) or UnmergedDelta(Delta(self.own))
         before, version = own.delta.entries.get(path), own.version + 1
         if before is None and len(own.delta.entries) >= MAX_ENTRIES:
-            raise Unsupported(f"the log has not merged the last {MAX_ENTRIES} znodes yet; existing ones can be written")
+            raise Unsupported(
+                f"this server has unmerged writes to {MAX_ENTRIES} znodes, and accepts writes only to these znodes:"
+                " try again when it has a quorum"
+            )
         if version >> VERSION_BITS:
             raise Unsupported(f"the log has not merged the last {own.version} writes yet: try again later")
         entry = ENTRY_OF[type_].after(before, Write(data, self.own.writer, self.own.serial(version), seen))
@@ -214,7 +243,8 @@ class DeltaStore:
     def accept(self, part: Part) -> None:
         """Make a change from `prepare`. Raises `Unsupported` if the own delta would get too long."""
         assert part.id == self.own, "a delta does not change after it was proposed"
-        delta = self.unmerged[self.own].delta if self.own in self.unmerged else Delta(self.own)
+        own = self.unmerged.get(self.own) or UnmergedDelta(Delta(self.own))
+        delta, open_count = own.delta, len(own.versions) - len(own.delta.entries)
         growth = 0
         for path, (_, entry) in part.entries.items():
             before = delta.entries.get(path)
@@ -223,7 +253,11 @@ class DeltaStore:
             old = delta.additions.get(client)
             new = additions if old is None else old.joined(additions)
             if sum(len(one.path) for one in new.open.values()) > MAX_OPEN_CHARACTERS:
-                raise Unsupported(f"additions of this client to {len(new.open)} long paths are not answered yet")
+                raise Unsupported(
+                    f"{len(new.open)} additions of this client to long paths have no reply: wait for them"
+                )
+            if len(new.open) > (0 if old is None else len(old.open)) and open_count >= MAX_ADDITIONS:
+                raise Unsupported(f"the log has not merged the last {MAX_ADDITIONS} additions yet: try again later")
             growth += len(encode((client, new))) - (0 if old is None else len(encode((client, old))))
         if self._own_bytes and self._own_bytes + growth > MAX_BYTES:
             raise Unsupported(f"the log has not merged the last {MAX_BYTES} bytes yet: try again later")
@@ -242,6 +276,7 @@ class DeltaStore:
         values |= {key + _CLIENT + client: encode(delta.additions[client]) for client in part.additions}
         # Copies are urgent, too: the reply to a repeated addition relies on them.
         self._log.keep(values, is_urgent=True)
+        self.stored_parts += 1
         for path in paths:
             if not self._fire_created(view.refresh(path)) and self._watches.connections and view.exists(path):
                 self._watches.fire_data_changed(path, self._machine.applied_index, view.acl_of(path))
@@ -259,7 +294,7 @@ class DeltaStore:
 
     def seal(self) -> Delta | None:
         """Return the own delta for the log, and begin the next delta. Return None if there is nothing to merge, or if
-        the previous delta is still on its way: the next delta then collects more writes."""
+        the previous delta is not merged yet: the next delta then collects more writes."""
         own = self.own
         if own not in self.unmerged or own._replace(number=own.number - 1) in self.unmerged:
             return None
@@ -318,8 +353,8 @@ class DeltaStore:
                 yield
         for path in merged.entries | copy.entries:
             self._view.remove(merged.id, path)
-            self._view.refresh(path)
-            work += work_for(self._machine.znodes.get(path))
+            self._view.refresh_merged(path)
+            work += self._view.work_for(path)
             if work >= STEP:
                 work = 0
                 yield

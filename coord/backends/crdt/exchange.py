@@ -1,4 +1,4 @@
-"""The way of deltas into the log and to other members.
+"""Proposes deltas for the log, and sends them to other members.
 
 *Own deltas.* A process proposes its own deltas as soon as there is a leader. Without a leader, it sends them to the
 members that it reaches.
@@ -69,8 +69,9 @@ class Exchange:
 
     def tick(self, now: float) -> tuple[list[bytes], list[tuple[MemberId, PeerMessage]]]:
         """Return commands to propose, and messages for other members."""
-        if not self._store.finish_replay():
-            self._due_at = inf
+        is_rebuilding = self._store.continue_rebuilding()
+        if not self._store.is_ready():
+            self._due_at = now if is_rebuilding else inf
             return [], []
         own = self._store.seal() if self._raft.leader is not None else None
         proposals = [commands.plain(CommandKind.MERGE, own.encode())] if own is not None else []

@@ -15,13 +15,16 @@ from coord.crdt.delta import DeltaId
 from coord.crdt.entries import Entry, Value
 from coord.tree.acl import Acl
 from coord.tree.machine import Machine
-from coord.tree.merging import fits_policy, new_znode
+from coord.tree.merging import fits_policy, new_znode, work_for
 from coord.tree.outcomes import STEP
 from coord.tree.sizes import DATA_BYTE, ZNODE, Size, overhead_of
 from coord.tree.tree import ROOT
 from coord.tree.znode import Znode, wrap32
 from coord_protocol.paths import parent_of
 from coord_protocol.policies import DataType
+
+_LEVELS_LIKE_A_ZNODE: Final = 16
+"""Number of ancestors whose sizes take as long to update as the rest of a refresh."""
 
 _NO_ENTRIES: Final[dict[DeltaId, Entry]] = {}
 
@@ -53,7 +56,7 @@ class View:
         self._new: dict[str, Znode] = {}
         """Initial state of each znode that exists only in unmerged deltas."""
         self._new_children: dict[str, dict[str, None]] = {}
-        """Paths of these znodes by parent."""
+        """Paths of the znodes in `_new`, by parent."""
         self._growth: dict[str, int] = {}
         """Size that the deltas add to each znode, as a value of `size_of`. Shrinking counts only when it is merged."""
         self.sizes: dict[str, int] = {}
@@ -72,7 +75,7 @@ class View:
         data, siblings = self._merged_value(path, base, entries)
         if not data and self.type_of(path) is DataType.COUNTER:
             data = b"0"
-        new_children = self._new_children.get(path, {})
+        new_children = self.new_children(path)
         if data is base.data and not entries and not new_children:
             return base
         writes = sum(entry.writes for entry in entries)
@@ -100,6 +103,10 @@ class View:
         unmerged = Size.unpack(self.sizes.get(path, 0) - self._growth.get(path, 0))
         return self._machine.tree.descendants(path) + unmerged.znodes
 
+    def new_children(self, path: str) -> dict[str, None]:
+        """Return the paths of a znode's children that exist only in unmerged deltas, the oldest first."""
+        return self._new_children.get(path, {})
+
     def exists(self, path: str) -> bool:
         return path in self._machine.znodes or path in self._new
 
@@ -109,6 +116,10 @@ class View:
         while (znode := znodes.get(path) or self._new.get(path)) is None:
             path = parent_of(path)
         return znode.acl
+
+    def work_for(self, path: str) -> int:
+        """Return the time that a refresh of this znode takes, in multiples of the time for a small znode."""
+        return work_for(self._machine.znodes.get(path)) + path.count("/") // _LEVELS_LIKE_A_ZNODE
 
     def type_of(self, path: str) -> DataType | None:
         policies = self._machine.tree.policies
@@ -162,6 +173,14 @@ class View:
             self._measure(path, base, entries)
             path = parent_of(path) if is_changed else path
         return appeared[::-1]
+
+    def refresh_merged(self, path: str) -> None:
+        """Update the index after a merge into a znode. The merge has also created the znode's missing ancestors."""
+        self.refresh(path)
+        while self._new and path != ROOT:
+            path = parent_of(path)
+            if path in self._new:
+                self.refresh(path)
 
     def refresh_hidden(self) -> list[str]:
         """Check whether some of the hidden entries fit a policy now. Return the paths of the znodes that appear."""

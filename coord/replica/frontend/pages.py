@@ -15,7 +15,6 @@ from coord.replica.frontend.visibility import Viewer
 from coord.tree.leases import Lease
 from coord.tree.machine import Machine
 from coord.tree.tree import ROOT
-from coord.tree.znode import Znode
 from coord_protocol.extensions import ChildrenPage, LeaseInfo, LeaseListResponse
 
 MAX_PAGE_ITEMS: Final = 1000
@@ -62,9 +61,8 @@ class Page:
         info.is_filtered = viewer.refusals > refusals
         return info
 
-    def children(self, path: str, znode: Znode, before: int) -> ChildrenPage:
-        """Return the newest children before the position `before`. The caller has checked the ACL of `znode`."""
-        children = znode.children or {}
+    def children(self, path: str, children: dict[str, None], before: int) -> ChildrenPage:
+        """Return the newest children before the position `before`. The caller has checked the ACL of `path`."""
         end, start = _position(children, before), len(path) + (path != ROOT)
         names = [child[start:] for child in self._take(children, end)]
         return ChildrenPage(names, end - len(names))

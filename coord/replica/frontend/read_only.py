@@ -28,7 +28,7 @@ from coord.replica.frontend.connections import Connections
 from coord.replica.frontend.operators import Handler, Serve
 from coord.replica.frontend.reads import paths_read
 from coord.replica.frontend.replies import ReplyQueue
-from coord.replica.frontend.writes import paths_written
+from coord.replica.frontend.writes import is_crdt_write
 from coord.tree.machine import Machine
 from coord_protocol.errors import Code
 from coord_protocol.frames import PING_XID
@@ -164,8 +164,7 @@ class ReadOnly:
         self._replies.answer_in_turn(connection, xid, answer, frame)
 
     def _write(self, op: int, connection: Connection, xid: int, frame: bytes) -> None:
-        policies = self._machine.tree.policies
-        if op == OpCode.MERGED or (policies is not None and any(map(policies.is_crdt, paths_written(op, frame)))):
+        if op == OpCode.MERGED or is_crdt_write(self._machine.tree, op, frame):
             self._write_crdt(op, connection, xid, frame)
         else:
             self._replies.refuse(connection, xid, int(Code.NOT_READ_ONLY))

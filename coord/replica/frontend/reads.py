@@ -25,7 +25,13 @@ from coord.tree.machine import Machine
 from coord.tree.watches import Watches
 from coord.tree.znode import Znode
 from coord_protocol.errors import Code, MarshallingError
-from coord_protocol.extensions import ChildrenPageRequest, LeaseInfoRequest, LeaseListRequest, StatusResponse
+from coord_protocol.extensions import (
+    ChildrenPage,
+    ChildrenPageRequest,
+    LeaseInfoRequest,
+    LeaseListRequest,
+    StatusResponse,
+)
 from coord_protocol.frames import LENGTH
 from coord_protocol.jute import Record, encode_texts
 from coord_protocol.multi import END, decode_multi_read_request, encode_error_result, encode_result
@@ -266,7 +272,10 @@ class Reads:
         found = self._look_up(connection, path, READ)
         if isinstance(found, int):
             return self._error(xid, found)
-        return self._ok(xid, Page(self._machine, connection).children(path, found, request.before))
+        return self._ok(xid, self._page(Page(self._machine, connection), path, found, request.before))
+
+    def _page(self, page: Page, path: str, znode: Znode, before: int) -> ChildrenPage:
+        return page.children(path, znode.children or {}, before)
 
     def _get_acl(self, connection: Connection, xid: int, frame: bytes) -> bytes:
         found = self._look_up(connection, GetACLRequest.decode(frame, BODY).path, READ | ADMIN)

@@ -17,10 +17,10 @@ from coord.replica.frontend.operators import for_operators
 from coord.replica.frontend.proof_requests import ProofRequests
 from coord.replica.frontend.requests import Frontend, Requests
 from coord.replica.frontend.writes import (
-    paths_written,
+    is_crdt_write,
 )
 from coord.replica.snapshots.writer import SnapshotWriter
-from coord.tree.policies import Plan, Policies
+from coord.tree.policies import Plan
 from coord.tree.znode import Znode
 from coord_protocol.extensions import SnapshotResponse
 from coord_protocol.requests import OpCode
@@ -59,20 +59,26 @@ class ReplicaRequests(Requests):
         """Resume the requests that wait for this server's disk."""
         self.crdt.on_saved()
 
-    def _serve_crdt(self, policies: Policies, connection: Connection, op: int, xid: int, frame: bytes) -> bool:
-        if not any(map(policies.is_crdt, paths_written(op, frame))):
+    def _serve_crdt(self, connection: Connection, op: int, xid: int, frame: bytes) -> bool:
+        if not is_crdt_write(self._machine.tree, op, frame):
             return self._serve_write(connection, self._writes[op], xid, frame)
         self._connections.touch(connection)
         self._serve_outside_log(self.crdt.write, op, connection, xid, frame)
         return True
 
     def _plan_crdt_read(self, plan: Plan, connection: Connection, op: int, xid: int, frame: bytes) -> Local | bool:
+        if not self.crdt.can_read():
+            self.crdt.send_away(connection, xid)
+            return False
         if connection.pending and any(map(self.crdt.is_large, plan.paths)):
             return self._block(connection)  # only short answers wait behind a write
         return self.crdt.read(op)
 
     def _read_crdt(self, op: int, connection: Connection, xid: int, frame: bytes) -> None:
-        self.replies.answer_in_turn(connection, xid, self.crdt.read(op), frame)
+        if self.crdt.can_read():
+            self.replies.answer_in_turn(connection, xid, self.crdt.read(op), frame)
+        else:
+            self.crdt.send_away(connection, xid)
 
     def _find(self, path: str) -> Znode | None:
         """Return the znode that a client's watch was set on.

@@ -203,7 +203,7 @@ class Requests(ABC):
                 policies = self._machine.tree.policies
                 if policies is None or not policies.types:
                     return self._serve_write(connection, write, xid, frame)
-                return self._serve_crdt(policies, connection, op, xid, frame)
+                return self._serve_crdt(connection, op, xid, frame)
             if connection.touched_at != self._connections.now:
                 self._connections.touch(connection)
             if connection.pending and op != _PING and (connection.queued_bytes > MAX_QUEUED_BYTES or op in _ALONE):
@@ -245,7 +245,7 @@ class Requests(ABC):
         return connection.large_bytes > 0
 
     @abstractmethod
-    def _serve_crdt(self, policies: Policies, connection: Connection, op: int, xid: int, frame: bytes) -> bool:
+    def _serve_crdt(self, connection: Connection, op: int, xid: int, frame: bytes) -> bool:
         """Serve a write while there are subtrees that are not written by majority."""
 
     def _serve_outside_log(self, serve: Serve, op: int, connection: Connection, xid: int, frame: bytes) -> None:

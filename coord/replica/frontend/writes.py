@@ -15,6 +15,7 @@ from coord.replica.frontend.connection import BODY, Connection, Encode
 from coord.tree import commands
 from coord.tree.commands import CommandKind, on_ascii_path
 from coord.tree.outcomes import STEP
+from coord.tree.tree import Tree
 from coord_protocol.errors import MarshallingError
 from coord_protocol.extensions import NameSessionRequest
 from coord_protocol.multi import iterate_multi_request
@@ -180,7 +181,18 @@ _ON_ONE_ZNODE = frozenset({*WRITES, OpCode.CREATE_WITH_LEASE} - {OpCode.MULTI, O
 _LONGEST_ROUTED_MULTI = 4096
 
 
-def paths_written(op: int, frame: bytes) -> list[str]:
+def is_crdt_write(tree: Tree, op: int, frame: bytes) -> bool:
+    """Return whether a write is for the backend of CRDT subtrees, and not for the log."""
+    policies = tree.policies
+    if policies is None:
+        return False
+    paths = _paths_written(op, frame)
+    if op == OpCode.SET_ACL:  # ACLs are not merged: the log changes the ACL of a znode that it knows
+        paths = [path for path in paths if path not in tree.znodes]
+    return any(map(policies.is_crdt, paths))
+
+
+def _paths_written(op: int, frame: bytes) -> list[str]:
     """Return the paths of the znodes that a write names; none if it cannot be decoded.
 
     A long multi has none either: looking up its paths would not fit into a turn. The result only chooses who refuses a

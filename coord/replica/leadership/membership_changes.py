@@ -17,6 +17,7 @@ lost its data.
 """
 
 from collections.abc import Iterable
+from math import inf
 
 from msgspec.structs import replace
 
@@ -78,6 +79,8 @@ class MembershipChanges:
         self._given_up = 0
         """Log index of the newest change that was given up."""
         self._hand_overs = 0
+        self._waits_since = inf
+        """Time since which the change waits only for the unmerged writes of leaving members."""
 
     def tick(self, now: float) -> bytes | None:
         """Take the next step, at most once per heartbeat interval. Return a command for the log if the step is one."""
@@ -109,6 +112,7 @@ class MembershipChanges:
             self._of = desired.index
             self._newcomers = {}
             self._hand_overs = 0
+            self._waits_since = inf
         if desired.needs_hand_over:
             if self._given_up == desired.index:
                 return None
@@ -144,9 +148,14 @@ class MembershipChanges:
 
     def _have_left(self, desired: Desired, present: Configuration, now: float) -> bool:
         """Return whether the members that are to be removed have handed over what only they may have: writes to CRDT
-        subtrees (`coord.backends.crdt.exchange`). A forced change does not wait for those that do not answer."""
+        subtrees (`coord.backends.crdt.exchange`). A forced change does not wait for members that do not answer, and
+        waits for the other members at most `change_patience`."""
         silences = self._unmerged(desired, present, now).values()
-        return not any(desired.needs_hand_over or silence < self._raft.config.election_timeout for silence in silences)
+        if not silences:
+            return True
+        self._waits_since = min(self._waits_since, now)
+        is_silent = min(silences) >= self._raft.config.election_timeout
+        return not desired.needs_hand_over and (is_silent or now - self._waits_since >= self._patience)
 
     def _unmerged(self, desired: Desired, present: Configuration, now: float) -> dict[MemberId, float]:
         """Return the leaving members that may have unmerged writes, with the seconds since their last answer."""
@@ -169,6 +178,11 @@ class MembershipChanges:
                 return (
                     f"member {member} is down or cut off, and may have writes to CRDT subtrees that no other member"
                     " has: start it first, or give up these writes with `coord member remove|replace --force`"
+                )
+            if now - self._waits_since >= self._patience:
+                return (
+                    f"member {member} has writes to CRDT subtrees that were not merged within {self._patience:g} s:"
+                    " start the members that are down and check its disk, or use `--force`"
                 )
         return ""
 

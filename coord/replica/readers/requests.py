@@ -9,10 +9,10 @@ from typing import Final
 from coord.replica.frontend.audit import AUDITED
 from coord.replica.frontend.connection import LONG_WRITE_BYTES, Connection, Local, Slot
 from coord.replica.frontend.requests import Frontend, Requests
-from coord.replica.frontend.writes import paths_written
+from coord.replica.frontend.writes import is_crdt_write
 from coord.replica.inputs import ConnectionId
 from coord.replica.readers.messages import Answer, CloseProxy, Delegate, Describe, ToMember
-from coord.tree.policies import Plan, Policies
+from coord.tree.policies import Plan
 from coord_protocol.frames import LENGTH, REPLY_ZXID
 from coord_protocol.requests import OpCode
 
@@ -98,8 +98,8 @@ class ReaderRequests(Requests):
         else:
             super().set_watches(connection, xid, frame)
 
-    def _serve_crdt(self, policies: Policies, connection: Connection, op: int, xid: int, frame: bytes) -> bool:
-        if not any(map(policies.is_crdt, paths_written(op, frame))):
+    def _serve_crdt(self, connection: Connection, op: int, xid: int, frame: bytes) -> bool:
+        if not is_crdt_write(self._machine.tree, op, frame):
             return self._serve_write(connection, self._writes[op], xid, frame)
         self._connections.touch(connection)
         self._delegate_write(op, connection, xid, frame)

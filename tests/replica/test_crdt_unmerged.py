@@ -1,0 +1,126 @@
+"""Deltas that stay unmerged for long, because their process has ended and a member is down."""
+
+import pytest
+
+from coord.backends.crdt import deltas
+from coord.crdt.delta import DeltaId, Part
+from coord.crdt.entries import Element
+from coord.raft.types import MemberId
+from coord.replica.frontend import pages
+from coord.replica.inputs import Persisted
+from coord.tree.acl import OPEN
+from coord_protocol.errors import Code
+from coord_protocol.extensions import ChangeMembersRequest, ChildrenPage, ChildrenPageRequest, MergedRequest
+from coord_protocol.requests import GetChildrenRequest, OpCode, SetACLRequest
+from tests.chain.world import create, intercept
+from tests.replica.test_crdt import crdt_world, joined, names
+from tests.replica.test_members import operator
+from tests.replica.world import CHANGE_PATIENCE, World
+
+
+def with_unmerged(*elements: str, size: int = 3) -> tuple[World, MemberId]:
+    """Return a cluster with the set /m, and a follower whose earlier process has added these elements."""
+    world = crdt_world("set", size)
+    world.pass_time(0.1)
+    holder, down, *_ = (member for member in world.replicas if member != world.leader.member)
+    world.cut_off.add(down)
+    entries = {f"/m/{name}": (version, Element(1)) for version, name in enumerate(elements, 1)}
+    world.replicas[holder].background.deltas.add(Part(DeltaId(holder, 77, 1), 0, len(entries), {**entries}, {}))
+    world.pass_time(0.5, step=0.05)
+    return world, holder
+
+
+def test_unmerged_znode_is_listed_once_after_a_merge_has_created_it_as_a_parent() -> None:
+    world, holder = with_unmerged("parent")
+
+    create(joined(world, world.leader.member), "/m/parent/child")
+    world.pass_time(0.1)
+
+    assert names(joined(world, holder)) == ["parent"]
+
+
+def test_pages_skip_no_unmerged_child_while_other_children_are_merged(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(pages, "MAX_PAGE_ITEMS", 3)
+    world, holder = with_unmerged(*"abcdefgh")
+    reader, writer = joined(world, holder), joined(world, world.leader.member)
+    create(writer, "/m/merged")
+    listed: set[str] = set()
+    before = 0
+
+    for number in range(20):
+        world.pass_time(0.05)
+        page = reader.call(OpCode.CHILDREN_PAGE, ChildrenPageRequest("/m", before), ChildrenPage)
+        listed.update(page.names)
+        if not (before := page.older):
+            break
+        create(writer, f"/m/{number}")
+
+    assert (before, listed >= {*"abcdefgh", "merged"}) == (0, True)
+
+
+def test_acl_of_an_unmerged_znode_cannot_be_changed() -> None:
+    world, holder = with_unmerged("a")
+    client = joined(world, holder)
+
+    codes = [client.ask(OpCode.SET_ACL, SetACLRequest(path, OPEN, -1))[0] for path in ("/m", "/m/a", "/m/b")]
+
+    assert codes == [Code.OK, Code.BAD_ARGUMENTS, Code.NO_NODE]
+
+
+@pytest.mark.parametrize("is_forced", [False, True])
+def test_removal_of_a_member_that_cannot_hand_over_ends(is_forced: bool) -> None:
+    world, holder = with_unmerged("a", size=5)
+    request = ChangeMembersRequest([], [holder], -1, not is_forced)
+    assert operator(world, world.leader.member).ask(OpCode.CHANGE_MEMBERS, request)[0] == Code.OK
+
+    world.pass_time(CHANGE_PATIENCE + 0.5, step=0.05)
+
+    members = world.leader.machine.members
+    assert (members.desired, members.knows(holder)) == (None, not is_forced)
+    assert ("were not merged within" in members.failure) == (not is_forced)
+
+
+def test_view_is_rebuilt_in_steps_and_shows_nothing_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
+    world, holder = with_unmerged(*"abcdefgh")
+    client = joined(world, holder)
+    monkeypatch.setattr(deltas, "MAX_REBUILT", 1)
+    store = world.replicas[holder].background.deltas
+
+    store.on_new_state()
+    assert len(store.view.new_children("/m")) == 1
+    assert client.ask(OpCode.GET_CHILDREN, GetChildrenRequest("/m", False))[0] == Code.CONNECTION_LOSS
+
+    world.pass_time(0.1)
+    assert names(joined(world, holder)) == list("abcdefgh")
+
+
+def test_open_additions_of_a_delta_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(deltas, "MAX_ADDITIONS", 3)
+    world = crdt_world("counter")
+    client = joined(world, world.leader.member % 3 + 1)
+    world.cut_off.add(client.member)
+
+    def add(number: int, first: int) -> int:
+        return client.ask(OpCode.MERGED, MergedRequest("/m", b"+1", b"client", number, first, None))[0]
+
+    assert add(0, first=0) == Code.OK
+    world.pass_time(0.05)  # the first delta is proposed
+    assert [add(number, first=1) for number in range(1, 5)] == [Code.OK] * 3 + [Code.BAD_ARGUMENTS]
+    assert add(4, first=4) == Code.OK
+
+
+def test_read_of_the_sdk_does_not_wait_for_other_writes_to_the_disk() -> None:
+    world = crdt_world("counter")
+    client = joined(world, world.leader.member % 3 + 1)
+    intercept(world, lambda member, item: None if member == client.member and isinstance(item, Persisted) else item)
+    create(joined(world, world.leader.member), "/plain")
+
+    assert client.ask(OpCode.MERGED, MergedRequest("/m", None, None, 0, 0, None))[0] == Code.OK
+
+
+def test_seen_texts_that_are_not_utf8_are_refused() -> None:
+    client = joined(crdt_world("register", 1), 1)
+
+    code, _ = client.ask(OpCode.MERGED, MergedRequest("/m", b"text", None, 0, 0, b'{"\xff": 1}'))
+
+    assert code == Code.MARSHALLING_ERROR
