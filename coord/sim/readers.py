@@ -259,6 +259,7 @@ def fork_machine(original: Machine) -> Machine:
         loader.add(piece)
     machine = Machine(original.watches, original.levels.known)
     machine.adopt(loader.finish())
+    machine.chain_index, machine.acl_index = original.chain_index, original.acl_index  # not in a snapshot
     machine.merging.own_writer = original.merging.own_writer
     machine.merging.on_merged = _merge_in_member
     if machine.tree.policies is not None and original.tree.policies is not None:
