@@ -66,6 +66,8 @@ class Policies:
         """Roots of the chain subtrees, as keys and values."""
         self.closed: dict[str, int] = {}
         """Roots of the CRDT subtrees that accept no writes, each with the zxid at which its policy was written."""
+        self.latest_close = 0
+        """Upper bound for these zxids. Never decreases."""
         self._linearizable: Counter[str] = Counter()
         """Number of linearizable subtrees and chain subtrees below each path that has any."""
         self._crdt: Counter[str] = Counter()
@@ -129,6 +131,7 @@ class Policies:
                 self.chains[subtree] = subtree
             if policy.is_closed:
                 self.closed[subtree] = self._znodes[path].mzxid
+                self.latest_close = max(self.latest_close, self.closed[subtree])
         return was_chain or subtree in self.chains
 
     def _count(self, subtree: str, policy: Policy, change: int) -> None:

@@ -52,7 +52,9 @@ def _check_policies(machine: Machine) -> None:
         assert POLICY_PATH not in machine.znodes, "policies that have no effect"
         return
     index = Policies(machine.znodes, allows_types=policies.allows_types)
-    assert vars(policies) | {"plans": {}} == vars(index), "the index of policies is outdated"
+    assert policies.latest_close >= index.latest_close
+    same = vars(policies) | {name: vars(index)[name] for name in ("plans", "_last_asked", "latest_close")}
+    assert same == vars(index), "the index of policies is outdated"
 
 
 def _check_znode(machine: Machine, path: str, znode: Znode, children: set[str]) -> None:

@@ -168,8 +168,7 @@ class Exchange:
         if policies is None or not policies.types:
             return []
         leaves_at = machine.members.leaves_at(self._raft.member)
-        closed_at = max(policies.closed.values(), default=0)
-        if closed_at <= self._hand_over.applied_index and leaves_at in (0, self._hand_over.leaves_at):
+        if policies.latest_close <= self._hand_over.applied_index and leaves_at in (0, self._hand_over.leaves_at):
             return []
         if store.unmerged and (leaves_at or any(map(store.count_entries, policies.closed))):
             return []
