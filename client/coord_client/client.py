@@ -599,7 +599,8 @@ class Client:
         """Set the policy of a subtree for all clients: `await client.set_policy("/totals", "kind=crdt type=counter")`.
 
         Requires ADMIN permission on `path`. For `kind=crdt` and `kind=chain`, a missing `path` is created with `acl`,
-        as in `ensure_path`. A new CRDT subtree must be empty, or `NotEmpty` is raised.
+        as in `ensure_path`. A new CRDT subtree must be empty, or `NotEmpty` is raised. A policy that
+        conflicts with a policy above or below `path` raises `BadArguments`.
 
         The call waits for all members in a new cluster, and when it replaces a CRDT policy (see `clear_policy`). After
         `timeout` seconds it raises `ExtensionError`, and the subtree keeps its old policy.

@@ -102,7 +102,10 @@ async def _first_connection(client: Client, hosts: str, patience: float) -> None
                     with suppress(NoAuth):
                         await client.exists("/")  # answered only if the credentials before it were accepted
                 return
-    raise OperationTimeout(f"{hosts}: no server reached in {patience:g} s: {session.last_error}", definite=True)
+    problem = f"{hosts}: no server reached in {patience:g} s: {session.last_error}"
+    if session.may_lack_quorum and not session.accepts_read_only:
+        problem += "; to use CRDT subtrees without a quorum, a program connects with read_only=True"
+    raise OperationTimeout(problem, definite=True)
 
 
 def _credentials_of(identity: object) -> tuple[str, bytes]:

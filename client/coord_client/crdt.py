@@ -26,10 +26,10 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from coord_client.connection import ANSWER_OFFSET, Fate, Request
 from coord_client.pages import read_children
-from coord_protocol.arguments import require_type
+from coord_protocol.arguments import require_type, wrong_type
 from coord_protocol.errors import ApiError, ClientClosed, ConnectionLost, LocalProtocolError, NoNode, SessionExpired
 from coord_protocol.extensions import MergedRequest, MergedResponse
-from coord_protocol.paths import join, validate_path
+from coord_protocol.paths import join, parent_of, validate_path
 from coord_protocol.policies import DataType
 from coord_protocol.requests import OpCode
 
@@ -83,8 +83,10 @@ async def send(session: Session, request: MergedRequest) -> MergedResponse:
         error.definite = not answer.xid  # a request gets its xid when it is sent
         raise
     except ApiError as error:
+        if isinstance(error, NoNode) and request.data is not None:  # a write creates its znode, but not the parent
+            error = NoNode(parent_of(error.path), f"create it first, as the parent of {error.path}")
         error.definite = connection == session.connections  # another server may have accepted it before
-        raise
+        raise error from None
     return MergedResponse.decode(answer.frame, ANSWER_OFFSET)
 
 
@@ -102,9 +104,9 @@ async def _write(
     return await send(session, MergedRequest(full, data, None, 0, 0, seen, type_))
 
 
-def _require_whole(session: Session, full: str, number: object) -> None:
-    if not isinstance(number, int):
-        raise LocalProtocolError(f"{session.watches.shown(full)}: a CRDT znode has whole numbers, not {number!r}")
+def _require_whole(name: str, number: object) -> None:
+    if not isinstance(number, int) or isinstance(number, bool):
+        raise wrong_type(name, number, "int")
 
 
 class CrdtCounter:
@@ -121,7 +123,7 @@ class CrdtCounter:
 
     async def add(self, amount: int = 1) -> int:
         """Add `amount`, which may be negative, and return the value on this server."""
-        _require_whole(self._session, self._full, amount)
+        _require_whole("amount", amount)
         return int((await self._additions.send(self._full, amount)).data or 0)
 
     async def value(self) -> int:
@@ -139,7 +141,7 @@ class CrdtMaxRegister:
 
     async def write(self, number: int) -> int:
         """Raise the value to `number` unless it is higher already, and return the value on this server."""
-        _require_whole(self._session, self._full, number)
+        _require_whole("number", number)
         return int((await _write(self._session, self._full, DataType.MAXIMUM, b"%d" % number)).data or 0)
 
     async def value(self) -> int | None:
@@ -169,6 +171,8 @@ class CrdtRegister:
 
     async def write(self, text: str, seen: bytes | None = None) -> Texts:
         """Replace the texts that were read with `seen`, or by default all texts that this server has.
+
+        An empty `text` removes these texts, and stores none.
 
         Returns the current texts. Raises `ConnectionLost` if the reply is lost: the write may have been applied.
         """
@@ -209,9 +213,8 @@ class CrdtSet:
 
     def _path_of(self, element: str) -> str:
         require_type("element", element, str)
+        shown = self._session.watches.shown(self._full)
         if not element or "/" in element:
-            shown = self._session.watches.shown(self._full)
             raise LocalProtocolError(f"{shown}: an element is the name of a znode, without a slash, not {element!r}")
-        path = join(self._full, element)
-        validate_path(path)
-        return path
+        validate_path(join(shown, element))
+        return join(self._full, element)

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import anyio
 
 from coord_client.connection import ANSWER_OFFSET, Request
+from coord_client.pages import read_children
 from coord_client.retry import until_answered
 from coord_protocol.arguments import require_seconds, require_type
 from coord_protocol.errors import (
@@ -29,11 +30,13 @@ from coord_protocol.errors import (
     ExtensionError,
     ExtensionUnavailable,
     LocalProtocolError,
+    NoAuth,
     NodeExists,
     NoNode,
     NotEmpty,
 )
 from coord_protocol.jute import Record
+from coord_protocol.paths import join, parent_of
 from coord_protocol.policies import DataType, Policy, parse_policy, policy_path, subtrees_containing
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE
 from coord_protocol.requests import (
@@ -52,12 +55,8 @@ if TYPE_CHECKING:
 
 DEFAULT_POLICY_TIMEOUT: Final = 10.0  # seconds to wait for all members; a healthy cluster needs less than one
 PAUSE: Final = 0.05  # seconds between two attempts to write a policy
+SILENT_MS: Final = 1000  # a member that has not answered the leader for longer is named as unreachable
 REOPEN_TIMEOUT: Final = 2.0  # seconds for which a cancelled call still tries to restore the old policy
-
-_UNMERGED: Final = (
-    "the subtree keeps its CRDT policy, because a member may have writes that are not merged yet: start or reconnect"
-    " each member that is down in `coord status`, or give it up with `coord member remove --force`, and try again"
-)
 
 
 class _Stored(NamedTuple):
@@ -83,6 +82,15 @@ async def get_policy(session: Session, full: str, *, inherited: bool) -> Policy 
     return found
 
 
+async def crdt_type(client: Client, path: str) -> DataType | None:
+    """Return the type of the CRDT subtree that contains `path`; None if there is none, or the client cannot tell."""
+    try:
+        policy = await client.get_policy(path, inherited=True)
+    except (ExtensionUnavailable, NoAuth):
+        return None
+    return None if policy is None else policy.type
+
+
 async def set_policy(
     client: Client, full: str, policy: Policy | str, acl: Sequence[ACL] | None, timeout: float
 ) -> None:
@@ -94,6 +102,9 @@ async def set_policy(
         raise LocalProtocolError("the root has no policy: set one for each subtree below it")
     await _require_coord(client.session, full)
     path = client.session.watches.shown(full)
+    await client.sync()  # another client may have cleared a conflicting policy at another server
+    with suppress(NoAuth):  # the cluster checks the same rule, but cannot name the other policy
+        await _require_no_conflict(client.session, full, new)
     if (new.type is not None or new.is_chain) and await client.exists(path) is None:
         await until_answered(lambda: client.ensure_path(path, acl=acl))
     deadline = anyio.current_time() + timeout
@@ -138,6 +149,25 @@ async def _require_coord(session: Session, full: str) -> None:
         )
 
 
+async def _require_no_conflict(session: Session, full: str, new: Policy) -> None:
+    """Raise `BadArguments` if a policy above or below the subtree excludes `new`."""
+    shown = session.watches.shown
+    above = parent_of(full)
+    for subtree in subtrees_containing(above) if above != "/" else ():
+        outer = (await _read(session, subtree)).policy
+        if outer is not None and not outer.may_contain(new):
+            raise BadArguments(shown(full), summary=f"is inside {shown(subtree)} ({outer}); choose a path outside it")
+    unvisited = [full] if new.type is not None or new.is_chain else []
+    while unvisited:
+        subtree = unvisited.pop()
+        inner = (await _read(session, subtree)).policy
+        if subtree != full and inner is not None and not new.may_contain(inner):
+            conflict = f"contains {shown(subtree)} ({inner}); choose another path, or clear that policy"
+            raise BadArguments(shown(full), summary=conflict)
+        with suppress(NoNode):
+            unvisited += [join(subtree, name) for name in await read_children(session, policy_path(subtree))]
+
+
 async def _replace(client: Client, full: str, new: Policy | None, deadline: float) -> None:
     """Write the policy `new`, or none. Close a CRDT subtree first, and open it again if the change fails."""
     session = client.session
@@ -156,7 +186,7 @@ async def _replace(client: Client, full: str, new: Policy | None, deadline: floa
                 return await _put(session, full, new)
             await _require_empty(client, full, old, new)  # the last deltas may have created znodes
             if anyio.current_time() >= deadline:
-                raise ExtensionError(session.watches.shown(full), _UNMERGED)
+                raise ExtensionError(session.watches.shown(full), await _why_unmerged(client))
             await anyio.sleep(PAUSE)
     except BaseException:
         if not old.is_closed:
@@ -164,6 +194,21 @@ async def _replace(client: Client, full: str, new: Policy | None, deadline: floa
             with anyio.move_on_after(REOPEN_TIMEOUT, shield=True), suppress(CoordError):
                 await _set(session, full, old, version + 1)
         raise
+
+
+async def _why_unmerged(client: Client) -> str:
+    """Return why a CRDT policy could not be ended, with the members that the client's server cannot reach."""
+    members = (await client.status()).members
+    unreachable = " and ".join(
+        f"member {number}"
+        for number, member in members.items()
+        if member.link_problem or (member.silent_ms or 0) > SILENT_MS
+    )
+    return (
+        f"the subtree keeps its CRDT policy, because {unreachable or 'a member'} may have writes that are not merged"
+        " yet: start or reconnect each member that is down in `coord status`, or give it up with"
+        " `coord member remove --force`, and try again"
+    )
 
 
 async def _require_empty(client: Client, full: str, old: Policy | None, new: Policy | None) -> None:
@@ -176,8 +221,8 @@ async def _require_empty(client: Client, full: str, old: Policy | None, new: Pol
         return
     is_unwritten_counter = old is not None and old.type is DataType.COUNTER and stat.version == 0  # it reads as 0
     if stat.num_children or (stat.data_length and not is_unwritten_counter):
-        remedy = "clear its policy if it has one, and delete its znodes and its data first"
-        raise NotEmpty(path, f"existing data cannot be converted to {new}: {remedy}") from None
+        remedy = "choose a new path, or clear its policy if it has one, and delete its znodes and its data first"
+        raise NotEmpty(path, summary=f"is not empty, and its data cannot be converted to {new}; {remedy}") from None
 
 
 async def _put(session: Session, full: str, policy: Policy | None) -> None:

@@ -65,6 +65,7 @@ if TYPE_CHECKING:
     from random import Random
     from ssl import SSLContext
 
+_NO_QUORUM: Final = "it may have no quorum"
 RECEIVE_BYTES: Final = 1 << 16
 STATES_KEPT: Final = 64  # number of state changes that are kept for an observer
 LONGEST_ATTEMPT: Final = 5.0  # seconds to connect to one server, with handshake; less if the session's timeout is short
@@ -125,7 +126,9 @@ class Session:
         self.itinerary = itinerary
         self._requested_timeout = timeout
         self.retry_timeout = retry_timeout
-        self._accepts_read_only = accepts_read_only
+        self.accepts_read_only = accepts_read_only
+        self.is_read_only = False
+        """Whether the server of the latest connection had no quorum."""
         self.connections = 0
         """Number of connections so far."""
         self.server: tuple[Address, ByteStream] | None = None
@@ -174,6 +177,11 @@ class Session:
     def last_error(self) -> str:
         """Why there is no connection, for each server that was tried."""
         return " | ".join(f"{server}: {error}" for server, error in self._errors.items()) or "no server was tried yet"
+
+    @property
+    def may_lack_quorum(self) -> bool:
+        """Whether a server has failed to connect in the way of a server without a quorum."""
+        return any(error.endswith(_NO_QUORUM) for error in self._errors.values())
 
     def unique_name(self) -> str:
         """Return 32 random hex digits."""
@@ -396,14 +404,14 @@ class Session:
     @contextmanager
     def _attempt(self, address: Address, timeout: float) -> Iterator[None]:
         """Limit the time of the body. If it fails, store the reason in `last_error` and do not raise."""
-        previous = self._errors.setdefault(address, "no answer yet; it may have no quorum")
+        previous = self._errors.setdefault(address, f"no answer yet; {_NO_QUORUM}")
         try:
             with anyio.fail_after(timeout):
                 yield
         except anyio.EndOfStream:
             self._errors[address] = "it closed the connection during the handshake"
         except TimeoutError:
-            self._errors[address] = f"no answer in {timeout:g} s; it may have no quorum"
+            self._errors[address] = f"no answer in {timeout:g} s; {_NO_QUORUM}"
         except (OSError, ValueError, anyio.BrokenResourceError, ConnectionLost) as error:
             self._errors[address] = str(error) or type(error).__name__
         if self._errors.get(address, previous) != previous:  # one line for each reason, not for each attempt
@@ -418,11 +426,9 @@ class Session:
         return max(SHORTEST_ATTEMPT, min(LONGEST_ATTEMPT, share))
 
     async def _shake_hands(self, stream: ByteStream) -> Connection:
-        if self._accepts_read_only and self.session_id and anyio.current_time() > self.deadline:
+        if self.accepts_read_only and self.session_id and anyio.current_time() > self.deadline:
             self._on_expired()  # only a quorum could tell, and a server without one serves only new sessions
-        hello = Hello(
-            self._requested_timeout, self.session_id, self._password, self._last_zxid, self._accepts_read_only
-        )
+        hello = Hello(self._requested_timeout, self.session_id, self._password, self._last_zxid, self.accepts_read_only)
         connection = Connection(hello, anyio.current_time())
         await stream.send(connection.take_bytes())
         while connection.phase is Phase.HANDSHAKE:
@@ -516,6 +522,7 @@ class Session:
 
     def _on_connected(self, connection: Connection, event: Connected) -> None:
         self.connections += 1
+        self.is_read_only = event.is_read_only
         self.session_id = event.session_id
         self._password = event.password
         self.timeout = event.timeout

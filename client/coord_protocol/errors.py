@@ -113,8 +113,10 @@ class ApiError(CoordError):
     op_index: int | None = None
     """Index of the refused operation of a transaction, from 0; None outside of transactions."""
 
-    def __init__(self, path: str = "", detail: str = "") -> None:
-        text = f"{self.summary}: {detail}" if detail else self.summary
+    def __init__(self, path: str = "", detail: str = "", *, summary: str = "") -> None:
+        """`summary`: replaces the summary of the class where that text would mislead."""
+        summary = summary or self.summary
+        text = f"{summary}: {detail}" if detail else summary
         super().__init__(f"{path}: {text}" if path else text)
         self.path = path
 
@@ -286,10 +288,10 @@ class SessionMoved(ApiError):
 
 
 class NotReadOnly(ApiError):
-    """The server is read-only, as it has no connection to a quorum, and refused a write."""
+    """The server is read-only, as it has no connection to a quorum, and refused a write or a linearizable read."""
 
     code = Code.NOT_READ_ONLY
-    summary = "the server is read-only for now"
+    summary = "the server has no quorum for now, which linearizable reads, chain subtrees and ordinary writes need"
 
 
 class EphemeralOnLocalSession(ApiError):

@@ -78,7 +78,7 @@ class Policy(NamedTuple):
     """Type of a CRDT subtree; None for all other subtrees."""
     is_chain: bool = False
     """Whether the subtree is replicated along a chain (`kind=chain`): each server answers linearizable reads from
-    memory. A write needs all servers of the chain, one after another."""
+    memory. A write travels through all servers of the chain, one after another."""
     is_closed: bool = False
     """Whether servers refuse writes to this CRDT subtree (`writes=off`)."""
 
@@ -89,6 +89,12 @@ class Policy(NamedTuple):
         if self.type:
             return f"kind=crdt type={self.type}{' writes=off' if self.is_closed else ''}"
         return f"reads={self.reads}"
+
+    def may_contain(self, inner: "Policy") -> bool:
+        """Return whether a subtree with this policy may contain a subtree with the policy `inner`."""
+        if inner.type is not None:
+            return self.type is None and not self.is_chain
+        return self.type is None or not (inner.is_chain or inner.reads is ReadLevel.LINEARIZABLE)
 
 
 _OPEN: Final = (*map(Policy, ReadLevel), *(Policy(type=type_) for type_ in DataType), Policy(is_chain=True))
@@ -123,7 +129,8 @@ def type_mismatch(expected: DataType | None, actual: DataType | None) -> str:
     needed = f"kind=crdt type={expected or '…'}"
     if actual is None:
         recipe = "; the ordinary counter is `coord_client.recipes.Counter`" if expected is DataType.COUNTER else ""
-        return f"not in a CRDT subtree: set {needed} with `client.set_policy` or `coord policy set`{recipe}"
+        remedy = f"set {needed} with `client.set_policy` or `coord policy set`, outside of chain subtrees"
+        return f"not in a CRDT subtree: {remedy}{recipe}"
     if expected in (None, actual):
         return ""
     return f"the subtree has type={actual}, and this request needs a subtree with {needed}"

@@ -34,6 +34,7 @@ from coord_client import ACL, OPEN_ACL_UNSAFE, Client, connect
 from coord_client.four_letter_words import ask, monitor
 from coord_client.host_provider import parse_hosts
 from coord_client.operators import as_operator
+from coord_client.policies import crdt_type
 from coord_protocol.address import Address
 from coord_protocol.errors import CoordError, LocalProtocolError, NoNode, OperationTimeout
 
@@ -193,6 +194,7 @@ class ClusterOptions:
         endless: bool = False,
         is_list: bool = False,
         read_only: bool = False,
+        reads: str | None = None,
         or_as_operator: bool = False,
     ) -> T:
         """Call `work` with a client and return its result. Raises `Failure` instead of `CoordError`.
@@ -200,6 +202,7 @@ class ClusterOptions:
         `writes`: the error message says whether the write may have happened. `endless`: only finding a server has a
         timeout. `read_only`: also use a server without a quorum. `or_as_operator`: if an ACL forbids the work, repeat
         it on the server's operator socket. `is_list`: the work reads a list of any length, within `list_timeout`.
+        `reads`: the path that the work reads. A server without a quorum is used if the path is in a CRDT subtree.
         """
 
         async def in_session(client: Client) -> T:
@@ -213,6 +216,10 @@ class ClusterOptions:
             raise OperationTimeout(f"{self.servers}: no answer in {self.timeout:g} s")
 
         async def in_new_session() -> T:
+            if reads is not None:
+                async with self.connect(connect_timeout=self.timeout, read_only=True) as client:
+                    if await _may_read(client, reads, self.timeout):
+                        return await in_session(client)
             async with self.connect(connect_timeout=self.timeout, read_only=read_only) as client:
                 return await in_session(client)
 
@@ -225,6 +232,16 @@ class ClusterOptions:
                 return task.result()
             finally:
                 task.cancel()  # it still runs after Ctrl-C
+
+
+async def _may_read(client: Client, path: str, timeout: float) -> bool:
+    """Return whether the server of a client that accepts read-only servers may answer the reads of `path`."""
+    if not client.session.is_read_only:
+        client.session.accepts_read_only = False  # plain reads must not become stale after a reconnection
+        return True
+    with anyio.move_on_after(timeout):
+        return await crdt_type(client, path) is not None
+    return False
 
 
 def cluster_of(context: click.Context) -> ClusterOptions:

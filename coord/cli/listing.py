@@ -34,10 +34,10 @@ def ls(cluster: ClusterOptions, *, path: str, is_long: bool, as_json: bool) -> N
     Exits with 1 if the znode does not exist.
     """
     if not is_long:
-        names = sorted(cluster.run(lambda client: client.list_children(path), is_list=True))
+        names = sorted(cluster.run(lambda client: client.list_children(path), is_list=True, reads=path))
         print_lines([json.dumps(names)] if as_json else names)
         return
-    children = cluster.run(lambda client: _children_with_stats(client, path), is_list=True)
+    children = cluster.run(lambda client: _children_with_stats(client, path), is_list=True, reads=path)
     if as_json:
         click.echo(json.dumps([{"name": name, **(stat_document(stat) if stat else {})} for name, stat in children]))
     else:
@@ -105,7 +105,7 @@ def tree(cluster: ClusterOptions, *, path: str, depth: int, most: int, as_json: 
 
     Exits with 1 if the znode does not exist.
     """
-    root = cluster.run(lambda client: grow(client, path, depth, most), is_list=True)
+    root = cluster.run(lambda client: grow(client, path, depth, most), is_list=True, reads=path)
     if as_json:
         click.echo(json.dumps(asdict(root)))
     else:

@@ -10,7 +10,7 @@ from coord.cli.tables import plain_table, print_table
 from coord.cli.znode_paths import path_argument
 from coord_client import Client
 from coord_protocol.errors import LocalProtocolError, NoNode
-from coord_protocol.policies import POLICY_PATH, parse_policy
+from coord_protocol.policies import POLICY_PATH, parse_policy, subtrees_containing
 
 
 @click.group()
@@ -25,11 +25,14 @@ def policy() -> None:
         kind=crdt type=max       the same for the highest number written
         kind=crdt type=register  the same for a text; texts written at the same time are all kept
         kind=crdt type=set       the same for the names of znodes, which cannot be deleted
-        kind=chain               any server answers linearizable reads from memory; writes need all servers
+        kind=chain               any server answers linearizable reads from memory; writes pass each server
 
-    The policy holds for all clients, also for those written for ZooKeeper, and for all znodes below PATH that have no
-    nearer policy. Linearizable reads need a majority of the servers. Only clients with ADMIN permission on PATH may
-    change its policy.
+    The policy holds for all clients, also for those written for ZooKeeper. Linearizable reads need a majority of the
+    servers. A lost server delays the writes of a chain once. Only clients with ADMIN permission on PATH may change its
+    policy.
+
+    Of several reads= policies above a znode, the nearest holds. A chain or CRDT policy covers all znodes below PATH. A
+    CRDT subtree cannot be inside a chain or CRDT subtree, nor contain a chain or linearizable subtree.
     """
 
 
@@ -79,14 +82,20 @@ def clear(cluster: ClusterOptions, *, path: str) -> None:
     """Remove the policy of PATH. Exits with 1 if it has none.
 
     The znodes remain. For a CRDT subtree, the command waits until all members have merged their writes. If a member
-    does not answer within --timeout, the subtree keeps its policy.
+    does not answer within --timeout, the subtree keeps its policy. A CRDT policy cannot be set again until the subtree
+    is empty.
     """
 
-    async def remove(client: Client) -> bool:
-        return await client.clear_policy(path, timeout=cluster.timeout)
-
-    if not cluster.run(remove, writes=True, endless=True, or_as_operator=True):
+    async def remove(client: Client) -> None:
+        if await client.clear_policy(path, timeout=cluster.timeout):
+            return
+        inherited = await client.get_policy(path, inherited=True)
+        for subtree in reversed(["/", *subtrees_containing(path)]) if inherited else ():
+            if await client.get_policy(subtree) == inherited:
+                raise Failure(f"{path}: has no policy of its own; it is inside {subtree} ({inherited})", ExitCode.NO)
         raise Failure(f"{path}: has no policy of its own", ExitCode.NO)
+
+    cluster.run(remove, writes=True, endless=True, or_as_operator=True)
 
 
 def _settings_of(text: str) -> dict[str, str]:

@@ -7,13 +7,14 @@ from typing import Final, get_args
 import click
 
 from coord.cli.cluster import ClusterOptions, cluster_options, json_option
-from coord.cli.counters import is_counter
 from coord.cli.znode_documents import data_document, format_id, iso_time, stat_document
 from coord.cli.znode_paths import path_argument
 from coord_client import Client, Stat
 from coord_client.client import Znode
+from coord_client.policies import crdt_type
 from coord_client.reads import Level
 from coord_protocol.errors import NoNode
+from coord_protocol.policies import DataType
 
 BYTES_A_LINE: Final = 16
 
@@ -41,7 +42,8 @@ def get(
     """Write a znode's data to stdout, byte for byte.
 
     On a terminal and in `coord shell`: text with a final newline, other data in hexadecimal. Exits with 1 if the znode
-    does not exist, but a CRDT counter reads as 0 until the first addition.
+    does not exist, but a CRDT counter reads as 0 until the first addition. CRDT subtrees are also read without a
+    quorum.
 
     With --reads or --max-age, --json also shows which server answered, and the age of its state.
     """
@@ -58,18 +60,23 @@ def get(
         try:
             (data, stat), source = await read(client)
         except NoNode:
-            if not await is_counter(client, path):
+            if not await _is_counter(client, path):
                 raise
             return b"0", {"stat": None}
-        return data or (b"0" if await is_counter(client, path) else b""), {"stat": stat_document(stat), **source}
+        return data or (b"0" if await _is_counter(client, path) else b""), {"stat": stat_document(stat), **source}
 
-    data, details = cluster.run(read_or_zero, read_only=level == "any")
+    is_default = level is None and max_age is None and at_least is None
+    data, details = cluster.run(read_or_zero, read_only=level == "any", reads=path if is_default else None)
     if as_json:
         click.echo(json.dumps({"path": path, **data_document(data), **details}))
     elif sys.stdout.isatty() or cluster.session is not None:
         click.echo(for_people(data), nl=False)
     else:
         sys.stdout.buffer.write(data)
+
+
+async def _is_counter(client: Client, path: str) -> bool:
+    return await crdt_type(client, path) is DataType.COUNTER
 
 
 def for_people(data: bytes) -> str:
@@ -114,7 +121,7 @@ def stat(cluster: ClusterOptions, *, path: str, as_json: bool) -> None:
             raise NoNode(path)
         return found
 
-    found = cluster.run(read)
+    found = cluster.run(read, reads=path)
     if as_json:
         click.echo(json.dumps({"path": path, **stat_document(found)}))
         return

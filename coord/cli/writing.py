@@ -9,14 +9,14 @@ import click
 
 from coord.cli.acl_option import acl_option
 from coord.cli.cluster import ClusterOptions, cluster_options, json_option
-from coord.cli.counters import is_counter
 from coord.cli.lines import print_lines
 from coord.cli.parameters import TakesNegativeValue
 from coord.cli.znode_documents import stat_document
 from coord.cli.znode_paths import ZnodePath, path_argument
 from coord_client import ACL, OPEN_ACL_UNSAFE, Client, Stat
+from coord_client.policies import crdt_type
 from coord_protocol.errors import NoNode, NotReadOnly
-from coord_protocol.paths import validate_path
+from coord_protocol.paths import parent_of, validate_path
 from coord_protocol.requests import ANY_VERSION
 
 T = TypeVar("T")
@@ -77,23 +77,25 @@ def set_(
 ) -> None:
     """Write a znode's data, and print its new version.
 
-    To a CRDT counter, VALUE is added: `coord set PATH +5`, or `coord set PATH -2`. An unwritten counter starts at 0.
+    In a CRDT subtree, a missing znode is created, and no version is printed, because the servers have no common one.
+    To a counter, VALUE is added: `coord set PATH +5`, or `coord set PATH -2`. An unwritten counter starts at 0.
 
     Exits with 1 if the znode does not exist, or has another --version.
     """
     data = _required_value(value, file)
     expected = ANY_VERSION if version is None else version
 
-    async def write(client: Client) -> Stat:
+    async def write(client: Client) -> tuple[Stat, bool]:
+        if version is not None or await crdt_type(client, path) is None:
+            return await client.set(path, data, expected), True
         try:
-            return await client.set(path, data, expected)
+            return await client.put(path, data, acl=OPEN_ACL_UNSAFE), False  # a CRDT znode gets its parent's ACL
         except NoNode:
-            if version is not None or not await is_counter(client, path):
-                raise
-        return await client.put(path, data, acl=OPEN_ACL_UNSAFE)  # a CRDT znode gets the ACL of its subtree
+            raise NoNode(parent_of(path), "create it first, or write with `coord put --parents`") from None
 
-    stat = _write(cluster, write)
-    click.echo(json.dumps({"path": path, **stat_document(stat)}) if as_json else stat.version)
+    stat, has_version = _write(cluster, write)
+    if as_json or has_version:
+        click.echo(json.dumps({"path": path, **stat_document(stat)}) if as_json else stat.version)
 
 
 @click.command(cls=TakesNegativeValue)

@@ -25,6 +25,9 @@ MAX_TOTAL: Final = (1 << 62) - 1
 MAX_SIBLINGS: Final = 32
 """Maximum number of concurrent texts in a register, as the member that accepts a write sees it."""
 
+_ONLY_ADDITIONS: Final = (
+    "a CRDT counter is only added to, because an absolute value would delete what other clients add at the same time"
+)
 _CHANGE: Final = re.compile(rb"[+-][0-9]{1,18}").fullmatch
 _NUMBER: Final = re.compile(rb"-?[0-9]{1,18}").fullmatch
 _MERGED_NUMBER: Final = re.compile(rb"-?[0-9]{1,40}").fullmatch  # a sum of 2^64 entries has at most 39 digits
@@ -111,10 +114,8 @@ class Sum(msgspec.Struct, frozen=True, gc=False, array_like=True, tag=0):
         """Return the entry after a write. Raises `Unsupported`."""
         old = before if isinstance(before, Sum) else cls(0, 0, 0)
         if _CHANGE(write.data) is None:
-            raise Unsupported(
-                f"{write.data[:30]!r} is not +N or -N with at most 18 digits: a CRDT counter is only added to,"
-                " because an absolute value would delete what other clients add at the same time"
-            )
+            problem = f"{_quoted(write.data)} is not +N or -N with at most 18 digits"
+            raise Unsupported(problem if write.data.startswith((b"+", b"-")) else f"{problem}: {_ONLY_ADDITIONS}")
         change = int(write.data)
         added, subtracted = old.added + max(change, 0), old.subtracted + max(-change, 0)
         if max(added, subtracted) > MAX_TOTAL:
@@ -137,7 +138,7 @@ class Highest(msgspec.Struct, frozen=True, gc=False, array_like=True, tag=1):
     @classmethod
     def after(cls, before: "Entry | None", write: Write) -> "Highest":
         if _NUMBER(write.data) is None:
-            raise Unsupported(f"{write.data[:30]!r} is not a whole number with at most 18 digits")
+            raise Unsupported(f"{_quoted(write.data)} is not a whole number with at most 18 digits")
         value = int(write.data)
         if isinstance(before, Highest):
             return cls(before.writes + 1, max(before.value, value))
@@ -222,3 +223,7 @@ def is_value_of(type_: DataType, value: Value) -> bool:
             return False
     is_number = type_ in (DataType.COUNTER, DataType.MAXIMUM)
     return not value.data or (is_number and _MERGED_NUMBER(value.data) is not None)
+
+
+def _quoted(data: bytes) -> str:
+    return repr(data[:30].decode(errors="replace"))

@@ -53,7 +53,13 @@ def test_crdt_znodes_remain_without_their_policy(coord_address: str) -> None:
     assert shell.ask("policy", "set", "/names", "kind=crdt", "type=register").code == 0
     assert shell.ask("create", "/names/first", "ada").code == 0
     nested = shell.ask("policy", "set", "/names/first", "kind=crdt", "type=set")
-    assert "conflicts with a policy above or below /names/first" in nested.stderr
+    assert "/names/first: is inside /names (kind=crdt type=register); choose a path outside it" in nested.stderr
+    assert "it is inside /names (kind=crdt type=register)" in shell.ask("policy", "clear", "/names/first").stderr
+    assert "first run `coord policy clear`" in shell.ask("rm", "/names/first").stderr
+    written = shell.ask("set", "/names/second", "bob")
+    assert (written.code, written.text, shell.ask("get", "/names/second").text) == (0, "", "bob")
+    assert "/names/a: no such znode: create it first" in shell.ask("set", "/names/a/b", "eve").stderr
+    assert shell.ask("put", "--parents", "/names/a/b", "eve").code == 0
 
     assert shell.ask("policy", "clear", "/names").code == 0
     assert shell.ask("get", "/names/first").text == "ada"
@@ -141,5 +147,10 @@ def test_member_without_a_quorum_counts_and_is_removed_only_by_force(coord_clust
     assert "--force" in refused.stderr
     until(lambda: minority.ask("set", "/visits", "+0", "--timeout", "1").code == 0)  # it has noticed the partition
     assert minority.ask("set", "/visits", "+5").code == 0
+    assert minority.ask("get", "/visits").text == "5"
+    for command in ("get", "stat", "ls", "tree"):
+        assert minority.ask(command, "/visits").code == 0
+        assert minority.ask(command, "/", "--timeout", "0.2").code == ExitCode.UNREACHABLE
+    assert f"because member {alone} may" in majority.ask("policy", "clear", "/visits", "--timeout", "1").stderr
     assert minority.ask("create", "/plain", "--timeout", "0.5").code == ExitCode.UNREACHABLE
     assert majority.ask("member", "remove", str(alone), "--force").code == 0

@@ -11,7 +11,9 @@ from coord import SimulatedWorld
 from coord.local.cluster import LocalCluster
 from coord.local.ports import free_ports
 from coord_client import Client, ExtensionError, ExtensionUnavailable, LocalProtocolError, NotEmpty, Policy, connect
+from coord_client.recipes import Counter
 from coord_client.sync import connect as connect_in_thread
+from coord_protocol.errors import BadArguments, NoNode, NotReadOnly, OperationTimeout
 from coord_protocol.policies import DataType, policy_path
 
 COUNTER = "kind=crdt type=counter"
@@ -76,6 +78,75 @@ async def test_objects_refuse_other_subtrees(client: Client) -> None:
             await client.grow_only_set("/set").add(element)
 
 
+async def test_invalid_writes_are_explained(client: Client) -> None:
+    await create_each_type(client)
+    counter = client.counter("/counter/a")
+
+    for amount in (1.5, True):
+        with pytest.raises(TypeError, match="amount must be int"):
+            await counter.add(amount)  # type: ignore[arg-type]
+    with pytest.raises(ExtensionError, match=r"refused: '\+\d+' is not \+N or -N with at most 18 digits$"):
+        await counter.add(2**70)
+    with pytest.raises(NoNode, match=r"^/counter/a: no such znode: create it first, as the parent of /counter/a/b"):
+        await client.counter("/counter/a/b").add()
+    for path in ("/counter", "/counter/a"):
+        with pytest.raises(ExtensionError, match=rf"^{path}: .* use `client\.counter`"):
+            await Counter(client, path).add(1)
+    assert await client.get_children("/counter") == []
+
+
+async def test_register_write_without_seen_replaces_all_texts(client: Client) -> None:
+    await create_each_type(client)
+    register = client.register("/register")
+    await register.write("red")
+
+    assert [(await register.write(text)).texts for text in ("blue", "")] == [("blue",), ()]
+
+
+async def test_conflicting_policy_is_named_and_creates_no_znode(client: Client) -> None:
+    await client.set_policy("/totals", COUNTER)
+    await client.set_policy("/flags", "kind=chain")
+    await client.set_policy("/app/a/config", "reads=linearizable")
+    await client.set_policy("/site/visits", COUNTER)
+
+    for path, policy, conflict in (
+        ("/totals/a/b", "kind=chain", f"is inside /totals ({COUNTER})"),
+        ("/totals/a", COUNTER, f"is inside /totals ({COUNTER})"),
+        ("/totals/a", "reads=linearizable", f"is inside /totals ({COUNTER})"),
+        ("/flags/a", COUNTER, "is inside /flags (kind=chain)"),
+        ("/app", COUNTER, "contains /app/a/config (reads=linearizable)"),
+        ("/site", "kind=chain", f"contains /site/visits ({COUNTER})"),
+    ):
+        with pytest.raises(BadArguments) as refused:
+            await client.set_policy(path, policy)
+        assert str(refused.value).startswith(f"{path}: {conflict}; choose ")
+    assert [await client.exists(path) for path in ("/totals/a", "/flags/a", "/app")] == [None] * 3
+
+
+async def test_errors_without_a_quorum_say_so(coord_world: SimulatedWorld) -> None:
+    majority = await coord_world.connect(servers=[1])
+    await majority.set_policy("/totals", COUNTER)
+    await majority.set_policy("/flags", "kind=chain")
+    await trio.sleep(1)
+    coord_world.partition({1, 2}, {3})
+    await trio.sleep(5)
+
+    with pytest.raises(NotReadOnly, match=r"/flags: the server has no quorum .* chain subtrees"):
+        await (await coord_world.connect(servers=[3], read_only=True)).get("/flags")
+    with pytest.raises(OperationTimeout, match="read_only=True"):
+        await coord_world.connect(servers=[3], connect_timeout=1)
+
+
+async def test_closed_subtree_is_reopened_by_its_policy(client: Client) -> None:
+    await client.set_policy("/totals", f"{COUNTER} writes=off")
+    with pytest.raises(ExtensionError, match="reopen the subtree with `coord policy set`"):
+        await client.counter("/totals").add()
+
+    await client.set_policy("/totals", COUNTER)
+
+    assert await client.counter("/totals").add() == 1
+
+
 async def test_set_and_max_register_merge_after_a_partition(coord_world: SimulatedWorld) -> None:
     majority = await coord_world.connect(servers=[1])
     await create_each_type(majority)
@@ -129,7 +200,7 @@ async def test_crdt_policy_is_replaced_unless_data_would_be_converted(client: Cl
     await client.set_policy("/totals", COUNTER)
     await client.counter("/totals/home").add(5)
 
-    with pytest.raises(NotEmpty, match="delete its znodes and its data first"):
+    with pytest.raises(NotEmpty, match=r"^/totals: is not empty, [^:]*; choose a new path"):
         await client.set_policy("/totals", "kind=crdt type=max")
     assert await client.counter("/totals/home").add(1) == 6
     await client.set_policy("/totals", "reads=linearizable")
@@ -165,6 +236,10 @@ def test_policy_is_relative_to_the_chroot(coord_address: str) -> None:
         assert tenant.counter("/totals/home").add(-2) == -2
         assert str(outside.get_policy("/crdt-tenant/totals")) == COUNTER
         assert outside.get_policy("/totals") is None
+        with pytest.raises(BadArguments, match=r"^/totals/a: is inside /totals "):
+            tenant.set_policy("/totals/a", "kind=chain")
+        with pytest.raises(BadArguments, match=r"^/totals/\.\.: "):
+            tenant.grow_only_set("/totals").add("..")
         assert tenant.clear_policy("/totals")
         assert outside.get_policy("/crdt-tenant/totals") is None
 

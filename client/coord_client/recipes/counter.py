@@ -28,11 +28,12 @@ from typing import Final, Generic, NamedTuple, TypeVar, overload
 import anyio
 
 from coord_client.client import Client
+from coord_client.policies import crdt_type
 from coord_client.recipes.contenders import ContenderNode
 from coord_client.retry import until_answered
 from coord_client.transaction import Delete, Op, Set
 from coord_protocol.arguments import require_optional_seconds, require_type
-from coord_protocol.errors import BadVersion, LocalProtocolError, MarshallingError, NodeExists, NoNode
+from coord_protocol.errors import BadVersion, ExtensionError, LocalProtocolError, MarshallingError, NodeExists, NoNode
 
 Number = TypeVar("Number", int, float)
 
@@ -90,7 +91,11 @@ class Counter(Generic[Number]):
                 try:
                     return await (self._try_add(amount) if self._ttl is None else self._try_add_pinned(amount))
                 except NoNode:
+                    await self._refuse_crdt_subtree()  # the new znode could not be deleted there
                     await until_answered(self._create)
+                except ExtensionError:
+                    await self._refuse_crdt_subtree()
+                    raise
                 except BadVersion:
                     await anyio.sleep(self._client.session.chance.uniform(0, pause))
                     pause = min(2 * pause, LONGEST_PAUSE)
@@ -113,6 +118,11 @@ class Counter(Generic[Number]):
             return added
         finally:
             await pin.leave()
+
+    async def _refuse_crdt_subtree(self) -> None:
+        if await crdt_type(self._client, self.path) is not None:
+            remedy = "use `client.counter` in a subtree with type=counter, or choose another path"
+            raise ExtensionError(self.path, f"the recipe `Counter` does not work in a CRDT subtree; {remedy}") from None
 
     async def _create(self) -> None:
         if self._ttl is None:

@@ -39,8 +39,8 @@ from coord_protocol.requests import ANY_VERSION, CreateRequest, OpCode, SetACLRe
 _CREATES: Final[dict[int, Encode]] = {OpCode.CREATE: reply_encoding.created, OpCode.CREATE2: reply_encoding.created2}
 
 _UNSUPPORTED: Final[dict[int, str]] = {
-    OpCode.DELETE: "CRDT znodes are not deleted, because another server may be writing to them: clear the policy of"
-    " the subtree first",
+    OpCode.DELETE: "CRDT znodes are not deleted, because another server may be writing to them: first run"
+    " `coord policy clear` for the subtree, which then cannot get a CRDT policy again until it is empty",
     OpCode.SET_ACL: "the ACL of a CRDT znode can be changed as soon as the log has merged the znode: try again",
     OpCode.CREATE_CONTAINER: "a CRDT znode is persistent",
     OpCode.CREATE_TTL: "a CRDT znode is persistent",
@@ -271,7 +271,7 @@ class CrdtBackend:
         if machine.tree.policies.is_closed(path):
             raise Unsupported(
                 "this subtree accepts no writes while its policy is cleared; if that was interrupted, run"
-                " `coord policy clear` again"
+                " `coord policy clear` again, or reopen the subtree with `coord policy set` and the same policy"
             )
         if not self._disk_space.has_room:
             raise _Refused(Code.QUOTA_EXCEEDED, "the disk of this server is full")
