@@ -235,6 +235,8 @@ async def _put(session: Session, full: str, policy: Policy | None) -> None:
         )
     except NodeExists:
         await _set(session, full, policy, ANY_VERSION)
+    except NoNode:  # the server creates the parents only for an administrator of the subtree
+        raise NoAuth(session.watches.shown(full), "changing its policy requires the permission ADMIN") from None
 
 
 async def _read(session: Session, full: str) -> _Stored:
