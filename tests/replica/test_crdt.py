@@ -278,7 +278,7 @@ def refusal(client: Client, opcode: OpCode, request: Record | bytes) -> str:
     [
         (OpCode.SET_DATA, SetDataRequest("/m", b"7", -1), Code.BAD_ARGUMENTS, "is not +N or -N"),
         (OpCode.SET_DATA, SetDataRequest("/m", b"+1", 0), Code.BAD_ARGUMENTS, "no common version"),
-        (OpCode.DELETE, DeleteRequest("/m", -1), Code.UNIMPLEMENTED, "clear the policy"),
+        (OpCode.DELETE, DeleteRequest("/m", -1), Code.UNIMPLEMENTED, "coord policy clear"),
         (
             OpCode.CREATE,
             CreateRequest("/m/a", b"", OPEN, CreateMode.EPHEMERAL),
