@@ -46,15 +46,19 @@ class Chain(msgspec.Struct, array_like=True):
     leases: dict[int, ReadLease] = {}
     """Leases by their holder, in the order in which the holders joined."""
 
-    def start_if_idle(self, members: Iterable[int], clock_ms: int) -> None:
-        """Make all members holders for a short time, unless a member holds a lease.
+    is_started: bool = False
+    """Whether the cluster has a chain subtree. Members renew their leases only while it has."""
 
-        A member answers reads as plain reads until it has applied the policy. So the command that sets the first
-        policy, and the writes after it, must wait for members that cannot have asked for a lease yet.
+    def start(self, members: Iterable[int], clock_ms: int) -> None:
+        """Make all members holders for a short time, because the cluster has got its first chain subtree.
+
+        A member answers reads as plain reads until it has applied the policy. So the command that sets the policy, and
+        the writes after it, must wait for members that cannot have asked for a lease yet.
         """
-        if all(lease.deadline_ms < clock_ms for lease in self.leases.values()):
-            self.leases = dict.fromkeys(members, ReadLease(clock_ms + START_MS, 0))
-            self.version += 1
+        for member in members:
+            deadline_ms, last_index = self.leases.get(member, ReadLease(0, 0))
+            self.leases[member] = ReadLease(max(deadline_ms, clock_ms + START_MS), last_index)
+        self.version += 1
 
     def renew(self, request: LeaseRequest, clock_ms: int) -> bool:
         """Remove the expired leases, and return whether the request is granted.
@@ -84,7 +88,7 @@ class Chain(msgspec.Struct, array_like=True):
         return True
 
     def copy(self) -> "Chain":
-        return Chain(self.version, dict(self.leases))
+        return Chain(self.version, dict(self.leases), self.is_started)
 
     def order(self, leader: int | None) -> list[int]:
         """Return the holders from the head to the tail.

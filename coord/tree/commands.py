@@ -282,9 +282,9 @@ def refused(session: int, epoch: int, reason: int = NO_SUCH_MODE) -> bytes:
     return _on_path(_CREATE, session, epoch, reason, "/", b"")
 
 
-def first_paths(data: bytes) -> Iterator[str]:
-    """Yield a path for each command of an entry batch: for a multi, the path of its first operation; "" for a command
-    that names no znode."""
+def kinds_and_paths(data: bytes) -> Iterator[tuple[int, str]]:
+    """Yield the kind and the path of each command in an entry batch. A multi has the path of its first operation, and a
+    command that names no znode has the path ""."""
     offset = BATCH_HEAD.size
     while offset < len(data):
         count = BLOCK_HEAD.unpack_from(data, offset)[3]
@@ -293,7 +293,7 @@ def first_paths(data: bytes) -> Iterator[str]:
             kind, length, *_ = HEAD.unpack_from(data, offset)
             start = offset + HEAD.size + OPCODE.size if kind == CommandKind.MULTI and length > HEAD.size else offset
             path_length = HEAD.unpack_from(data, start)[-1]
-            yield decode_path(data, start + HEAD.size, max(path_length, -1 - path_length))
+            yield kind, decode_path(data, start + HEAD.size, max(path_length, -1 - path_length))
             offset += length
 
 

@@ -376,8 +376,10 @@ class Machine:
             return
         assert zxid >= self.chain_index, "commands are applied in order"
         self.chain_index, self.tree.touches_chain = zxid, False
-        if self.tree.policies is not None and self.tree.policies.chains:
-            self.chain.start_if_idle(self.members.membership.configuration.members, self.clock_ms)
+        has_subtrees = self.tree.policies is not None and bool(self.tree.policies.chains)
+        if has_subtrees and not self.chain.is_started:
+            self.chain.start(self.members.membership.configuration.members, self.clock_ms)
+        self.chain.is_started = has_subtrees
 
     # Operations on znodes
 

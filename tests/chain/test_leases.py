@@ -7,9 +7,10 @@ import pytest
 from coord.raft.messages import Append
 from coord.raft.types import MemberId
 from coord.replica.inputs import ChainReport, Forward, Input, PeerMessage, Persisted, RelayedAppend, SnapshotInstalled
+from coord.tree.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.policies import policy_path
-from coord_protocol.requests import DeleteRequest, OpCode
+from coord_protocol.requests import CreateRequest, DeleteRequest, OpCode
 from tests.chain.world import (
     LEASE_ENDS,
     chain_world,
@@ -113,6 +114,31 @@ def test_member_without_a_lease_reads_after_a_quorum_round() -> None:
     heal(world)
     world.pass_time(0.2)
     assert take_data(tail) == b"new"
+
+
+def test_member_whose_disk_does_not_respond_sends_its_readers_away() -> None:
+    world, (_, _, tail) = start()
+    stop_disk(world, tail.member)
+    world.pass_time(LEASE_ENDS)
+
+    send_get(tail)
+    world.settle()
+
+    assert (take_code(tail), tail.is_closed) == (Code.CONNECTION_LOSS, True)
+
+
+def test_policy_that_is_set_again_waits_for_a_member_whose_old_lease_has_ended() -> None:
+    world, (head, _, tail) = start()
+    lose(world, lambda sender, receiver, message: sender == tail.member and isinstance(message, Forward))
+    world.pass_time(0.6)
+    assert head.ask(OpCode.DELETE, DeleteRequest(policy_path("/c"), -1))[0] == Code.OK
+    world.pass_time(0.7)
+    world.cut_off.add(tail.member)
+
+    head.request(OpCode.CREATE, CreateRequest(policy_path("/c"), b"kind=chain", OPEN, 0))
+    world.pass_time(0.5)
+
+    assert not head.frames
 
 
 def test_member_that_returns_joins_as_the_tail() -> None:

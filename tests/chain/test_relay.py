@@ -14,7 +14,7 @@ from coord_protocol.errors import Code
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.policies import policy_path
 from coord_protocol.requests import DeleteRequest, OpCode, SetDataRequest, SyncRequest
-from tests.chain.world import heal, joined, lose, read, send_set, start, take_code
+from tests.chain.world import heal, joined, lose, read, send_get, send_set, start, take_code
 from tests.replica.world import World
 
 Link = tuple[MemberId, MemberId]
@@ -46,6 +46,21 @@ def test_chain_write_passes_each_link_of_the_chain_once(size: int, is_multi: boo
 
     members = [client.member for client in clients]
     assert (code, links) == (Code.OK, list(pairwise(members)))
+
+
+def test_heartbeats_do_not_make_the_leader_send_an_entry_again() -> None:
+    """The write is large, so it may take longer than the interval between the keep-alives of sessions."""
+    world, (head, middle, tail) = start()
+    links = links_with(world, b"payload", cut=frozenset({middle.member, tail.member}))
+    index = world.leader.raft.last_index
+    for client in head, middle, tail:
+        send_get(client)
+
+    send_set(head, b"payload" + bytes(900_000))
+    world.pass_time(0.2)
+
+    assert world.leader.raft.last_index > index + 1
+    assert links == [(head.member, middle.member), (middle.member, tail.member)]
 
 
 def test_leader_sends_a_plain_write_to_each_member() -> None:

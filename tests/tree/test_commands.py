@@ -146,6 +146,7 @@ def test_kinds_keep_their_numbers() -> None:
         "MERGE": 40,
         "RENEW_READ_LEASE": 41,
         "LIMIT_STATE": 42,
+        "HAND_OVER": 43,
     }
 
 

@@ -72,6 +72,7 @@ class ChainMember:
     def tick(self, now: float) -> list[tuple[MemberId, PeerMessage]]:
         """Return the messages of this turn. Call it after the proposals of the turn, and before Raft sends them."""
         raft = self._raft
+        self.reads.is_disk_stalled = raft.disk_silence(now) >= self._duration / 2  # before the lease ends
         has_entries = raft.is_leader and raft.log.unsaved
         if now < self.next_deadline and not has_entries and not self._relay.has_messages():
             return []

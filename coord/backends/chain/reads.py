@@ -23,6 +23,9 @@ class ChainReads:
         self._gates = connections.gates
         self.lease_until = -inf
         """Time until which this server may answer reads without a quorum round."""
+        self.is_disk_stalled = False
+        """Whether this server's disk does not respond. The leader then stops sending entries, so a quorum round would
+        not end."""
 
     @property
     def stable(self) -> int:

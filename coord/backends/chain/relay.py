@@ -5,8 +5,9 @@ and acknowledges it directly to the leader. The relay is only a way of transport
 itself in these cases:
 
 * A relayed entry is not acknowledged in time. The relay then pauses, so that a cut link does not delay every write.
-* The log gets any other command, or a linearizable read arrives. So plain requests never wait for a link of the chain,
+* The log gets any other write, or a linearizable read arrives. So plain requests never wait for a link of the chain,
   and chain writes that share a turn with plain writes are not relayed. A multi counts as its first operation.
+* More entries are unacknowledged than Raft allows for one peer.
 """
 
 from collections import deque
@@ -23,10 +24,17 @@ from coord.raft.progress import Progress
 from coord.raft.types import BEFORE_FIRST, MAX_BATCHES
 from coord.replica.inputs import Event, PeerMessage, PeerRefused, RelayedAppend
 from coord.tree import commands
+from coord.tree.commands import CommandKind
 from coord.tree.machine import Machine
 
 PAUSE_AFTER_FAILURE: Final = 4
 """Election timeouts after a failure of the relay in which the leader sends all entries itself."""
+
+SLOWEST_LINK: Final = 10_000_000
+"""Bytes per second that the timeout allows for each link of the chain."""
+
+_HEARTBEATS: Final = frozenset({CommandKind.KEEP_ALIVE, CommandKind.RENEW_READ_LEASE})
+"""Commands that each member sends several times a second. They have time for a detour."""
 
 
 class _InFlight(NamedTuple):
@@ -34,7 +42,10 @@ class _InFlight(NamedTuple):
 
     last: Index
     route: list[Progress]
-    deadline: float
+    size: int
+    """Bytes of its entries."""
+    timeout: float
+    """Seconds that the members may take, after they have acknowledged the previous Append."""
 
 
 class Relay:
@@ -44,6 +55,8 @@ class Relay:
         self._on_event = on_event
         self._received: list[tuple[MemberId, RelayedAppend]] = []
         self._in_flight: deque[_InFlight] = deque()
+        self._oldest_since = 0.0
+        """Time since which the first item of `_in_flight` is the first."""
         self._paused_until = -inf
 
     def receive(self, sender: MemberId, message: RelayedAppend) -> None:
@@ -57,7 +70,7 @@ class Relay:
 
     def next_deadline(self) -> float:
         """Return the time at which the oldest unacknowledged message is late."""
-        return self._in_flight[0].deadline if self._in_flight else inf
+        return self._oldest_since + self._in_flight[0].timeout if self._in_flight else inf
 
     def tick(self, now: float) -> list[tuple[MemberId, PeerMessage]]:
         """Return the messages of this turn."""
@@ -76,9 +89,10 @@ class Relay:
         in_flight = self._in_flight
         while in_flight and all(peer.match_index >= in_flight[0].last for peer in in_flight[0].route):
             in_flight.popleft()
+            self._oldest_since = now
         if not in_flight:
             return
-        is_late = now >= in_flight[0].deadline
+        is_late = now >= self.next_deadline()
         if is_late:
             self._paused_until = now + PAUSE_AFTER_FAILURE * self._raft.config.election_timeout
         if is_late or leader.reads.waiting:
@@ -89,19 +103,22 @@ class Relay:
     def _send_new_entries(self, leader: Leader, now: float) -> list[tuple[MemberId, PeerMessage]]:
         raft = self._raft
         batches = tuple(raft.log.unsaved)  # the entries that this turn has appended
-        if not batches or now < self._paused_until or not all(map(self._has_only_chain_writes, batches)):
+        if not batches or now < self._paused_until or not self._can_relay(batches):
             return []
         assert batches[-1].last == raft.last_index, "the newest entries are not handed to the disk yet"
         previous = Index(batches[0].first - 1)
         route = self._route(leader, previous)
         size = sum(len(batch.data) for batch in batches)
-        if len(route) <= 1 or size > raft.config.max_inflight_bytes or len(batches) > MAX_BATCHES:
+        waiting = size + sum(earlier.size for earlier in self._in_flight)
+        if len(route) <= 1 or waiting > raft.config.max_inflight_bytes or len(batches) > MAX_BATCHES:
             return []
         for peer in route:
             assert peer.match_index <= previous, "no peer has the new entries"
             peer.relayed_index = raft.last_index
-        timeout = raft.config.heartbeat_interval + sum(peer.round_trip or 0.0 for peer in route)
-        self._in_flight.append(_InFlight(raft.last_index, route, now + timeout))
+        timeout = raft.config.heartbeat_interval + sum((peer.round_trip or 0.0) + size / SLOWEST_LINK for peer in route)
+        if not self._in_flight:
+            self._oldest_since = now
+        self._in_flight.append(_InFlight(raft.last_index, route, size, timeout))
         append = Append(raft.term, previous, raft.log.term_at(previous), raft.commit_index, leader.round, batches)
         successor, *rest = (peer.member for peer in route)
         assert raft.member not in (successor, *rest), "the leader is the head"
@@ -113,11 +130,20 @@ class Relay:
         replicating = [peer for peer in peers if peer is not None and not peer.is_probing]
         return [peer for peer in replicating if previous in (peer.sent_index, peer.relayed_index)]
 
-    def _has_only_chain_writes(self, batch: EntryBatch) -> bool:
+    def _can_relay(self, batches: tuple[EntryBatch, ...]) -> bool:
+        """Return whether new entries contain only chain writes and heartbeats. Heartbeats alone are relayed only behind
+        other entries: Raft would have to send those entries again."""
         policies = self._machine.tree.policies
-        if policies is None or batch.is_configuration or len(batch.data) <= commands.BATCH_HEAD.size:
+        if policies is None or any(batch.is_configuration or not batch.data for batch in batches):
             return False
-        return all(map(policies.is_in_chain, commands.first_paths(batch.data)))
+        is_useful = bool(self._in_flight)
+        for batch in batches:
+            for kind, path in commands.kinds_and_paths(batch.data):
+                if kind not in _HEARTBEATS:
+                    if not policies.is_in_chain(path):
+                        return False
+                    is_useful = True
+        return is_useful
 
     # The other members.
 

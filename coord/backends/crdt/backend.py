@@ -142,7 +142,7 @@ class CrdtBackend:
         # A reader's request may arrive after its session has ended or moved. The log does not check this write.
         has_departed = connection.is_open and (session is None or session.epoch != connection.epoch)
         if has_departed or not self.accepts_writes(has_session=connection.is_open):
-            self.send_away(connection, xid)
+            self._replies.send_away(connection, xid)
             return
         try:
             reply = self._serve(connection, op, frame)
@@ -161,11 +161,6 @@ class CrdtBackend:
     def can_read(self) -> bool:
         """Return whether the view is complete. It is not for a short time after a restart or a new snapshot."""
         return self._store.is_ready()
-
-    def send_away(self, connection: Connection, xid: int) -> None:
-        """Close a connection whose request this member cannot serve now. The client then tries another server."""
-        lost = reply_encoding.error(xid, self._machine.applied_index, int(Code.CONNECTION_LOSS))
-        self._replies.end(connection, xid, lost)
 
     def _unsaved_token(self) -> int:
         """Return the token of the last write to the disk that contains a delta. Other writes do not delay a reply."""

@@ -68,7 +68,7 @@ class ReplicaRequests(Requests):
 
     def _plan_crdt_read(self, plan: Plan, connection: Connection, op: int, xid: int, frame: bytes) -> Local | bool:
         if not self.crdt.can_read():
-            self.crdt.send_away(connection, xid)
+            self.replies.send_away(connection, xid)
             return False
         if connection.pending and any(map(self.crdt.is_large, plan.paths)):
             return self._block(connection)  # only short answers wait behind a write
@@ -78,7 +78,7 @@ class ReplicaRequests(Requests):
         if self.crdt.can_read():
             self.replies.answer_in_turn(connection, xid, self.crdt.read(op), frame)
         else:
-            self.crdt.send_away(connection, xid)
+            self.replies.send_away(connection, xid)
 
     def _find(self, path: str) -> Znode | None:
         """Return the znode that a client's watch was set on.

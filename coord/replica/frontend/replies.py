@@ -302,6 +302,10 @@ class ReplyQueue:
         self.answer_in_turn(connection, xid, lambda *_: reply)
         self._connections.close_if_finished(connection)
 
+    def send_away(self, connection: Connection, xid: int) -> None:
+        """Close a connection whose request this member cannot serve now. The client then tries another server."""
+        self.end(connection, xid, reply_encoding.error(xid, self._zxid, int(Code.CONNECTION_LOSS)))
+
     @property
     def now(self) -> float:
         """Time of the turn."""

@@ -284,6 +284,9 @@ class Requests(ABC):
         is_confirmed, connection.confirmed_xid = connection.confirmed_xid == xid, None
         if is_confirmed or (plan.kind is _CHAIN and self._connections.now < self._chain.lease_until):
             return local
+        if plan.kind is _CHAIN and self._chain.is_disk_stalled:
+            self.replies.send_away(connection, xid)
+            return False
         weight = len(frame) + self._weigh(op, frame)
         if connection.queued_bytes + weight > MAX_QUEUED_BYTES:
             if not connection.pending:  # a long answer: it is not encoded in the middle of a turn

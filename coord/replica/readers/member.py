@@ -85,7 +85,7 @@ class ReplicaWithReaders(Replica):
         """Last index of the newest batch in the streams."""
         self._begun_at_tick = self._begun
         self._probe_at = self.now
-        self._chain_state = ChainState(-inf, 0)
+        self._chain_state = ChainState(-inf, 0, is_disk_stalled=False)
         """The newest `ChainState` that was sent to the readers."""
         self._is_taking = True
         """Whether this turn takes requests."""
@@ -185,8 +185,9 @@ class ReplicaWithReaders(Replica):
     def _send_chain_state(self) -> None:
         reads, sent = self.chain.reads, self._chain_state
         # Gates wait for indexes up to `chain_index`. A reader that knows that index to be stable needs no higher one.
-        if reads.lease_until != sent.lease_until or sent.stable < min(reads.stable, self.machine.chain_index):
-            self._chain_state = ChainState(reads.lease_until, reads.stable)
+        opens_gates = sent.stable < min(reads.stable, self.machine.chain_index)
+        if opens_gates or reads.lease_until != sent.lease_until or reads.is_disk_stalled != sent.is_disk_stalled:
+            self._chain_state = ChainState(reads.lease_until, reads.stable, reads.is_disk_stalled)
             self._broadcast(self._chain_state)
 
     def _must_wait(self) -> bool:

@@ -108,10 +108,11 @@ class LeaderIs(Message, frozen=True):
 
 
 class ChainState(Message, frozen=True):
-    """The member's read lease and stable index, as in `ChainReads`. Both processes read the same clock."""
+    """The fields of the member's `ChainReads`. Both processes read the same clock."""
 
     lease_until: float
     stable: int
+    is_disk_stalled: bool
 
 
 class Answer(Message, frozen=True):

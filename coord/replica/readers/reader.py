@@ -225,8 +225,8 @@ class Reader:
                 self._has_leader = leader is not None
                 self.requests.read_only.leader_is(leader)
                 self.connections.leader_is(self._has_leader)
-            case ChainState(lease_until, stable):
-                self.chain_reads.lease_until = lease_until
+            case ChainState(lease_until, stable, is_disk_stalled):
+                self.chain_reads.lease_until, self.chain_reads.is_disk_stalled = lease_until, is_disk_stalled
                 self.chain_reads.set_stable(stable)
             case Congested(is_on):
                 self._is_member_congested = is_on
