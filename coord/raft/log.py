@@ -321,7 +321,7 @@ class Log:
         for key, value in values.items():
             self._values.pop(key, None)  # so that the values are stored in the order of these calls
             self._values[key] = value
-        self._are_values_due |= is_urgent
+        self._are_values_due |= is_urgent and bool(values)
 
     def take_values(self, commit_index: Index, now: float) -> dict[bytes, bytes] | None:
         """Return the values for the next Persist. The commit index is one of them, but not in each Persist."""

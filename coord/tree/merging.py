@@ -100,6 +100,7 @@ class Merging:
 
     def _record(self, id_: DeltaId) -> None:
         complete, *later = self.numbers.get(id_.writer, (0,))
+        assert id_.number > complete, "the row has no gap up to `complete`"
         later = sorted([*later, id_.number])
         while later and later[0] == complete + 1:
             complete = later.pop(0)
@@ -169,6 +170,7 @@ def _create(tree: Tree, watches: Watches | None, path: str, zxid: int, wall_ms: 
     if parent_path not in tree.znodes:
         _create(tree, watches, parent_path, zxid, wall_ms)
     parent = tree.znodes[parent_path]
+    assert not parent.owner, "an ephemeral znode has no children"
     tree.add(path, new_znode(parent.acl, zxid, wall_ms), parent_path, parent, zxid)
     if watches is not None and watches.connections:
         watches.fire_created(path, parent_path, zxid, parent.acl, parent.acl)

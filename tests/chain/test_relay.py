@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from coord.raft.messages import Append
-from coord.raft.types import Index, MemberId, Term
+from coord.raft.types import Index, MemberId, Round, Term
 from coord.replica.config import MAX_BATCH_BYTES
 from coord.replica.inputs import FromPeer, PeerMessage, PeerRefused, RelayedAppend
 from coord.sim.limits import applied
@@ -206,3 +206,32 @@ def test_relayed_append_that_does_not_fit_has_no_effect(flaw: str) -> None:
     assert (raft.term, raft.last_index) == before
     refused = [event.sender for event in world.events if isinstance(event, PeerRefused)]
     assert refused == ([middle.member] if flaw == "contradiction" else [])
+
+
+def test_leader_takes_over_from_a_link_that_is_too_slow_for_the_load() -> None:
+    """The link carries one message in 40 ms, which is in time, but a write arrives every 20 ms."""
+    world, (head, middle, _) = start()
+    held = held_back(world, middle.member)
+
+    for number in range(60):
+        send_set(head, b"new")
+        world.pass_time(0.02)
+        if number % 2 and held:
+            World.give(world, middle.member, FromPeer(head.member, [held.pop(0)]))
+
+    assert len(head.frames) == 60
+
+
+def test_round_of_a_relayed_append_is_not_confirmed() -> None:
+    """A follower that has confirmed a round from the future would not answer the leader's heartbeats any more."""
+    world, (head, middle, tail) = start()
+    held = held_back(world, tail.member)
+    send_set(head, b"new")
+    world.settle()
+    heal(world)
+
+    world.give(tail.member, FromPeer(middle.member, [RelayedAppend(replace(held[0].append, round=Round(1 << 40)), ())]))
+    world.settle()
+
+    assert take_code(head) == Code.OK
+    assert not any(isinstance(event, PeerRefused) for event in world.events)

@@ -34,7 +34,7 @@ def test_client_that_waits_for_the_first_election_finds_the_root_closed(monkeypa
 
 
 def test_tenant_of_a_closed_cluster_uses_its_subtree_but_no_system_znode() -> None:
-    """The tenant has ADMIN on its subtree, and still cannot make it chained or merged."""
+    """The tenant has ADMIN on its subtree, and still cannot make it a chain or CRDT subtree."""
     world = World(closed_root=True, super_digest=SUPER_DIGEST)
     superuser, tenant = joined(world, 1), joined(world, 1)
     superuser.ask(OpCode.AUTH, AuthPacket(0, "digest", b"super:admin"), -4)

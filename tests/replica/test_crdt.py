@@ -319,7 +319,7 @@ def test_size_does_not_depend_on_the_number_of_writes(writes: int) -> None:
 
 
 @pytest.mark.parametrize("text", [b"kind=crdt type=counter", b"kind=chain"])
-def test_previous_release_prevents_merged_and_chained_subtrees(text: bytes) -> None:
+def test_previous_release_prevents_crdt_and_chain_subtrees(text: bytes) -> None:
     world = World(3, levels={1: LEVEL, 2: LEVEL, 3: MERGES - 1})
     client = joined(world, 1)
     policy = f"{POLICY_PATH}/m"

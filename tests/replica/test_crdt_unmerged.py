@@ -124,3 +124,12 @@ def test_seen_texts_that_are_not_utf8_are_refused() -> None:
     code, _ = client.ask(OpCode.MERGED, MergedRequest("/m", b"text", None, 0, 0, b'{"\xff": 1}'))
 
     assert code == Code.MARSHALLING_ERROR
+
+
+def test_part_without_changes_makes_no_write_to_the_disk_due() -> None:
+    """Otherwise each turn would write to the disk, and the disk's answer would cause the next turn."""
+    replica = crdt_world("set", 1).leader
+
+    replica.background.deltas.add(Part(DeltaId(2, 77, 1), 0, 1, {}, {}))
+
+    assert not replica.raft.log.has_unsaved()

@@ -48,7 +48,7 @@ class ChainMember:
         self.next_deadline = inf
         """Time at which `tick` has work."""
         self._indexes: dict[int, int] = {}
-        """Index up to which each other member has reported to have the log."""
+        """Index up to which each other member has applied and stored the log, by its reports."""
         self._reported = ChainReport(0, 0)
         """The latest report of this member."""
         self._renew_at = -inf
@@ -72,7 +72,7 @@ class ChainMember:
     def tick(self, now: float) -> list[tuple[MemberId, PeerMessage]]:
         """Return the messages of this turn. Call it after the proposals of the turn, and before Raft sends them."""
         raft = self._raft
-        self.reads.is_disk_stalled = raft.disk_silence(now) >= self._duration / 2  # before the lease ends
+        self.reads.is_disk_stalled = raft.disk_silence(now) >= self._duration / 2  # sooner than the lease can end
         has_entries = raft.is_leader and raft.log.unsaved
         if now < self.next_deadline and not has_entries and not self._relay.has_messages():
             return []
@@ -92,7 +92,7 @@ class ChainMember:
             self.is_active, self.next_deadline = False, inf
             return
         self.is_active = True
-        if reads.stable < machine.chain_index:  # no output waits for a later index
+        if reads.stable < machine.chain_index:  # otherwise no output waits
             reads.set_stable(min([machine.applied_index, *map(self._index_of, machine.chain.leases)]))
         deadline = min(self._next_request_at(), self._relay.next_deadline())
         self.next_deadline = -inf if self._is_report_due() else deadline
@@ -106,11 +106,11 @@ class ChainMember:
         return has_waiting_output or owes_report or self._relay.has_messages()
 
     def _own_index(self) -> int:
-        """Return the index up to which this member has the log."""
+        """Return the index up to which this member has applied and stored the log."""
         return min(self._machine.applied_index, self._raft.log.durable_index)
 
     def _index_of(self, holder: int) -> int:
-        """Return the index up to which a holder is known to have the log."""
+        """Return the index up to which a holder is known to have applied and stored the log."""
         if holder == self._raft.member:
             return self._own_index()
         return max(self._indexes.get(holder, 0), self._machine.chain.leases[holder].last_index)

@@ -21,7 +21,7 @@ from coord.raft import EntryBatch, Index, MalformedMessage, MemberId, Raft
 from coord.raft.leader import Leader
 from coord.raft.messages import Append
 from coord.raft.progress import Progress
-from coord.raft.types import BEFORE_FIRST, MAX_BATCHES
+from coord.raft.types import BEFORE_FIRST, MAX_BATCHES, NO_ROUND
 from coord.replica.inputs import Event, PeerMessage, PeerRefused, RelayedAppend
 from coord.tree import commands
 from coord.tree.commands import CommandKind
@@ -34,7 +34,7 @@ SLOWEST_LINK: Final = 10_000_000
 """Bytes per second that the timeout allows for each link of the chain."""
 
 _HEARTBEATS: Final = frozenset({CommandKind.KEEP_ALIVE, CommandKind.RENEW_READ_LEASE})
-"""Commands that each member sends several times a second. They have time for a detour."""
+"""Commands that each member sends several times a second. A short delay does not harm them."""
 
 
 class _InFlight(NamedTuple):
@@ -44,6 +44,7 @@ class _InFlight(NamedTuple):
     route: list[Progress]
     size: int
     """Bytes of its entries."""
+    sent_at: float
     timeout: float
     """Seconds that the members may take, after they have acknowledged the previous Append."""
 
@@ -70,7 +71,11 @@ class Relay:
 
     def next_deadline(self) -> float:
         """Return the time at which the oldest unacknowledged message is late."""
-        return self._oldest_since + self._in_flight[0].timeout if self._in_flight else inf
+        if not self._in_flight:
+            return inf
+        oldest = self._in_flight[0]
+        # A slow link may let the queue grow although each message is in time. Keep-alives must not wait in it for long.
+        return min(self._oldest_since + oldest.timeout, oldest.sent_at + self._raft.config.election_timeout)
 
     def tick(self, now: float) -> list[tuple[MemberId, PeerMessage]]:
         """Return the messages of this turn."""
@@ -118,7 +123,7 @@ class Relay:
         timeout = raft.config.heartbeat_interval + sum((peer.round_trip or 0.0) + size / SLOWEST_LINK for peer in route)
         if not self._in_flight:
             self._oldest_since = now
-        self._in_flight.append(_InFlight(raft.last_index, route, size, timeout))
+        self._in_flight.append(_InFlight(raft.last_index, route, size, now, timeout))
         append = Append(raft.term, previous, raft.log.term_at(previous), raft.commit_index, leader.round, batches)
         successor, *rest = (peer.member for peer in route)
         assert raft.member not in (successor, *rest), "the leader is the head"
@@ -158,7 +163,8 @@ class Relay:
             if raft.log.reported_term == raft.term and raft.log.reported_commit > append.commit_index:
                 append = replace(append, commit_index=raft.log.reported_commit)  # the commit has overtaken the entries
             try:
-                raft.step(raft.leader, append, now)
+                # Without its round: only the leader's own messages confirm the leader.
+                raft.step(raft.leader, replace(append, round=NO_ROUND), now)
             except MalformedMessage as error:
                 self._on_event(PeerRefused(sender, f"in a relayed message of the leader: {error}"))
                 return []

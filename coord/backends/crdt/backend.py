@@ -155,7 +155,9 @@ class CrdtBackend:
         except MarshallingError as error:
             self._replies.refuse_undecodable(connection, xid, error)
             return
-        self._waiting.append((self._unsaved_token(), self._replies.expect(connection, xid), reply))
+        token = self._unsaved_token()
+        assert not self._waiting or self._waiting[-1][0] <= token, "the disk confirms the replies in their order"
+        self._waiting.append((token, self._replies.expect(connection, xid), reply))
         self.on_saved()  # at once if nothing was written
 
     def can_read(self) -> bool:
@@ -284,6 +286,7 @@ class CrdtBackend:
         overhead = overhead_of(path, view.acl_of(path)) if is_new else 0
         if machine.tree.refuses(path, machine.leases.plain_bytes, int(is_new), growth, overhead, view.sizes):
             raise _Refused(Code.QUOTA_EXCEEDED)
+        assert view.exists(parent_of(path)) or not is_new, "a write creates at most one znode"
         store.accept(part)
         znode = view.find(path)
         assert znode is not None, "the znode was just written"

@@ -78,6 +78,7 @@ class UnmergedDelta:
 
     def take(self, part: Part) -> None:
         """Take over the changes of a part that are newer than this version."""
+        assert part.id == self.delta.id, "a part changes only its own delta"
         assert part.after <= self.version < part.version, "a part continues the delta without a gap"
         changes: list[tuple[int, _Name]] = []
         for path, (version, entry) in part.entries.items():
@@ -104,6 +105,7 @@ class UnmergedDelta:
         """Return the oldest changes after a version. An addition is never in a later part than its entry, so the
         receiver can always recognize an addition that it has twice."""
         assert after < self.version, "the receiver lacks a change"
+        assert max_changes > 0, "each part makes progress"
         entries: dict[str, tuple[int, Entry]] = {}
         additions: dict[bytes, Additions] = {}
         start = bisect_right(self._changes, after, key=itemgetter(0))
@@ -222,6 +224,7 @@ class DeltaStore:
         self, path: str, type_: DataType, data: bytes, seen: dict[str, int], addition: AdditionId | None
     ) -> Part:
         """Return the change of the own delta for a client's write, without making it. Raises `Unsupported`."""
+        assert self._rebuilding is None, "a write is checked against the complete view"
         own = self.unmerged.get(self.own) or UnmergedDelta(Delta(self.own))
         before, version = own.delta.entries.get(path), own.version + 1
         if before is None and len(own.delta.entries) >= MAX_ENTRIES:
@@ -245,6 +248,7 @@ class DeltaStore:
         assert part.id == self.own, "a delta does not change after it was proposed"
         own = self.unmerged.get(self.own) or UnmergedDelta(Delta(self.own))
         delta, open_count = own.delta, len(own.versions) - len(own.delta.entries)
+        assert part.version == own.version + 1, "no other write was accepted since `prepare`"
         growth = 0
         for path, (_, entry) in part.entries.items():
             before = delta.entries.get(path)
@@ -342,6 +346,7 @@ class DeltaStore:
 
     def _on_merged(self, merged: Delta) -> Iterator[None]:
         """Drop the copy of a delta that the tree now contains, in steps. The copy may be of another version."""
+        assert self._machine.merging.has(merged.id), "the tree contains the delta"
         copy = self._drop(merged.id) if merged.id in self.unmerged else Delta(merged.id)
         if not copy.entries and not self.unmerged and not self._repeated:
             return

@@ -130,6 +130,7 @@ class Exchange:
             unmerged, after = self._store.unmerged[id_], report.get(id_, 0)
             if after < unmerged.version and id_.writer != self._writers.get(member):
                 part = unmerged.part(after, MAX_PART_CHANGES - changes, MAX_PART_BYTES // (len(parts) + 1))
+                assert after == part.after < part.version, "a part continues the version that the member has reported"
                 parts.append(part)
                 changes += len(part.entries) + len(part.additions)
                 if part.version < unmerged.version or changes >= MAX_PART_CHANGES:
@@ -172,6 +173,7 @@ class Exchange:
             return []
         if store.unmerged and (leaves_at or any(map(store.count_entries, policies.closed))):
             return []
+        assert machine.applied_index >= self._hand_over.applied_index, "a hand-over covers all earlier ones"
         self._hand_over = HandOver(machine.applied_index, leaves_at)
         store.store_commit_index()
         self._hand_over_token = self._raft.unsaved_token()

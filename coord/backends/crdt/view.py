@@ -101,6 +101,7 @@ class View:
     def descendants(self, path: str) -> int:
         """Return the number of znodes below `path`."""
         unmerged = Size.unpack(self.sizes.get(path, 0) - self._growth.get(path, 0))
+        assert unmerged.znodes >= 0, "deltas delete no znodes"
         return self._machine.tree.descendants(path) + unmerged.znodes
 
     def new_children(self, path: str) -> dict[str, None]:
@@ -188,10 +189,12 @@ class View:
 
     def _add_new(self, path: str) -> None:
         assert path != ROOT, "the tree always has its root"
+        assert path not in self._machine.znodes, "a znode is either in the tree or unmerged"
         self._new[path] = new_znode(self.acl_of(path), self._machine.applied_index, self._machine.wall_ms)
         self._new_children.setdefault(parent_of(path), {})[path] = None
 
     def _remove_new(self, path: str) -> None:
+        assert path in self._machine.znodes or path not in self._new_children, "each unmerged znode has a parent"
         del self._new[path]
         siblings = self._new_children[parent_of(path)]
         del siblings[path]
