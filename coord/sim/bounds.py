@@ -155,12 +155,13 @@ def check_memory(replica: Replica, servers: int) -> None:
     answers = len(replica.connections.table) * (MAX_OWED_BYTES + config.max_frame_bytes)
     deltas = len(background.deltas.unmerged) * (delta.MAX_BYTES + config.max_frame_bytes)
     audit = MAX_UNDECIDED_BYTES + command if config.audit else 0
+    queued = config.max_outstanding_bytes + command
     requests = [replica.connections.table, replica.command_queue]
     parts: dict[str, tuple[Sequence[object], int]] = {
-        "requests and answers": (requests, 2 * config.max_waiting_bytes + config.max_outstanding_bytes + answers),
+        "requests and answers": (requests, 2 * config.max_waiting_bytes + queued + answers),
         "watches": ([replica.watches], config.max_watch_bytes),
         "deltas": ([background.deltas], 2 * deltas),
-        "other data": ([replica], servers * (config.max_outstanding_bytes + command) + MAX_CACHED_BYTES + audit),
+        "other data": ([replica], servers * queued + MAX_CACHED_BYTES + audit),
     }
     seen = {id(root) for roots, _ in parts.values() for root in roots}
     for name, (roots, limit) in parts.items():
