@@ -9,10 +9,11 @@ from time import thread_time
 from typing import Any, Final, get_args, get_origin
 
 from coord_protocol.errors import MarshallingError
-from coord_protocol.extensions import EXTENSIONS_VERSION, Cursor
+from coord_protocol.extensions import EXTENSIONS_VERSION, Cursor, OptionalDataType
 from coord_protocol.frames import MAX_FRAME_BYTES
 from coord_protocol.jute import Counted, Fixed, Record
 from coord_protocol.multi import encode_multi_request
+from coord_protocol.policies import DataType
 from coord_protocol.records import ACL, AclsField, RequestAclsField
 from coord_protocol.requests import AuthPacket, ExistsRequest, OpCode, OptionalFlag
 from tests.fuzz.commands import Hostile
@@ -36,6 +37,8 @@ def value_of(hostile: Hostile, hint: Any) -> Any:
         return [value] * hostile.pick([0, 1, 2, 3000] if len(repr(value)) < 300 else [1])
     if hint is OptionalFlag:
         return hostile.pick([None, False, True])
+    if hint is OptionalDataType:
+        return hostile.pick([None, *DataType])
     if hint is Cursor:
         return hostile.number()
     if hint in (AclsField, RequestAclsField):

@@ -452,7 +452,8 @@ class Client:
         """Set the policy of a subtree for all clients: `client.set_policy("/totals", "kind=crdt type=counter")`.
 
         Requires ADMIN permission on `path`. For `kind=crdt` and `kind=chain`, a missing `path` is created with `acl`,
-        as in `ensure_path`. A new CRDT subtree must be empty, or `NotEmpty` is raised.
+        as in `ensure_path`. A new CRDT subtree must be empty, or `NotEmpty` is raised. A policy that
+        conflicts with a policy above or below `path` raises `BadArguments`.
 
         The call waits for all members in a new cluster, and when it replaces a CRDT policy (see `clear_policy`). After
         `timeout` seconds it raises `ExtensionError`, and the subtree keeps its old policy."""
@@ -693,6 +694,8 @@ class _CrdtRegister:
 
     def write(self, text: str, seen: bytes | None = None) -> Texts:
         """Replace the texts that were read with `seen`, or by default all texts that this server has.
+
+        An empty `text` removes these texts, and stores none.
 
         Returns the current texts. Raises `ConnectionLost` if the reply is lost: the write may have been applied."""
 
