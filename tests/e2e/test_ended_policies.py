@@ -1,5 +1,6 @@
 """`coord policy clear` with real servers: no acknowledged write is lost."""
 
+import re
 from pathlib import Path
 
 import pytest
@@ -57,7 +58,7 @@ async def test_policy_is_kept_while_a_server_may_have_writes(tmp_path: Path) -> 
 
             refused = await coord(shell, "policy", "clear", "/visits")
             assert refused.code == ExitCode.CANNOT
-            assert "a member may have writes that are not merged yet" in refused.stderr
+            assert re.search(f"(a member|member {alone}) may have writes that are not merged yet", refused.stderr)
             assert await client.counter("/visits").add(7) == 7
 
         cluster.network.heal()
