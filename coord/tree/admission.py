@@ -13,6 +13,7 @@ import msgspec
 
 from coord.crdt.delta import decode_delta
 from coord.tree import commands
+from coord.tree.chain import MAX_DURATION_MS
 from coord.tree.commands import (
     BLOCK_HEAD,
     EXTRAS,
@@ -136,12 +137,14 @@ def _count(block: bytes, offset: int, end: int, sender: int, *, is_multi: bool =
         elif size < _HEAD_BYTES or offset > end:
             raise ValueError(f"a command of {size} bytes")
         elif kind == CommandKind.MULTI and not is_multi:
+            if path_length:
+                raise ValueError("a multi with a path of its own")
             _count(block, body, offset, sender, is_multi=True)
         elif is_multi and kind != CommandKind.CREATE:
             raise ValueError(f"kind {kind} in a multi")
         else:
             again = _made_again(kind, block, body, offset, number, path_length, sender)
-            if not block.startswith(again[_HEAD_BYTES:], body, offset):
+            if path_length != _unpack_head(again)[-1] or not block.startswith(again[_HEAD_BYTES:], body, offset):
                 raise ValueError(f"kind {kind} with values that no server gives it")
         count += 1
     if offset != end:
@@ -150,7 +153,7 @@ def _count(block: bytes, offset: int, end: int, sender: int, *, is_multi: bool =
 
 
 def _made_again(kind: int, data: bytes, body: int, end: int, number: int, path_length: int, sender: int) -> bytes:
-    """Return the command that a server would encode from these values. Its head does not matter."""
+    """Return the command that a server would encode from these values. Of its head, only the path length matters."""
     match kind:
         case CommandKind.CREATE:
             path, content, acl, mode, lease = commands.decode_create(data, body, end, number, path_length)
@@ -216,6 +219,8 @@ def _made_again(kind: int, data: bytes, body: int, end: int, number: int, path_l
             request = commands.decode_lease_request(data, body)
             if request.member != sender:
                 raise ValueError(f"a request for the read lease of member {request.member}")
+            if request.duration_ms > MAX_DURATION_MS:
+                raise ValueError(f"a read lease of {request.duration_ms} ms")
             return commands.renew_read_lease(request)
         case _:
             raise ValueError(f"kind {kind}")

@@ -15,6 +15,9 @@ import msgspec
 START_MS: Final = 1000
 """Time for which a new chain waits for members that have not asked for a lease yet. Changing it needs a new level."""
 
+MAX_DURATION_MS: Final = 60_000
+"""Longest lease that the leader admits. If a holder dies, chain writes wait until its lease has expired."""
+
 
 class LeaseRequest(NamedTuple):
     """A member's request to grant or renew its read lease."""

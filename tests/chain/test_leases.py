@@ -8,9 +8,10 @@ from coord.raft.messages import Append
 from coord.raft.types import MemberId
 from coord.replica.inputs import ChainReport, Forward, Input, PeerMessage, Persisted, RelayedAppend, SnapshotInstalled
 from coord.tree.acl import OPEN
+from coord.tree.chain import MAX_DURATION_MS
 from coord_protocol.errors import Code
 from coord_protocol.policies import policy_path
-from coord_protocol.requests import CreateRequest, DeleteRequest, OpCode
+from coord_protocol.requests import CreateMode, CreateRequest, DeleteRequest, OpCode
 from tests.chain.world import (
     LEASE_ENDS,
     chain_world,
@@ -207,6 +208,34 @@ def test_client_that_waits_for_the_chain_is_disconnected_without_a_quorum(opcode
     world.pass_time(TIMEOUT_MS / 1000, step=0.05)
 
     assert (head.is_closed, head.frames) == (True, [])
+
+
+def test_close_of_a_session_does_not_wait_for_ever_at_a_member_that_gets_only_heartbeats() -> None:
+    world, (_, middle, tail) = start()
+    create(middle, "/c/ephemeral", mode=CreateMode.EPHEMERAL)
+    world.cut_off.add(tail.member)
+    middle.request(OpCode.CLOSE_SESSION)
+    world.settle()
+
+    def is_lost(sender: MemberId, receiver: MemberId, message: PeerMessage) -> bool:
+        has_entries = isinstance(message, RelayedAppend) or (isinstance(message, Append) and bool(message.batches))
+        return receiver == middle.member and (has_entries or isinstance(message, ChainReport))
+
+    lose(world, is_lost)
+    world.pass_time(TIMEOUT_MS / 1000, step=0.05)
+
+    assert (middle.is_closed, middle.frames) == (True, [])
+
+
+def test_member_with_a_long_election_timeout_asks_for_a_lease_that_the_leader_admits(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("coord.backends.chain.member.LEASE_DURATION", 10_000)
+
+    machine = chain_world().leader.machine
+
+    assert all(lease.deadline_ms <= machine.clock_ms + MAX_DURATION_MS for lease in machine.chain.leases.values())
+    assert all(lease.deadline_ms > machine.clock_ms + MAX_DURATION_MS / 2 for lease in machine.chain.leases.values())
 
 
 def test_each_member_writes_four_entries_a_second() -> None:

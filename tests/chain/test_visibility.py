@@ -416,6 +416,16 @@ def test_policy_is_set_and_cleared_on_a_subtree_with_data() -> None:
         world.pass_time(2.0, step=0.05)
 
 
+def test_reads_are_plain_before_the_policy_is_reported_as_cleared() -> None:
+    world, (head, middle, tail) = start()
+    world.cut_off.add(tail.member)
+    head.request(*SET)
+    head.request(OpCode.DELETE, DeleteRequest(policy_path("/c"), -1))
+    world.settle()
+
+    assert (read(middle), head.frames) == (b"new", [])
+
+
 def test_write_that_waits_is_answered_after_the_policy_is_cleared() -> None:
     world, (head, middle, tail) = start()
     world.cut_off.add(tail.member)

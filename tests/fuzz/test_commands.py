@@ -6,6 +6,7 @@ import pytest
 
 from coord.tree import commands
 from coord.tree.admission import Inadmissible, admit
+from coord.tree.chain import MAX_DURATION_MS, LeaseRequest
 from coord.tree.commands import HEAD
 from tests.fuzz.commands import apply_hostile_commands
 from tests.fuzz.requests import serve_hostile_requests
@@ -53,6 +54,10 @@ def test_leader_refuses_invalid_blocks(block: bytes) -> None:
         admit(block, 3)
 
 
+def with_path_length(command: bytes, length: int) -> bytes:
+    return HEAD.pack(*HEAD.unpack_from(command)[:-1], length) + command[HEAD.size :]
+
+
 @pytest.mark.parametrize(
     "command",
     [
@@ -61,6 +66,9 @@ def test_leader_refuses_invalid_blocks(block: bytes) -> None:
         pytest.param(commands.init_cluster(1, b"secret"), id="secret of the cluster"),
         pytest.param(commands.announce(2, "a:1"), id="announcement of another member"),
         pytest.param(HEAD.pack(2, HEAD.size + 1, 9, 9, -1, 1) + b"\xff", id="path that is no text"),
+        pytest.param(with_path_length(commands.keep_alive([(255, 255)]), 8), id="path length without a path"),
+        pytest.param(with_path_length(commands.multi(9, 9, []), 8), id="multi with a path length"),
+        pytest.param(commands.renew_read_lease(LeaseRequest(3, 0, 0, MAX_DURATION_MS + 1)), id="long read lease"),
     ],
 )
 def test_invalid_command_is_replaced_and_rest_of_block_is_served(command: bytes) -> None:

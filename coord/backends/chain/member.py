@@ -16,7 +16,7 @@ from coord.replica.command_queue import CommandQueue
 from coord.replica.frontend.connection import Slot
 from coord.replica.inputs import ChainReport, Event, PeerMessage, RelayedAppend
 from coord.tree import commands
-from coord.tree.chain import LeaseRequest
+from coord.tree.chain import MAX_DURATION_MS, LeaseRequest
 from coord.tree.machine import Machine, Outcome
 from coord.tree.outcomes import LAGS
 from coord_protocol.status import ChainStatus
@@ -42,7 +42,8 @@ class ChainMember:
         self._command_queue = command_queue
         self.reads = reads
         self._relay = Relay(raft, machine, on_event)
-        self._duration = LEASE_DURATION * raft.config.election_timeout
+        longest = (MAX_DURATION_MS / 1000 - 1) * (1 - raft.config.max_clock_drift)  # see `_request_lease`
+        self._duration = min(LEASE_DURATION * raft.config.election_timeout, longest)
         self.is_active = False
         """Whether each turn must call `tick`. False in a cluster without chain subtrees."""
         self.next_deadline = inf

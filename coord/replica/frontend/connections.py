@@ -182,9 +182,11 @@ class Connections:
         if self.now < self._unconfirmed_at:
             return
         tick, earliest = self._config.tick, inf
-        for connection in list(self.by_session.values()):
+        # The reply to a closeSession may wait behind a gate when its session is gone.
+        ending = [connection for connection in self.gates.closed if connection.is_ending]
+        for connection in dict.fromkeys([*self.by_session.values(), *ending]):
             deadline = connection.covered_at + connection.timeout_ms / 1000 - tick
-            is_waiting = connection.touched_at > connection.covered_at or connection.pending
+            is_waiting = connection.touched_at > connection.covered_at or connection.pending or connection.is_ending
             if deadline <= self.now and (is_waiting or not self._has_leader):
                 self.close(connection)
             elif deadline < earliest:
@@ -241,9 +243,6 @@ class Connections:
             arriving, self.arriving = self.arriving, {}
             for connection, request in arriving.values():
                 self._attach_later(connection, request)
-        else:  # gates may stay closed for long now, and `close_unconfirmed` knows only connections with a session
-            for connection in [connection for connection in self.gates.closed if connection.is_ending]:
-                self.close(connection)
 
     def _attach_later(self, connection: Connection, request: ConnectRequest) -> None:
         if self.is_newcomer(request) and request.last_zxid_seen <= self._machine.applied_index:
