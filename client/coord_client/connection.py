@@ -24,7 +24,7 @@ from typing import NamedTuple
 
 from coord_client.signals import Event
 from coord_client.watches import Change
-from coord_protocol.errors import MarshallingError, RemoteProtocolError
+from coord_protocol.errors import Code, MarshallingError, RemoteProtocolError
 from coord_protocol.extensions import EXTENSIONS_VERSION
 from coord_protocol.frames import (
     AUTH_XID,
@@ -227,7 +227,7 @@ class Connection:
             for body in self._splitter.feed(data):
                 if self.phase is Phase.OPEN:
                     self._on_packet(body, events)
-                else:
+                elif self.phase is Phase.HANDSHAKE:
                     self._on_handshake(body, events)
         except (RemoteProtocolError, MarshallingError, struct_error) as error:
             self.close(f"{INVALID_BYTES}: {error}")
@@ -249,6 +249,10 @@ class Connection:
         if not self._pending or self._pending[0].xid != xid:
             expected = self._pending[0].xid if self._pending else "none"
             raise RemoteProtocolError(f"answer to request {xid}, expected {expected}")
+        if err == Code.CONNECTION_LOSS:
+            # The request stays pending, so it is lost like any other, and may be sent again.
+            self.close("the server cannot serve a request now, and sends its client to another server")
+            return
         request = self._pending.popleft()
         request.fate = Fate.ANSWERED
         request.zxid = zxid

@@ -109,7 +109,7 @@ async def set_policy(
         await until_answered(lambda: client.ensure_path(path, acl=acl))
     deadline = anyio.current_time() + timeout
     while True:
-        # Read before the write: a level that is read later may have been raised after the refusal.
+        # Read the feature level before the write: the cluster may raise it just after it has refused the write.
         level = (await client.status()).level
         try:
             return await _replace(client, full, new, deadline)
@@ -174,14 +174,19 @@ async def _replace(client: Client, full: str, new: Policy | None, deadline: floa
     try:
         return await _put(session, full, new)
     except NotEmpty:
-        old, version = await _read(session, full)
+        old = (await _read(session, full)).policy
         await _require_empty(client, full, old, new)
         if old is None or old.type is None:
             raise
+    opened, closed_version = old._replace(is_closed=False), None
     try:
-        with suppress(BadVersion):  # closed by an attempt whose reply was lost, or changed by another client
-            await _set(session, full, old._replace(is_closed=True), version)
         while True:
+            # In each round: another client that ends this policy, too, opens the subtree again if it gives up.
+            current, version = await _read(session, full)
+            if current == opened:
+                closed_version = version + 1
+                with suppress(BadVersion):  # closed by an attempt whose reply was lost, or changed by another client
+                    await _set(session, full, old._replace(is_closed=True), version)
             with suppress(NotEmpty):
                 return await _put(session, full, new)
             await _require_empty(client, full, old, new)  # the last deltas may have created znodes
@@ -189,10 +194,10 @@ async def _replace(client: Client, full: str, new: Policy | None, deadline: floa
                 raise ExtensionError(session.watches.shown(full), await _why_unmerged(client))
             await anyio.sleep(PAUSE)
     except BaseException:
-        if not old.is_closed:
-            # With the version of the closed policy, so that a later change by any client is not undone.
+        if closed_version is not None:
+            # With the version of the closed policy, so that a change after the closing is not undone.
             with anyio.move_on_after(REOPEN_TIMEOUT, shield=True), suppress(CoordError):
-                await _set(session, full, old, version + 1)
+                await _set(session, full, opened, closed_version)
         raise
 
 
