@@ -54,7 +54,7 @@ class Additions:
     async def send(self, full: str, amount: int) -> MergedResponse:
         """Add `amount` to the counter at `full`, its path on the server."""
         if self._connection != self._session.connections or not self._id:
-            # What was sent on the earlier connection may be sent again, and must be remembered under its own id.
+            # Use a new id on each connection. Unanswered additions are sent again with their old id.
             self._connection = self._session.connections
             self._id, self._number, self._open = self._session.chance.randbytes(ID_BYTES), 0, set()
         self._number += 1
@@ -122,7 +122,10 @@ class CrdtCounter:
         self._full = full
 
     async def add(self, amount: int = 1) -> int:
-        """Add `amount`, which may be negative, and return the value on this server."""
+        """Add `amount`, which may be negative, and return the value on this server.
+
+        Raises `ExtensionError` if this client has begun 1,000 more additions since one that has no reply yet.
+        """
         _require_whole("amount", amount)
         return int((await self._additions.send(self._full, amount)).data or 0)
 
@@ -145,7 +148,8 @@ class CrdtMaxRegister:
         return int((await _write(self._session, self._full, DataType.MAXIMUM, b"%d" % number)).data or 0)
 
     async def value(self) -> int | None:
-        """Return the value on this server; None if no client has written one."""
+        """Return the value on this server; None if no client has written one. Creating the znode without data, as
+        `Client.ensure_path` does, writes 0."""
         response = await _read(self._session, self._full, DataType.MAXIMUM)
         return int(response.data) if response is not None and response.data else None
 
@@ -172,7 +176,8 @@ class CrdtRegister:
     async def write(self, text: str, seen: bytes | None = None) -> Texts:
         """Replace the texts that were read with `seen`, or by default all texts that this server has.
 
-        An empty `text` removes these texts, and stores none.
+        A text that this server has not received yet is not replaced. An empty `text` clears the register: it reads as
+        no texts, unless another client has written one at the same time.
 
         Returns the current texts. Raises `ConnectionLost` if the reply is lost: the write may have been applied.
         """

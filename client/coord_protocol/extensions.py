@@ -362,7 +362,7 @@ class MergedRequest(Record):
 
     `client`, `number`: random id of the client's connection, and the number of this addition to a counter on it. If the
     connection is lost before the reply, the client sends the same request on the next one, and it counts once. `first`:
-    the client had the replies to all additions with lower numbers when the connection ended.
+    the client had the replies to all additions with lower numbers when it made this request, or no longer waited.
 
     `seen`: the value of an earlier response; texts that other clients have written to a register since are not
     replaced. Null replaces everything that the server shows.

@@ -53,7 +53,8 @@ class ReadLevel(StrEnum):
 class DataType(StrEnum):
     """What the znodes of a CRDT subtree (`kind=crdt`) contain.
 
-    Each server accepts writes alone, also without a quorum, and the servers merge them later. No write is lost.
+    Each server accepts writes alone, also without a quorum, and the servers merge them later. Concurrent writes do
+    not overwrite each other.
     """
 
     COUNTER = "counter"

@@ -25,6 +25,8 @@ MAX_CLIENTS: Final = 100_000
 connections add between the merges of its two copies."""
 
 VERSION_BITS: Final = 32
+"""Number of low bits of a serial number that contain the version of the delta: the number of its writes so far. The
+higher bits contain the number of the delta."""
 
 _Number: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=(1 << 62) - 1)]
 """Decoders refuse other numbers, which a key on the disk cannot contain."""
@@ -35,7 +37,8 @@ class DeltaId(NamedTuple):
 
     member: Annotated[int, msgspec.Meta(ge=0, lt=1 << 32)]
     process: _Number
-    """Random. An incarnation can repeat: on an old copy of a disk, in a restored cluster, or if the clock is wrong."""
+    """Random id of the process. Its incarnation is not unique: that can repeat on an old copy of a disk, in a restored
+    cluster, or if the clock is wrong."""
     number: _Number
     """1, 2, 3, … for each process."""
 
@@ -79,7 +82,7 @@ class Additions(msgspec.Struct, array_like=True):
     """The client has the replies to all additions with lower numbers."""
 
     open: dict[_Number, Addition]
-    """Additions by the client's own number."""
+    """The *open* additions, whose replies the client may lack, by the number that the client gave them."""
 
     def joined(self, newer: "Additions") -> "Additions":
         """Return the additions of both records, without those whose replies the client has."""
@@ -88,6 +91,8 @@ class Additions(msgspec.Struct, array_like=True):
 
 
 class Delta(msgspec.Struct, array_like=True):
+    """The writes of one process that one command merges into the tree."""
+
     id: DeltaId
 
     entries: dict[str, Entry] = {}
@@ -113,15 +118,21 @@ encode: Final = msgspec.msgpack.Encoder().encode
 decode_delta: Final = msgspec.msgpack.Decoder(Delta).decode
 
 
-class Part(msgspec.Struct, frozen=True, array_like=True):
-    """The changes of a delta after the version `after`, up to `version`."""
+class Changes(msgspec.Struct, frozen=True, array_like=True):
+    """Some entries and additions of a delta: the effect of one write, or the content of one message."""
 
     id: DeltaId
-    after: _Number
-    version: _Number
     entries: dict[str, tuple[_Number, Entry]]
-    """Entries by path, each with the version of the delta at its last change."""
+    """Entries by path, each with the version of the delta at its last write. The higher version replaces the lower."""
     additions: dict[bytes, Additions]
+
+
+class Part(msgspec.Struct, frozen=True, array_like=True):
+    """The changes of the sender's copy of a delta after the position `after` in its history, up to `last`."""
+
+    after: _Number
+    last: _Number
+    changes: Changes
 
 
 class MergedAdditions:
@@ -129,7 +140,8 @@ class MergedAdditions:
 
     def __init__(self) -> None:
         self.table: dict[bytes, tuple[int, bytes]] = {}
-        """`Additions.first` by client, and a bit for each number from there on. The latest client comes last."""
+        """For each client: `Additions.first`, and a bitmap in which bit i is set if addition `first + i` is merged. The
+        client with the oldest merge comes first, and is forgotten first."""
 
     def first(self, client: bytes) -> int:
         """Return the number below which the client has all replies."""

@@ -1,4 +1,4 @@
-"""The four data types. An entry is the total of what one member has written to one znode.
+"""The four data types. An entry is the total of the writes to one znode in one delta.
 
     type       data of the znode                an entry
     Sum        a number                         how much was added, and how much was subtracted

@@ -58,11 +58,11 @@ class Background:
         deltas.on_change = self._wake
         self.exchange = Exchange(raft, machine, deltas)
         self.due_at = now
-        """Time from which a turn does the tasks."""
+        """Time from which a turn calls `run`."""
         self.next_deadline = now
-        """Time at which there must be such a turn, even without input."""
+        """Time at which there must be a turn that calls `run`, even without input."""
         self._rests_until = now
-        """End of the shortest pause. The other two times are never earlier."""
+        """Earliest time of the next run; a lower bound for `due_at` and `next_deadline`."""
 
     def run(self, now: float, proposer: Proposer | None) -> tuple[list[bytes], list[tuple[MemberId, PeerMessage]]]:
         """Do the tasks. Return commands to propose, and messages for other members. Raises `StateDiverged`."""
@@ -91,7 +91,7 @@ class Background:
         return commands, messages
 
     def on_message(self, sender: MemberId, message: ReplicaMessage, now: float) -> None:
-        """Handle a message about disks or about comparisons. Raises `StateDiverged`."""
+        """Handle a message about disks, comparisons or CRDT deltas. Raises `StateDiverged`."""
         comparison, log_comparison = self.comparison, self.log_comparison
         self.due_at = self._rests_until
         match message:

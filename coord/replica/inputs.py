@@ -98,8 +98,12 @@ class Deltas(ReplicaMessage, frozen=True):
     writer: str
     """Name of the sender's process."""
     parts: list[Part]
-    versions: list[tuple[DeltaId, int]]
-    """Versions of the deltas that the sender passes on."""
+    positions: list[tuple[DeltaId, int]]
+    """Position of the latest change in each copy that the sender passes on."""
+    receiver: str
+    """Name of the process whose changes are acknowledged; "" if the sender has not heard from that member."""
+    acknowledged: list[tuple[DeltaId, int]]
+    """Position up to which the sender has read each copy of that process."""
 
 
 class ChainReport(ReplicaMessage, frozen=True, gc=False):

@@ -1,6 +1,6 @@
 """Checks each merge of a delta (`coord.crdt`).
 
-    versions    the leader proposes the delta of another process in a version that all members have reported
+    copies      the leader proposes the delta of another process only when all members have reported their copies
     additions   the state remembers each merged addition until the client reports that it has the reply
     numbers     no delta counts as merged before its merge
 
@@ -19,8 +19,8 @@ from coord.tree.watches import Watches
 
 class Merges:
     def __init__(self) -> None:
-        self._reporters: dict[tuple[DeltaId, int], set[MemberId]] = {}
-        """Members that have reported each version of a delta."""
+        self._reporters: dict[DeltaId, set[MemberId]] = {}
+        """Members that have reported a copy of each delta."""
         self._merged: set[DeltaId] = set()
         self._open: dict[bytes, set[int]] = {}
         """Numbers of the merged additions that each client may send again."""
@@ -35,7 +35,7 @@ class Merges:
         def observed_tick(now: float) -> tuple[list[bytes], list[tuple[MemberId, PeerMessage]]]:
             proposals, messages = tick(now)
             for command in proposals:
-                self._check_version(replica, command)
+                self._check_copies(replica, command)
             return proposals, messages
 
         def observed_merge(tree: Tree, watches: Watches, delta: Delta, zxid: int, wall_ms: int) -> Steps:
@@ -52,19 +52,19 @@ class Merges:
         merging.merge = observed_merge  # type: ignore[method-assign]
 
     def on_message(self, sender: MemberId, message: Deltas) -> None:
-        for report in message.versions:
-            self._reporters.setdefault(report, set()).add(sender)
+        for id_, _ in message.positions:
+            self._reporters.setdefault(id_, set()).add(sender)
 
-    def _check_version(self, replica: Replica, command: bytes) -> None:
+    def _check_copies(self, replica: Replica, command: bytes) -> None:
         store = replica.background.deltas
         for id_, unmerged in store.unmerged.items():
             if id_.writer == store.own.writer or not command.endswith(unmerged.delta.encode()):
                 continue
-            reporters = self._reporters.get((id_, unmerged.version), set())
+            reporters = self._reporters.get(id_, set())
             if others := set(replica.raft.configuration.members) - reporters - {replica.member}:
                 raise Violation(
-                    "all members agree on the version of a merged delta",
-                    f"leader {replica.member} proposes version {unmerged.version} of {id_} without {sorted(others)}",
+                    "the leader reads each copy of a delta before it merges the delta",
+                    f"leader {replica.member} proposes {id_} without the copies of {sorted(others)}",
                 )
 
     def _remember_additions(self, delta: Delta) -> None:

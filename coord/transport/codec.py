@@ -28,6 +28,7 @@ Other numbers are big-endian and take 8 bytes.
 import struct
 from collections.abc import Sequence
 from struct import Struct
+from typing import Annotated, TypeAlias
 from zlib import crc32
 
 import msgspec
@@ -83,7 +84,8 @@ _CHAIN_REPORT = Struct(">BQQ")
 _ROUTE_LENGTH = Struct(">BH")
 _DIGESTED = Struct(">BQ16s")
 _encode_content = msgspec.msgpack.Encoder().encode
-_decode_deltas = msgspec.msgpack.Decoder(tuple[str, list[Part], list[tuple[DeltaId, int]]]).decode
+_Positions: TypeAlias = list[tuple[DeltaId, Annotated[int, msgspec.Meta(ge=0)]]]
+_decode_deltas = msgspec.msgpack.Decoder(tuple[str, list[Part], _Positions, str, _Positions]).decode
 
 # If several followers have the same progress, the leader sends the same Append to each, alone in its frame. So the last
 # frame is cached. Measured savings for each such follower and turn: 2 µs, 5 µs with 50 kB of entries, 34 µs with 500
@@ -137,7 +139,7 @@ def _encode(message: PeerMessage) -> bytes:
         case RelayedAppend(append, route):
             return struct.pack(f">BH{len(route)}I", RELAYED_APPEND, len(route), *route) + encode_message(append)
         case Deltas():
-            return bytes([DELTAS]) + _encode_content((message.writer, message.parts, message.versions))
+            return bytes([DELTAS]) + _encode_content(msgspec.structs.astuple(message))
         case _:
             raise AssertionError(f"{type(message).__name__} has no encoding")
 

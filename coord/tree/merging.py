@@ -29,15 +29,16 @@ from coord.tree.watches import Watches
 from coord.tree.znode import Znode, wrap32
 from coord_protocol.paths import is_valid_path, parent_of
 
-_BYTES_LIKE_A_ZNODE: Final = 4096
+_BYTES_PER_WORK_UNIT: Final = 4096
 """Length of a register that takes as long to merge as one small znode."""
 
 
 class HandOver(NamedTuple):
-    """A member's statement that it holds no unmerged write where it may no longer accept writes."""
+    """A member's statement that its writes to all closed subtrees are merged; to all subtrees if it is leaving."""
 
     applied_index: int = 0
-    """The statement covers the subtrees that were closed at this index. The member never writes in an older state."""
+    """The statement covers the subtrees that were closed at this index. The member accepts no write before it has
+    applied this index, also after a restart."""
     leaves_at: int = 0
     """Index of the change that removes the member, if the statement covers all subtrees; otherwise 0."""
 
@@ -83,14 +84,14 @@ class Merging:
             return None
         self._record(delta.id)
         repeated = yield from self._take_additions(delta)
-        is_shown = delta.id.writer == self.own_writer
+        is_own = delta.id.writer == self.own_writer  # its watches fired when this process accepted the writes
         work = 0
         for path, entry in delta.entries.items():
             # An entry that does not fit comes from a member that could not hand over: see SECURITY.md.
             if fits_policy(tree, path, entry) and is_valid_path(path):
                 is_repeated = path in repeated
                 counted = entry.without(repeated[path]) if is_repeated and isinstance(entry, Sum) else entry
-                self._merge(tree, watches if is_repeated or not is_shown else None, path, counted, zxid, wall_ms)
+                self._merge(tree, watches if is_repeated or not is_own else None, path, counted, zxid, wall_ms)
             work += work_for(tree.znodes.get(path))
             if work >= STEP or watches.told > MAX_TOLD:
                 work = 0
@@ -156,7 +157,7 @@ def fits_policy(tree: Tree, path: str, entry: Entry) -> bool:
 
 def work_for(znode: Znode | None) -> int:
     """Return the time that merging an entry into `znode` takes, in multiples of the time for a small znode."""
-    return 1 if znode is None or znode.data is None else 1 + len(znode.data) // _BYTES_LIKE_A_ZNODE
+    return 1 if znode is None or znode.data is None else 1 + len(znode.data) // _BYTES_PER_WORK_UNIT
 
 
 def new_znode(acl: Acl, zxid: int, wall_ms: int) -> Znode:
@@ -165,7 +166,7 @@ def new_znode(acl: Acl, zxid: int, wall_ms: int) -> Znode:
 
 
 def _create(tree: Tree, watches: Watches | None, path: str, zxid: int, wall_ms: int) -> None:
-    """Create a znode and its missing parents, with the ACL of the subtree."""
+    """Create a znode and its missing parents, each with the ACL of its parent."""
     parent_path = parent_of(path)
     if parent_path not in tree.znodes:
         _create(tree, watches, parent_path, zxid, wall_ms)

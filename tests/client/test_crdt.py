@@ -8,10 +8,11 @@ import trio
 
 import coord
 from coord import SimulatedWorld
+from coord.backends.crdt.backend import CrdtBackend
 from coord.local.cluster import LocalCluster
 from coord.local.ports import free_ports
 from coord_client import Client, ExtensionError, ExtensionUnavailable, LocalProtocolError, NotEmpty, Policy, connect
-from coord_client.recipes import Counter
+from coord_client.recipes import Counter, TreeCache
 from coord_client.sync import connect as connect_in_thread
 from coord_protocol.errors import BadArguments, NoNode, NotReadOnly, OperationTimeout
 from coord_protocol.policies import DataType, policy_path
@@ -227,6 +228,60 @@ async def test_crdt_policy_stays_open_until_each_member_has_merged(coord_world: 
 
     assert await client.clear_policy("/totals")
     assert (await client.get("/totals")).data == b"7"
+
+
+async def test_policy_is_cleared_although_another_client_gives_up_clearing_it(coord_world: SimulatedWorld) -> None:
+    patient, impatient = await coord_world.connect(servers=[1]), await coord_world.connect(servers=[1])
+    await patient.set_policy("/totals", COUNTER)
+    coord_world.partition({1, 2}, {3})
+    await trio.sleep(5)
+
+    async def give_up() -> None:
+        with trio.move_on_after(1):
+            await impatient.clear_policy("/totals")
+        coord_world.heal()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(give_up)
+        await trio.sleep(0.5)
+        assert await patient.clear_policy("/totals")
+
+
+async def test_addition_is_sent_again_if_the_server_sends_its_client_away(
+    client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await client.set_policy("/totals", COUNTER)
+    answers = iter([False, True])
+    monkeypatch.setattr(CrdtBackend, "accepts_writes", lambda self, has_session: next(answers))
+
+    assert await client.counter("/totals").add(5) == 5
+
+
+async def test_cache_follows_a_counter_through_merges_and_the_end_of_its_policy(client: Client) -> None:
+    await client.set_policy("/totals", COUNTER)
+    async with TreeCache(client, "/totals") as cache:
+
+        async def cached() -> bytes | None:
+            await trio.sleep(1)
+            znode = cache.get("/totals")
+            return znode and znode.data
+
+        async with trio.open_nursery() as nursery:
+            for _ in range(200):  # many more writes than merges
+                nursery.start_soon(client.counter("/totals").add)
+        await client.counter("/totals").add()
+        assert await cached() == b"201"
+
+        await client.clear_policy("/totals")
+        await client.set("/totals", b"plain")
+        assert await cached() == b"plain"
+
+
+async def test_max_register_that_is_created_without_data_is_zero(client: Client) -> None:
+    await create_each_type(client)
+    await client.ensure_path("/max/peak")
+
+    assert await client.max_register("/max/peak").write(-5) == 0
 
 
 def test_policy_is_relative_to_the_chroot(coord_address: str) -> None:

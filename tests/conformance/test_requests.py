@@ -256,6 +256,10 @@ def test_mzxid_increases_with_each_write(stage: Stage, kind: Kind) -> None:
         seen.append(mzxid())
     stage.world.unheard.clear()
     stage.pass_time(1.5)
+    assert mzxid() == seen[-1]
+    assert client.write(stage.znode, 30) == Code.OK
+    seen.append(mzxid())
+    stage.pass_time()
 
     assert seen == sorted(set(seen))
-    assert (mzxid() < seen[-1]) == Exemption.ZXIDS.covers(kind)
+    assert (mzxid() != stage.world.leader.machine.znodes[stage.znode].mzxid) == Exemption.ZXIDS.covers(kind)

@@ -1,5 +1,6 @@
 """CRDT subtrees keep the promises of the tree: no write is forgotten, no read is invented, and all limits apply."""
 
+from collections.abc import Iterator
 from functools import partial
 from itertools import count
 
@@ -7,7 +8,7 @@ import pytest
 
 from coord.backends.crdt import exchange
 from coord.backends.crdt.deltas import AdditionId, DeltaStore
-from coord.crdt.delta import Delta, DeltaId, Part
+from coord.crdt.delta import Changes, Delta, DeltaId
 from coord.crdt.entries import MAX_SIBLINGS, Entry, Sum
 from coord.raft.log import COMMITTED
 from coord.raft.types import Integrity, MemberId
@@ -166,10 +167,19 @@ def store_of(member: int) -> DeltaStore:
     return DeltaStore(replica.machine, Watches(), replica.raft.log, DeltaId(member, 1, 1), {})
 
 
-def accept(store: DeltaStore, path: str, number: int) -> Part:
-    part = store.prepare(path, DataType.COUNTER, b"+100", {}, AdditionId(b"client", number, 1))
-    store.accept(part)
-    return part
+def accept(store: DeltaStore, path: str, number: int, client: bytes = b"client") -> Changes:
+    changes = store.prepare(path, DataType.COUNTER, b"+100", {}, AdditionId(client, number, 1))
+    store.accept(changes)
+    return changes
+
+
+def one_by_one(store: DeltaStore) -> Iterator[Changes]:
+    """Yield the own delta of a store in the smallest possible parts."""
+    delta, after = store.unmerged[store.own], 0
+    while after < delta.position:
+        part = delta.part(after, 1, 1)
+        after = part.last
+        yield part.changes
 
 
 def test_repeated_addition_is_shown_once_after_each_part_of_a_transfer() -> None:
@@ -180,11 +190,24 @@ def test_repeated_addition_is_shown_once_after_each_part_of_a_transfer() -> None
     accept(receiver, "/m/b", 2)
 
     shown = []
-    for after in range(4):
-        receiver.add(sender.unmerged[sender.own].part(after, 1, 1))
+    for changes in one_by_one(sender):
+        receiver.add(changes)
         shown.append([receiver.view.value(path).data for path in ("/m/a", "/m/b")])
 
-    assert shown == [[b"100", b"100"]] * 3 + [[b"200", b"100"]]
+    assert shown[-1] == [b"200", b"100"]
+    assert all(values == [b"100", b"100"] for values in shown[:-1])
+
+
+def test_repeated_addition_is_shown_once_if_its_entry_arrives_with_the_addition_of_another_client() -> None:
+    sender, receiver = store_of(2), store_of(3)
+    accept(sender, "/m", 1)
+    accept(sender, "/m", 1, b"other client")
+    accept(receiver, "/m", 1)
+
+    for changes in one_by_one(sender):
+        receiver.add(changes)
+
+    assert receiver.view.value("/m").data == b"200"
 
 
 def test_repeated_addition_is_shown_once_when_the_log_has_merged_its_other_copy() -> None:
@@ -331,7 +354,7 @@ def test_read_behind_a_write_waits_for_the_end_of_a_merge(monkeypatch: pytest.Mo
     assert create(client, "/m") == create(client, POLICY, OPEN_COUNTER) == Code.OK
     entries: dict[str, tuple[int, Entry]] = {f"/m/{number}": (1, Sum(1, 1, 0)) for number in range(10 * STEP)}
     for replica in (world.leader, follower):
-        replica.background.deltas.add(Part(DeltaId(9, 1, 1), 0, 1, entries, {}))
+        replica.background.deltas.add(Changes(DeltaId(9, 1, 1), entries, {}))
     world.settle()
     give, confirmations = world.give, list[Input]()
 

@@ -3,17 +3,18 @@
 import pytest
 
 from coord.backends.crdt import deltas
-from coord.crdt.delta import DeltaId, Part
+from coord.crdt.delta import Changes, DeltaId
 from coord.crdt.entries import Element
 from coord.raft.types import MemberId
 from coord.replica.frontend import pages
-from coord.replica.inputs import Persisted
-from coord.tree.acl import OPEN
+from coord.replica.inputs import Deltas, Persisted
+from coord.tree.acl import OPEN, READ
 from coord_protocol.errors import Code
 from coord_protocol.extensions import ChangeMembersRequest, ChildrenPage, ChildrenPageRequest, MergedRequest
+from coord_protocol.records import ACL
 from coord_protocol.requests import GetChildrenRequest, OpCode, SetACLRequest
 from tests.chain.world import create, intercept
-from tests.replica.test_crdt import crdt_world, joined, names
+from tests.replica.test_crdt import crdt_world, joined, names, reconnected
 from tests.replica.test_members import operator
 from tests.replica.world import CHANGE_PATIENCE, World
 
@@ -25,7 +26,7 @@ def with_unmerged(*elements: str, size: int = 3) -> tuple[World, MemberId]:
     holder, down, *_ = (member for member in world.replicas if member != world.leader.member)
     world.cut_off.add(down)
     entries = {f"/m/{name}": (version, Element(1)) for version, name in enumerate(elements, 1)}
-    world.replicas[holder].background.deltas.add(Part(DeltaId(holder, 77, 1), 0, len(entries), {**entries}, {}))
+    world.replicas[holder].background.deltas.add(Changes(DeltaId(holder, 77, 1), {**entries}, {}))
     world.pass_time(0.5, step=0.05)
     return world, holder
 
@@ -130,6 +131,45 @@ def test_part_without_changes_makes_no_write_to_the_disk_due() -> None:
     """Otherwise each turn would write to the disk, and the disk's answer would cause the next turn."""
     replica = crdt_world("set", 1).leader
 
-    replica.background.deltas.add(Part(DeltaId(2, 77, 1), 0, 1, {}, {}))
+    replica.background.deltas.add(Changes(DeltaId(2, 77, 1), {}, {}))
 
     assert not replica.raft.log.has_unsaved()
+
+
+@pytest.mark.parametrize("leader_has", range(3))
+def test_merge_contains_the_writes_of_all_copies(leader_has: int) -> None:
+    """The writer has lost its disk during its transfers, so a copy with a late write can lack an early one."""
+    world = crdt_world("set")
+    copies = [{"a": 1, "b": 2}, {"b": 2, "c": 300}, {"d": 300}]
+    replicas = sorted(world.replicas.values(), key=lambda replica: replica is not world.leader)
+    for replica, copy in zip(replicas, copies[leader_has:] + copies[:leader_has], strict=True):
+        entries = {f"/m/{name}": (version, Element(1)) for name, version in copy.items()}
+        replica.background.deltas.add(Changes(DeltaId(2, 77, 1), {**entries}, {}))
+
+    world.pass_time(2.0, step=0.05)
+
+    assert [replica.background.deltas.unmerged for replica in replicas] == [{}] * 3
+    assert sorted(names(joined(world, 1))) == list("abcd")
+
+
+def test_acknowledgement_for_an_earlier_process_does_not_count() -> None:
+    """Each process numbers the changes of its copy in its own order."""
+    world, holder = with_unmerged("a")
+    replica, other, id_ = world.replicas[holder], world.leader.member, DeltaId(holder, 77, 1)
+    exchange = replica.background.exchange
+
+    exchange.on_message(other, Deltas(world.leader.background.deltas.own.writer, [], [], id_.writer, [(id_, 1)]))
+
+    message = dict(exchange.tick(world.now + 1)[1])[other]
+    assert isinstance(message, Deltas)
+    assert [list(part.changes.entries) for part in message.parts] == [["/m/a"]]
+
+
+def test_unmerged_znode_gets_the_acl_that_its_parent_has_at_the_merge() -> None:
+    world, holder = with_unmerged("a")
+    read_only = (ACL(READ, "world", "anyone"),)
+    assert joined(world, holder).ask(OpCode.SET_ACL, SetACLRequest("/m", read_only, -1))[0] == Code.OK
+
+    reconnected(world)
+
+    assert world.leader.machine.znodes["/m/a"].acl == read_only

@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.crdt.delta import DeltaId, Part
+from coord.crdt.delta import Changes, DeltaId, Part
 from coord.crdt.entries import Element
 from coord.raft.messages import NewerTerm
 from coord.raft.types import MAX_NUMBER, MemberId, Term
@@ -15,7 +15,10 @@ from tests.replica.world import World
     [
         (NewerTerm(Term(MAX_NUMBER)), "term 9223372036854775807 is more than"),
         (Forward(b""), "refused 0 bytes of commands"),
-        (Deltas("2.1", [Part(DeltaId(2, 1, 1), 0, 1, {"a" * 3000: (1, Element(1))}, {})], []), "a delta for"),
+        (
+            Deltas("2.1", [Part(0, 1, Changes(DeltaId(2, 1, 1), {"a" * 3000: (1, Element(1))}, {}))], [], "", []),
+            "a delta for",
+        ),
     ],
 )
 def test_refused_message_has_no_effect_and_is_reported(message: PeerMessage, reason: str) -> None:

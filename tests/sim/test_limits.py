@@ -21,7 +21,7 @@ LIMIT_WORDS = {"MAX", "MIN", "BYTES", "STEP", "KEPT", "CHUNK", "CHUNKS", "ROWS",
 
 NOT_DRAWN = {
     "a length or a number in a format": (
-        "backends.crdt.backend.MAX_CLIENT_BYTES",
+        "backends.crdt.backend.MAX_CLIENT_ID_BYTES",
         "crdt.entries.MAX_TOTAL",
         "raft.configuration.MAX_MEMBER_ID",
         "raft.types.MAX_BATCH_COUNT",
@@ -52,7 +52,7 @@ NOT_DRAWN = {
     ),
     "an estimate of the cost of an object": (
         "backends.crdt.backend._REPLY_BYTES",
-        "tree.merging._BYTES_LIKE_A_ZNODE",
+        "tree.merging._BYTES_PER_WORK_UNIT",
         "replica.frontend.connection.SLOT_BYTES",
         "replica.frontend.listings._PATH_BYTES",
         "replica.frontend.reads._NAME_BYTES",
@@ -65,6 +65,7 @@ NOT_DRAWN = {
         "tree.watches.WATCH_BYTES",
     ),
     "a time or a term": (
+        "tree.chain.MAX_DURATION_MS",
         "raft.plausibility.MAX_TERM_JUMP",
         "replica.frontend.lease_requests.MIN_TTL_MS",
         "replica.readers.link.MAX_LAG_TICKS",

@@ -3,7 +3,7 @@ within the limits of the decoder."""
 
 from hypothesis import strategies as st
 
-from coord.crdt.delta import Addition, Additions, DeltaId, Part
+from coord.crdt.delta import Addition, Additions, Changes, DeltaId, Part
 from coord.crdt.entries import Element, Entry, Highest, Sum, Text
 from coord.replica.inputs import ChainReport, Deltas, RelayedAppend, ReplicaMessage
 from tests.raft.test_codec import appends
@@ -35,15 +35,15 @@ IDS = st.builds(DeltaId, st.integers(0, 4), NUMBERS, NUMBERS)
 ADDITIONS = st.builds(
     Additions, NUMBERS, st.dictionaries(NUMBERS, st.builds(Addition, PATHS, INTEGERS, NUMBERS, NUMBERS), max_size=3)
 )
-PARTS = st.builds(
-    Part,
+CHANGES = st.builds(
+    Changes,
     IDS,
-    NUMBERS,
-    NUMBERS,
     st.dictionaries(PATHS, st.tuples(NUMBERS, ENTRIES), max_size=3),
     st.dictionaries(st.binary(max_size=20), ADDITIONS, max_size=2),
 )
-DELTAS = st.builds(Deltas, TEXTS, st.lists(PARTS, max_size=3), st.lists(st.tuples(IDS, INTEGERS), max_size=3))
+PARTS = st.builds(Part, NUMBERS, NUMBERS, CHANGES)
+POSITIONS = st.lists(st.tuples(IDS, NUMBERS), max_size=3)
+DELTAS = st.builds(Deltas, TEXTS, st.lists(PARTS, max_size=3), POSITIONS, TEXTS, POSITIONS)
 
 REPORTS = st.builds(ChainReport, st.integers(0, (1 << 64) - 1), st.integers(0, (1 << 64) - 1))
 RELAYED = st.builds(

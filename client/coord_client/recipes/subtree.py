@@ -1,7 +1,7 @@
 """An in-memory copy of a part of the tree. It stores the results of reads and reports the differences.
 
 The parent of each stored znode is stored as well, up to the root of the subtree. A stored znode is never replaced by an
-older version (`Stat.mzxid`).
+older version.
 """
 
 from collections.abc import Iterator
@@ -11,6 +11,7 @@ from typing import NamedTuple
 from coord_client.client import Znode
 from coord_protocol.errors import NoAuth
 from coord_protocol.paths import join, parent_of, split
+from coord_protocol.records import Stat
 
 
 class ChangeKind(Enum):
@@ -72,11 +73,11 @@ class Subtree:
         assert self.has_place_for(path), "a znode needs its parent"
         self.unreadable.discard(path)
         old = self._znodes.get(path)
-        if old is not None and znode.stat.mzxid < old.stat.mzxid:
+        if old is not None and _is_older(znode.stat, old.stat):
             return None
         self._znodes[path] = znode
         if old is not None:
-            if znode.stat.mzxid == old.stat.mzxid:
+            if (znode.stat.mzxid, znode.stat.version, znode.data) == (old.stat.mzxid, old.stat.version, old.data):
                 return None
             return TreeChange(ChangeKind.CHANGED, path, old, znode)
         if path != self.root:
@@ -122,3 +123,11 @@ class Subtree:
             if not siblings:
                 del self._names[parent]
         return changes
+
+
+def _is_older(stat: Stat, other: Stat) -> bool:
+    """Return whether `stat` is of an earlier state of a path than `other`.
+
+    Neither number is enough: the version wraps around, and the mzxid can decrease when a CRDT policy is cleared.
+    """
+    return stat.mzxid < other.mzxid and (stat.czxid, stat.version) < (other.czxid, other.version)

@@ -8,9 +8,9 @@
                 print(change.kind, change.path, change.old, change.new)
 
 Consistency: after entry, the cache includes at least all writes committed before. From then on, a path never returns to
-an older state (`Stat.mzxid` only grows), the parent of each znode is present, and the final state of each znode is
-always reached; intermediate states may be skipped. Different paths may show states of different times: store values in
-one znode if you need them to be consistent with each other.
+an older state, the parent of each znode is present, and the final state of each znode is always reached; intermediate
+states may be skipped. Different paths may show states of different times: store values in one znode if you need them to
+be consistent with each other.
 
 Staleness: while `is_live` is True, the cache lags behind by the time until an event arrives and the following read is
 answered. To see your own write of the same client, call `refresh`. A network partition is detected after two thirds of

@@ -58,7 +58,8 @@ _encode_seen: Final = msgspec.json.Encoder().encode
 _Reply = Callable[[int, int], bytes]
 """Encodes a reply: (xid, zxid) → frame."""
 
-MAX_CLIENT_BYTES: Final = 16
+MAX_CLIENT_ID_BYTES: Final = 16
+"""Length to which the id of a client is truncated."""
 
 _FIRST_UNMERGED: Final = 1 << 30
 """Position of the oldest unmerged child in a paged listing. No znode has so many children in the tree."""
@@ -101,6 +102,8 @@ class _ViewReads(Reads):
 
 
 class CrdtBackend:
+    """Serves the reads and writes of CRDT znodes in the main process of a server."""
+
     def __init__(
         self,
         config: ReplicaConfig,
@@ -120,8 +123,10 @@ class CrdtBackend:
         self._disk_space = disk_space
         self._waiting: deque[tuple[int, Slot, _Reply]] = deque()
         """Replies that wait for the disk, and the tokens that confirm them."""
-        self._stored_parts = self._token = 0
-        """`DeltaStore.stored_parts` at the latest request, and a token that confirms these parts."""
+        self._stored_changes = 0
+        """Value of `DeltaStore.stored_changes` when `_token` was taken."""
+        self._token = 0
+        """Token of the write to the disk that contains these changes (`Raft.is_saved`)."""
 
     def find(self, path: str) -> Znode | None:
         """Return a znode as clients see it, or None if it does not exist."""
@@ -139,7 +144,7 @@ class CrdtBackend:
     def write(self, op: int, connection: Connection, xid: int, frame: bytes) -> None:
         """Serve a request that writes to a CRDT subtree, or the request of our SDK for CRDT znodes."""
         session = self._machine.leases.session(connection.session)
-        # A reader's request may arrive after its session has ended or moved. The log does not check this write.
+        # A reader process may forward a request after its session has ended or moved, and the log does not check it.
         has_departed = connection.is_open and (session is None or session.epoch != connection.epoch)
         if has_departed or not self.accepts_writes(has_session=connection.is_open):
             self._replies.send_away(connection, xid)
@@ -166,8 +171,8 @@ class CrdtBackend:
 
     def _unsaved_token(self) -> int:
         """Return the token of the last write to the disk that contains a delta. Other writes do not delay a reply."""
-        if self._store.stored_parts != self._stored_parts:
-            self._stored_parts, self._token = self._store.stored_parts, self._raft.unsaved_token()
+        if self._store.stored_changes != self._stored_changes:
+            self._stored_changes, self._token = self._store.stored_changes, self._raft.unsaved_token()
         return self._token
 
     def on_saved(self) -> None:
@@ -178,10 +183,12 @@ class CrdtBackend:
             self._replies.settle(slot, partial(self._reply, reply))
 
     def accepts_writes(self, *, has_session: bool) -> bool:
-        """Return whether the cluster will wait for this member's writes before it ends a policy or removes the member.
+        """Return whether this member may accept CRDT writes: only if the cluster will wait for them before it ends a
+        policy or removes the member.
 
         The state must not be older than the member's latest hand-over. A session proves that: it was attached through
-        the log after this process started. Without a session, the disk must be the same as before, and complete.
+        the log after this process started. Without a session, the data directory must be the one that the member has
+        announced, and must have lost no data.
         """
         member, members = self._raft.member, self._machine.members
         if not members.knows(member) or members.may_be_removed(member) or not self._store.is_ready():
@@ -220,7 +227,7 @@ class CrdtBackend:
         if request.flags:
             raise _Refused(Code.BAD_ARGUMENTS, "a CRDT znode is neither ephemeral nor sequential")
         if tuple(request.acl) != OPEN:
-            raise _Refused(Code.INVALID_ACL, "a CRDT znode gets the ACL of its subtree: create it without one")
+            raise _Refused(Code.INVALID_ACL, "a CRDT znode gets the ACL of its parent: create it without one")
         self._check_creation(connection, path)
         if self._store.view.exists(path):
             # This error waits for the disk like a success: it tells the client that a set has its element.
@@ -245,7 +252,7 @@ class CrdtBackend:
             if request.client:
                 if type_ is not DataType.COUNTER:
                     raise _Refused(Code.BAD_ARGUMENTS, f"this znode is not a counter: its subtree has type={type_}")
-                addition = AdditionId(request.client[:MAX_CLIENT_BYTES], request.number, request.first)
+                addition = AdditionId(request.client[:MAX_CLIENT_ID_BYTES], request.number, request.first)
             if addition is None or not self._store.is_repeated(addition):
                 self._accept(path, request.data, request.seen, addition)
             elif not view.exists(path):
@@ -276,8 +283,8 @@ class CrdtBackend:
             raise _Refused(Code.QUOTA_EXCEEDED, "the disks of most servers are full")
         before = view.value(path)
         replaced = _replaced_texts(path, before, seen) if type_ is DataType.REGISTER else {}
-        part = store.prepare(path, type_, data, replaced, addition)
-        after = view.value(path, {part.id: part.entries[path][1]})
+        changes = store.prepare(path, type_, data, replaced, addition)
+        after = view.value(path, {changes.id: changes.entries[path][1]})
         if type_ is DataType.REGISTER:
             self._check_siblings(Texts.of(after).all())
         is_new = not view.exists(path)
@@ -287,7 +294,7 @@ class CrdtBackend:
         if machine.tree.refuses(path, machine.leases.plain_bytes, int(is_new), growth, overhead, view.sizes):
             raise _Refused(Code.QUOTA_EXCEEDED)
         assert view.exists(parent_of(path)) or not is_new, "a write creates at most one znode"
-        store.accept(part)
+        store.accept(changes)
         znode = view.find(path)
         assert znode is not None, "the znode was just written"
         assert znode.data == after.data, "the limits were checked for the value that clients read"

@@ -19,6 +19,7 @@ from coord.crdt.delta import (
     VERSION_BITS,
     Addition,
     Additions,
+    Changes,
     Delta,
     DeltaId,
     Part,
@@ -64,71 +65,92 @@ class AdditionId(NamedTuple):
 
 @dataclass(slots=True)
 class UnmergedDelta:
-    """A delta, and the history of its changes that a transfer in parts needs."""
+    """This process's copy of a delta, and the history of the changes of that copy, which other members read in parts.
+
+    A *position* numbers the changes in the order in which this process took them. It means nothing for other copies: a
+    copy whose transfer was interrupted can have a late write and lack an early one.
+    """
 
     delta: Delta
     version: int = 0
-    """Number of writes in the delta."""
-    versions: dict[_Name, int] = field(default_factory=dict)
-    """Version at the last change of each entry, and of each open addition."""
-    _changes: list[tuple[int, _Name]] = field(default_factory=list)
-    """The items of `versions` in the order of their versions, mixed with outdated items."""
+    """Highest version of an entry. For a delta of this process, this is the number of its writes."""
+    versions: dict[str, int] = field(default_factory=dict)
+    """Version of each entry."""
+    position: int = 0
+    """Position of the latest change."""
+    positions: dict[_Name, int] = field(default_factory=dict)
+    """Position of the latest change of each entry, and of each open addition."""
     counts: Counter[str] = field(default_factory=Counter)
     """Number of entries in each subtree that can have a policy."""
+    _history: list[tuple[int, _Name]] = field(default_factory=list)
+    """The items of `positions` in ascending order, mixed with outdated items."""
+    _early: dict[str, set[bytes]] = field(default_factory=dict)
+    """For each path, the clients with an addition that has arrived before the entry that contains it."""
 
-    def take(self, part: Part) -> None:
-        """Take over the changes of a part that are newer than this version."""
-        assert part.id == self.delta.id, "a part changes only its own delta"
-        assert part.after <= self.version < part.version, "a part continues the delta without a gap"
-        changes: list[tuple[int, _Name]] = []
-        for path, (version, entry) in part.entries.items():
-            if version > self.version:
-                if path not in self.delta.entries:
+    def take(self, changes: Changes) -> Changes:
+        """Unite this copy with `changes`. Return the entries that were new, and the record of each client whose
+        counted additions (`Delta.counted`) may have changed."""
+        assert changes.id == self.delta.id, "changes belong to one delta"
+        delta, news = self.delta, Changes(changes.id, {}, {})
+        names: list[tuple[int, _Name]] = []  # additions first, so that each stays before the entry of the same write
+        for client, additions in changes.additions.items():
+            old = delta.additions.get(client) or Additions(0, {})
+            new = old.joined(additions)
+            if new != old:
+                delta.additions[client] = news.additions[client] = new
+                for number in old.open.keys() - new.open.keys():
+                    del self.positions[client, number]
+                names += [(one.version, (client, number)) for number, one in new.open.items() if number not in old.open]
+        for path, (version, entry) in changes.entries.items():
+            if version > self.versions.get(path, 0):
+                if path not in delta.entries:
                     self.counts.update(subtrees_containing(path))
-                self.delta.entries[path] = entry
-                changes.append((version, path))
-        for client, additions in part.additions.items():
-            old = self.delta.additions.get(client) or Additions(0, {})
-            new = self.delta.additions[client] = old.joined(additions)
-            for number in old.open.keys() - new.open.keys():
-                self.versions.pop((client, number), None)
-            newer = [(one.version, number) for number, one in additions.open.items() if one.version > self.version]
-            changes += [(version, (client, number)) for version, number in newer if number in new.open]
-        changes.sort(key=itemgetter(0))
-        self.versions.update({name: version for version, name in changes})
-        self._changes += changes
-        self.version = part.version
-        if len(self._changes) > 2 * len(self.versions):
-            self._changes = [change for change in self._changes if self.versions.get(change[1]) == change[0]]
+                delta.entries[path], self.versions[path], news.entries[path] = entry, version, (version, entry)
+                self.version = max(self.version, version)
+                names.append((version, path))
+                news.additions.update({client: delta.additions[client] for client in self._early.pop(path, ())})
+        for client, additions in news.additions.items():
+            for one in additions.open.values():
+                if one.version > self.versions.get(one.path, 0):
+                    self._early.setdefault(one.path, set()).add(client)
+        self._append([name for _, name in sorted(names, key=itemgetter(0))])
+        return news
+
+    def _append(self, names: list[_Name]) -> None:
+        for name in names:
+            self.position = self.positions[name] = self.position + 1
+            self._history.append((self.position, name))
+        if len(self._history) > 2 * len(self.positions):
+            self._history = [
+                (position, name) for position, name in self._history if self.positions.get(name) == position
+            ]
 
     def part(self, after: int, max_changes: int, max_bytes: int) -> Part:
-        """Return the oldest changes after a version. An addition is never in a later part than its entry, so the
+        """Return the oldest changes after a position. An addition is never in a later part than its entry, so the
         receiver can always recognize an addition that it has twice."""
-        assert after < self.version, "the receiver lacks a change"
+        assert after < self.position, "the receiver lacks a change"
         assert max_changes > 0, "each part makes progress"
-        entries: dict[str, tuple[int, Entry]] = {}
-        additions: dict[bytes, Additions] = {}
-        start = bisect_right(self._changes, after, key=itemgetter(0))
-        last, size = after, 0
-        for position in range(start, len(self._changes)):
-            version, name = self._changes[position]
-            if version > last > after and (position - start >= max_changes or size >= max_bytes):
-                return Part(self.delta.id, after, min(last, self.version), entries, additions)
-            last = version
-            if self.versions.get(name) != version:
+        changes, size = Changes(self.delta.id, {}, {}), 0
+        start = bisect_right(self._history, after, key=itemgetter(0))
+        for count, (position, name) in enumerate(self._history[start : start + max_changes + 1]):
+            if count == max_changes or size >= max_bytes:
+                return Part(after, position - 1, changes)
+            if self.positions.get(name) != position:
                 continue
             if isinstance(name, str):
-                entries[name] = version, self.delta.entries[name]
-                size += len(name) + len(encode(entries[name]))
+                changes.entries[name] = self.versions[name], self.delta.entries[name]
+                size += len(name) + len(encode(changes.entries[name]))
             else:
                 client, number = name
                 known = self.delta.additions[client]
-                additions.setdefault(client, Additions(known.first, {})).open[number] = known.open[number]
+                changes.additions.setdefault(client, Additions(known.first, {})).open[number] = known.open[number]
                 size += len(known.open[number].path)
-        return Part(self.delta.id, after, self.version, entries, additions)
+        return Part(after, self.position, changes)
 
 
 class DeltaStore:
+    """The unmerged deltas of this member, in memory and on its disk, and the view that shows them to clients."""
+
     def __init__(self, machine: Machine, watches: Watches, log: Log, own: DeltaId, values: dict[bytes, bytes]) -> None:
         """`own`: id of the first delta of this process. `values`: this member's values on its disk."""
         self._machine = machine
@@ -143,17 +165,17 @@ class DeltaStore:
         self._repeated: dict[bytes, list[Addition]] = {}
         """The additions of each client that the view subtracts, because another delta or the tree has them, too."""
         self._stored_index = int.from_bytes(values.get(COMMITTED, b""))
-        """Commit index at the last write to the disk. The stored deltas and hand-overs refer to the state there."""
+        """Commit index that the disk had at the start. No CRDT request is served until the log is applied up to it."""
         self._has_replayed = False
         self._rebuilding: Iterator[int] | None = None
         """Remaining steps of `_show_all`."""
-        self.stored_parts = 0
-        """Number of parts that this process has given to its disk."""
+        self.stored_changes = 0
+        """Number of times that this process has given changes of a delta to its disk."""
         self.on_change: Callable[[], None] = lambda: None
         """Called when there may be something to propose or to exchange."""
-        for part in _stored_parts(values):
-            self.unmerged[part.id] = UnmergedDelta(Delta(part.id))
-            self.unmerged[part.id].take(part)
+        for changes in _stored_deltas(values):
+            self.unmerged[changes.id] = UnmergedDelta(Delta(changes.id))
+            self.unmerged[changes.id].take(changes)
         machine.merging.own_writer = own.writer
         machine.merging.on_merged = self._on_merged
 
@@ -163,7 +185,10 @@ class DeltaStore:
         return self._view
 
     def is_ready(self) -> bool:
-        """Return whether the state is as recent as before the restart, and the view shows all deltas on top of it."""
+        """Return whether the state is as recent as before the restart, and the view shows all deltas on top of it.
+
+        The first call after the log is replayed begins to rebuild the view, which can fire watches.
+        """
         if not self._has_replayed and self._machine.applied_index >= self._stored_index:
             self.on_new_state()
         return self._has_replayed and self._rebuilding is None
@@ -222,7 +247,7 @@ class DeltaStore:
 
     def prepare(
         self, path: str, type_: DataType, data: bytes, seen: dict[str, int], addition: AdditionId | None
-    ) -> Part:
+    ) -> Changes:
         """Return the change of the own delta for a client's write, without making it. Raises `Unsupported`."""
         assert self._rebuilding is None, "a write is checked against the complete view"
         own = self.unmerged.get(self.own) or UnmergedDelta(Delta(self.own))
@@ -241,19 +266,19 @@ class DeltaStore:
             if not 0 <= first <= number < min(first + MAX_OPEN, 1 << 62):
                 raise Unsupported(f"a client may have up to {MAX_OPEN} additions without a reply")
             additions[client] = Additions(first, {number: Addition(path, int(data), entry.writes, version)})
-        return Part(self.own, own.version, version, {path: (version, entry)}, additions)
+        return Changes(self.own, {path: (version, entry)}, additions)
 
-    def accept(self, part: Part) -> None:
+    def accept(self, changes: Changes) -> None:
         """Make a change from `prepare`. Raises `Unsupported` if the own delta would get too long."""
-        assert part.id == self.own, "a delta does not change after it was proposed"
+        assert changes.id == self.own, "a delta does not change after it was proposed"
         own = self.unmerged.get(self.own) or UnmergedDelta(Delta(self.own))
-        delta, open_count = own.delta, len(own.versions) - len(own.delta.entries)
-        assert part.version == own.version + 1, "no other write was accepted since `prepare`"
+        delta, open_count = own.delta, len(own.positions) - len(own.delta.entries)
         growth = 0
-        for path, (_, entry) in part.entries.items():
+        for path, (version, entry) in changes.entries.items():
+            assert version == own.version + 1, "no other write was accepted since `prepare`"
             before = delta.entries.get(path)
             growth += len(encode((path, entry))) - (0 if before is None else len(encode((path, before))))
-        for client, additions in part.additions.items():
+        for client, additions in changes.additions.items():
             old = delta.additions.get(client)
             new = additions if old is None else old.joined(additions)
             if sum(len(one.path) for one in new.open.values()) > MAX_OPEN_CHARACTERS:
@@ -266,22 +291,23 @@ class DeltaStore:
         if self._own_bytes and self._own_bytes + growth > MAX_BYTES:
             raise Unsupported(f"the log has not merged the last {MAX_BYTES} bytes yet: try again later")
         self._own_bytes += growth
-        self.add(part)
+        self.add(changes)
 
     # Deltas of all processes
 
-    def add(self, part: Part) -> None:
-        """Store the next part of a delta, show it, and notify the clients that watch its znodes."""
-        assert not self._machine.merging.has(part.id), "a merged delta is not shown again"
-        view, delta = self.view, self._take(part)
-        key, versions = _KEY.pack(_KIND, *part.id), self.unmerged[part.id].versions
-        paths = [path for path in part.entries if path in delta.entries]
-        values = {key + path.encode(): encode((versions[path], delta.entries[path])) for path in paths}
-        values |= {key + _CLIENT + client: encode(delta.additions[client]) for client in part.additions}
+    def add(self, changes: Changes) -> None:
+        """Store and show what is new among these changes of a delta, and notify the clients that watch its znodes."""
+        assert not self._machine.merging.has(changes.id), "a merged delta is not shown again"
+        view, news = self.view, self._take(changes)
+        if news.id not in self.unmerged or not (news.entries or news.additions):
+            return
+        key = _KEY.pack(_KIND, *news.id)
+        values = {key + path.encode(): encode(entry) for path, entry in news.entries.items()}
+        values |= {key + _CLIENT + client: encode(additions) for client, additions in news.additions.items()}
         # Copies are urgent, too: the reply to a repeated addition relies on them.
         self._log.keep(values, is_urgent=True)
-        self.stored_parts += 1
-        for path in paths:
+        self.stored_changes += 1
+        for path in news.entries:
             if not self._fire_created(view.refresh(path)) and self._watches.connections and view.exists(path):
                 self._watches.fire_data_changed(path, self._machine.applied_index, view.acl_of(path))
         self._finish_firing()
@@ -294,6 +320,7 @@ class DeltaStore:
 
     def store_commit_index(self) -> None:
         """Store the commit index with the next write to the disk, so that a restart replays the log up to there."""
+        # The log replaces this value by the commit index of that write, which is no lower.
         self._log.keep({COMMITTED: self._machine.applied_index.to_bytes(8)}, is_urgent=True)
 
     def seal(self) -> Delta | None:
@@ -305,19 +332,18 @@ class DeltaStore:
         self.own, self._own_bytes = own._replace(number=own.number + 1), 0
         return self.unmerged[own].delta
 
-    def _take(self, part: Part) -> Delta:
-        unmerged = self.unmerged.get(part.id)
-        if unmerged is None:
-            unmerged = self.unmerged[part.id] = UnmergedDelta(Delta(part.id))
-        unmerged.take(part)
-        delta = unmerged.delta
-        for path in part.entries:
-            if path in delta.entries:
-                self._view.put(part.id, path, delta.entries[path])
-        for client in part.additions:
-            if part.id != self.own or client in self._repeated:  # `is_repeated` has checked the own additions
+    def _take(self, changes: Changes) -> Changes:
+        """Add changes to the copy of their delta and to the view. Return what `UnmergedDelta.take` returns."""
+        unmerged = self.unmerged.get(changes.id) or UnmergedDelta(Delta(changes.id))
+        news = unmerged.take(changes)
+        if unmerged.position:
+            self.unmerged[changes.id] = unmerged
+        for path, (_, entry) in news.entries.items():
+            self._view.put(news.id, path, entry)
+        for client in news.additions:
+            if news.id != self.own or client in self._repeated:  # `is_repeated` has checked the own additions
                 self._find_repeated(client)
-        return delta
+        return news
 
     def _find_repeated(self, client: bytes) -> None:
         """Make the view count each addition of a client once, as the log will."""
@@ -371,24 +397,20 @@ class DeltaStore:
         return self.unmerged.pop(id_).delta
 
 
-def _stored_parts(values: dict[bytes, bytes]) -> Iterator[Part]:
-    """Yield each delta among a member's stored values as one part."""
-    found: dict[DeltaId, Part] = {}
+def _stored_deltas(values: dict[bytes, bytes]) -> list[Changes]:
+    """Return the content of each delta among a member's stored values."""
+    found: dict[DeltaId, Changes] = {}
     for key, value in values.items():
         if key.startswith(_KIND):
             id_, name = DeltaId(*_KEY.unpack_from(key)[1:]), key[_KEY.size :]
-            part = found.get(id_) or found.setdefault(id_, Part(id_, 0, 0, {}, {}))
+            changes = found.get(id_) or found.setdefault(id_, Changes(id_, {}, {}))
             if name.startswith(_CLIENT):
-                part.additions[name[1:]] = _decode_additions(value)
+                changes.additions[name[1:]] = _decode_additions(value)
             else:
-                part.entries[name.decode()] = _decode_entry(value)
-    for part in found.values():
-        versions = [version for version, _ in part.entries.values()]
-        versions += [one.version for additions in part.additions.values() for one in additions.open.values()]
-        if any(versions):
-            yield msgspec.structs.replace(part, version=max(versions))
+                changes.entries[name.decode()] = _decode_entry(value)
+    return list(found.values())
 
 
 def unmerged_paths(values: dict[bytes, bytes], machine: Machine) -> set[str]:
     """Return the znodes with writes that a member's disk contains and the state does not."""
-    return {path for part in _stored_parts(values) if not machine.merging.has(part.id) for path in part.entries}
+    return {path for delta in _stored_deltas(values) if not machine.merging.has(delta.id) for path in delta.entries}

@@ -4,16 +4,21 @@
 members that it reaches.
 
 *Deltas of other processes.* Members pass on their copies until the log has merged them. A process that has ended can no
-longer propose its deltas, so the leader does. Another member may have a newer version than the disk of the ended
-process, if that disk was restored from a copy. So the leader waits until all members report the same version.
+longer propose its deltas, so the leader does. Any member may have writes that all others lack: the disk of the ended
+process may be lost or restored from a copy, and a transfer may have been interrupted. So the leader waits until it has
+read the whole copy of each member.
 
-A message has two parts: changes that the receiver lacks, and the versions that the sender has. The sender repeats the
-changes until the receiver reports these versions, so lost messages do no harm.
+*Transfer.* Each process numbers the changes of its copy of a delta (`UnmergedDelta`). A message contains changes, the
+sender's latest position in each copy, and the positions up to which the sender has read the receiver's copies. Changes
+are repeated until they are acknowledged in that way, so lost messages do no harm. This is the anti-entropy algorithm of
+Almeida et al., "Delta state replicated data types" (arXiv:1603.01529).
 
 *Hand-over.* Before a policy ends or this member is removed, the member states in the log that it has nothing left to
 merge (`coord.tree.merging`).
 """
 
+from collections import defaultdict
+from dataclasses import dataclass, field
 from math import inf
 from typing import Final
 
@@ -31,28 +36,45 @@ INTERVAL: Final = 0.2
 """Seconds between two messages to the same member. The parts of a long transfer follow each other without a pause."""
 
 MERGED: Final = (1 << 62) - 1
-"""Reported instead of a version if the log contains the delta."""
+"""Acknowledged instead of a position if the log contains the delta."""
 
 MAX_PART_CHANGES: Final = 300
 MAX_PART_BYTES: Final = 256 * 1024
 """Number and size of the changes at which a part ends, so that the receiver takes a few milliseconds for it."""
 
 
+@dataclass(slots=True)
+class _Peer:
+    """State of the transfers between this process and the process of another member."""
+
+    writer: str = ""
+    """Name of that process. Positions are valid only for one process."""
+    positions: dict[DeltaId, int] = field(default_factory=dict)
+    """Latest position in each of its copies, by its latest message."""
+    received: dict[DeltaId, int] = field(default_factory=dict)
+    """Position up to which this process has read each of its copies."""
+    acknowledged: dict[DeltaId, int] = field(default_factory=dict)
+    """Position up to which it has read each copy of this process, or `MERGED`."""
+    unfinished: Part | None = None
+    """The latest part that was sent to it, if more changes follow."""
+
+    def is_read(self, id_: DeltaId) -> bool:
+        """Return whether the process has reported a copy of a delta, and this process has all changes of that copy."""
+        return id_ in self.positions and self.received.get(id_, 0) >= self.positions[id_]
+
+
 class Exchange:
+    """Decides in each tick which deltas this member proposes, and which changes it sends to each other member."""
+
     def __init__(self, raft: Raft, machine: Machine, store: DeltaStore) -> None:
         self._raft = raft
         self._machine = machine
         self._store = store
-        self._reports: dict[MemberId, dict[DeltaId, int]] = {}
-        """Versions in the latest message of each member."""
-        self._writers: dict[MemberId, str] = {}
-        """Name of the process that has sent that message."""
+        self._peers: defaultdict[MemberId, _Peer] = defaultdict(_Peer)
         self._waiting: set[MemberId] = set()
         """Members that get a message in the next `tick`, because they wait for an answer or for the next part."""
-        self._unfinished: dict[MemberId, Part] = {}
-        """The latest part for each member, if more changes follow it."""
         self._proposed: dict[DeltaId, int] = {}
-        """Term in which this member has proposed each delta of an ended process. A later leader refuses the command."""
+        """Term in which this member has proposed each delta of an ended process. The command may end with that term."""
         self._hand_over = HandOver()
         """Latest hand-over of this process."""
         self._hand_over_token: int | None = None
@@ -87,71 +109,77 @@ class Exchange:
         return proposals, [(member, self._message_for(member)) for member in sorted(receivers)]
 
     def on_message(self, sender: MemberId, message: Deltas) -> None:
-        """Take over newer versions of the deltas of other processes. Raises `MalformedMessage`."""
+        """Take over the changes and the positions in a message. Raises `MalformedMessage`."""
         for part in message.parts:
-            if not all(map(is_valid_path, part.entries)):
+            if not all(map(is_valid_path, part.changes.entries)):
                 raise MalformedMessage("a delta for a znode whose path is invalid")
-        if self._writers.setdefault(sender, message.writer) != message.writer:
-            # The ended process may have sent more changes to other members after their last reports.
-            self._writers[sender] = message.writer
-            self._reports.clear()
-        report = self._reports[sender] = dict(message.versions)
+        peer = self._peer_of(sender, message.writer)
+        peer.positions = dict(message.positions)
+        peer.received = {id_: position for id_, position in peer.received.items() if id_ in peer.positions}
+        peer.acknowledged = dict(message.acknowledged) if message.receiver == self._store.own.writer else {}
         for part in message.parts:
-            is_wanted = part.id.writer != self._store.own.writer and not self._machine.merging.has(part.id)
-            if is_wanted and part.after <= self._version(part.id) < part.version:
-                self._store.add(part)
-                if part.version < report.get(part.id, 0):
+            id_ = part.changes.id
+            if id_.writer == self._store.own.writer or self._machine.merging.has(id_):
+                continue
+            if part.after <= peer.received.get(id_, 0) < part.last:
+                self._store.add(part.changes)
+                peer.received[id_] = part.last
+                if not peer.is_read(id_):
                     self._waiting.add(sender)
-        is_question = any(version != MERGED for version in report.values())
-        if is_question and not self._shared():  # otherwise the sender gets our regular message
+        if peer.positions and not self._shared():  # otherwise the sender gets our regular message
             self._waiting.add(sender)
-        sent = self._unfinished.get(sender)
-        if sent is not None and report.get(sent.id, 0) >= sent.version:
+        sent = peer.unfinished
+        if sent is not None and peer.acknowledged.get(sent.changes.id, 0) >= sent.last:
             self._waiting.add(sender)
+
+    def _peer_of(self, member: MemberId, writer: str) -> _Peer:
+        """Return the state of the transfers with a member's process. Begin again if that process is new."""
+        if self._peers[member].writer != writer:
+            if self._peers[member].writer:
+                # The ended process may have sent more changes to other members after their last reports.
+                for peer in self._peers.values():
+                    peer.positions.clear()
+            self._peers[member] = _Peer(writer)
+        return self._peers[member]
 
     def _others(self) -> list[MemberId]:
         return [member for member in self._raft.configuration.members if member != self._raft.member]
 
-    def _version(self, id_: DeltaId) -> int:
-        unmerged = self._store.unmerged.get(id_)
-        return 0 if unmerged is None else unmerged.version
-
     def _shared(self) -> list[DeltaId]:
         """Return the deltas that other members get from this member, the earlier deltas of a process first."""
-        is_alone, own = self._raft.leader is None, self._store.own
-        return sorted(id_ for id_ in self._store.unmerged if is_alone or id_.writer != own.writer)
+        has_no_leader, own = self._raft.leader is None, self._store.own
+        return sorted(id_ for id_ in self._store.unmerged if has_no_leader or id_.writer != own.writer)
 
     def _message_for(self, member: MemberId) -> Deltas:
-        report, shared = self._reports.get(member, {}), self._shared()
+        peer, shared, is_merged = self._peers[member], self._shared(), self._machine.merging.has
         parts: list[Part] = []
-        changes = 0
-        self._unfinished.pop(member, None)
+        count = 0
+        peer.unfinished = None
         for id_ in shared:
-            unmerged, after = self._store.unmerged[id_], report.get(id_, 0)
-            if after < unmerged.version and id_.writer != self._writers.get(member):
-                part = unmerged.part(after, MAX_PART_CHANGES - changes, MAX_PART_BYTES // (len(parts) + 1))
-                assert after == part.after < part.version, "a part continues the version that the member has reported"
+            unmerged, after = self._store.unmerged[id_], peer.acknowledged.get(id_, 0)
+            if after < unmerged.position and id_.writer != peer.writer:
+                part = unmerged.part(after, MAX_PART_CHANGES - count, MAX_PART_BYTES // (len(parts) + 1))
+                assert after == part.after < part.last, "a part continues at the position that the member has read"
                 parts.append(part)
-                changes += len(part.entries) + len(part.additions)
-                if part.version < unmerged.version or changes >= MAX_PART_CHANGES:
-                    self._unfinished[member] = part
+                count += len(part.changes.entries) + len(part.changes.additions)
+                if part.last < unmerged.position or count >= MAX_PART_CHANGES:
+                    peer.unfinished = part
                     break
-        versions = [(id_, self._version(id_)) for id_ in shared]
-        versions += [(id_, MERGED) for id_ in report if report[id_] != MERGED and self._machine.merging.has(id_)]
-        return Deltas(self._store.own.writer, parts, versions)
+        positions = [(id_, self._store.unmerged[id_].position) for id_ in shared]
+        acknowledged = [(id_, MERGED if is_merged(id_) else peer.received.get(id_, 0)) for id_ in peer.positions]
+        return Deltas(self._store.own.writer, parts, positions, peer.writer, acknowledged)
 
     def _ended_deltas(self) -> list[bytes]:
-        """Return the commands that merge the deltas of ended processes, if all members have the same version."""
+        """Return the commands that merge the deltas of ended processes, if this member has read all their copies."""
         assert self._raft.is_leader, "the leader admits the deltas of other members only from itself"
         term, unmerged = self._raft.term, self._store.unmerged
         self._proposed = {id_: term for id_, earlier in self._proposed.items() if earlier == term and id_ in unmerged}
-        others = self._others()
-        running = {self._store.own.writer, *(self._writers.get(member) for member in others)}
+        peers = [self._peers[member] for member in self._others()]
+        running = {self._store.own.writer, *(peer.writer for peer in peers)}
         proposals: list[bytes] = []
         for id_ in sorted(unmerged.keys() - self._proposed.keys()):
             # Each member has reported the delta, and no reporting process has written it. So its writer has ended.
-            is_agreed = all(self._reports.get(member, {}).get(id_) == unmerged[id_].version for member in others)
-            if is_agreed and id_.writer not in running:
+            if all(peer.is_read(id_) for peer in peers) and id_.writer not in running:
                 self._proposed[id_] = term
                 proposals.append(commands.plain(CommandKind.MERGE, unmerged[id_].delta.encode()))
         return proposals

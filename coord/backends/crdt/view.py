@@ -23,7 +23,7 @@ from coord.tree.znode import Znode, wrap32
 from coord_protocol.paths import parent_of
 from coord_protocol.policies import DataType
 
-_LEVELS_LIKE_A_ZNODE: Final = 16
+_LEVELS_PER_WORK_UNIT: Final = 16
 """Number of ancestors whose sizes take as long to update as the rest of a refresh."""
 
 _NO_ENTRIES: Final[dict[DeltaId, Entry]] = {}
@@ -47,12 +47,14 @@ class _Children:
 
 
 class View:
+    """Answers questions about CRDT znodes from the tree and the entries of the unmerged deltas."""
+
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
         self._entries: dict[str, dict[DeltaId, Entry]] = {}
         """Unmerged entries by path."""
         self._repeated: dict[str, int] = {}
-        """Total by path of the additions that the entries contain although they are counted elsewhere."""
+        """Amount to subtract from each counter: the total of the additions that another delta or the tree has, too."""
         self._new: dict[str, Znode] = {}
         """Initial state of each znode that exists only in unmerged deltas."""
         self._new_children: dict[str, dict[str, None]] = {}
@@ -69,25 +71,25 @@ class View:
     def find(self, path: str) -> Znode | None:
         """Return a znode as clients see it, or None if it does not exist."""
         base = self._machine.znodes.get(path) or self._new.get(path)
-        if base is None:
-            return None
+        type_ = self.type_of(path)
+        if base is None or type_ is None:
+            return base
         entries = self._fitting(path)
         data, siblings = self._merged_value(path, base, entries)
-        if not data and self.type_of(path) is DataType.COUNTER:
+        if not data and type_ is DataType.COUNTER:
             data = b"0"
         new_children = self.new_children(path)
-        if data is base.data and not entries and not new_children:
-            return base
-        writes = sum(entry.writes for entry in entries)
+        version = wrap32(base.version + sum(entry.writes for entry in entries))
         children = _Children(base.children or {}, new_children)
         return replace(
             base,
             data=data,
             siblings=siblings,
-            # Clients compare these numbers to find out whether something has changed.
-            mzxid=base.mzxid + writes,
-            pzxid=base.pzxid + len(new_children),
-            version=wrap32(base.version + writes),
+            # Caches compare these numbers to find out whether something has changed. The zxid of the last merge would
+            # not do: one merge stands for many writes that clients have already seen, each with a number of its own.
+            mzxid=base.czxid + (version + 1) % (1 << 32),  # the version is -1 before the first write
+            pzxid=base.czxid + base.creates + len(new_children),
+            version=version,
             creates=base.creates + len(new_children),
             children=cast("dict[str, None]", children),  # reads only count and iterate the children
             child_count=len(children),
@@ -120,7 +122,7 @@ class View:
 
     def work_for(self, path: str) -> int:
         """Return the time that a refresh of this znode takes, in multiples of the time for a small znode."""
-        return work_for(self._machine.znodes.get(path)) + path.count("/") // _LEVELS_LIKE_A_ZNODE
+        return work_for(self._machine.znodes.get(path)) + path.count("/") // _LEVELS_PER_WORK_UNIT
 
     def type_of(self, path: str) -> DataType | None:
         policies = self._machine.tree.policies
@@ -146,7 +148,7 @@ class View:
         self._entries.setdefault(path, {})[id_] = entry
 
     def remove(self, id_: DeltaId, path: str) -> None:
-        """Remove the entry of a delta, if there is one. The caller then calls `refresh`."""
+        """Remove the entry of a delta, if there is one. The caller then calls `refresh_merged`."""
         entries = self._entries.get(path, {})
         if entries.pop(id_, None) is not None and not entries:
             del self._entries[path]

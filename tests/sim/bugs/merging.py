@@ -10,8 +10,8 @@ import pytest
 from coord.backends.crdt import backend, deltas
 from coord.backends.crdt.backend import CrdtBackend
 from coord.backends.crdt.deltas import DeltaStore
-from coord.backends.crdt.exchange import Exchange
-from coord.crdt.delta import Delta, DeltaId, MergedAdditions, Part
+from coord.backends.crdt.exchange import Exchange, _Peer
+from coord.crdt.delta import Changes, Delta, DeltaId, MergedAdditions
 from coord.crdt.entries import IsMerged, Sum, Text, Texts, Value
 from coord.tree.merging import Merging
 from coord.tree.policies import Policies
@@ -24,14 +24,16 @@ def received_totals_are_added(patch: pytest.MonkeyPatch) -> None:
     """A member adds the totals of another member to the totals that it already has, as if they were changes."""
     add = DeltaStore.add
 
-    def added(self: DeltaStore, part: Part) -> None:
-        known = self.unmerged[part.id].delta.entries if part.id in self.unmerged and part.id != self.own else {}
-        entries = dict(part.entries)
-        for path, (version, entry) in part.entries.items():
+    def added(self: DeltaStore, changes: Changes) -> None:
+        known = (
+            self.unmerged[changes.id].delta.entries if changes.id in self.unmerged and changes.id != self.own else {}
+        )
+        entries = dict(changes.entries)
+        for path, (version, entry) in changes.entries.items():
             old = known.get(path)
             if isinstance(old, Sum) and isinstance(entry, Sum):
                 entries[path] = version, Sum(entry.writes, old.added + entry.added, old.subtracted + entry.subtracted)
-        add(self, msgspec.structs.replace(part, entries=entries))
+        add(self, msgspec.structs.replace(changes, entries=entries))
 
     patch.setattr(DeltaStore, "add", added)
 
@@ -107,17 +109,10 @@ def last_delta_is_merged_again(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Merging, "has", has)
 
 
-@bug(scenarios.LATE_DELTAS, "all members agree on the version of a merged delta", is_slow=True)
+@bug(scenarios.LATE_DELTAS, "the leader reads each copy of a delta before it merges the delta", is_slow=True)
 def old_version_of_a_delta_is_merged(patch: pytest.MonkeyPatch) -> None:
     """The leader proposes the delta of an ended process without asking who knows a newer version."""
-    proposals = Exchange._ended_deltas
-
-    def hasty(self: Exchange) -> list[bytes]:
-        for member in self._others():
-            self._reports[member] = {id_: one.version for id_, one in self._store.unmerged.items()}
-        return proposals(self)
-
-    patch.setattr(Exchange, "_ended_deltas", hasty)
+    patch.setattr(_Peer, "is_read", lambda self, id_: True)
 
 
 @bug(scenarios.MINORITY_RESTARTS, "every delta is merged", is_slow=True)
@@ -129,7 +124,7 @@ def deltas_of_ended_processes_stay_where_they_are(patch: pytest.MonkeyPatch) -> 
 @bug(scenarios.MINORITY_RESTARTS, "no answered addition is lost", is_slow=True)
 def restart_drops_deltas(patch: pytest.MonkeyPatch) -> None:
     """A member does not read from its disk what the log does not contain yet."""
-    patch.setattr(deltas, "_stored_parts", lambda values: ())
+    patch.setattr(deltas, "_stored_deltas", lambda values: ())
 
 
 @bug(scenarios.TORN_ADDITIONS, "equal state at equal index")
