@@ -3,11 +3,12 @@
 import pytest
 
 from coord.backends.crdt import deltas
-from coord.crdt.delta import Changes, DeltaId
-from coord.crdt.entries import Element
+from coord.backends.crdt.exchange import MAX_PART_BYTES
+from coord.crdt.delta import Changes, DeltaId, Part
+from coord.crdt.entries import Element, Text
 from coord.raft.types import MemberId
 from coord.replica.frontend import pages
-from coord.replica.inputs import Deltas, Persisted
+from coord.replica.inputs import Deltas, FromPeer, Persisted
 from coord.tree.acl import OPEN, READ
 from coord_protocol.errors import Code
 from coord_protocol.extensions import ChangeMembersRequest, ChildrenPage, ChildrenPageRequest, MergedRequest
@@ -173,3 +174,31 @@ def test_unmerged_znode_gets_the_acl_that_its_parent_has_at_the_merge() -> None:
     reconnected(world)
 
     assert world.leader.machine.znodes["/m/a"].acl == read_only
+
+
+def test_report_from_before_the_first_message_of_a_process_does_not_count() -> None:
+    """The previous process of `restarted` may have sent more writes to `silent`, and never a message to the leader."""
+    world = crdt_world("set")
+    silent, restarted = (member for member in world.replicas if member != world.leader.member)
+    world.cut_off.add(silent)
+    id_ = DeltaId(restarted, 77, 1)
+    report = Deltas(f"{silent}.1", [Part(0, 1, Changes(id_, {"/m/a": (1, Element(1))}, {}))], [(id_, 1)], "", [])
+
+    world.give(world.leader.member, FromPeer(silent, [report]))
+    world.pass_time(1.0, step=0.05)
+
+    assert id_ in world.replicas[restarted].background.deltas.unmerged
+    assert "/m/a" not in world.leader.machine.znodes
+
+
+def test_message_with_parts_of_many_deltas_is_limited() -> None:
+    world = crdt_world("register")
+    exchange, store = world.leader.background.exchange, world.leader.background.deltas
+    for process in range(5):
+        id_ = DeltaId(2, process, 1)
+        store.add(Changes(id_, {"/m": (1, Text(1, id_.writer, {1: "x" * MAX_PART_BYTES}, {}))}, {}))
+    exchange.next_deadline(world.now)
+
+    messages = exchange.tick(world.now + 1)[1]
+
+    assert [len(message.parts) for _, message in messages if isinstance(message, Deltas)] == [1, 1]

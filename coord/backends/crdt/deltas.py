@@ -127,7 +127,10 @@ class UnmergedDelta:
 
     def part(self, after: int, max_changes: int, max_bytes: int) -> Part:
         """Return the oldest changes after a position. An addition is never in a later part than its entry, so the
-        receiver can always recognize an addition that it has twice."""
+        receiver can always recognize an addition that it has twice.
+
+        Outdated items of the history count towards `max_changes`, so a part can be empty.
+        """
         assert after < self.position, "the receiver lacks a change"
         assert max_changes > 0, "each part makes progress"
         changes, size = Changes(self.delta.id, {}, {}), 0

@@ -23,7 +23,7 @@ from math import inf
 from typing import Final
 
 from coord.backends.crdt.deltas import DeltaStore
-from coord.crdt.delta import DeltaId, Part
+from coord.crdt.delta import DeltaId, Part, encode
 from coord.raft import MalformedMessage, MemberId, Raft
 from coord.replica.inputs import Deltas, PeerMessage
 from coord.tree import commands
@@ -33,14 +33,14 @@ from coord.tree.merging import HandOver
 from coord_protocol.paths import is_valid_path
 
 INTERVAL: Final = 0.2
-"""Seconds between two messages to the same member. The parts of a long transfer follow each other without a pause."""
+"""Seconds between two messages to the same member. The parts of a long delta follow each other without a pause."""
 
 MERGED: Final = (1 << 62) - 1
 """Acknowledged instead of a position if the log contains the delta."""
 
 MAX_PART_CHANGES: Final = 300
 MAX_PART_BYTES: Final = 256 * 1024
-"""Number and size of the changes at which a part ends, so that the receiver takes a few milliseconds for it."""
+"""Number and size of the changes at which a message ends, so that the receiver takes a few milliseconds for it."""
 
 
 @dataclass(slots=True)
@@ -135,10 +135,10 @@ class Exchange:
     def _peer_of(self, member: MemberId, writer: str) -> _Peer:
         """Return the state of the transfers with a member's process. Begin again if that process is new."""
         if self._peers[member].writer != writer:
-            if self._peers[member].writer:
-                # The ended process may have sent more changes to other members after their last reports.
-                for peer in self._peers.values():
-                    peer.positions.clear()
+            # An earlier process of that member may have sent more changes to other members after their last reports,
+            # also if it has never sent a message to this member.
+            for peer in self._peers.values():
+                peer.positions.clear()
             self._peers[member] = _Peer(writer)
         return self._peers[member]
 
@@ -153,16 +153,17 @@ class Exchange:
     def _message_for(self, member: MemberId) -> Deltas:
         peer, shared, is_merged = self._peers[member], self._shared(), self._machine.merging.has
         parts: list[Part] = []
-        count = 0
+        count = size = 0
         peer.unfinished = None
         for id_ in shared:
             unmerged, after = self._store.unmerged[id_], peer.acknowledged.get(id_, 0)
             if after < unmerged.position and id_.writer != peer.writer:
-                part = unmerged.part(after, MAX_PART_CHANGES - count, MAX_PART_BYTES // (len(parts) + 1))
+                part = unmerged.part(after, MAX_PART_CHANGES - count, MAX_PART_BYTES - size)
                 assert after == part.after < part.last, "a part continues at the position that the member has read"
                 parts.append(part)
-                count += len(part.changes.entries) + len(part.changes.additions)
-                if part.last < unmerged.position or count >= MAX_PART_CHANGES:
+                count += len(part.changes.entries) + sum(len(one.open) for one in part.changes.additions.values())
+                size += len(encode(part))
+                if part.last < unmerged.position or count >= MAX_PART_CHANGES or size >= MAX_PART_BYTES:
                     peer.unfinished = part
                     break
         positions = [(id_, self._store.unmerged[id_].position) for id_ in shared]
