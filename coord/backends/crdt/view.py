@@ -71,8 +71,7 @@ class View:
     def find(self, path: str) -> Znode | None:
         """Return a znode as clients see it, or None if it does not exist."""
         base = self._machine.znodes.get(path) or self._new.get(path)
-        type_ = self.type_of(path)
-        if base is None or type_ is None:
+        if base is None or (type_ := self.type_of(path)) is None:
             return base
         entries = self._fitting(path)
         data, siblings = self._merged_value(path, base, entries)
