@@ -51,6 +51,7 @@ from coord.sim.faults import (
 )
 from coord.sim.hosts import Host, client_address_of
 from coord.sim.invariants import Invariants
+from coord.sim.limits import value_of
 from coord.sim.links import NetworkProfile, SimulatedLinks
 from coord.sim.moves import (
     Add,
@@ -84,6 +85,9 @@ POLICY_SEEN_WITHIN = 0.005
 
 RECOVERS_WITHIN = 10
 """Election timeouts after the last disturbance during which the cluster may fail its clients."""
+
+GENTLE_COPY_TURNS = 50
+"""Number of turns for which a member may copy its tree, and still answer the pings of the shortest sessions in time."""
 
 POWER_FAILS_WITHIN = 0.05
 """Seconds within which the power fails on all servers. Some of them are then in the middle of a write."""
@@ -277,7 +281,15 @@ class SimulatedCluster:
     def is_undisturbed_for(self, seconds: float) -> bool:
         """Return whether the cluster must have served all clients in the last `seconds`."""
         since = self.disturbed_until + RECOVERS_WITHIN * self.profile.election_timeout
-        return self.profile.is_gentle and not self.operator.is_busy and self.timeline.now > since + seconds
+        is_served_in_time = self.profile.is_gentle and not self._copies_slowly()
+        return is_served_in_time and not self.operator.is_busy and self.timeline.now > since + seconds
+
+    def _copies_slowly(self) -> bool:
+        """Return whether a member needs many turns to copy its tree for a snapshot or a comparison, because the run has
+        a small limit. The member applies no entry during that copy."""
+        processes = [server.process for server in self.servers.values() if server.process is not None]
+        znodes = max((len(process.replica.machine.znodes) for process in processes), default=0)
+        return znodes > GENTLE_COPY_TURNS * value_of(self.profile.limits, "tree.snapshots.MAX_COPIED_ZNODES")
 
     def leader(self) -> Process | None:
         """Return the running leader of the newest term, or None."""

@@ -68,10 +68,7 @@ UNHINDERED_SHARE = 0.2
 
 GENTLE_DELAY = 0.01
 GENTLE_WINDOW = 4096
-GENTLE_COPY = 16
-"""Limits in seconds, in bytes, and in znodes that one turn copies; see `Profile.is_gentle`."""
-
-COPIED_ZNODES = "tree.snapshots.MAX_COPIED_ZNODES"
+"""Limits in seconds and bytes; see `Profile.is_gentle`."""
 
 NEVER = 1 << 40
 """Number of bytes that no run of the simulator writes."""
@@ -199,11 +196,8 @@ class Profile:
     @property
     def is_gentle(self) -> bool:
         """Whether machines and network are fast enough to serve the clients at all times, except during faults."""
-        # A member applies nothing while it copies the tree for a snapshot, and the workload `elements` makes it large.
-        copies_slowly = "elements" in self.workloads and value_of(self.limits, COPIED_ZNODES) < GENTLE_COPY
         return (
             self.keeps_drift
-            and not copies_slowly
             and self.weather.is_stream
             and not self.weather.spike
             and self.weather.slowest <= GENTLE_DELAY
