@@ -672,7 +672,9 @@ class _CrdtCounter:
     ordinary counter: it needs no policy, and puts all additions in one order."""
 
     def add(self, amount: int = 1) -> int:
-        """Add `amount`, which may be negative, and return the value on this server."""
+        """Add `amount`, which may be negative, and return the value on this server.
+
+        Raises `ExtensionError` if this client has begun 1,000 more additions since one that has no reply yet."""
 
     def value(self) -> int:
         """Return the value on this server; 0 if no client has added to it."""
@@ -684,7 +686,8 @@ class _CrdtMaxRegister:
         """Raise the value to `number` unless it is higher already, and return the value on this server."""
 
     def value(self) -> int | None:
-        """Return the value on this server; None if no client has written one."""
+        """Return the value on this server; None if no client has written one. Creating the znode without data, as
+        `Client.ensure_path` does, writes 0."""
 
 class _CrdtRegister:
     """One line of text, or several texts if clients have written at the same time. `Client.register` returns it."""
@@ -695,7 +698,8 @@ class _CrdtRegister:
     def write(self, text: str, seen: bytes | None = None) -> Texts:
         """Replace the texts that were read with `seen`, or by default all texts that this server has.
 
-        An empty `text` removes these texts, and stores none.
+        A text that this server has not received yet is not replaced. An empty `text` clears the register: it reads as
+        no texts, unless another client has written one at the same time.
 
         Returns the current texts. Raises `ConnectionLost` if the reply is lost: the write may have been applied."""
 
