@@ -152,6 +152,11 @@ def test_counted_system_calls_agree_with_strace(tmp_path: Path) -> None:
 
     counts = Counter(mark[0] for mark in read_marks(marks))
     calls = [line for line in log.read_text()[start:].splitlines() if "resumed>" not in line]
+    # If the disk is slow, the server waits in trio's own epoll, which the tracing does not count.
+    trio_epoll = next(line for line in calls if "EPOLLONESHOT" in line).partition("(")[2].partition(",")[0]
+    calls = [
+        line for line in calls if f"epoll_ctl({trio_epoll}," not in line and f"epoll_wait({trio_epoll}," not in line
+    ]
     # Connecting and stopping take about 250 calls. On a busy machine, there are few turns, and that is more than 5 %.
     assert sum(counts[count] for count in SYSTEM_CALLS) == pytest.approx(len(calls), rel=0.05, abs=400)
 
