@@ -82,7 +82,7 @@ LOST = 11
 
 MIXED = range(700, 800)
 """Remainders of the seeds, divided by 1000, whose clients use CRDT and chain subtrees and `reads=any` together.
-Odd seeds have the timeouts of `MERGED`, even seeds those of `CHAIN`."""
+Odd seeds have the timeouts of `MERGED`, even seeds the timeouts of `CHAIN`."""
 
 MIXED_LOST = range(700, 740)
 MIXED_UPGRADED = range(740, 770)
@@ -402,8 +402,8 @@ def _draw(
     keeps_drift = chance.random() < 0.85 or kind == CHAIN or is_mixed  # reads of the chain depend on leases
     slowest = chance.uniform(0.9, 1.0)
     heartbeat = chance.choice((0.05, 0.1, 0.1, 0.15))
-    # A minority gets the clients of CRDT subtrees when their sessions have ended. It keeps those of the chain until
-    # their sessions end, which must be after the chain has gone on without it.
+    # A minority gets the clients of CRDT subtrees when their sessions have ended. It keeps the chain's clients until
+    # their sessions end, which must be after the chain has gone on without the minority.
     timeout = {MERGED: 1.0, CHAIN: 3.0}.get(kind) or chance.choice((1.0, 2.0, 3.0))
     profile = Profile(
         seed=seed,

@@ -471,7 +471,7 @@ def test_chain_and_crdt_subtrees_cannot_contain_each_other(outer: bytes, inner: 
 
 
 def test_client_that_does_not_read_large_dirty_answers_is_slowed_down() -> None:
-    """Each answer is sent while the next one waits behind a gate. Together they must still count as unread."""
+    """Each answer is sent while the next answer waits behind a gate. All answers must still count as unread."""
     world, (head, middle, _) = start()
     lose(world, lambda sender, receiver, message: isinstance(message, ChainReport))
     is_full = False

@@ -62,7 +62,7 @@ def test_pipelined_requests_inside_and_outside_take_effect_in_their_order(stage:
 
 
 def test_stats_describe_what_reads_show(stage: Stage, kind: Kind) -> None:
-    """The writer's stats are the same at once as those of another member later."""
+    """Right after a write, the writer's member shows the stats that another member shows later."""
 
     def sizes(client: Session) -> tuple[int, int, int, int]:
         stat = ExistsResponse.decode(client.ask(OpCode.EXISTS, ExistsRequest(stage.znode, False))[1]).stat

@@ -1,4 +1,4 @@
-"""The deltas that the log does not contain yet: those of this process, and copies of the deltas of other processes."""
+"""The deltas that the log does not contain yet: this process's own deltas, and copies of other processes' deltas."""
 
 from bisect import bisect_right
 from collections import Counter

@@ -242,7 +242,7 @@ class Reader:
             self._handle_message(messages.popleft())
 
     def _acl_of(self, path: str) -> Acl:
-        """Return the ACL of a CRDT znode. One that the tree does not contain has that of its parent."""
+        """Return the ACL of a CRDT znode. An unmerged znode has the ACL of its parent."""
         znodes = self.machine.znodes
         while path not in znodes:
             path = parent_of(path)
