@@ -27,7 +27,7 @@ from coord.admin.facts import (
     group,
 )
 from coord.admin.four_letter_words import environment, monitored
-from coord.replica.frontend.visibility import Viewer
+from coord.frontend.visibility import Viewer
 from coord_protocol.status import MemberStatus, Part
 
 Document = dict[str, Any]

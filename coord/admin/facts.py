@@ -18,8 +18,8 @@ from enum import StrEnum
 from time import perf_counter
 from typing import Any, Protocol, TypeVar
 
-from coord.replica.durations import Durations
-from coord.replica.frontend.visibility import Viewer
+from coord.frontend.durations import Durations
+from coord.frontend.visibility import Viewer
 from coord.tree.watches import WatchCount
 from coord.version import __version__
 from coord_protocol.status import DurationStatistics, Part, ServerStatus

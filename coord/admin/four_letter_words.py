@@ -25,7 +25,7 @@ data: `stat`, `cons` and `dump` show addresses, `dump`, `wchc` and `wchp` show p
 `srst` and `crst` reset counters. While no leader is known, words that ZooKeeper does not answer then get an error text.
 
 A word carries no credentials. So `dump`, `wchc` and `wchp` show only the paths that every client may see
-(`coord.replica.frontend.visibility`). Operators get all paths from the HTTP commands.
+(`coord.frontend.visibility`). Operators get all paths from the HTTP commands.
 
 For differences from ZooKeeper's answers see `_at_length` for connections and `monitored` for mntr. Long lists are
 truncated (`coord.admin.facts`).

@@ -20,8 +20,8 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from coord.backup.errors import CannotFound
+from coord.config import LARGEST_FRAME_BYTES
 from coord.crdt.entries import Value, is_value_of
-from coord.replica.config import LARGEST_FRAME_BYTES
 from coord.tree import system
 from coord.tree.acl import CLOSED, SUPER, is_storable, shared
 from coord.tree.machine import Machine

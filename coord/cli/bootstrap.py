@@ -21,8 +21,8 @@ from coord.backup.survivors import Survivor
 from coord.backup.validation import Dropped
 from coord.cli.cluster import json_option
 from coord.cli.parameters import Parsed
+from coord.config import MAX_FRAME_BYTES
 from coord.raft.types import MemberId
-from coord.replica.config import MAX_FRAME_BYTES
 from coord.server.config import parse_members
 from coord.server.settings import ConfigError
 from coord.storage.files import RealFiles, StoppedFiles

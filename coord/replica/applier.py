@@ -4,8 +4,8 @@ turns."""
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 
+from coord.frontend.budget import Budget
 from coord.raft.types import EntryBatch
-from coord.replica.budget import Budget
 from coord.replica.inputs import Input
 from coord.tree.machine import Machine, OnOutcome, Origin
 

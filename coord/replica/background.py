@@ -6,16 +6,17 @@ from typing import Final
 
 from coord.backends.crdt.deltas import DeltaStore
 from coord.backends.crdt.exchange import Exchange
+from coord.config import ReplicaConfig
 from coord.raft import MemberId, Raft
-from coord.replica.comparison import StateComparison
-from coord.replica.config import ReplicaConfig
-from coord.replica.disk_space import DiskSpace
-from coord.replica.inputs import (
+from coord.replica.events import DiskFull, Event
+from coord.replica.integrity.disk_space import DiskSpace
+from coord.replica.integrity.log_comparison import LogComparison
+from coord.replica.integrity.state_comparison import StateComparison
+from coord.replica.leadership.proposer import Proposer
+from coord.replica.messages import (
     CompareLog,
     CompareState,
     Deltas,
-    DiskFull,
-    Event,
     LogHashed,
     NoRoom,
     PeerMessage,
@@ -23,8 +24,6 @@ from coord.replica.inputs import (
     StateDiffers,
     StateDigested,
 )
-from coord.replica.leadership.proposer import Proposer
-from coord.replica.log_comparison import LogComparison
 from coord.replica.restart import StateDiverged
 from coord.replica.snapshots.disk_work import ReadChain
 from coord.replica.snapshots.installer import SnapshotInstaller

@@ -13,6 +13,7 @@ from dataclasses import replace
 from operator import attrgetter
 from typing import Final, NamedTuple
 
+from coord.frontend.visibility import Viewer
 from coord.raft.ready import (
     BecameFollower,
     BecameLeader,
@@ -25,7 +26,6 @@ from coord.raft.ready import (
     TransferStarted,
 )
 from coord.raft.types import Integrity, MemberId, Term
-from coord.replica.frontend.visibility import Viewer
 from coord.tree.leases import End, EndedLease
 from coord.tree.znode import Znode
 from coord_protocol.status import EventKind, ServerEvent

@@ -24,7 +24,20 @@ from msgspec.structs import replace
 from coord.backends.chain.member import ChainMember
 from coord.backends.chain.reads import ChainReads
 from coord.backends.crdt.deltas import DeltaStore
+from coord.config import ReplicaConfig
 from coord.crdt.delta import DeltaId
+from coord.frontend.budget import Budget
+from coord.frontend.command_queue import CommandQueue
+from coord.frontend.connection import Phase, Slot, ignore_outcome
+from coord.frontend.connections import Connections
+from coord.frontend.durations import Durations
+from coord.frontend.inputs import Closed, Opened, Received, Replies
+from coord.frontend.passwords import SECRET_BYTES
+from coord.frontend.read_index import ReadIndexWaiters
+from coord.frontend.reads import Reads
+from coord.frontend.replica_requests import ReplicaRequests
+from coord.frontend.requests import Frontend
+from coord.frontend.visibility import Viewer
 from coord.raft import EntryBatch, MalformedMessage, MemberId, Raft, Stored
 from coord.raft.candidate import Candidate
 from coord.raft.configuration import MemberInfo, Membership
@@ -34,51 +47,39 @@ from coord.raft.messages import AppendReply
 from coord.raft.types import BEGINNING, Integrity, LogId
 from coord.replica.applier import Applier
 from coord.replica.background import Background
-from coord.replica.budget import Budget
-from coord.replica.command_queue import CommandQueue
-from coord.replica.config import ReplicaConfig
-from coord.replica.durations import Durations
 from coord.replica.event_log import EventLog
-from coord.replica.frontend.connection import Phase, Slot, ignore_outcome
-from coord.replica.frontend.connections import Connections
-from coord.replica.frontend.passwords import SECRET_BYTES
-from coord.replica.frontend.reads import Reads
-from coord.replica.frontend.replica_requests import ReplicaRequests
-from coord.replica.frontend.requests import Frontend
-from coord.replica.frontend.visibility import Viewer
-from coord.replica.inputs import (
-    ChainReport,
-    Closed,
+from coord.replica.events import (
     ClusterKnown,
     ContentRefused,
+    Event,
+    LevelRaised,
+    MembersKnown,
+    PeerRefused,
+    SnapshotInstalled,
+)
+from coord.replica.inputs import (
     DataLost,
     DiskRoom,
-    Event,
-    FetchSnapshot,
-    Forward,
     FromPeer,
     HandOver,
     Input,
-    LevelRaised,
-    MembersKnown,
-    Opened,
     PeerLost,
-    PeerMessage,
-    PeerRefused,
     PeerUp,
     Persisted,
     RareInput,
-    Received,
-    RelayedAppend,
-    ReplicaMessage,
     ReplicaReady,
-    Replies,
-    SnapshotChunk,
-    SnapshotInstalled,
     Woken,
 )
 from coord.replica.leadership.proposer import Proposer
-from coord.replica.read_index import ReadIndexWaiters
+from coord.replica.messages import (
+    ChainReport,
+    FetchSnapshot,
+    Forward,
+    PeerMessage,
+    RelayedAppend,
+    ReplicaMessage,
+    SnapshotChunk,
+)
 from coord.replica.restart import AddedAgain
 from coord.replica.snapshots.disk_work import (
     ChainRead,

@@ -19,7 +19,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from coord.replica.inputs import Audited
+from coord.replica.events import Audited
 from coord.server.audit_records import Fields, record_of_end, record_of_request
 from coord.server.log_lines import timestamp
 from coord.server.settings import ConfigError

@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, Final
 
-from coord.replica.frontend.audit import AUDITED, opcode_of
-from coord.replica.frontend.connection import BODY
-from coord.replica.inputs import Audited
+from coord.audit import AUDITED, opcode_of
+from coord.frontend.connection import BODY
+from coord.replica.events import Audited
 from coord.tree.acl import is_admissible, without_passwords
 from coord.tree.leases import EndedLease
 from coord_protocol.errors import Code, MarshallingError

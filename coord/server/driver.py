@@ -27,9 +27,11 @@ from collections.abc import Sequence
 from math import inf
 from typing import NoReturn, Protocol
 
+from coord.frontend.inputs import Replies
 from coord.raft import Persist
 from coord.raft.types import MemberId
-from coord.replica.inputs import Input, PeerMessage, Replies
+from coord.replica.inputs import Input
+from coord.replica.messages import PeerMessage
 from coord.replica.replica import Replica
 from coord.replica.snapshots.disk_work import SnapshotWork
 

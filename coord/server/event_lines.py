@@ -3,6 +3,7 @@
 import logging
 import traceback
 
+from coord.frontend.events import FrameTooLong, LimitReached, ReplyTooLong, RequestFailed
 from coord.raft.ready import (
     DiskStalled,
     ElectionStarted,
@@ -14,18 +15,7 @@ from coord.raft.ready import (
     Voted,
 )
 from coord.raft.types import Integrity
-from coord.replica.inputs import (
-    ContentRefused,
-    DiskFull,
-    Event,
-    FrameTooLong,
-    LevelRaised,
-    LimitReached,
-    ReplyTooLong,
-    RequestFailed,
-    SnapshotInstalled,
-    SnapshotTaken,
-)
+from coord.replica.events import ContentRefused, DiskFull, Event, LevelRaised, SnapshotInstalled, SnapshotTaken
 from coord.tree.alerts import Alert, RunningOut, SoftQuotaPassed, WritesRefused
 from coord.tree.levels import LEVELS
 

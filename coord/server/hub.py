@@ -22,22 +22,14 @@ from functools import partial
 import trio
 
 from coord.admin.four_letter_words import WORDS, Words
+from coord.frontend.inputs import Closed, ConnectionId, Opened, Received, Replies
 from coord.platform.clock import monotonic
 from coord.platform.descriptors import is_among_last, max_file_descriptors
 from coord.platform.poll import Wakeup
 from coord.platform.sockets import accept, limit_unsent, send_without_delay, user_of_peer
 from coord.raft.types import MemberId
-from coord.replica.inputs import (
-    Closed,
-    ConnectionId,
-    Input,
-    Opened,
-    PeerLost,
-    PeerMessage,
-    PeerUp,
-    Received,
-    Replies,
-)
+from coord.replica.inputs import Input, PeerLost, PeerUp
+from coord.replica.messages import PeerMessage
 from coord.server.admission import Admission
 from coord.server.certificates import Certificates
 from coord.server.operator_socket import PEER_ADDRESS, may_operate

@@ -21,6 +21,7 @@ from dataclasses import replace
 import trio
 
 from coord.admin.four_letter_words import Words
+from coord.audit import AuditedReplies
 from coord.platform.clock import monotonic
 from coord.platform.descriptors import max_file_descriptors, room_for_clients
 from coord.raft.ready import (
@@ -29,17 +30,8 @@ from coord.raft.ready import (
     QuorumLost,
 )
 from coord.raft.types import Integrity, MemberId, Term
-from coord.replica.frontend.audit import AuditedReplies
-from coord.replica.inputs import (
-    Audited,
-    ClusterKnown,
-    DataLost,
-    DiskRoom,
-    Event,
-    HandOver,
-    MembersKnown,
-    PeerRefused,
-)
+from coord.replica.events import Audited, ClusterKnown, Event, MembersKnown, PeerRefused
+from coord.replica.inputs import DataLost, DiskRoom, HandOver
 from coord.replica.replica import Replica
 from coord.replica.restart import RestartNeeded, StateDiverged
 from coord.replica.stored_starts import StoredStarts
@@ -337,7 +329,7 @@ def _types(settings: Settings) -> tuple[type[Replica], type[SocketHub], type[Mon
     """Return the classes of replica, hub and monitor. A server without readers does not load their code."""
     if not settings.readers:
         return Replica, SocketHub, Monitor
-    from coord.replica.readers.member import ReplicaWithReaders  # noqa: PLC0415
+    from coord.readers.member import ReplicaWithReaders  # noqa: PLC0415
     from coord.server.readers.hubs import MemberHub  # noqa: PLC0415
     from coord.server.readers.monitor import MemberMonitor  # noqa: PLC0415
 

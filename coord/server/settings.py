@@ -5,16 +5,16 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
 from coord.admin.four_letter_words import DEFAULT_WORDS, WORDS
-from coord.raft.config import Config as RaftConfig
-from coord.raft.configuration import MemberInfo
-from coord.raft.types import MemberId
-from coord.replica.config import (
+from coord.config import (
     LARGEST_FRAME_BYTES,
     MAX_FRAME_BYTES,
     MAX_WAITING_BYTES,
     SNAPSHOT_LOG_BYTES,
     ReplicaConfig,
 )
+from coord.raft.config import Config as RaftConfig
+from coord.raft.configuration import MemberInfo
+from coord.raft.types import MemberId
 from coord.tree.tree import MAX_STATE_BYTES
 from coord.tree.watches import MAX_WATCH_BYTES
 from coord_protocol.address import Address
@@ -183,7 +183,7 @@ class Settings:
     admin: Address | None = None
     """Address for metrics, health probes and the commands of ZooKeeper's AdminServer (`coord.admin.http`), or None."""
     readers: int = 0
-    """Number of reader processes (`coord.replica.readers`)."""
+    """Number of reader processes (`coord.readers`)."""
     log_level: str = "info"
     log_format: str = "text"
     audit_log: Path | None = None

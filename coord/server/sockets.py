@@ -11,11 +11,12 @@ from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Protocol
 
+from coord.frontend.inputs import Closed, ConnectionId, Received
 from coord.platform.clock import monotonic
 from coord.platform.sockets import queued_bytes
 from coord.raft.codec import MalformedMessage
 from coord.raft.types import MemberId
-from coord.replica.inputs import Closed, ConnectionId, FromPeer, Input, Received
+from coord.replica.inputs import FromPeer, Input
 from coord.server.tls import TlsConnection
 from coord.transport.authentication import LinkGuard
 from coord.transport.codec import MAX_FRAME_BYTES, decode_frame

@@ -20,14 +20,14 @@ from coord.admin.facts import (
     Statistics,
     ZooKeeperSettings,
 )
+from coord.frontend.connection import Connection
+from coord.frontend.connections import Connections
+from coord.frontend.durations import Durations
+from coord.frontend.visibility import Viewer
 from coord.platform.descriptors import max_file_descriptors, open_file_descriptors
 from coord.raft.leader import Leader
 from coord.raft.ready import BecameFollower, BecameLeader, ElectionStarted, QuorumLost
-from coord.replica.durations import Durations
-from coord.replica.frontend.connection import Connection
-from coord.replica.frontend.connections import Connections
-from coord.replica.frontend.visibility import Viewer
-from coord.replica.inputs import Event
+from coord.replica.events import Event
 from coord.replica.replica import Replica
 from coord.server.audit_log import AuditLog
 from coord.server.hub import PATIENCE, SocketHub

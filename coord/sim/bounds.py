@@ -18,16 +18,17 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from coord.audit import MAX_UNDECIDED_BYTES
+from coord.config import SNAPSHOT_LOG_BYTES, ReplicaConfig
 from coord.crdt import delta
+from coord.frontend.connection import MAX_OWED_BYTES
+from coord.frontend.connections import MAX_CHUNKS
+from coord.frontend.inputs import Replies
+from coord.frontend.listings import MAX_CACHED_BYTES
 from coord.raft import Persist
 from coord.raft.log import COMMITTED, Log
 from coord.raft.types import EntryBatch, MemberId
-from coord.replica.config import SNAPSHOT_LOG_BYTES, ReplicaConfig
-from coord.replica.frontend.audit import MAX_UNDECIDED_BYTES
-from coord.replica.frontend.connection import MAX_OWED_BYTES
-from coord.replica.frontend.connections import MAX_CHUNKS
-from coord.replica.frontend.listings import MAX_CACHED_BYTES
-from coord.replica.inputs import PeerMessage, Replies
+from coord.replica.messages import PeerMessage
 from coord.replica.replica import Replica
 from coord.replica.snapshots.disk_work import SnapshotWork, WritePiece
 from coord.replica.snapshots.installer import SnapshotInstaller

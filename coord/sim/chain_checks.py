@@ -12,9 +12,10 @@ state at its zxid.
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from coord.frontend.connection import Slot
+from coord.frontend.inputs import ConnectionId
 from coord.raft.types import MemberId
-from coord.replica.frontend.connection import Slot
-from coord.replica.inputs import ChainReport, ConnectionId, RelayedAppend
+from coord.replica.messages import ChainReport, RelayedAppend
 from coord.replica.replica import Replica
 from coord.sim.trace import Trace
 from coord.sim.turns import TurnLoop

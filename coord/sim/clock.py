@@ -47,7 +47,7 @@ class Timeline:
 
 
 class RandomStopwatch:
-    """Stopwatch for `coord.replica.budget` that ends turns at random points, from the first request on."""
+    """Stopwatch for `coord.frontend.budget` that ends turns at random points, from the first request on."""
 
     __slots__ = ("_chance", "_now")
 

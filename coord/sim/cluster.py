@@ -8,12 +8,12 @@ from random import Random
 from types import MappingProxyType
 from typing import assert_never
 
+from coord.config import MAX_FRAME_BYTES, MAX_WAITING_BYTES, ReplicaConfig
 from coord.raft import Raft
 from coord.raft.config import Config as RaftConfig
 from coord.raft.configuration import Configuration, MemberInfo
 from coord.raft.quorum import is_majority
 from coord.raft.types import Index, Integrity, MemberId
-from coord.replica.config import MAX_FRAME_BYTES, MAX_WAITING_BYTES, ReplicaConfig
 from coord.sim.clock import MachineClock, Timeline
 from coord.sim.disk import DiskImage
 from coord.sim.faults import (

@@ -20,11 +20,13 @@ compared with the simulated disk: recovery from the *durable* data must find all
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
+from coord.frontend.inputs import ConnectionId, Replies
 from coord.raft import Persist, Raft
 from coord.raft.configuration import Configuration
 from coord.raft.messages import Message, ReadIndex, ReadIndexReply
 from coord.raft.types import BEGINNING, EntryBatch, HardState, Index, Integrity, LogId, MemberId
-from coord.replica.inputs import ChainReport, ConnectionId, Deltas, PeerMessage, ReplicaReady, Replies
+from coord.replica.inputs import ReplicaReady
+from coord.replica.messages import ChainReport, Deltas, PeerMessage
 from coord.replica.replica import Replica
 from coord.replica.snapshots.disk_work import (
     BeginSnapshot,

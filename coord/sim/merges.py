@@ -9,7 +9,7 @@ The final values (`coord.sim.tally`) show a broken rule only if further faults f
 
 from coord.crdt.delta import MAX_CLIENTS, Delta, DeltaId, MergedAdditions
 from coord.raft.types import MemberId
-from coord.replica.inputs import Deltas, PeerMessage
+from coord.replica.messages import Deltas, PeerMessage
 from coord.replica.replica import Replica
 from coord.sim.verdict import Violation
 from coord.tree.outcomes import Steps

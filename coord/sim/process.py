@@ -8,24 +8,14 @@ from collections.abc import Callable, Coroutine, Generator, Sequence
 from types import coroutine
 from typing import TYPE_CHECKING, NoReturn
 
+from coord.config import ReplicaConfig
+from coord.frontend.events import RequestFailed
 from coord.raft.ready import IntegrityChanged
 from coord.raft.types import Integrity, MemberId
-from coord.replica.config import ReplicaConfig
-from coord.replica.inputs import (
-    ClusterKnown,
-    DataLost,
-    Event,
-    FromPeer,
-    HandOver,
-    Input,
-    MembersKnown,
-    PeerLost,
-    PeerMessage,
-    PeerRefused,
-    PeerUp,
-    RequestFailed,
-)
-from coord.replica.readers.member import ReplicaWithReaders
+from coord.readers.member import ReplicaWithReaders
+from coord.replica.events import ClusterKnown, Event, MembersKnown, PeerRefused
+from coord.replica.inputs import DataLost, FromPeer, HandOver, Input, PeerLost, PeerUp
+from coord.replica.messages import PeerMessage
 from coord.replica.replica import Replica
 from coord.replica.restart import AddedAgain
 from coord.replica.stored_starts import StoredStarts

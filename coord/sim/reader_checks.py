@@ -10,10 +10,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from coord.frontend.inputs import ConnectionId
 from coord.raft.types import MemberId
-from coord.replica.inputs import ConnectionId
-from coord.replica.readers.link import MAX_LAG_TICKS, PROBE_INTERVAL
-from coord.replica.readers.reader import Reader
+from coord.readers.link import MAX_LAG_TICKS, PROBE_INTERVAL
+from coord.readers.reader import Reader
 from coord.sim.verdict import Violation
 from coord_client.connection import MAX_REPLY_BYTES
 from coord_protocol.frames import REPLY_HEADER, REQUEST_HEADER, FrameSplitter

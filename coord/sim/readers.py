@@ -9,11 +9,13 @@ from typing import Any, NoReturn, assert_never
 import msgspec
 
 from coord.crdt.delta import Delta
-from coord.replica.inputs import Event, RequestFailed, Woken
-from coord.replica.readers.link import MAX_LAG_BYTES, MAX_LAG_TICKS, ReaderLink
-from coord.replica.readers.member import ReplicaWithReaders
-from coord.replica.readers.messages import ToMember, ToReader
-from coord.replica.readers.reader import Reader
+from coord.frontend.events import RequestFailed
+from coord.readers.link import MAX_LAG_BYTES, MAX_LAG_TICKS, ReaderLink
+from coord.readers.member import ReplicaWithReaders
+from coord.readers.messages import ToMember, ToReader
+from coord.readers.reader import Reader
+from coord.replica.events import Event
+from coord.replica.inputs import Woken
 from coord.sim.clock import RandomStopwatch
 from coord.sim.faults import CrashReader, HangReader, LagReader, ReaderFault
 from coord.sim.reader_checks import check_sessions

@@ -20,8 +20,8 @@ from random import Random
 import trio
 
 from coord.backends.crdt import exchange
+from coord.frontend.command_queue import CommandQueue
 from coord.raft.types import Integrity, MemberId
-from coord.replica.command_queue import CommandQueue
 from coord.sim.backlogs import bulk, elements, policies
 from coord.sim.chain_checks import has_lease
 from coord.sim.chains import carry_registers_over, chain_end, chain_spread, chain_switch

@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from random import Random
 from typing import TYPE_CHECKING, TypeAlias
 
+from coord.config import ReplicaConfig
 from coord.raft.types import MemberId
-from coord.replica.config import ReplicaConfig
 from coord.sim.clock import MachineClock, Timeline
 from coord.sim.disk import DiskImage, PowerLost, VirtualFiles
 from coord.sim.durability import Durable

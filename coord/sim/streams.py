@@ -11,8 +11,8 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Protocol
 
+from coord.frontend.inputs import ConnectionId
 from coord.raft.types import MemberId
-from coord.replica.inputs import ConnectionId
 from coord.sim.answers import OpenRequests
 from coord.sim.clock import Timeline
 

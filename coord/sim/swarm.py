@@ -260,7 +260,7 @@ def _add_limits(profile: Profile, chance: Random) -> Profile:
     scale = chance.choice(SCALES)
     limits = draw_limits(chance, scale)
     if scale == max(SCALES) and chance.random() < 0.1:
-        limits[REQUEST_BYTES] = limits["replica.config.LARGEST_FRAME_BYTES"]
+        limits[REQUEST_BYTES] = limits["config.LARGEST_FRAME_BYTES"]
     window = chance.choice((1, profile.inflight_bytes, profile.inflight_bytes))
     profile = with_limits(replace(profile, inflight_bytes=window), limits)
     if len(limits) > len(scaled(scale)):
@@ -285,7 +285,7 @@ def with_limits(profile: Profile, limits: Limits) -> Profile:
         limits=limits,
         append_bytes=min(profile.append_bytes, frame_bytes // 64),
         inflight_bytes=min(profile.inflight_bytes, frame_bytes // 8),
-        outstanding_bytes=min(profile.outstanding_bytes, value_of(limits, "replica.config.MAX_OUTSTANDING_BYTES")),
+        outstanding_bytes=min(profile.outstanding_bytes, value_of(limits, "config.MAX_OUTSTANDING_BYTES")),
         snapshot_piece_bytes=min(profile.snapshot_piece_bytes, piece_bytes),
     )
 

@@ -9,8 +9,9 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from coord.backends.chain.reads import ChainReads
-from coord.replica.frontend.connections import Connections
-from coord.replica.inputs import Closed, ConnectionId, Input, Opened, Received, Replies
+from coord.frontend.connections import Connections
+from coord.frontend.inputs import Closed, ConnectionId, Opened, Received, Replies
+from coord.replica.inputs import Input
 from coord.sim.bounds import check_replies
 from coord.sim.streams import Wire
 from coord.sim.writer import Killed

@@ -22,9 +22,9 @@ from queue import Empty, SimpleQueue
 from threading import Lock, Thread
 from typing import NamedTuple, TypeVar
 
+from coord.frontend.durations import Durations
 from coord.raft.ready import Persist
 from coord.raft.types import LogId
-from coord.replica.durations import Durations
 from coord.replica.inputs import DiskRoom, Persisted
 from coord.replica.snapshots.disk_work import (
     BeginSnapshot,

@@ -37,7 +37,7 @@ from coord.crdt.delta import DeltaId, Part
 from coord.raft.codec import MalformedMessage, decode_message, encode_message
 from coord.raft.messages import Append
 from coord.raft.types import MAX_NUMBER, Index, LogId, Term
-from coord.replica.inputs import (
+from coord.replica.messages import (
     ChainReport,
     CompareLog,
     CompareState,

@@ -12,7 +12,7 @@ from coord.admin.facts import (
     Statistics,
     ZooKeeperSettings,
 )
-from coord.replica.frontend.visibility import Viewer
+from coord.frontend.visibility import Viewer
 from coord.tree.tree import Tree
 from coord.tree.watches import WatchCount
 from coord_protocol.status import MemberStatus, Part, Role

@@ -18,7 +18,7 @@ from trio.testing import MockClock
 from coord.admin.facts import MAX_LISTED
 from coord.local.cluster import running
 from coord.local.ports import free_ports
-from coord.replica.readers.link import ReaderLink
+from coord.readers.link import ReaderLink
 from coord.server.readers import survey
 from coord.server.readers.reporter import Figures
 from coord_client import Client, connect

@@ -18,9 +18,9 @@ from collections import Counter, deque
 from contextlib import suppress
 from struct import Struct
 
+from coord.frontend import reply_encoding
+from coord.frontend.connection import BODY
 from coord.local.ports import LOOPBACK
-from coord.replica.frontend import reply_encoding
-from coord.replica.frontend.connection import BODY
 from coord.storage.files import RealFiles
 from coord.storage.records import NO_CHAIN, RecordKind, encode_record
 from coord.storage.wal import MIN_ZEROS_BYTES

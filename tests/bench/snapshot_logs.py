@@ -52,7 +52,7 @@ def measure_log(log_bytes: int | None, znodes: int, seconds: float) -> Sizes:
 
 
 def bound(sizes: Sizes, log_bytes: int) -> int:
-    """Upper bound of the log's size on disk, as documented in `coord.replica.config`.
+    """Upper bound of the log's size on disk, as documented in `coord.config`.
 
     One segment is added for entries that are written during a snapshot: it holds two seconds of writes at full speed,
     and a snapshot of this size takes less than one.

@@ -15,7 +15,7 @@ from tests.bench.growth.plot import plot
 from tests.bench.growth.rounds import START_PATIENCE
 from tests.bench.growth.trees import write_directories
 from tests.bench.production import Monitored
-from tests.test_house import ROOT
+from tests.test_conventions import ROOT
 
 
 def run(data: Path, *arguments: str) -> Result:

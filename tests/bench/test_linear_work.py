@@ -14,9 +14,9 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from coord.replica.frontend import connections
-from coord.replica.frontend.listings import MAX_ENCODED, Listings
-from coord.replica.inputs import ConnectionId
+from coord.frontend import connections
+from coord.frontend.inputs import ConnectionId
+from coord.frontend.listings import MAX_ENCODED, Listings
 from coord.server.admission import Admission
 from coord.server.hub import SocketHub
 from coord.server.settings import Limits

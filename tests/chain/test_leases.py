@@ -6,7 +6,9 @@ import pytest
 
 from coord.raft.messages import Append
 from coord.raft.types import MemberId
-from coord.replica.inputs import ChainReport, Forward, Input, PeerMessage, Persisted, RelayedAppend, SnapshotInstalled
+from coord.replica.events import SnapshotInstalled
+from coord.replica.inputs import Input, Persisted
+from coord.replica.messages import ChainReport, Forward, PeerMessage, RelayedAppend
 from coord.tree.acl import OPEN
 from coord.tree.chain import MAX_DURATION_MS
 from coord_protocol.errors import Code

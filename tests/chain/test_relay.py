@@ -5,10 +5,12 @@ from itertools import pairwise
 import pytest
 from msgspec.structs import replace
 
+from coord.config import MAX_BATCH_BYTES
 from coord.raft.messages import Append
 from coord.raft.types import Index, MemberId, Round, Term
-from coord.replica.config import MAX_BATCH_BYTES
-from coord.replica.inputs import FromPeer, PeerMessage, PeerRefused, RelayedAppend
+from coord.replica.events import PeerRefused
+from coord.replica.inputs import FromPeer
+from coord.replica.messages import PeerMessage, RelayedAppend
 from coord.sim.limits import applied
 from coord_protocol.errors import Code
 from coord_protocol.multi import encode_multi_request

@@ -2,9 +2,9 @@
 
 import pytest
 
+from coord.frontend.connection import MAX_LARGE_BYTES
 from coord.raft.types import MemberId
-from coord.replica.frontend.connection import MAX_LARGE_BYTES
-from coord.replica.inputs import ChainReport
+from coord.replica.messages import ChainReport
 from coord.tree.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.extensions import EXTENSIONS_VERSION

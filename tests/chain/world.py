@@ -5,7 +5,8 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from coord.raft.types import MemberId
-from coord.replica.inputs import FromPeer, Input, PeerMessage
+from coord.replica.inputs import FromPeer, Input
+from coord.replica.messages import PeerMessage
 from coord.tree.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.policies import policy_path

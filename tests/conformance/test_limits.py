@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.replica.config import MAX_FRAME_BYTES
+from coord.config import MAX_FRAME_BYTES
 from coord.replica.inputs import DiskRoom
 from coord.tree.acl import OPEN
 from coord.tree.watches import WATCH_BYTES

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.docs.reader import MARKDOWN, ROOT, Environment, blocks, examples_in, installations, run_script
-from tests.moving.writing import OPEN, SnapshotFile, log_file
+from tests.zookeeper_import.writing import OPEN, SnapshotFile, log_file
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(240)]
 

@@ -38,7 +38,7 @@ def changed(path: Path) -> Iterator[bytearray]:
 FAULTY_MEMORY = """
 import os, sys
 from coord.cli import main
-from coord.replica.comparison import StateComparison
+from coord.replica.integrity.state_comparison import StateComparison
 from coord.storage import wal
 from coord.tree import machine
 from msgspec.structs import replace

@@ -5,10 +5,10 @@ from typing import Any, NamedTuple
 
 import pytest
 
+from coord.frontend import connections
+from coord.frontend.events import LimitReached
+from coord.frontend.reads import Reads
 from coord.raft.types import Index
-from coord.replica.frontend import connections
-from coord.replica.frontend.reads import Reads
-from coord.replica.inputs import LimitReached
 from coord.tree import commands
 from coord.tree.commands import CommandKind
 from coord.tree.leases import Leases

@@ -5,7 +5,8 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from coord.raft.types import MemberId
-from coord.replica.inputs import FromPeer, ReplicaMessage
+from coord.replica.inputs import FromPeer
+from coord.replica.messages import ReplicaMessage
 from coord.tree.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.policies import POLICY_PATH

@@ -15,8 +15,8 @@ from coord.server.zookeeper_data import require_import
 from coord_client.sync import connect
 from coord_protocol.address import Address
 from tests.e2e.clusters import PATIENCE
-from tests.moving.writing import SnapshotFile, create, entry, log_file
 from tests.packaging.processes import finished, image_command, new_network, started
+from tests.zookeeper_import.writing import SnapshotFile, create, entry, log_file
 
 ENTRYPOINT = image_command("ENTRYPOINT")
 

@@ -4,11 +4,13 @@ from collections.abc import Callable
 
 import msgspec
 
-from coord.replica.inputs import Event, Input, Replies
-from coord.replica.readers.link import MAX_LAG_BYTES, ReaderLink
-from coord.replica.readers.member import ReplicaWithReaders
-from coord.replica.readers.messages import ToMember, ToReader
-from coord.replica.readers.reader import Reader
+from coord.frontend.inputs import Replies
+from coord.readers.link import MAX_LAG_BYTES, ReaderLink
+from coord.readers.member import ReplicaWithReaders
+from coord.readers.messages import ToMember, ToReader
+from coord.readers.reader import Reader
+from coord.replica.events import Event
+from coord.replica.inputs import Input
 from coord.sim.readers import fork_machine
 from coord_protocol.frames import FrameSplitter
 

@@ -4,11 +4,11 @@ from math import inf
 
 import pytest
 
-from coord.replica.frontend import audit
-from coord.replica.frontend.audit import AUDITED, AuditedReplies
-from coord.replica.frontend.replies import ReplyQueue
-from coord.replica.frontend.requests import LONG_MULTI_BYTES
-from coord.replica.inputs import Audited
+from coord import audit
+from coord.audit import AUDITED, AuditedReplies
+from coord.frontend.replies import ReplyQueue
+from coord.frontend.requests import LONG_MULTI_BYTES
+from coord.replica.events import Audited
 from coord.server.audit_records import Fields, record_of_request
 from coord.tree.acl import OPEN
 from coord_protocol.extensions import ChangeMembersRequest, JoiningMember, MergedRequest

@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from coord.raft.types import Index, LogId, MemberId, Term
-from coord.replica.inputs import LogHashed, StateDiffers
+from coord.replica.messages import LogHashed, StateDiffers
 from coord.replica.restart import StateDiverged
 from coord_protocol.records import OPEN_ACL_UNSAFE
 from coord_protocol.requests import CreateRequest, OpCode, SetDataRequest
@@ -52,7 +52,7 @@ def test_new_leader_does_not_mix_the_comparison_with_its_last_one(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Digests of different indexes differ, and no member may lose its data for that."""
-    monkeypatch.setattr("coord.replica.comparison.ROWS", 1)
+    monkeypatch.setattr("coord.replica.integrity.state_comparison.ROWS", 1)
     first = world.leader.member
     client = world.client(first)
     client.connect()

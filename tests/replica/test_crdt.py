@@ -6,7 +6,8 @@ from coord.backends.crdt.exchange import INTERVAL
 from coord.crdt.delta import MAX_OPEN, Changes, DeltaId, Part
 from coord.crdt.entries import Sum, Text
 from coord.raft.types import MemberId
-from coord.replica.inputs import Deltas, FromPeer
+from coord.replica.inputs import FromPeer
+from coord.replica.messages import Deltas
 from coord.tree.acl import OPEN, WRITE
 from coord.tree.levels import LEVEL, MERGES
 from coord_protocol.errors import Code

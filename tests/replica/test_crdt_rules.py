@@ -12,7 +12,8 @@ from coord.crdt.delta import Changes, Delta, DeltaId
 from coord.crdt.entries import MAX_SIBLINGS, Entry, Sum
 from coord.raft.log import COMMITTED
 from coord.raft.types import Integrity, MemberId
-from coord.replica.inputs import Audited, Input, Persisted, SnapshotTaken
+from coord.replica.events import Audited, SnapshotTaken
+from coord.replica.inputs import Input, Persisted
 from coord.tree import commands
 from coord.tree.acl import OPEN
 from coord.tree.commands import CommandKind

@@ -6,9 +6,10 @@ from coord.backends.crdt import deltas
 from coord.backends.crdt.exchange import MAX_PART_BYTES
 from coord.crdt.delta import Changes, DeltaId, Part
 from coord.crdt.entries import Element, Text
+from coord.frontend import pages
 from coord.raft.types import MemberId
-from coord.replica.frontend import pages
-from coord.replica.inputs import Deltas, FromPeer, Persisted
+from coord.replica.inputs import FromPeer, Persisted
+from coord.replica.messages import Deltas
 from coord.tree.acl import OPEN, READ
 from coord_protocol.errors import Code
 from coord_protocol.extensions import ChangeMembersRequest, ChildrenPage, ChildrenPageRequest, MergedRequest

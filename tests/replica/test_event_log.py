@@ -1,8 +1,8 @@
 """The event log of each member: what it records, with time and cause, and its limits."""
 
+from coord.frontend.visibility import Viewer
 from coord.raft.types import MemberId
 from coord.replica.event_log import KEPT, EventLog
-from coord.replica.frontend.visibility import Viewer
 from coord.replica.inputs import HandOver, PeerLost, PeerUp
 from coord.replica.replica import Replica
 from coord.tree.leases import End, EndedLease, Lease

@@ -3,7 +3,7 @@
 import pytest
 
 from coord.raft.types import MemberId
-from coord.replica.inputs import LevelRaised
+from coord.replica.events import LevelRaised
 from coord.tree.levels import LEVEL, NewerLevel
 from coord_protocol.errors import Code
 from coord_protocol.extensions import ChangeMembersRequest, JoiningMember

@@ -4,13 +4,13 @@ from math import inf
 
 import pytest
 
+from coord.config import MAX_BATCH_BYTES
+from coord.frontend.connection import MAX_QUEUED_BYTES, SLOT_BYTES
+from coord.frontend.connections import MAX_PINGS
+from coord.frontend.events import LimitReached
+from coord.frontend.intake import MAX_UNREAD_BYTES
 from coord.raft import Raft
 from coord.raft.types import Index, MemberId
-from coord.replica.config import MAX_BATCH_BYTES
-from coord.replica.frontend.connection import MAX_QUEUED_BYTES, SLOT_BYTES
-from coord.replica.frontend.connections import MAX_PINGS
-from coord.replica.frontend.intake import MAX_UNREAD_BYTES
-from coord.replica.inputs import LimitReached
 from coord.replica.replica import Replica
 from coord.tree import commands
 from coord.tree.acl import OPEN

@@ -2,8 +2,8 @@
 
 import pytest
 
+from coord.frontend.reads import MAX_QUEUED_CHILDREN
 from coord.raft.types import MemberId
-from coord.replica.frontend.reads import MAX_QUEUED_CHILDREN
 from coord_protocol.extensions import ChangeMembersRequest, JoiningMember
 from coord_protocol.policies import POLICY_PATH, policy_path
 from coord_protocol.records import OPEN_ACL_UNSAFE

@@ -7,8 +7,8 @@ from timeit import repeat
 
 import pytest
 
-from coord.replica.frontend import listings as module
-from coord.replica.frontend.listings import (
+from coord.frontend import listings as module
+from coord.frontend.listings import (
     CHUNK,
     MAX_CACHED_BYTES,
     MAX_ENCODED,

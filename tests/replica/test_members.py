@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from coord.raft.leader import Leader
 from coord.raft.types import MemberId
-from coord.replica.inputs import MembersKnown
+from coord.replica.events import MembersKnown
 from coord.replica.leadership.membership_changes import ALL_PATIENCE
 from coord.replica.restart import AddedAgain
 from coord_protocol.errors import Code

@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from coord.replica.inputs import LimitReached
+from coord.frontend.events import LimitReached
 from coord.sim.clock import RandomStopwatch
 from coord.tree.acl import OPEN
 from coord_protocol.frames import REQUEST_HEADER, frame

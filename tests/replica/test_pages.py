@@ -5,8 +5,8 @@ from typing import Final
 
 import pytest
 
+from coord.frontend import pages, visibility
 from coord.replica.event_log import KEPT
-from coord.replica.frontend import pages, visibility
 from coord.replica.replica import MAX_SUBTREES
 from coord.tree import sorted_ids
 from coord.tree.commands import MAX_META_BYTES, MAX_NAME_LENGTH

@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.replica.inputs import ReplyTooLong
+from coord.frontend.events import ReplyTooLong
 from coord.replica.leadership.expiry import MAX_LOOKED_AT
 from coord_protocol.errors import Code, FrameTooLarge
 from coord_protocol.multi import decode_multi_response, encode_multi_request

@@ -5,9 +5,9 @@ from collections.abc import Callable
 
 import pytest
 
+from coord.frontend.connection import MAX_LARGE_BYTES
+from coord.frontend.read_only import PATIENCE
 from coord.raft.types import MemberId
-from coord.replica.frontend.connection import MAX_LARGE_BYTES
-from coord.replica.frontend.read_only import PATIENCE
 from coord.tree.acl import OPEN
 from coord.tree.leases import MAX_IDENTITIES
 from coord_protocol.errors import Code

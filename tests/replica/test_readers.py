@@ -5,12 +5,12 @@ from itertools import count
 
 import pytest
 
+from coord.frontend import replies
+from coord.frontend.connection import MAX_LARGE_BYTES
+from coord.frontend.events import LimitReached
 from coord.raft.types import MemberId
-from coord.replica.frontend import replies
-from coord.replica.frontend.connection import MAX_LARGE_BYTES
-from coord.replica.inputs import LimitReached
-from coord.replica.readers import link, member
-from coord.replica.readers.messages import ProbeReply, ToMember
+from coord.readers import link, member
+from coord.readers.messages import ProbeReply, ToMember
 from coord.replica.replica import Replica
 from coord.tree.acl import ADMIN, CREATE, OPEN, READ
 from coord.tree.watches import WATCH_BYTES

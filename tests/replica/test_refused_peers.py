@@ -6,7 +6,9 @@ from coord.crdt.delta import Changes, DeltaId, Part
 from coord.crdt.entries import Element
 from coord.raft.messages import NewerTerm
 from coord.raft.types import MAX_NUMBER, MemberId, Term
-from coord.replica.inputs import Deltas, Forward, FromPeer, PeerMessage, PeerRefused
+from coord.replica.events import PeerRefused
+from coord.replica.inputs import FromPeer
+from coord.replica.messages import Deltas, Forward, PeerMessage
 from tests.replica.world import World
 
 

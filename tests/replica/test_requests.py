@@ -2,8 +2,10 @@
 
 import pytest
 
+from coord.frontend.events import FrameTooLong
+from coord.frontend.inputs import Received
 from coord.raft.types import MemberId
-from coord.replica.inputs import FrameTooLong, Persisted, Received
+from coord.replica.inputs import Persisted
 from coord.tree.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (

@@ -9,14 +9,9 @@ import pytest
 from coord.raft.log import Log
 from coord.raft.messages import OfferSnapshot
 from coord.raft.types import Index, LogId, MemberId, Round, Term
-from coord.replica.inputs import (
-    ContentRefused,
-    FetchSnapshot,
-    FromPeer,
-    SnapshotChunk,
-    SnapshotInstalled,
-    SnapshotTaken,
-)
+from coord.replica.events import ContentRefused, SnapshotInstalled, SnapshotTaken
+from coord.replica.inputs import FromPeer
+from coord.replica.messages import FetchSnapshot, SnapshotChunk
 from coord.replica.snapshots.disk_work import BeginReceive, SnapshotReceived, SnapshotWork
 from coord.replica.snapshots.installer import REFUSAL_PAUSE, SnapshotInstaller
 from coord.replica.snapshots.writer import SnapshotWriter

@@ -1,6 +1,6 @@
 """The limit of the state is the leader's setting, and all members enforce it."""
 
-from coord.replica.frontend.connection import Slot, ignore_outcome
+from coord.frontend.connection import Slot, ignore_outcome
 from coord.tree import commands
 from coord.tree.alerts import WritesRefused
 from coord_protocol.errors import Code

@@ -4,8 +4,8 @@ from itertools import count
 
 import pytest
 
+from coord.frontend import connections as replica_clients
 from coord.replica import replica as replicas
-from coord.replica.frontend import connections as replica_clients
 from coord.tree import watches as tree_watches
 from coord.tree.acl import OPEN
 from coord.tree.outcomes import STEP

@@ -6,9 +6,9 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from coord.replica.frontend.connection import BODY, Connection
-from coord.replica.frontend.writes import WRITES
-from coord.replica.inputs import ConnectionId
+from coord.frontend.connection import BODY, Connection
+from coord.frontend.inputs import ConnectionId
+from coord.frontend.writes import WRITES
 from coord.tree import commands
 from coord_protocol.errors import MarshallingError
 from coord_protocol.frames import REQUEST_HEADER

@@ -9,25 +9,17 @@ from itertools import count
 from types import MappingProxyType
 from typing import TypeVar
 
+from coord.config import MAX_WAITING_BYTES, ReplicaConfig
+from coord.frontend.connection import Connection
+from coord.frontend.events import RequestFailed
+from coord.frontend.inputs import Closed, ConnectionId, Opened, Received, Replies
 from coord.raft.config import Config
 from coord.raft.stored import Stored
 from coord.raft.types import MemberId
-from coord.replica.config import MAX_WAITING_BYTES, ReplicaConfig
-from coord.replica.frontend.connection import Connection
-from coord.replica.inputs import (
-    Closed,
-    ConnectionId,
-    Event,
-    FromPeer,
-    Input,
-    Opened,
-    PeerMessage,
-    Persisted,
-    Received,
-    Replies,
-    RequestFailed,
-)
-from coord.replica.readers.member import ReplicaWithReaders
+from coord.readers.member import ReplicaWithReaders
+from coord.replica.events import Event
+from coord.replica.inputs import FromPeer, Input, Persisted
+from coord.replica.messages import PeerMessage
 from coord.replica.replica import Replica
 from coord.tree.levels import LEVEL
 from coord.tree.tree import MAX_STATE_BYTES

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from coord.replica.frontend import reply_encoding
-from coord.replica.inputs import Audited
+from coord.frontend import reply_encoding
+from coord.replica.events import Audited
 from coord.server import audit_log
 from coord.server.audit_log import AuditLog
 from coord.server.server import serve

@@ -6,10 +6,12 @@ from types import coroutine
 
 import pytest
 
+from coord.config import ReplicaConfig
+from coord.frontend.inputs import Received, Replies
 from coord.raft import Config, MemberId, Persist, Stored
-from coord.replica.config import ReplicaConfig
-from coord.replica.inputs import FromPeer, Input, PeerMessage, Persisted, Received, Replies
+from coord.replica.inputs import FromPeer, Input, Persisted
 from coord.replica.leadership.proposer import MIN_BURST
+from coord.replica.messages import PeerMessage
 from coord.replica.replica import Replica
 from coord.replica.snapshots.disk_work import SnapshotWork
 from coord.server.driver import drive

@@ -11,21 +11,11 @@ from time import monotonic, sleep
 import pytest
 import trio
 
+from coord.frontend.inputs import Closed, ConnectionId, Opened, Received, Replies
 from coord.raft.messages import NewerTerm
 from coord.raft.types import MemberId, Term
-from coord.replica.inputs import (
-    Closed,
-    ConnectionId,
-    Forward,
-    FromPeer,
-    Input,
-    Opened,
-    PeerLost,
-    PeerUp,
-    Persisted,
-    Received,
-    Replies,
-)
+from coord.replica.inputs import FromPeer, Input, PeerLost, PeerUp, Persisted
+from coord.replica.messages import Forward
 from coord.server import hub
 from coord.server.hub import SocketHub
 from coord.transport.codec import encode_frame

@@ -15,7 +15,7 @@ from typing import TypeVar
 import pytest
 import trio
 
-from coord.replica.inputs import Closed, ConnectionId, Opened, Received, Replies
+from coord.frontend.inputs import Closed, ConnectionId, Opened, Received, Replies
 from coord.server import admission, hub, sockets
 from coord.server.certificates import Certificates
 from coord.server.server import serve

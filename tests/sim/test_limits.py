@@ -26,12 +26,12 @@ NOT_DRAWN = {
         "raft.configuration.MAX_MEMBER_ID",
         "raft.types.MAX_BATCH_COUNT",
         "raft.types.MAX_NUMBER",
-        "replica.frontend.authentication._NONCE_BYTES",
-        "replica.frontend.passwords.PASSWORD_BYTES",
-        "replica.frontend.passwords.SECRET_BYTES",
-        "replica.frontend.reads._MIN_NAME_BYTES",
-        "replica.frontend.reply_encoding.HEAD_BYTES",
-        "replica.frontend.reply_encoding._STAT_REPLY_BYTES",
+        "frontend.authentication._NONCE_BYTES",
+        "frontend.passwords.PASSWORD_BYTES",
+        "frontend.passwords.SECRET_BYTES",
+        "frontend.reads._MIN_NAME_BYTES",
+        "frontend.reply_encoding.HEAD_BYTES",
+        "frontend.reply_encoding._STAT_REPLY_BYTES",
         "storage.identity.MAX_IDENTITY_BYTES",
         "storage.merkle.KEPT_LEAVES",
         "storage.merkle.KEPT_LEVEL",
@@ -53,10 +53,10 @@ NOT_DRAWN = {
     "an estimate of the cost of an object": (
         "backends.crdt.backend._REPLY_BYTES",
         "tree.merging._BYTES_PER_WORK_UNIT",
-        "replica.frontend.connection.SLOT_BYTES",
-        "replica.frontend.listings._PATH_BYTES",
-        "replica.frontend.reads._NAME_BYTES",
-        "replica.readers.link.MESSAGE_BYTES",
+        "frontend.connection.SLOT_BYTES",
+        "frontend.listings._PATH_BYTES",
+        "frontend.reads._NAME_BYTES",
+        "readers.link.MESSAGE_BYTES",
         "tree.acl.ENTRY_BYTES",
         "tree.leases.LEASE_BYTES",
         "tree.sizes.ZNODE_BYTES",
@@ -67,8 +67,8 @@ NOT_DRAWN = {
     "a time or a term": (
         "tree.chain.MAX_DURATION_MS",
         "raft.plausibility.MAX_TERM_JUMP",
-        "replica.frontend.lease_requests.MIN_TTL_MS",
-        "replica.readers.link.MAX_LAG_TICKS",
+        "frontend.lease_requests.MIN_TTL_MS",
+        "readers.link.MAX_LAG_TICKS",
         "tree.commands.MAX_TTL_MS",
         "tree.leases.MAX_GRACE_MS",
         "tree.znode.MAX_TTL_MS",
@@ -89,11 +89,11 @@ NOT_DRAWN = {
         "tree.tree.MAX_STATE_BYTES",
     ),
     "a number of events that the simulator's few clients cannot cause": (
-        "replica.frontend.connections.MAX_EVENTS",
-        "replica.frontend.connections.MAX_WITHHELD",
+        "frontend.connections.MAX_EVENTS",
+        "frontend.connections.MAX_WITHHELD",
     ),
     "an upper bound for a share of a limit that is drawn": ("tree.watches.RESERVED_WATCH_BYTES",),
-    "the default of a field of `Profile`": ("replica.config.RETAINED_LOG_BYTES", "storage.wal.SEGMENT_BYTES"),
+    "the default of a field of `Profile`": ("config.RETAINED_LOG_BYTES", "storage.wal.SEGMENT_BYTES"),
     "a guarantee: a server can start from the older of two snapshots": ("storage.snapshot_files.KEPT",),
     "a limit of the handshake between members, of which the simulator runs only the decisions": (
         "transport.authentication._TAG_BYTES",
@@ -110,7 +110,11 @@ NOT_DRAWN = {
 @pytest.fixture(scope="module")
 def sources() -> dict[str, ast.Module]:
     """Syntax trees of the simulated modules, by their names."""
-    paths = [path for package in SIMULATED for path in ROOT.joinpath(*package.split(".")).rglob("*.py")]
+    paths = [
+        path
+        for path in sorted(ROOT.glob("coord/**/*.py"))
+        if ".".join(path.relative_to(ROOT).with_suffix("").parts[:2]) in SIMULATED
+    ]
     names = [".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__") for path in paths]
     return {name: ast.parse(path.read_bytes()) for name, path in zip(names, paths, strict=True)}
 

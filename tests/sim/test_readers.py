@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from coord.replica.readers import link
+from coord.readers import link
 from coord.sim.faults import READER_POINTS, CrashReader, Fault, HangReader, LagReader
 from coord.sim.moves import Move
 from coord.sim.reader_checks import REPLACED_WITHIN

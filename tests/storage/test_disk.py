@@ -10,9 +10,9 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from coord.frontend.durations import Durations
 from coord.raft.ready import Persist
 from coord.raft.types import BEGINNING, Index, Integrity, LogId, Term
-from coord.replica.durations import Durations
 from coord.replica.inputs import DiskRoom, Persisted
 from coord.replica.snapshots.disk_work import (
     BeginReceive,

@@ -5,7 +5,7 @@ from hypothesis import strategies as st
 
 from coord.crdt.delta import Addition, Additions, Changes, DeltaId, Part
 from coord.crdt.entries import Element, Entry, Highest, Sum, Text
-from coord.replica.inputs import ChainReport, Deltas, RelayedAppend, ReplicaMessage
+from coord.replica.messages import ChainReport, Deltas, RelayedAppend, ReplicaMessage
 from tests.raft.test_codec import appends
 
 NUMBERS = st.integers(0, 3) | st.integers(0, (1 << 62) - 1)

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from coord.raft import MalformedMessage
 from coord.raft.messages import NewerTerm
 from coord.raft.types import MAX_NUMBER, Index, LogId, Term
-from coord.replica.inputs import Deltas, FetchSnapshot, Forward, PeerMessage, SnapshotChunk
+from coord.replica.messages import Deltas, FetchSnapshot, Forward, PeerMessage, SnapshotChunk
 from coord.transport.codec import DELTAS, MAX_CHUNK_BYTES, decode_frame, encode_frame
 from coord_protocol.frames import FrameSplitter
 from tests.raft.test_codec import MESSAGES

@@ -12,7 +12,7 @@ import trio
 from coord.raft.configuration import UNTOLD, Configuration, MemberInfo, Membership
 from coord.raft.messages import NewerTerm
 from coord.raft.types import BEFORE_FIRST, Index, MemberId, Term
-from coord.replica.inputs import Forward, PeerMessage
+from coord.replica.messages import Forward, PeerMessage
 from coord.transport import links
 from coord.transport.authentication import LinkGuard
 from coord.transport.codec import decode_frame, encode_frame

@@ -8,8 +8,8 @@ import pytest
 import trio
 
 from coord.cli.cluster import ClusterOptions
+from coord.frontend import pages
 from coord.local.cluster import LocalCluster, running
-from coord.replica.frontend import pages
 from coord.tui import poll
 from coord.tui.history import SampleHistory
 from coord.tui.model import Sample, ServerAnswer

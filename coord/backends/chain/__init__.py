@@ -27,7 +27,7 @@ A write
 
 The log is applied in order, and plain writes must not wait for the chain. Therefore a member applies a chain write
 before it is stable, and holds back only what would show it: the reply, the watch events, and the answers to dirty reads
-(`coord.replica.frontend.gates`).
+(`coord.frontend.gates`).
 
 Why reads are linearizable
 --------------------------

@@ -11,10 +11,11 @@ from typing import Final
 
 from coord.backends.chain.reads import ChainReads
 from coord.backends.chain.relay import Relay
+from coord.frontend.command_queue import CommandQueue
+from coord.frontend.connection import Slot
 from coord.raft import MemberId, Raft
-from coord.replica.command_queue import CommandQueue
-from coord.replica.frontend.connection import Slot
-from coord.replica.inputs import ChainReport, Event, PeerMessage, RelayedAppend
+from coord.replica.events import Event
+from coord.replica.messages import ChainReport, PeerMessage, RelayedAppend
 from coord.tree import commands
 from coord.tree.chain import MAX_DURATION_MS, LeaseRequest
 from coord.tree.machine import Machine, Outcome

@@ -8,9 +8,9 @@ all the time.
 from functools import partial
 from math import inf
 
-from coord.replica.frontend.connection import Connection, Local, Steps
-from coord.replica.frontend.connections import Connections
-from coord.replica.frontend.reads import paths_read
+from coord.frontend.connection import Connection, Local, Steps
+from coord.frontend.connections import Connections
+from coord.frontend.reads import paths_read
 from coord.tree.machine import Machine
 from coord_protocol.paths import is_valid_path, parent_of
 from coord_protocol.requests import OpCode

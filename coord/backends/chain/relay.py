@@ -22,7 +22,8 @@ from coord.raft.leader import Leader
 from coord.raft.messages import Append
 from coord.raft.progress import Progress
 from coord.raft.types import BEFORE_FIRST, MAX_BATCHES, NO_ROUND
-from coord.replica.inputs import Event, PeerMessage, PeerRefused, RelayedAppend
+from coord.replica.events import Event, PeerRefused
+from coord.replica.messages import PeerMessage, RelayedAppend
 from coord.tree import commands
 from coord.tree.commands import CommandKind
 from coord.tree.machine import Machine

@@ -16,15 +16,15 @@ from typing import Final
 import msgspec
 
 from coord.backends.crdt.deltas import AdditionId, DeltaStore
+from coord.config import ReplicaConfig
 from coord.crdt.entries import MAX_SIBLINGS, Texts, Unsupported, Value
+from coord.frontend import reply_encoding
+from coord.frontend.connection import BODY, LONG_WRITE_BYTES, Connection, Encode, Local, Slot
+from coord.frontend.pages import Page
+from coord.frontend.reads import Find, Reads
+from coord.frontend.replies import ReplyQueue
 from coord.raft import Raft
-from coord.replica.config import ReplicaConfig
-from coord.replica.disk_space import DiskSpace
-from coord.replica.frontend import reply_encoding
-from coord.replica.frontend.connection import BODY, LONG_WRITE_BYTES, Connection, Encode, Local, Slot
-from coord.replica.frontend.pages import Page
-from coord.replica.frontend.reads import Find, Reads
-from coord.replica.frontend.replies import ReplyQueue
+from coord.replica.integrity.disk_space import DiskSpace
 from coord.tree.acl import ADMIN, CREATE, OPEN, READ, WRITE, permits
 from coord.tree.machine import Created, Machine
 from coord.tree.outcomes import Outcome

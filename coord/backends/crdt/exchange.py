@@ -25,7 +25,7 @@ from typing import Final
 from coord.backends.crdt.deltas import DeltaStore
 from coord.crdt.delta import DeltaId, Part, encode
 from coord.raft import MalformedMessage, MemberId, Raft
-from coord.replica.inputs import Deltas, PeerMessage
+from coord.replica.messages import Deltas, PeerMessage
 from coord.tree import commands
 from coord.tree.commands import CommandKind
 from coord.tree.machine import Machine

@@ -21,10 +21,10 @@ from math import inf
 
 from msgspec.structs import replace
 
+from coord.config import ReplicaConfig
 from coord.raft import Configuration, MemberId, MemberInfo, Raft
 from coord.raft.leader import Leader
 from coord.raft.progress import Progress
-from coord.replica.config import ReplicaConfig
 from coord.replica.snapshots.writer import SnapshotWriter
 from coord.tree import commands
 from coord.tree.configuration import NOTHING_ANNOUNCED

@@ -19,9 +19,9 @@ keep-alive command in each tick.
 
 from collections.abc import Collection
 
+from coord.config import MAX_BATCH_BYTES, ReplicaConfig
 from coord.raft import Raft
 from coord.raft.leader import Leader
-from coord.replica.config import MAX_BATCH_BYTES, ReplicaConfig
 from coord.replica.leadership.expiry import Expiry
 from coord.replica.leadership.membership_changes import MembershipChanges
 from coord.replica.leadership.state_limit import StateLimit
@@ -67,7 +67,7 @@ class Proposer:
         self.held_until = _NEVER
         """Latest time at which held blocks are proposed, or held messages are sent; infinity if none are held."""
         self.is_disk_full = False
-        """Whether to refuse commands that need space (`coord.replica.disk_space`)."""
+        """Whether to refuse commands that need space (`coord.replica.integrity.disk_space`)."""
         self._last_taken = {member: (origin.incarnation, origin.last_seq) for member, origin in machine.origins.items()}
         self._is_lease_due = False
         self._clock_in_flight = machine.clock_ms

@@ -14,11 +14,12 @@ If the file turns out to be damaged or unusable, the next offer is accepted only
 
 from collections.abc import Callable
 
+from coord.config import ReplicaConfig
 from coord.raft import Raft
 from coord.raft.follower import Follower
 from coord.raft.types import BEGINNING, MemberId
-from coord.replica.config import ReplicaConfig
-from coord.replica.inputs import ContentRefused, Event, FetchSnapshot, SnapshotChunk
+from coord.replica.events import ContentRefused, Event
+from coord.replica.messages import FetchSnapshot, SnapshotChunk
 from coord.replica.snapshots.disk_work import (
     BeginReceive,
     PiecesRead,

@@ -17,12 +17,13 @@ from collections.abc import Callable
 from itertools import islice
 from math import inf
 
+from coord.config import ReplicaConfig
+from coord.frontend.durations import Durations
 from coord.raft import Raft
 from coord.raft.log import COMMITTED
 from coord.raft.types import BEFORE_FIRST, BEGINNING, Index, LogId, MemberId
-from coord.replica.config import ReplicaConfig
-from coord.replica.durations import Durations
-from coord.replica.inputs import Event, FetchSnapshot, SnapshotChunk, SnapshotTaken
+from coord.replica.events import Event, SnapshotTaken
+from coord.replica.messages import FetchSnapshot, SnapshotChunk
 from coord.replica.snapshots.disk_work import (
     BeginSnapshot,
     ChunkRead,

@@ -1,4 +1,4 @@
-"""Processes and sockets of readers. `coord.replica.readers` explains what a reader does.
+"""Processes and sockets of readers. `coord.readers` explains what a reader does.
 
 supervisor   forks the readers, and replaces those that end
 process      the forked process

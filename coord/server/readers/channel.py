@@ -7,10 +7,11 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from coord.frontend.inputs import ConnectionId
 from coord.platform.sockets import packet_pair
-from coord.replica.inputs import ConnectionId, Input, Woken
-from coord.replica.readers.link import MAX_LAG_BYTES
-from coord.replica.readers.messages import Message
+from coord.readers.link import MAX_LAG_BYTES
+from coord.readers.messages import Message
+from coord.replica.inputs import Input, Woken
 from coord.server.poll import Poll
 from coord.server.sockets import PEER_READ_BYTES, READ_BYTES, Output
 from coord_protocol.frames import FrameSplitter

@@ -14,10 +14,11 @@ from typing import Any, Final, NoReturn
 
 import msgspec
 
+from coord.frontend.inputs import ConnectionId
 from coord.platform.descriptors import max_file_descriptors, room_for_clients
-from coord.replica.inputs import ConnectionId, Input
-from coord.replica.readers.link import MAX_LAG_BYTES, ReaderLink
-from coord.replica.readers.messages import ToMember
+from coord.readers.link import MAX_LAG_BYTES, ReaderLink
+from coord.readers.messages import ToMember
+from coord.replica.inputs import Input
 from coord.server.hub import MAX_ACCEPTED, SocketHub
 from coord.server.readers.channel import MAX_PACKET_BYTES, Drop, End, MessageSocket, Passed, Reload, Spoke, Word
 from coord.server.readers.reporter import Figures, ToReporter

@@ -8,8 +8,8 @@ from typing import Any
 import trio
 
 from coord.admin.facts import Statistics
-from coord.replica.frontend.visibility import Viewer
-from coord.replica.readers.member import ReplicaWithReaders
+from coord.frontend.visibility import Viewer
+from coord.readers.member import ReplicaWithReaders
 from coord.server.readers.hubs import MemberHub
 from coord.server.readers.reporter import Counters, path_hashes
 from coord.server.readers.survey import SURVEYED

@@ -22,7 +22,7 @@ import trio
 from coord.platform.clock import monotonic
 from coord.platform.descriptors import close_all_but
 from coord.platform.process import die_first_without_memory, die_with_parent, set_name, stop_preempting
-from coord.replica.readers.reader import Reader, Start
+from coord.readers.reader import Reader, Start
 from coord.server.event_lines import tell
 from coord.server.log_lines import log_to_stderr
 from coord.server.readers.channel import End

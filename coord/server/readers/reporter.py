@@ -6,9 +6,9 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from coord.admin.facts import MAX_LISTED, MAX_LISTED_CHARACTERS, ConnectionStatistics
-from coord.replica.durations import Durations
-from coord.replica.readers.messages import Message, Probe, ToReader
-from coord.replica.readers.reader import Reader
+from coord.frontend.durations import Durations
+from coord.readers.messages import Message, Probe, ToReader
+from coord.readers.reader import Reader
 from coord.server.hub import SocketHub
 from coord.server.statistics import connections_of, watched_paths_of
 from coord.tree.watches import WatchCount, Watches

@@ -13,7 +13,7 @@ import trio
 
 from coord.platform.cores import usable_cores
 from coord.platform.process import has_default_scheduling, stop_preempting
-from coord.replica.readers.member import INSTALLED, ReplicaWithReaders
+from coord.readers.member import INSTALLED, ReplicaWithReaders
 from coord.replica.replica import Replica
 from coord.server.hub import SocketHub
 from coord.server.process import tune_process

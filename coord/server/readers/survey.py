@@ -11,7 +11,7 @@ from typing import Final, NamedTuple, NoReturn
 import trio
 
 from coord.admin.facts import REUSED
-from coord.replica.readers.link import PROBE_INTERVAL, ReaderLink
+from coord.readers.link import PROBE_INTERVAL, ReaderLink
 from coord.replica.replica import Replica
 from coord.server.readers.reporter import AskFigures, Counters, Figures, Lists, ResetConnections
 from coord_protocol.status import ReaderState, ReaderStatus

@@ -4,9 +4,9 @@ import time
 from typing import Final
 
 from coord.backup.bootstrap import PIECE_BYTES, PIECE_ZNODES, NewMember, machine_without_clients
+from coord.frontend.passwords import SECRET_BYTES
 from coord.local.ports import LOOPBACK
 from coord.raft.types import BEGINNING, MemberId
-from coord.replica.frontend.passwords import SECRET_BYTES
 from coord.storage.files import RealFiles
 from coord.storage.founding import found_directory
 from coord.storage.identity import Identity

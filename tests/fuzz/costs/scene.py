@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from itertools import count
 from typing import Final
 
-from coord.replica.frontend.connection import Slot
+from coord.frontend.connection import Slot
 from coord.replica.leadership.expiry import MAX_LOOKED_AT
 from coord.replica.replica import MAX_SUBTREES
 from coord.tree import commands

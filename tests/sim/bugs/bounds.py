@@ -2,12 +2,12 @@
 
 import pytest
 
+from coord.frontend import connections
+from coord.frontend.budget import Budget
+from coord.frontend.command_queue import CommandQueue
+from coord.frontend.read_index import ReadIndexWaiters
 from coord.raft.log import Log
-from coord.replica.budget import Budget
-from coord.replica.command_queue import CommandQueue
-from coord.replica.frontend import connections
 from coord.replica.leadership.proposer import Proposer
-from coord.replica.read_index import ReadIndexWaiters
 from coord.replica.snapshots.writer import SnapshotWriter
 from coord.sim.limits import scaled
 from coord.sim.swarm import with_limits
@@ -57,7 +57,7 @@ def batch_is_applied_without_a_pause(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Budget, "is_overspent", False)
 
 
-@bug(BUSY.but(limits={"replica.frontend.connections.MAX_CHUNKS": 1}), "the work of a turn is bounded")
+@bug(BUSY.but(limits={"frontend.connections.MAX_CHUNKS": 1}), "the work of a turn is bounded")
 def all_connections_are_served_in_one_turn(patch: pytest.MonkeyPatch) -> None:
     """A turn writes to each connection that has output."""
     take_replies = connections.Connections.take_replies

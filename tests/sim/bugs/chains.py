@@ -13,12 +13,12 @@ from msgspec.structs import replace
 
 from coord.backends.chain.member import ChainMember
 from coord.backends.chain.reads import ChainReads
-from coord.replica.frontend.connection import Slot
-from coord.replica.frontend.connections import Connections
-from coord.replica.frontend.gates import Gates
-from coord.replica.frontend.replies import ReplyQueue
-from coord.replica.readers.messages import ChainState
-from coord.replica.readers.reader import Reader
+from coord.frontend.connection import Slot
+from coord.frontend.connections import Connections
+from coord.frontend.gates import Gates
+from coord.frontend.replies import ReplyQueue
+from coord.readers.messages import ChainState
+from coord.readers.reader import Reader
 from coord.sim.chain_checks import READS, REPORTED, SHOWN, STABLE
 from coord.tree.chain import Chain, LeaseRequest
 from coord.tree.outcomes import Outcome

@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 
+from coord.frontend.read_index import ReadIndexWaiters
 from coord.raft import Raft
 from coord.raft.candidate import Candidate
 from coord.raft.follower import Follower
@@ -14,7 +15,6 @@ from coord.raft.messages import VoteReply
 from coord.raft.quorum import agreed
 from coord.raft.reads import ForwardedReads, ReadRounds
 from coord.raft.types import Round
-from coord.replica.read_index import ReadIndexWaiters
 from coord.tree.policies import Plan, PlanKind, Policies
 from tests.sim import scenarios
 from tests.sim.bugs.registry import Stop, bug

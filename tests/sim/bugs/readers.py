@@ -1,16 +1,16 @@
-"""Bugs of reader processes (`coord.replica.readers`)."""
+"""Bugs of reader processes (`coord.readers`)."""
 
 from typing import Any
 
 import pytest
 
 from coord.raft.types import Index
-from coord.replica.readers import reader
-from coord.replica.readers.link import ReaderLink
-from coord.replica.readers.member import ReplicaWithReaders
-from coord.replica.readers.messages import Apply, Fire, IndexKnown
-from coord.replica.readers.reader import Reader
-from coord.replica.readers.requests import ReaderRequests
+from coord.readers import reader
+from coord.readers.link import ReaderLink
+from coord.readers.member import ReplicaWithReaders
+from coord.readers.messages import Apply, Fire, IndexKnown
+from coord.readers.reader import Reader
+from coord.readers.requests import ReaderRequests
 from coord.replica.replica import Replica
 from tests.sim import scenarios
 from tests.sim.bugs.registry import Stop, bug

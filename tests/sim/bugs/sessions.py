@@ -5,12 +5,12 @@ from typing import Any
 
 import pytest
 
-from coord.replica.frontend import reply_encoding
-from coord.replica.frontend.connection import Connection, Slot
-from coord.replica.frontend.connections import Connections
-from coord.replica.frontend.read_only import ReadOnly
-from coord.replica.frontend.replies import ReplyQueue
-from coord.replica.frontend.requests import Requests
+from coord.frontend import reply_encoding
+from coord.frontend.connection import Connection, Slot
+from coord.frontend.connections import Connections
+from coord.frontend.read_only import ReadOnly
+from coord.frontend.replies import ReplyQueue
+from coord.frontend.requests import Requests
 from coord.replica.leadership.proposer import Proposer
 from coord.replica.replica import Replica
 from coord.tree import commands

@@ -6,10 +6,10 @@ from weakref import WeakKeyDictionary
 import pytest
 from msgspec.structs import replace
 
+from coord.frontend.command_queue import CommandQueue
+from coord.frontend.connections import Connections
 from coord.raft import Raft
 from coord.raft.leader import Leader
-from coord.replica.command_queue import CommandQueue
-from coord.replica.frontend.connections import Connections
 from coord.replica.replica import Replica
 from coord.replica.snapshots.disk_work import CutLog
 from coord.replica.snapshots.installer import SnapshotInstaller

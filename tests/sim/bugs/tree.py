@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from coord.replica.frontend import reads
-from coord.replica.frontend.connections import Connections
+from coord.frontend import reads
+from coord.frontend.connections import Connections
 from coord.tree import commands, machine, multi, transactions
 from coord.tree.machine import Machine
 from coord.tree.multi import Multi

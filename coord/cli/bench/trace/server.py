@@ -16,10 +16,12 @@ from typing import Any, Final
 
 from coord.cli.bench.trace.marks import MARK, Count, Event, Phase
 from coord.cli.serve import serve
+from coord.frontend.inputs import Received, Replies
 from coord.platform.poll import Poller, PortablePoller, Wakeup, open_poller
 from coord.raft.messages import Append, AppendReply
 from coord.raft.types import MemberId
-from coord.replica.inputs import Forward, FromPeer, Input, PeerMessage, Received, ReplicaReady, Replies
+from coord.replica.inputs import FromPeer, Input, ReplicaReady
+from coord.replica.messages import Forward, PeerMessage
 from coord.replica.replica import Replica
 from coord.server import poll
 from coord.server.hub import SocketHub

@@ -1,0 +1,39 @@
+"""Events about clients, for the server's log and its metrics. No decision of the server depends on them."""
+
+import msgspec
+
+
+class FrameTooLong(msgspec.Struct, frozen=True, gc=False):
+    """Event: a client was disconnected because its request was too long."""
+
+    address: str
+    length: int
+    limit: int
+
+
+class LimitReached(msgspec.Struct, frozen=True, gc=False):
+    """Event: a connection was closed, or a request refused, because of a limit."""
+
+    address: str
+    what: str
+    """The refused request, or "disconnected"."""
+    limit: str
+    """Name and value of the limit."""
+
+
+class RequestFailed(msgspec.Struct, frozen=True, gc=False):
+    """Event: serving a request raised an exception, which is a bug in the server. The connection was closed; other
+    clients are not affected."""
+
+    address: str
+    error: Exception
+
+
+class ReplyTooLong(msgspec.Struct, frozen=True, gc=False):
+    """Event: a reply is longer than ZooKeeper's own clients accept by default; they disconnect."""
+
+    address: str
+    path: str
+    """Path that the client requested."""
+    length: int
+    limit: int

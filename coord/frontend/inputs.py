@@ -1,0 +1,53 @@
+"""Inputs and outputs of a frontend: the messages between the hub, which has the sockets, and the frontend.
+
+Inputs contain data, never objects that do I/O: a connection is a number that the hub has assigned. One input is created
+for each ready socket and turn, not for each request.
+"""
+
+from typing import NewType, final
+
+import msgspec
+
+ConnectionId = NewType("ConnectionId", int)
+
+
+class Opened(msgspec.Struct, frozen=True, gc=False):
+    """A client connected; nothing was read yet."""
+
+    connection: ConnectionId
+    address: str
+    """The client's IP address as text. It is the client's identity in the ACL scheme `ip`."""
+
+    subject: str = ""
+    """Subject of the client's certificate (RFC 2253), or empty. It is the client's identity in the ACL scheme
+    `x509`."""
+
+    is_operator: bool = False
+    """Whether the connection was made through the server's operator socket."""
+
+
+@final
+class Received(msgspec.Struct, frozen=True, gc=False):
+    """Bytes from a client, in order, split at any position. Empty if the client has read everything that it was sent
+    (`Replies.full`)."""
+
+    connection: ConnectionId
+    data: bytes
+
+
+class Closed(msgspec.Struct, frozen=True, gc=False):
+    """The connection was closed. Its session continues until the client closes it or it expires."""
+
+    connection: ConnectionId
+
+
+class Replies(msgspec.Struct, gc=False):
+    """Output of a turn for clients: at most one chunk per connection, then the connections to close after it is
+    sent."""
+
+    chunks: list[tuple[ConnectionId, bytes]]
+    closing: list[ConnectionId] = []
+    full: list[ConnectionId] = []
+    """Connections among `chunks` whose next requests wait until the client has read its replies."""
+    reading: dict[ConnectionId, bool] = {}
+    """Connections whose reading starts (True) or stops (False)."""

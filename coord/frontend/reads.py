@@ -1,0 +1,468 @@
+"""Requests that are answered from this server's state alone: reads, and requests about the client's own watches.
+
+Each handler takes (connection, xid, frame) and returns the reply frame. It is called when all earlier requests of the
+connection are answered, so a session sees its own writes. It sees other clients' writes when this server has applied
+them; a client that needs them all sends `sync` first. A watch is set only if the request succeeds, except for `exists`
+of a missing znode.
+"""
+
+from collections.abc import Callable, Generator, Iterator, Sequence
+from functools import partial
+from itertools import count
+from struct import Struct
+from struct import error as struct_error
+from typing import Final
+
+from coord.frontend import reply_encoding
+from coord.frontend.connection import BODY, MAX_QUEUED_BYTES, Connection, Local, Steps
+from coord.frontend.events import ReplyTooLong
+from coord.frontend.listings import MIN_CACHED_CHILDREN, Listings, encode_names
+from coord.frontend.pages import Page
+from coord.frontend.reply_encoding import HEAD_BYTES, pack_head
+from coord.frontend.visibility import Viewer
+from coord.replica.events import Event
+from coord.tree.acl import ADMIN, OPEN, READ, permits, shown_to
+from coord.tree.machine import Machine
+from coord.tree.watches import Watches
+from coord.tree.znode import Znode
+from coord_protocol.errors import Code, MarshallingError
+from coord_protocol.extensions import (
+    ChildrenPage,
+    ChildrenPageRequest,
+    LeaseInfoRequest,
+    LeaseListRequest,
+    StatusResponse,
+)
+from coord_protocol.frames import LENGTH
+from coord_protocol.jute import Record, encode_texts
+from coord_protocol.multi import END, decode_multi_read_request, encode_error_result, encode_result
+from coord_protocol.records import ClientInfo
+from coord_protocol.requests import (
+    AddWatchMode,
+    AddWatchRequest,
+    CheckWatchesRequest,
+    ErrorResponse,
+    ExistsRequest,
+    GetACLRequest,
+    GetACLResponse,
+    GetAllChildrenNumberRequest,
+    GetAllChildrenNumberResponse,
+    GetChildrenRequest,
+    GetDataRequest,
+    GetEphemeralsRequest,
+    OpCode,
+    RemoveWatchesRequest,
+    SetWatches,
+    SetWatches2,
+    SyncRequest,
+    WatcherType,
+    WhoAmIResponse,
+)
+from coord_protocol.status import ServerStatus, encode_json
+
+_NO_NODE = int(Code.NO_NODE)
+_NO_AUTH = int(Code.NO_AUTH)
+
+_unpack_size = Struct(">I").unpack_from
+
+_NO_ZXID = -1
+
+_WATCHES_IN_STEP: Final = 200
+"""Number of watches of a setWatches request that are set between two checks of the budget."""
+
+MAX_COMPARED: Final = 10_000
+"""Number of ephemeral znodes that one turn compares with a request: one or two milliseconds."""
+
+MAX_RESTARTS: Final = 3
+"""Number of times a multiRead is restarted before it continues without pauses."""
+
+MAX_READS: Final = 500
+"""Number of reads of a multiRead that one turn answers: two milliseconds, if they are small."""
+
+_NAMES_LIKE_A_READ: Final = 10
+"""Number of names in a listing that take as long as one small read."""
+
+MAX_QUEUED_CHILDREN: Final = 1000
+"""Number of children above which a listing after a write waits until everything before it is answered: encoding it
+takes more than 0.1 ms."""
+
+_NAME_BYTES: Final = 32  # typical size of a child's name in a listing
+
+_SMALL_DATA: Final = 1024
+"""While no znode has more data than this, reads after a write are weighed without looking up their znodes."""
+
+_GET_DATA: Final = int(OpCode.GET_DATA)
+_SMALL: Final = frozenset(map(int, (OpCode.EXISTS, OpCode.ADD_WATCH, OpCode.REMOVE_WATCHES, OpCode.CHECK_WATCHES)))
+
+_MIN_NAME_BYTES: Final = LENGTH.size + 1
+"""Minimum length of a name or path in a reply."""
+
+_OF_ONE_ZNODE: Final = frozenset(
+    map(
+        int,
+        (
+            OpCode.GET_DATA,
+            OpCode.EXISTS,
+            OpCode.GET_CHILDREN,
+            OpCode.GET_CHILDREN2,
+            OpCode.CHILDREN_PAGE,
+            OpCode.GET_ACL,
+            OpCode.GET_ALL_CHILDREN_NUMBER,
+        ),
+    )
+)
+"""Reads whose body begins with the path of a znode."""
+
+_LISTINGS: Final = frozenset(map(int, (OpCode.GET_CHILDREN, OpCode.GET_CHILDREN2)))
+
+
+Find = Callable[[str], Znode | None]
+
+
+class TooMuch(Exception):
+    """The request is refused because of a limit."""
+
+    def __init__(self, what: str, limit: str) -> None:
+        super().__init__(f"{what}: {limit}")
+        self.what = what
+        self.limit = limit
+
+
+class Reads:
+    """Read requests. `handlers` has one function per opcode."""
+
+    def __init__(
+        self,
+        machine: Machine,
+        watches: Watches,
+        status: Callable[[Viewer], ServerStatus],
+        max_reply_bytes: int,
+        on_event: Callable[[Event], None],
+    ) -> None:
+        """`status` returns the JSON document about this server. `max_reply_bytes` is the reply length that clients
+        accept by default; longer replies are sent, but also reported to `on_event`."""
+        self._machine = machine
+        self._watches = watches
+        self.status = status
+        self._max_reply = max_reply_bytes
+        self._on_event = on_event
+        self._listings = Listings()
+        self.long_replies = 0
+        """Number of replies longer than `max_reply_bytes`."""
+        self.handlers: dict[int, Local] = {
+            OpCode.GET_DATA: self._get_data,
+            OpCode.EXISTS: self._exists,
+            OpCode.GET_CHILDREN: partial(self._list, has_stat=False),
+            OpCode.GET_CHILDREN2: partial(self._list, has_stat=True),
+            OpCode.CHILDREN_PAGE: self._list_page,
+            OpCode.GET_ACL: self._get_acl,
+            OpCode.GET_ALL_CHILDREN_NUMBER: self._get_all_children_number,
+            OpCode.GET_EPHEMERALS: self._get_ephemerals,
+            OpCode.WHO_AM_I: self._who_am_i,
+            OpCode.MULTI_READ: self._multi_read,
+            OpCode.ADD_WATCH: self._add_watch,
+            OpCode.REMOVE_WATCHES: self._remove_watches,
+            OpCode.CHECK_WATCHES: self._check_watches,
+            OpCode.STATUS: self._tell_status,
+            OpCode.LEASE_INFO: self._lease_info,
+            OpCode.LEASE_LIST: self._lease_list,
+        }
+
+    def weigh(self, op: int, frame: bytes) -> int:
+        """Estimate the length of the answer if the state does not change before. Return `MAX_QUEUED_BYTES` if it cannot
+        be estimated."""
+        longest = self._machine.tree.longest_data
+        if op == _GET_DATA and longest <= _SMALL_DATA:
+            return longest  # five times as fast as looking up the znode
+        if op != _GET_DATA and op not in _LISTINGS:
+            return 0 if op in _SMALL else MAX_QUEUED_BYTES
+        try:
+            znode = self._machine.znodes.get(frame[12:-1].decode() or "/")
+        except UnicodeDecodeError:
+            return MAX_QUEUED_BYTES
+        if znode is None:
+            return 0
+        if op == _GET_DATA:
+            return 0 if znode.data is None else len(znode.data)
+        return znode.child_count * _NAME_BYTES if znode.child_count <= MAX_QUEUED_CHILDREN else MAX_QUEUED_BYTES
+
+    # Znodes
+
+    def _get_data(self, connection: Connection, xid: int, frame: bytes, find: Find | None = None) -> bytes:
+        """`find`: returns the znode, if it is not in the main tree."""
+        # The most frequent request: decoded by hand, in half the time that its record takes.
+        try:
+            end = 12 + _unpack_size(frame, 8)[0]
+            path, watch = frame[12:end].decode(), frame[end]
+        except (struct_error, IndexError, UnicodeDecodeError):  # a null path, a truncated one, or invalid UTF-8
+            request = GetDataRequest.decode(frame, BODY)
+            path, watch = request.path, request.watch
+        znode = self._machine.znodes.get(path or "/") if find is None else find(path or "/")
+        zxid = self._machine.applied_index
+        if znode is None:
+            return reply_encoding.error(xid, zxid, _NO_NODE)
+        if znode.acl is not OPEN and not permits(znode.acl, READ, connection.identities):
+            return reply_encoding.error(xid, zxid, _NO_AUTH)
+        if watch:
+            self._watches.add_data(connection.id, path)
+        body = znode.body
+        if body is None:
+            return self._maybe_long(connection, path, reply_encoding.ok(xid, zxid, znode.get_data_body()))
+        return pack_head(HEAD_BYTES + len(body), xid, zxid, 0) + body  # as `reply_encoding.ok`, without a call
+
+    def _exists(self, connection: Connection, xid: int, frame: bytes) -> bytes:
+        request = ExistsRequest.decode(frame, BODY)
+        path = request.path
+        znode = self.find(path or "/")
+        zxid = self._machine.applied_index
+        if znode is None:
+            if "\0" in path:
+                return reply_encoding.error(xid, zxid, int(Code.BAD_ARGUMENTS))
+            if request.watch:
+                self._watches.add_data(connection.id, path)
+            return reply_encoding.error(xid, zxid, _NO_NODE)
+        if not permits(znode.acl, READ, connection.identities):
+            return reply_encoding.error(xid, zxid, _NO_AUTH)
+        if request.watch:
+            self._watches.add_data(connection.id, path)
+        return reply_encoding.ok(xid, zxid, znode.stat_bytes())
+
+    def _list(self, connection: Connection, xid: int, frame: bytes, *, has_stat: bool) -> bytes | Steps:
+        request = GetChildrenRequest.decode(frame, BODY)
+        path = request.path or "/"
+        found = self._look_up(connection, path, READ)
+        if isinstance(found, int):
+            return self._error(xid, found)
+        if found.child_count < MIN_CACHED_CHILDREN:
+            names = encode_names(path, found)
+            return self._answer_list(connection, xid, path, found, names, watch=request.watch, has_stat=has_stat)
+        return self._list_many(connection, xid, path, watch=request.watch, has_stat=has_stat)
+
+    def _list_many(self, connection: Connection, xid: int, path: str, *, watch: bool, has_stat: bool) -> Steps:
+        found = yield from self._find_names(connection, path)
+        if isinstance(found, int):
+            return self._error(xid, found)
+        return self._answer_list(connection, xid, path, *found, watch=watch, has_stat=has_stat)
+
+    def _answer_list(
+        self, connection: Connection, xid: int, path: str, znode: Znode, names: bytes, *, watch: bool, has_stat: bool
+    ) -> bytes:
+        if watch:
+            self._watches.add_child(connection.id, path)
+        reply = reply_encoding.ok(xid, self._machine.applied_index, names, znode.stat_bytes() if has_stat else b"")
+        return self._maybe_long(connection, path, reply)
+
+    def _find_names(self, connection: Connection, path: str) -> Generator[None, None, tuple[Znode, bytes] | int]:
+        """Return a znode and the encoded names of its children, both as of the last step, or an error code."""
+        listing = None
+        for attempt in count():
+            found = self._look_up(connection, path, READ)
+            if isinstance(found, int):
+                return found
+            if found.child_count < MIN_CACHED_CHILDREN:
+                return found, encode_names(path, found)
+            listing = listing or self._listings.of(path)
+            if self._listings.update(listing, found, attempt):
+                return found, listing.encoded()
+            yield
+        raise AssertionError("unreachable")
+
+    def _list_page(self, connection: Connection, xid: int, frame: bytes) -> bytes:
+        request = ChildrenPageRequest.decode(frame, BODY)
+        path = request.path or "/"
+        found = self._look_up(connection, path, READ)
+        if isinstance(found, int):
+            return self._error(xid, found)
+        return self._ok(xid, self._page(Page(self._machine, connection), path, found, request.before))
+
+    def _page(self, page: Page, path: str, znode: Znode, before: int) -> ChildrenPage:
+        return page.children(path, znode.children or {}, before)
+
+    def _get_acl(self, connection: Connection, xid: int, frame: bytes) -> bytes:
+        found = self._look_up(connection, GetACLRequest.decode(frame, BODY).path, READ | ADMIN)
+        if isinstance(found, int):
+            return self._error(xid, found)
+        return self._ok(xid, GetACLResponse(shown_to(found.acl, connection.identities), found.stat()))
+
+    def _get_all_children_number(self, connection: Connection, xid: int, frame: bytes) -> bytes:
+        path = GetAllChildrenNumberRequest.decode(frame, BODY).path or "/"
+        found = self._look_up(connection, path, READ)
+        if isinstance(found, int):
+            return self._error(xid, found)
+        return self._ok(xid, GetAllChildrenNumberResponse(self._descendants(path)))
+
+    def _get_ephemerals(self, connection: Connection, xid: int, frame: bytes) -> Steps:
+        prefix = GetEphemeralsRequest.decode(frame, BODY).prefix_path
+        session = self._machine.leases.session(connection.session)
+        paths = list(session.znodes) if session is not None else []
+        found: list[bytes] = []
+        number = size = 0
+        for start in range(0, len(paths), MAX_COMPARED):
+            if start:
+                yield
+            some = [path for path in paths[start : start + MAX_COMPARED] if path.startswith(prefix)]
+            found.append(encode_texts(some))
+            number += len(some)
+            size += len(found[-1])
+            self._check_length(size, "getEphemerals")
+        return reply_encoding.ok(xid, self._machine.applied_index, LENGTH.pack(number), b"".join(found))
+
+    def _multi_read(self, connection: Connection, xid: int, frame: bytes) -> Steps:
+        """Answer all reads from the same state, as ZooKeeper does. If the state changes during a pause, all reads are
+        repeated."""
+        reads = list(decode_multi_read_request(frame, BODY))
+        for attempt in count():
+            index = self._machine.applied_index
+            results: list[bytes] = []
+            size = work = 0
+            for opcode, request in reads:
+                assert isinstance(request, GetDataRequest | GetChildrenRequest)
+                found = self._look_up(connection, request.path, READ)
+                if isinstance(found, int):
+                    result = encode_error_result(found)
+                elif opcode is OpCode.GET_DATA:
+                    result = encode_result(opcode, found.get_data_body())
+                else:
+                    self._check_length(size + _MIN_NAME_BYTES * found.child_count, "multiRead")
+                    work += found.child_count // _NAMES_LIKE_A_READ
+                    listed = yield from self._find_names(connection, request.path or "/")
+                    result = b"" if isinstance(listed, int) else encode_result(opcode, listed[1])
+                size += len(result)
+                self._check_length(size, "multiRead")
+                results.append(result)
+                work += 1
+                if work >= MAX_READS and attempt < MAX_RESTARTS:
+                    work = 0
+                    yield
+                if self._machine.applied_index != index:
+                    break
+            else:
+                return reply_encoding.ok(xid, index, b"".join(results), END)
+        raise AssertionError("unreachable")
+
+    def _descendants(self, path: str) -> int:
+        return self._machine.tree.descendants(path)
+
+    def find(self, path: str) -> Znode | None:
+        return self._machine.znodes.get(path)
+
+    def _look_up(self, connection: Connection, path: str, perms: int) -> Znode | int:
+        """Return the znode, or an error code."""
+        znode = self.find(path or "/")
+        if znode is None:
+            return _NO_NODE
+        return znode if permits(znode.acl, perms, connection.identities) else _NO_AUTH
+
+    # Watches
+
+    def watch_again(self, connection: Connection, op: int, frame: bytes, find: Find) -> Iterator[bytes]:
+        """Serve setWatches or setWatches2 in steps. Each step returns the events that the client missed.
+
+        `find`: returns a znode of any subtree, or None. Raises `MarshallingError` or `TooManyWatches`.
+        """
+        request = (SetWatches if op == OpCode.SET_WATCHES else SetWatches2).decode(frame, BODY)
+        kinds = [request.data, request.exist, request.child]
+        if isinstance(request, SetWatches2):
+            kinds += [request.persistent, request.persistent_recursive]
+        for kind, paths in enumerate(kinds):
+            for start in range(0, len(paths), _WATCHES_IN_STEP):
+                step: list[Sequence[str]] = [()] * len(kinds)
+                step[kind] = paths[start : start + _WATCHES_IN_STEP]
+                missed = self._watches.set_watches(connection.id, request.relative_zxid, find, *step)
+                yield b"".join(
+                    reply_encoding.notification(_NO_ZXID, event_type, path)
+                    for event_type, path in missed
+                    if (znode := find(path)) is None or permits(znode.acl, READ, connection.identities)
+                )
+
+    def _add_watch(self, connection: Connection, xid: int, frame: bytes) -> bytes:
+        request = AddWatchRequest.decode(frame, BODY)
+        match request.mode:
+            case AddWatchMode.PERSISTENT:
+                self._watches.add_persistent(connection.id, request.path)
+            case AddWatchMode.PERSISTENT_RECURSIVE:
+                self._watches.add_recursive(connection.id, request.path)
+            case _:
+                raise MarshallingError(request.path, f"no watch has mode {request.mode}")
+        return self._ok(xid, ErrorResponse(0))
+
+    def _remove_watches(self, connection: Connection, xid: int, frame: bytes) -> bytes:
+        request = RemoveWatchesRequest.decode(frame, BODY)
+        had_one = self._watches.remove(connection.id, request.path, _watcher_type(request))
+        return self._error(xid, 0 if had_one else int(Code.NO_WATCHER))
+
+    def _check_watches(self, connection: Connection, xid: int, frame: bytes) -> bytes:
+        request = CheckWatchesRequest.decode(frame, BODY)
+        is_there = self._watches.contains(connection.id, request.path, _watcher_type(request))
+        return self._error(xid, 0 if is_there else int(Code.NO_WATCHER))
+
+    # The connection and the server
+
+    def _who_am_i(self, connection: Connection, xid: int, frame: bytes) -> bytes:
+        """Return the client's identities. Of a digest only the user name is shown, which is the part before the
+        colon."""
+        return self._ok(
+            xid,
+            WhoAmIResponse(
+                [
+                    ClientInfo(scheme, name.partition(":")[0] if scheme == "digest" else name)
+                    for scheme, name in connection.identities
+                ]
+            ),
+        )
+
+    def _tell_status(self, connection: Connection, xid: int, frame: bytes) -> bytes:
+        return self._ok(xid, StatusResponse(encode_json(self.status(Viewer.of(connection, self._machine.znodes)))))
+
+    # Leases
+
+    def _lease_info(self, connection: Connection, xid: int, frame: bytes) -> bytes:
+        request = LeaseInfoRequest.decode(frame, BODY)
+        lease = self._machine.leases.table.get(request.lease_id)
+        if lease is None:
+            return self._error(xid, int(Code.NO_LEASE))
+        page = Page(self._machine, connection)
+        return self._ok(xid, page.lease(lease, request.before, with_znodes=not request.omits_znodes))
+
+    def _lease_list(self, connection: Connection, xid: int, frame: bytes) -> bytes:
+        request = LeaseListRequest.decode(frame, BODY)
+        if request.kind not in ("", "lease", "session"):
+            raise MarshallingError(detail=f'kind {request.kind!r}: expected "lease", "session" or "" for both')
+        page = Page(self._machine, connection)
+        return self._ok(xid, page.leases(request.kind, request.after, with_znodes=not request.omits_znodes))
+
+    def _check_length(self, size: int, request: str) -> None:
+        """Refuse a request as soon as its answer is longer than clients accept."""
+        if size > self._max_reply:
+            raise TooMuch(f"a {request} with a longer answer", f"limits.max_frame_bytes = {self._max_reply}")
+
+    def _maybe_long(self, connection: Connection, path: str, reply: bytes) -> bytes:
+        """Return the reply, and report it if it is too long. A client that does not accept it disconnects and asks
+        again, endlessly."""
+        if len(reply) - LENGTH.size > self._max_reply:
+            self.long_replies += 1
+            self._on_event(ReplyTooLong(connection.address, path, len(reply) - LENGTH.size, self._max_reply))
+        return reply
+
+    def _ok(self, xid: int, record: Record) -> bytes:
+        return reply_encoding.ok(xid, self._machine.applied_index, record.encode())
+
+    def _error(self, xid: int, code: int) -> bytes:
+        return reply_encoding.error(xid, self._machine.applied_index, code)
+
+
+def paths_read(op: int, frame: bytes) -> list[str]:
+    """Return the paths of the znodes that a request reads; none if it reads no znodes, or cannot be decoded."""
+    try:
+        if op == OpCode.MULTI_READ:
+            return [request.path or "/" for _, request in decode_multi_read_request(frame, BODY)]  # type: ignore[attr-defined]
+        return [SyncRequest.decode_from(frame, BODY)[0].path or "/"] if op in _OF_ONE_ZNODE else []
+    except MarshallingError:
+        return []
+
+
+def _watcher_type(request: CheckWatchesRequest | RemoveWatchesRequest) -> WatcherType:
+    try:
+        return WatcherType(request.type)
+    except ValueError:
+        raise MarshallingError(request.path, f"no watch is of type {request.type}") from None

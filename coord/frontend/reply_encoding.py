@@ -1,0 +1,117 @@
+"""Encode replies and notifications.
+
+There is one function per kind of write; each takes (xid, zxid, outcome) and returns a complete frame with its length.
+An outcome that is an int is an error code. Its reply consists of a header only, except for coord's own error codes,
+which are followed by an explanation.
+"""
+
+import struct
+from functools import lru_cache
+
+from coord.tree.outcomes import Created, MultiDone, MultiFailed, Outcome
+from coord.tree.znode import Znode
+from coord_protocol.errors import Code
+from coord_protocol.extensions import ExtensionFailure
+from coord_protocol.multi import END, encode_multi_failure, encode_result
+from coord_protocol.records import STAT_STRUCT, KeeperState, WatcherEvent
+from coord_protocol.requests import OpCode, SetSASLResponse
+
+_HEAD = struct.Struct(">iiqi")  # frame length, then the reply header: xid, zxid, err
+pack_head = _HEAD.pack
+HEAD_BYTES = 16  # the reply header alone, without a body, as in most error replies
+_STAT_REPLY_BYTES = HEAD_BYTES + STAT_STRUCT.size
+_pack_length = struct.Struct(">i").pack
+
+_CREATE, _CREATE2, _SET_DATA = int(OpCode.CREATE), int(OpCode.CREATE2), int(OpCode.SET_DATA)
+
+_FIRST_OF_OURS = -1000
+"""Codes below this one are followed by an `ExtensionFailure`."""
+
+_TEXTS = {
+    Code.NO_LEASE: "it has ended, was revoked or never was, or the secret is not its own; grant a new one",
+}
+
+
+def ok(xid: int, zxid: int, body: bytes = b"", rest: bytes = b"") -> bytes:
+    """Encode a successful reply. `rest` follows the body; it may be long, and is copied only once."""
+    if rest:
+        return b"".join((pack_head(HEAD_BYTES + len(body) + len(rest), xid, zxid, 0), body, rest))
+    return pack_head(HEAD_BYTES + len(body), xid, zxid, 0) + body
+
+
+def error(xid: int, zxid: int, code: int, text: str = "", leader_hint: str = "") -> bytes:
+    """Encode an error reply. `text` is used only with coord's own error codes; the others have no room for it."""
+    if code > _FIRST_OF_OURS:
+        return pack_head(HEAD_BYTES, xid, zxid, code)
+    failure = ExtensionFailure(code, text or _TEXTS.get(Code(code), ""), leader_hint, zxid).encode()
+    return pack_head(HEAD_BYTES + len(failure), xid, zxid, code) + failure
+
+
+def sasl_failed(xid: int) -> bytes:
+    """Encode the answer to a failed SASL exchange. As in ZooKeeper, it is the only standard error with a body: an empty
+    token."""
+    body = SetSASLResponse(None).encode()
+    return pack_head(HEAD_BYTES + len(body), xid, 0, Code.AUTH_FAILED) + body
+
+
+@lru_cache(maxsize=1)
+def notification(zxid: int, event_type: int, path: str) -> bytes:
+    """Encode a watch event: xid -1, and the zxid of the change as in ZooKeeper 3.9 (-1 for events found by setWatches).
+
+    The last result is cached, because one change may cause the same event for thousands of clients.
+    """
+    body = WatcherEvent(event_type, KeeperState.SYNC_CONNECTED, path).encode()
+    return pack_head(HEAD_BYTES + len(body), -1, zxid, 0) + body
+
+
+def done(xid: int, zxid: int, outcome: Outcome) -> bytes:
+    """Encode the reply to delete and other requests that are answered with a header only."""
+    return error(xid, zxid, outcome) if type(outcome) is int else pack_head(HEAD_BYTES, xid, zxid, 0)
+
+
+def stat(xid: int, zxid: int, outcome: Outcome) -> bytes:
+    """Encode the reply to setData and setACL."""
+    if type(outcome) is Znode:
+        return pack_head(_STAT_REPLY_BYTES, xid, zxid, 0) + outcome.stat_bytes()
+    assert isinstance(outcome, int)
+    return error(xid, zxid, outcome)
+
+
+def created(xid: int, zxid: int, outcome: Outcome) -> bytes:
+    if type(outcome) is int:
+        return error(xid, zxid, outcome)
+    assert isinstance(outcome, Created)
+    path = outcome.path.encode()
+    return pack_head(HEAD_BYTES + 4 + len(path), xid, zxid, 0) + _pack_length(len(path)) + path
+
+
+def created2(xid: int, zxid: int, outcome: Outcome) -> bytes:
+    """Encode the reply to create2 and createWithLease."""
+    if type(outcome) is int:
+        return error(xid, zxid, outcome)
+    assert isinstance(outcome, Created)
+    path = outcome.path.encode()
+    return ok(xid, zxid, _pack_length(len(path)) + path + outcome.znode.stat_bytes())
+
+
+def multi(xid: int, zxid: int, outcome: Outcome) -> bytes:
+    """Encode the reply to multi. If it failed, the header has no error code; the body says which operation failed."""
+    if type(outcome) is int:
+        return error(xid, zxid, outcome)
+    if isinstance(outcome, MultiFailed):
+        return ok(xid, zxid, encode_multi_failure(outcome.count, outcome.position, outcome.code))
+    assert isinstance(outcome, MultiDone)
+    return ok(xid, zxid, b"".join([_multi_result(*result) for result in outcome.results]), END)
+
+
+def _multi_result(opcode: int, result: Outcome) -> bytes:
+    """Encode the result of one operation with this opcode (`coord.frontend.writes`)."""
+    if type(result) is Znode:
+        return encode_result(_SET_DATA, result.stat_bytes())
+    if type(result) is not Created:
+        return encode_result(opcode)
+    path = result.path.encode()
+    body = _pack_length(len(path)) + path
+    if opcode == _CREATE:
+        return encode_result(_CREATE, body)
+    return encode_result(_CREATE2, body + result.znode.stat_bytes())

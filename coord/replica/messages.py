@@ -1,0 +1,112 @@
+"""Messages between members that are not for Raft. `coord.transport.codec` has their format on the wire."""
+
+import msgspec
+
+from coord.crdt.delta import DeltaId, Part
+from coord.raft.messages import Append, Message
+from coord.raft.types import Index, LogId, MemberId
+
+
+class ReplicaMessage(msgspec.Struct, frozen=True, gc=False):
+    """Base class of the messages between replicas that are not for Raft."""
+
+
+class Forward(ReplicaMessage, frozen=True, gc=False):
+    """A block of commands sent to the leader. A server that is not the leader forwards its clients' writes (Ongaro's
+    thesis, section 6.2)."""
+
+    block: bytes
+
+
+class FetchSnapshot(ReplicaMessage, frozen=True, gc=False):
+    """Request for `length` bytes of the snapshot at `log_id`. The sender already has everything before `offset` of the
+    file `id`."""
+
+    log_id: LogId
+    id: int
+    """0 if the sender has nothing yet and accepts any file."""
+    offset: int
+    length: int
+
+
+class SnapshotChunk(ReplicaMessage, frozen=True, gc=False):
+    """Bytes of the snapshot file `id`, which is `size` bytes long. A size of 0 means that the file no longer exists."""
+
+    log_id: LogId
+    id: int
+    size: int
+    offset: int
+    data: bytes
+
+
+class NoRoom(ReplicaMessage, frozen=True, gc=False):
+    """Tells the leader that the sender's disk has no room for new data; or, from the leader, that most disks have none
+    (`coord.replica.integrity.disk_space`)."""
+
+
+class CompareState(ReplicaMessage, frozen=True, gc=False):
+    """Asks for a digest of the state at a future `index` (`coord.replica.integrity.state_comparison`)."""
+
+    index: Index
+
+
+class StateDigested(ReplicaMessage, frozen=True, gc=False):
+    """Answer to `CompareState`."""
+
+    index: Index
+    digest: bytes
+    """16 bytes."""
+
+
+class CompareLog(ReplicaMessage, frozen=True, gc=False):
+    """Asks for the hash of the log up to `log_id` (`coord.replica.integrity.log_comparison`)."""
+
+    log_id: LogId
+
+
+class LogHashed(ReplicaMessage, frozen=True, gc=False):
+    """Answer to `CompareLog`."""
+
+    index: Index
+    hash: bytes
+    """16 bytes."""
+
+
+class StateDiffers(ReplicaMessage, frozen=True, gc=False):
+    """Tells a member that its state at `index`, or its log up to there, differs from that of the majority."""
+
+    index: Index
+
+
+class Deltas(ReplicaMessage, frozen=True):
+    """Changes of deltas that the receiver lacks (`coord.backends.crdt.exchange`)."""
+
+    writer: str
+    """Name of the sender's process."""
+    parts: list[Part]
+    positions: list[tuple[DeltaId, int]]
+    """Position of the latest change in each copy that the sender passes on."""
+    receiver: str
+    """Name of the process whose changes are acknowledged; "" if the sender has not heard from that member."""
+    acknowledged: list[tuple[DeltaId, int]]
+    """Position up to which the sender has read each copy of that process."""
+
+
+class ChainReport(ReplicaMessage, frozen=True, gc=False):
+    """Tells the other members how far the sender has the log (`coord.backends.chain.member`)."""
+
+    index: int
+    """Index up to which the sender has applied and stored the log."""
+    stable: int
+    """Highest index that the sender knows to be stable."""
+
+
+class RelayedAppend(ReplicaMessage, frozen=True, gc=False):
+    """An Append of the leader that travels down the chain (`coord.backends.chain.relay`)."""
+
+    append: Append
+    route: tuple[MemberId, ...]
+    """Members that receive it after the receiver, in this order."""
+
+
+PeerMessage = Message | ReplicaMessage
