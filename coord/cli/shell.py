@@ -17,9 +17,9 @@ import click
 from anyio.from_thread import start_blocking_portal
 
 from coord.cli import COMMANDS, SECTIONS, LazyGroup
-from coord.cli.cluster import ClusterOptions, SharedSession, cluster_options
+from coord.cli.common.cluster import ClusterOptions, SharedSession, cluster_options
+from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes
 from coord.cli.completion import answer
-from coord.cli.exit_codes import ExitCode, Failure, errors_as_exit_codes
 from coord.platform.process import load_readline
 
 PROMPT: Final = "coord> "

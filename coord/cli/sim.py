@@ -8,7 +8,7 @@ from dataclasses import asdict
 
 import click
 
-from coord.cli.parameters import Parsed
+from coord.cli.common.parameters import Parsed
 from coord.sim.run import DEFAULT_DURATION, RunResult, run_seed
 from coord.sim.shrink import only, shrink
 

@@ -10,8 +10,8 @@ from typing import Any, Final
 
 import click
 
-from coord.cli.exit_codes import errors_as_exit_codes
-from coord.cli.serve import reporting_errors, run_server, serve, settings_of
+from coord.cli.common.exit_codes import errors_as_exit_codes
+from coord.cli.servers.serve import reporting_errors, run_server, serve, settings_of
 from coord.packaging.zoo_variables import translate
 from coord.server.settings import ConfigError
 from coord.server.zookeeper_data import require_import

@@ -15,7 +15,7 @@ from coord.backup.bootstrap import found, load
 from coord.backup.errors import CannotFound
 from coord.backup.validation import validate
 from coord.backup.verification import verify
-from coord.cli.restore import restore
+from coord.cli.recovery.restore import restore
 from coord.crdt.delta import Delta, DeltaId
 from coord.crdt.entries import Element, Entry, Highest, Sum, Text
 from coord.storage import RealFiles

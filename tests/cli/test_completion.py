@@ -17,7 +17,7 @@ pytestmark = pytest.mark.e2e
 PROGRAM: Final = """\
 #!/bin/sh
 if [ -n "$_COORD_COMPLETE" ]; then
-    exec "{python}" -c "import coord.cli.znode_paths as paths, coord.cli
+    exec "{python}" -c "import coord.cli.common.znode_paths as paths, coord.cli
 paths.PATIENCE = 60.0
 coord.cli.main(prog_name='coord')" "$@"
 fi

@@ -11,12 +11,12 @@ import pytest
 import trio
 
 import coord
-from coord.cli.acl_option import parse_acl
-from coord.cli.doctor import acls, machine
-from coord.cli.doctor.configuration import check_configuration
-from coord.cli.doctor.findings import Finding, Verdict
-from coord.cli.doctor.machine import check_data, judge_syncs
-from coord.cli.doctor.servers import Probe, check_servers
+from coord.cli.common.acl_option import parse_acl
+from coord.cli.servers.doctor import acls, machine
+from coord.cli.servers.doctor.configuration import check_configuration
+from coord.cli.servers.doctor.findings import Finding, Verdict
+from coord.cli.servers.doctor.machine import check_data, judge_syncs
+from coord.cli.servers.doctor.servers import Probe, check_servers
 from coord.local.cluster import running
 from coord.local.ports import free_ports
 from coord_client import Create

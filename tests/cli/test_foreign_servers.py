@@ -10,8 +10,8 @@ import pytest
 import trio
 
 import coord
-from coord.cli.cluster import ClusterOptions
-from coord.cli.status import ask_cluster
+from coord.cli.common.cluster import ClusterOptions
+from coord.cli.servers.status import ask_cluster
 from coord_client import NotOperator, connect
 from coord_protocol.address import Address
 from coord_protocol.errors import Code, NotLeader

@@ -8,8 +8,8 @@ from typing import Final
 import pytest
 from rich.console import Console
 
-from coord.cli.exit_codes import ExitCode, Failure
-from coord.cli.tables import plain_table
+from coord.cli.common.exit_codes import ExitCode, Failure
+from coord.cli.common.tables import plain_table
 from coord_client.sync import connect
 from coord_protocol.errors import ConnectionLost, NoNode
 from tests.cli.commands import ON_A_TERMINAL, PATIENCE, Shell

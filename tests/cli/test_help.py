@@ -11,7 +11,7 @@ import pytest
 from click.testing import CliRunner
 
 from coord.cli import COMMANDS, main
-from coord.cli.exit_codes import ExitCode, Failure, errors_as_exit_codes, exit_code_of
+from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes, exit_code_of
 from coord_protocol import errors
 from coord_protocol.errors import ConnectionLost, CoordError, NoNode, OperationTimeout
 
@@ -28,7 +28,7 @@ def test_help_imports_no_command() -> None:
     """`coord --help` and shell completion must be fast."""
     program = (
         "import sys; from coord.cli import main; main(['--help'], standalone_mode=False);"
-        "sys.exit(any(name in sys.modules for name in ('trio', 'anyio', 'rich', 'coord_client', 'coord.cli.lock')))"
+        "sys.exit(any(name in sys.modules for name in ('trio', 'anyio', 'rich', 'coord_client', 'coord.cli.locks')))"
     )
 
     assert subprocess.run([sys.executable, "-c", program], stdout=subprocess.DEVNULL, check=False).returncode == 0

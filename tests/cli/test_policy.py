@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from coord.cli.exit_codes import ExitCode
+from coord.cli.common.exit_codes import ExitCode
 from coord.local.blocking import Cluster
 from tests.cli.commands import Shell, until
 

@@ -6,8 +6,8 @@ import click
 import pytest
 from click.testing import CliRunner, Result
 
-from coord.cli.acl_option import format_acl
-from coord.cli.cluster import ClusterOptions, connection_options
+from coord.cli.common.acl_option import format_acl
+from coord.cli.common.cluster import ClusterOptions, connection_options
 
 PROFILES = b"""
 default = {servers = "a,b", auth = "digest:first"}

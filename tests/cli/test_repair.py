@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from coord.cli.repair import repair
+from coord.cli.recovery.repair import repair
 from coord.raft.ready import Persist
 from coord.raft.types import Integrity, MemberId
 from coord.storage import RealFiles, Store

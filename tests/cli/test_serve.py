@@ -10,7 +10,7 @@ import pytest
 from kazoo.client import KazooClient
 from kazoo.security import make_acl
 
-from coord.cli.serve import FLAGS, warn_of_readable_secrets
+from coord.cli.servers.serve import FLAGS, warn_of_readable_secrets
 from coord.local.ports import free_ports
 from coord.server.config import load_settings
 from coord.server.environment import VARIABLES

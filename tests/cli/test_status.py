@@ -8,7 +8,7 @@ import pytest
 from click.testing import CliRunner
 from rich.console import Console
 
-from coord.cli.status import StatusAnswer, leader_of, print_readers, status, table, unfinished_upgrade
+from coord.cli.servers.status import StatusAnswer, leader_of, print_readers, status, table, unfinished_upgrade
 from coord.local.cluster import running
 from coord.local.embedded import embedded
 from coord.local.ports import free_ports

@@ -10,7 +10,8 @@ import click
 import pytest
 
 import coord
-from coord.cli import main, znode_paths
+from coord.cli import main
+from coord.cli.common import znode_paths
 from coord.local.embedded import Embedding
 from coord.local.ports import free_ports
 from coord.server.settings import Settings, TlsSettings
@@ -125,9 +126,9 @@ def test_only_cluster_options_open_connections() -> None:
     files = [file for package in ("cli", "tui", "backup") for file in (root / package).rglob("*.py")]
 
     assert {str(file.relative_to(root)) for file in files if opens.search(file.read_text())} == {
-        "cli/cluster.py",
-        "cli/demo.py",  # to its own servers
-        *("cli/bench/load.py", "cli/bench/scenario.py", "cli/doctor/handshake.py"),  # with `ClusterOptions.tls`
+        "cli/common/cluster.py",
+        "cli/tryout/demo.py",  # to its own servers
+        *("cli/bench/load.py", "cli/bench/scenario.py", "cli/servers/doctor/handshake.py"),  # with `ClusterOptions.tls`
     }
 
 

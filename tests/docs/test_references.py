@@ -10,7 +10,7 @@ import click
 import pytest
 
 from coord.cli import main
-from coord.cli.parameters import TakesNegativeValue
+from coord.cli.common.parameters import TakesNegativeValue
 from tests.docs.reader import BLOCK, MARKDOWN, ROOT
 
 FILES = [f"/{file.relative_to(ROOT)}" for file in ROOT.glob("[!.]*/**/*.py")]

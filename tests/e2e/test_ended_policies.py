@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from coord.cli.exit_codes import ExitCode
+from coord.cli.common.exit_codes import ExitCode
 from coord.local.cluster import running
 from coord_client import connect
 from coord_protocol.errors import ExtensionError

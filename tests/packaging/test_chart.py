@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from coord.cli.client_tls import client_context
+from coord.cli.common.client_tls import client_context
 from coord.server.settings import Limits
 from coord.tree.acl import digest_of
 from coord.tree.leases import MAX_SESSIONS_BYTES

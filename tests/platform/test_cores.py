@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.cli.serve import settings_of
+from coord.cli.servers.serve import settings_of
 from coord.platform import cores
 from coord.server.settings import ConfigError
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.cli.serve import settings_of
+from coord.cli.servers.serve import settings_of
 from coord.local.cluster import running
 from coord.server.config import load_settings
 from coord.server.environment import VARIABLES, settings_in, warn_of_misspelled

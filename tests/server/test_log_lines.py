@@ -11,7 +11,7 @@ from queue import SimpleQueue
 
 import pytest
 
-from coord.cli.serve import reporting_errors
+from coord.cli.servers.serve import reporting_errors
 from coord.local.ports import free_ports
 from coord.server.log_lines import (
     MAX_CHARACTERS,

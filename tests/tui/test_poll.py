@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from coord.cli.cluster import ClusterOptions
+from coord.cli.common.cluster import ClusterOptions
 from coord.frontend import pages
 from coord.local.cluster import LocalCluster, running
 from coord.tui import poll

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from coord.backup.bootstrap import found
 from coord.backup.errors import CannotFound
-from coord.cli.bootstrap import Plan
+from coord.cli.recovery.bootstrap import Plan
 from coord.storage import RealFiles
 from coord.tree.acl import OPEN
 from coord.tree.machine import Machine

@@ -10,7 +10,7 @@ from click.testing import CliRunner
 
 from coord.backup.errors import CannotFound
 from coord.backup.validation import Dropped, validate
-from coord.cli.zookeeper_import import import_
+from coord.cli.recovery.zookeeper_import import import_
 from coord.config import LARGEST_FRAME_BYTES
 from coord.tree import system
 from coord.tree.acl import ADMIN, READ, SUPER, Acl, permits

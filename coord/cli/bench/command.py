@@ -15,9 +15,9 @@ from coord.cli.bench.scenario import Scenario, run_scenario
 from coord.cli.bench.trace.cluster import MEMBERS, trace_turns, trace_write
 from coord.cli.bench.trace.tables import turn_tables, write_table
 from coord.cli.bench.workloads import is_mix
-from coord.cli.cluster import ClusterOptions, connection_options
-from coord.cli.parameters import Parsed
-from coord.cli.profiles import KEYS
+from coord.cli.common.cluster import ClusterOptions, connection_options
+from coord.cli.common.parameters import Parsed
+from coord.cli.common.profiles import KEYS
 from coord_protocol.errors import Code, LocalProtocolError
 from coord_protocol.policies import Policy, parse_policy
 

@@ -15,7 +15,7 @@ from time import perf_counter_ns, thread_time_ns
 from typing import Any, Final
 
 from coord.cli.bench.trace.marks import MARK, Count, Event, Phase
-from coord.cli.serve import serve
+from coord.cli.servers.serve import serve
 from coord.frontend.inputs import Received, Replies
 from coord.platform.poll import Poller, PortablePoller, Wakeup, open_poller
 from coord.raft.messages import Append, AppendReply

@@ -1,0 +1,30 @@
+"""Concurrent requests with an upper limit."""
+
+from collections.abc import Awaitable, Callable, Iterable
+from itertools import chain, islice
+from typing import Final, TypeVar
+
+import trio
+
+from coord.cli.common.exit_codes import first_leaf
+
+T = TypeVar("T")
+
+AT_A_TIME: Final = 256  # enough to fill large packets, without flooding a server
+
+
+async def for_each(items: Iterable[T], work: Callable[[T], Awaitable[None]]) -> None:
+    """Call `work` for all items concurrently and wait until all are done. The first error cancels the rest and is
+    raised as it is."""
+    waiting = iter(items)
+
+    async def work_through(first: T) -> None:
+        for item in chain([first], waiting):
+            await work(item)
+
+    try:
+        async with trio.open_nursery() as nursery:
+            for item in islice(waiting, AT_A_TIME):  # a task for each of a million items would take gigabytes
+                nursery.start_soon(work_through, item)
+    except ExceptionGroup as group:
+        raise first_leaf(group) from None

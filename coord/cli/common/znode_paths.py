@@ -1,0 +1,66 @@
+"""Znode paths as arguments: validated, and completed by the shell from the cluster's znodes.
+
+The shell asks on each Tab, so a server has half a second to accept the session, and again to answer. Any error only
+means that there are no suggestions.
+"""
+
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from typing import Final
+
+import click
+from click.shell_completion import CompletionItem
+
+from coord.cli.common.cluster import cluster_of
+from coord.cli.common.exit_codes import Failure
+from coord.cli.common.parameters import Parsed
+from coord_client import Client
+from coord_protocol.errors import BadArguments
+from coord_protocol.paths import join, validate_path
+
+PATIENCE: Final = 0.5  # seconds
+MOST_OFFERED: Final = 1000  # longer lists in a shell are not useful
+
+
+def parse_path(text: str) -> str:
+    """Parse an absolute path. A final slash, as left by a completion, is removed."""
+    path = text.rstrip("/") or text[:1]
+    validate_path(path)
+    return path
+
+
+class ZnodePath(Parsed[str]):
+    """A path that the shell completes."""
+
+    def __init__(self, parse: Callable[[str], str] = parse_path) -> None:
+        super().__init__("PATH", parse, BadArguments)
+
+    def shell_complete(self, ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:
+        try:
+            paths = replace(cluster_of(ctx), timeout=PATIENCE).run(partial(paths_like, incomplete=incomplete))
+        except Failure:
+            return []
+        return [CompletionItem(path) for path in paths]
+
+
+async def paths_like(client: Client, incomplete: str) -> list[str]:
+    """Paths that begin with `incomplete`, completed by one component.
+
+    If there is only one match and it has children, they are included: shells then do not append a space.
+    """
+    if not incomplete.startswith("/"):
+        return [] if incomplete else ["/", *await _children(client, "/", "")]
+    cut = incomplete.rfind("/")
+    matches = await _children(client, incomplete[:cut] or "/", incomplete[cut + 1 :])
+    if len(matches) == 1:
+        matches += await _children(client, matches[0], "")
+    return matches[:MOST_OFFERED]
+
+
+async def _children(client: Client, path: str, beginning: str) -> list[str]:
+    names = await client.list_children(path)
+    return [join(path, name) for name in sorted(names) if name.startswith(beginning)]
+
+
+path_argument = click.argument("path", type=ZnodePath())

@@ -1,0 +1,1 @@
+"""`coord lock`, `elect` and `once`: commands that run another program only while they hold a lock."""

@@ -1,0 +1,188 @@
+"""Run a command only while a lock is held: the client side of the guard in `coord.cli.locks.command_guard`.
+
+with GuardedCommand.prepared(["rsync", "…"]) as command:     # before an event loop runs, as it forks
+    ...
+    async with client.lock("/lock") as held:
+        ended = await command.run({"TOKEN": "7"}, remaining, kill_after=2.0)
+"""
+
+import errno
+import json
+import os
+import signal
+import socket
+import sys
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from typing import Final
+
+import trio
+
+from coord.cli.common.exit_codes import ExitCode, Failure
+from coord.cli.locks.command_guard import SLACK, CommandGuard, has_members, signal_group
+
+RENEWAL_SHARE: Final = 0.05  # share of the remaining time after which the guard's deadline is renewed
+OUR_SLACK: Final = SLACK / 2  # seconds; the guard should have killed the group by then, otherwise this process does
+ORPHANS_POLL: Final = 0.05  # seconds
+ORPHANS_PATIENCE: Final = 1.0  # seconds; some systems do not reap orphans, so dead processes stay visible for ever
+RECEIVE_BYTES: Final = 1 << 16
+
+
+class GuardDied(Failure):
+    """The guard was killed, and the command with it."""
+
+    def __init__(self) -> None:
+        super().__init__("the process that guards the command was killed, and the command with it", ExitCode.LOST)
+
+
+@dataclass(frozen=True, slots=True)
+class CommandEnded:
+    """The command and its whole process group have ended."""
+
+    exit_code: int
+    """128 plus the signal's number if the command was killed."""
+
+    is_late: bool
+    """Whether it was stopped because the lock would expire otherwise."""
+
+
+class GuardedCommand:
+    """Can run the command several times, one run at a time."""
+
+    def __init__(self, link: socket.socket, guard: int) -> None:
+        link.setblocking(False)
+        self._link = link
+        self._guard = guard
+        self._received = b""
+        self.is_running = False
+        """Whether the command runs, and so can get signals."""
+
+    @classmethod
+    @contextmanager
+    def prepared(cls, command: Sequence[str], *, is_interactive: bool) -> Iterator["GuardedCommand"]:
+        """Fork the guard. No other thread may run yet, and so no event loop.
+
+        `is_interactive`: the command gets stdin and the terminal; otherwise its stdin is empty.
+        """
+        ours, theirs = socket.socketpair()
+        sys.stdout.flush()
+        sys.stderr.flush()
+        pid = os.fork()
+        if pid == 0:
+            try:
+                ours.close()
+                CommandGuard(theirs, command, is_interactive=is_interactive).serve()
+            except Exception:
+                sys.excepthook(*sys.exc_info())
+            finally:
+                os._exit(0)
+        theirs.close()
+        try:
+            with ours:
+                yield cls(ours, pid)
+        finally:
+            # The guard ends because its socket is closed. SIGCONT wakes it if it is suspended.
+            os.kill(pid, signal.SIGCONT)
+            os.waitpid(pid, 0)
+
+    async def run(
+        self, environment: Mapping[str, str], remaining: Callable[[], float], *, kill_after: float
+    ) -> CommandEnded:
+        """Run the command until it ends. Cancellation kills the command first.
+
+        `environment` is added to this process's environment. `remaining()`: seconds for which the lock is certainly
+        held. Raises `GuardDied`.
+        """
+        order = {
+            "environment": os.environ | dict(environment),
+            "deadline": time.monotonic() + remaining(),
+            "kill_after": kill_after,
+        }
+        with trio.CancelScope(shield=True):  # only a known process can be killed after a cancellation
+            await self._send_all(f"run {json.dumps(order)}\n".encode())
+            pid = int((await self._receive())[1])
+            self.is_running = True
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._keep_deadline, pid, remaining)
+            try:
+                ended = await self._receive()
+            except trio.Cancelled:  # the lock is lost
+                self._kill(pid)
+                with trio.CancelScope(shield=True):
+                    await self._receive()
+                raise
+            except GuardDied:
+                with trio.CancelScope(shield=True):
+                    await self._kill_orphans(pid)
+                raise
+            finally:
+                self.is_running = False
+            nursery.cancel_scope.cancel()
+        _, code, is_late = ended
+        return CommandEnded(int(code), is_late == "1")
+
+    def signal(self, number: int) -> None:
+        """Send a signal to the command's process group."""
+        self._send(f"signal {number}")
+
+    def stop(self) -> None:
+        """Send SIGTERM, and SIGKILL after `kill_after`. `run` returns when the command has ended."""
+        self._send("stop")
+
+    async def _keep_deadline(self, pid: int, remaining: Callable[[], float]) -> None:
+        while True:
+            # Read the clock first: the deadline may then be too early, but never too late.
+            now = time.monotonic()
+            left = remaining()
+            self._send(f"deadline {now + left!r}")
+            if left <= OUR_SLACK:
+                self._kill(pid)
+                return
+            await trio.sleep(min(left - OUR_SLACK, max(left * RENEWAL_SHARE, OUR_SLACK)))
+
+    async def _kill_orphans(self, pid: int) -> None:
+        """Kill the group after the guard died."""
+        with trio.move_on_after(ORPHANS_PATIENCE):
+            while has_members(pid):
+                self._kill(pid)
+                await trio.sleep(ORPHANS_POLL)
+
+    def _kill(self, pid: int) -> None:
+        """Kill the group without the guard, which may be suspended or dead. A second SIGKILL does no harm."""
+        signal_group(pid, signal.SIGKILL)
+        with suppress(ProcessLookupError):
+            os.kill(self._guard, signal.SIGCONT)
+
+    # The socket to the guard. Messages after `run` are short and rare, so they always fit into its buffer. A guard that
+    # is suspended for hours may miss some.
+
+    async def _send_all(self, data: bytes) -> None:
+        sent = 0
+        while sent < len(data):
+            try:
+                sent += self._link.send(data[sent:])
+            except BlockingIOError:
+                await trio.lowlevel.wait_writable(self._link)
+            except OSError:
+                raise GuardDied from None
+
+    def _send(self, line: str) -> None:
+        with suppress(OSError):
+            self._link.send(f"{line}\n".encode())
+
+    async def _receive(self) -> list[str]:
+        while b"\n" not in self._received:
+            await trio.lowlevel.wait_readable(self._link)
+            try:
+                data = self._link.recv(RECEIVE_BYTES)
+            except OSError as error:
+                if error.errno not in {errno.ECONNRESET, errno.EPIPE}:
+                    raise
+                data = b""
+            if not data:
+                raise GuardDied
+            self._received += data
+        line, self._received = self._received.split(b"\n", 1)
+        return line.decode().split()

@@ -1,0 +1,108 @@
+"""Common parts of `coord lock`, `elect` and `once`: the options, and the session that holds the lock."""
+
+import os
+import signal
+import socket
+from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager
+from dataclasses import dataclass
+from functools import wraps
+from typing import Any, Final, TypeVar
+
+import click
+
+from coord.cli.common.acl_option import acl_option
+from coord.cli.common.cluster import ClusterOptions, connection_options
+from coord.cli.locks.command_guard import SLACK
+from coord_client import ACL, Client
+
+T = TypeVar("T")
+
+DEFAULT_SESSION_TIMEOUT: Final = 10.0
+DEFAULT_KILL_AFTER: Final = 2.0  # seconds; less in short sessions
+KILL_AFTER_SHARE: Final = 0.2  # share of the session timeout
+# A session is confirmed every third of its timeout, so normally at least two thirds of it remain.
+MOST_FOR_STOPPING: Final = 0.5
+PASSED_ON: Final = (
+    *(signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2),
+    signal.SIGCONT,
+)
+ENDING: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
+
+
+@dataclass(frozen=True, slots=True)
+class Terms:
+    """Values of the options."""
+
+    cluster: ClusterOptions
+    acl: tuple[ACL, ...]
+    """ACL of the znodes that are created; empty for the cluster's `default_acl`."""
+    name: str
+    session_timeout: float
+    asked_kill_after: float | None
+
+    def connect(self) -> AbstractAsyncContextManager[Client]:
+        """Open the session that holds the lock."""
+        return self.cluster.connect(
+            session_timeout=self.session_timeout,
+            name=self.name,
+            default_acl=self.acl or self.cluster.default_acl,
+        )
+
+    def kill_after(self, granted_timeout: float) -> float:
+        """Seconds between SIGTERM and SIGKILL in a session with this timeout.
+
+        Raises `click.UsageError` if the requested time is too long for the session: the command would be stopped
+        although the session is healthy.
+        """
+        most = granted_timeout * MOST_FOR_STOPPING - SLACK
+        if self.asked_kill_after is None:
+            return min(DEFAULT_KILL_AFTER, granted_timeout * KILL_AFTER_SHARE)
+        if self.asked_kill_after > most:
+            raise click.UsageError(
+                f"--kill-after {self.asked_kill_after:g} is too long: in a session of {granted_timeout:g} s there is "
+                f"time for {most:g} s; ask for a longer --session-timeout"
+            )
+        return self.asked_kill_after
+
+    def environment(self, path: str, token: int, znode: str) -> dict[str, str]:
+        """Environment variables for the command."""
+        return {
+            **self.cluster.environment,
+            "COORD_LOCK_PATH": path,
+            "COORD_LOCK_TOKEN": str(token),
+            "COORD_LOCK_ZNODE": znode,
+        }
+
+
+def holding_options(command: Callable[..., T]) -> Callable[..., T]:
+    """Add the options for `Terms`. The command receives the `Terms` as its first argument."""
+
+    @click.option("--name", help="Name of the holder that other clients see.  [default: host:pid]")
+    @click.option(
+        "--session-timeout", type=click.FloatRange(min=0.1), default=DEFAULT_SESSION_TIMEOUT, show_default=True,
+        help="Seconds without contact after which the servers release the lock. Servers may grant another value.",
+    )  # fmt: skip
+    @click.option(
+        "--kill-after", type=click.FloatRange(min=0),
+        help="Seconds from SIGTERM to SIGKILL.  [default: 2, or a fifth of the session's timeout if that is less]",
+    )  # fmt: skip
+    @connection_options
+    @acl_option
+    @wraps(command)
+    def with_terms(
+        cluster: ClusterOptions,
+        *args: Any,
+        acl: tuple[ACL, ...],
+        name: str | None,
+        session_timeout: float,
+        kill_after: float | None,
+        **kwargs: Any,
+    ) -> T:
+        name = name or f"{socket.gethostname()}:{os.getpid()}"
+        return command(Terms(cluster, acl, name, session_timeout, kill_after), *args, **kwargs)
+
+    return with_terms
+
+
+command_argument = click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED, metavar="-- COMMAND…")

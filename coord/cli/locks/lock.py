@@ -1,0 +1,107 @@
+"""`coord lock`: run a command while holding a lock, and stop it before the lock is lost."""
+
+from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager
+from signal import Signals
+
+import click
+import trio
+
+from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes
+from coord.cli.common.signals import on_signals
+from coord.cli.common.znode_paths import path_argument
+from coord.cli.locks.guarded_command import GuardedCommand
+from coord.cli.locks.holding import ENDING, PASSED_ON, Terms, command_argument, holding_options
+from coord_client import Client
+from coord_client.recipes import Held, ReadWriteLock
+from coord_protocol.errors import LockLost, LockTimeout
+
+Acquire = Callable[[Client], AbstractAsyncContextManager[Held | None]]
+
+
+@click.command()
+@path_argument
+@click.option("--shared", is_flag=True, help="Share the lock with other --shared holders; by default it is exclusive.")
+@click.option(
+    "--timeout", type=click.FloatRange(min=0), help="Seconds to wait for the lock; 0 to acquire it only if it is free."
+)
+@click.option(
+    "-E", "--conflict-exit-code", type=click.IntRange(0, 255), default=int(ExitCode.NO), show_default=True,
+    help="Exit code if the lock is not acquired in time.",
+)  # fmt: skip
+@holding_options
+@command_argument
+def lock(
+    terms: Terms, *, path: str, shared: bool, timeout: float | None, conflict_exit_code: int, command: tuple[str, ...]
+) -> None:
+    """Run a command while holding the lock at PATH, like flock(1), but across machines.
+
+    \b
+        coord lock /locks/report --timeout 30 -- ./report.sh
+
+    All contenders wait in one fair queue: this command on other machines, and programs that lock PATH with the locks or
+    read/write locks of coord_client or kazoo. (Their plain Lock ignores shared holders: use a write lock there.)
+
+    The command's environment has COORD_LOCK_TOKEN, a fencing token that grows with each holder of the lock: a store
+    that remembers the highest token it has seen can refuse writes of earlier holders. It also has COORD_LOCK_PATH,
+    COORD_LOCK_ZNODE and COORD_SERVERS.
+
+    The command runs in its own process group, which is stopped before another client can hold the lock: by SIGTERM, and
+    --kill-after later by SIGKILL. This also works if the servers are unreachable, or if coord itself is frozen or
+    killed. It does not work for processes that leave the group (setsid) or run as another user (sudo), for the
+    command's children if coord and its guard are killed at the same moment, and while the whole machine is suspended:
+    use the token for these cases. Processes that the command leaves in its group when it ends are stopped as well.
+    Signals are passed on to the group, and Ctrl-C reaches it; Ctrl-Z does not suspend it.
+
+    Exits with the command's exit code, or 128 plus the number of the signal that ended it. Otherwise exits with 1 if
+    the lock is not acquired in time, 3 if no server answers, 75 if the lock was lost and the command was therefore
+    stopped, 126 if the command cannot be run, 127 if it does not exist.
+    """
+
+    def acquire(client: Client) -> AbstractAsyncContextManager[Held]:
+        both = ReadWriteLock(client, path, name=terms.name, timeout=timeout)
+        return both.read() if shared else both.write()
+
+    raise SystemExit(run_holding(terms, command, acquire, conflict_exit_code))
+
+
+def run_holding(terms: Terms, command: tuple[str, ...], acquire: Acquire, conflict: int) -> int | None:
+    """Acquire a lock and run the command. Returns the exit code, or None if `acquire` yields no lock.
+
+    `conflict`: exit code of the `Failure` that replaces `LockTimeout`.
+    """
+    with GuardedCommand.prepared(command, is_interactive=True) as guarded, errors_as_exit_codes():
+        return trio.run(_hold, terms, acquire, conflict, guarded)
+
+
+async def _hold(terms: Terms, acquire: Acquire, conflict: int, guarded: GuardedCommand) -> int | None:
+    ended_by: Signals | None = None
+
+    def act(number: Signals) -> None:
+        nonlocal ended_by
+        if guarded.is_running:
+            guarded.signal(number)
+        elif number in ENDING:  # still waiting for the lock
+            ended_by = number
+            waiting.cancel()
+
+    with trio.CancelScope() as waiting:
+        async with on_signals(PASSED_ON, act), terms.connect() as client:
+            kill_after = terms.kill_after(client.session.timeout)
+            try:
+                async with acquire(client) as held:
+                    if held is None:
+                        return None
+                    path = held.path
+                    ended = await guarded.run(
+                        terms.environment(path, held.token, held.znode), held.remaining, kill_after=kill_after
+                    )
+            except LockTimeout as error:
+                raise Failure(str(error), conflict) from None
+            except LockLost as error:
+                raise Failure(f"{error}; the command was killed", ExitCode.LOST) from None
+    if ended_by is not None:
+        return 128 + ended_by
+    if ended.is_late:
+        raise Failure(f"{path}: the session could not be confirmed in time; the command was stopped", ExitCode.LOST)
+    return ended.exit_code

@@ -1,0 +1,41 @@
+"""`coord once`: run a command on one of several machines, once per period."""
+
+import sys
+
+import click
+
+from coord.cli.common.znode_paths import path_argument
+from coord.cli.locks.holding import Terms, command_argument, holding_options
+from coord.cli.locks.lock import run_holding
+
+
+@click.command()
+@path_argument
+@click.option("--every", type=float, required=True, metavar="SECONDS", help="Length of a period.")
+@click.option("--wait", is_flag=True, help="Wait until this machine gets a period, instead of skipping the command.")
+@click.option(
+    "-E", "--conflict-exit-code", type=click.IntRange(0, 255), default=0, show_default=True,
+    help="Exit code if the command is skipped.",
+)  # fmt: skip
+@holding_options
+@command_argument
+def once(
+    terms: Terms, *, path: str, every: float, wait: bool, conflict_exit_code: int, command: tuple[str, ...]
+) -> None:
+    """Run a command, unless a machine has run it in this period or still runs it.
+
+    \b
+    In the crontab of each machine, or in a loop:
+        * * * * * coord once /jobs/report --every 60 -- ./report.sh
+        while sleep 1; do coord once /jobs/report --every 60 --wait -- ./report.sh; done
+
+    Each tick of cron gives one run, if the machines' clocks and delays differ by less than half a period. Two runs are
+    at least half a period apart on the cluster's clock. A run that fails, or whose machine dies, is not repeated before
+    the next period. `coord get PATH` shows the last run.
+
+    The command holds a lock: see `coord lock --help` for its environment, signals and exit codes.
+    """
+    code = run_holding(terms, command, lambda client: client.once_per(path, every, wait=wait), conflict_exit_code)
+    if code is None and sys.stderr.isatty():  # cron sends all output by mail
+        click.echo(f"{path}: skipped: the command has run in this period, or still runs", err=True)
+    raise SystemExit(conflict_exit_code if code is None else code)

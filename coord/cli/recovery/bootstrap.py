@@ -1,0 +1,229 @@
+"""Common parts of `coord restore`, `recover` and `import`, which create one member of a new cluster from saved data."""
+
+import json
+import secrets
+import shlex
+import time
+from collections.abc import Callable, Sequence
+from contextlib import closing
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from functools import wraps
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+import click
+from rich.console import Console
+
+from coord.backup.bootstrap import Ending, NewMember, found, load
+from coord.backup.errors import CannotFound
+from coord.backup.survivors import Survivor
+from coord.backup.validation import Dropped
+from coord.cli.common.cluster import json_option
+from coord.cli.common.parameters import Parsed
+from coord.config import MAX_FRAME_BYTES
+from coord.raft.types import MemberId
+from coord.server.config import parse_members
+from coord.server.settings import ConfigError
+from coord.storage.files import RealFiles, StoppedFiles
+from coord.tree.machine import Machine
+from coord.tree.znode import MAX_INT32
+from coord_protocol.address import Address
+from coord_protocol.errors import LocalProtocolError
+from coord_protocol.printable import printable
+
+FRESH_MS: Final = 24 * 3600 * 1000
+"""Maximum age of `--founded`. All members of a new cluster are created within a day; an older time belongs to another
+cluster."""
+
+SKEW_MS: Final = 60_000  # tolerated difference between the clocks of the members' machines
+
+MAX_LISTED: Final = 20
+"""Number of invalid znodes that a refusal names."""
+
+T = TypeVar("T")
+
+
+def parse_founding_time(text: str) -> int:
+    """Parse the time that the command for the first member printed, into milliseconds since 1970."""
+    try:
+        founded_ms = (datetime.fromisoformat(text) - datetime.fromtimestamp(0, UTC)) // timedelta(milliseconds=1)
+    except (ValueError, TypeError):  # a time without a zone cannot be subtracted
+        raise ValueError("expected a time with its zone, as printed, like 2026-01-31T12:00:00.000+00:00") from None
+    if not -FRESH_MS <= founded_ms - _now_ms() <= SKEW_MS:
+        raise ValueError(
+            "this is not of the last 24 hours: it names the cluster that was founded then; leave it out for the"
+            " first member of a new one, and give the others what that prints"
+        )
+    return founded_ms
+
+
+def parse_new_members(text: str) -> dict[MemberId, str]:
+    """Parse `1=host:port,2=host:port`, as `coord serve` accepts it."""
+    return {MemberId(_number(key)): str(Address.parse(each)) for key, each in parse_members(text).items()}
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """The member to create, and its data directory."""
+
+    new: NewMember
+    data: Path
+    as_json: bool = False
+    drops_invalid: bool = False
+    """Whether invalid znodes outside /zookeeper may be dropped."""
+
+    def carry_out(self, machine: Machine, saved: Ending, again: Sequence[str]) -> None:
+        """Write the data directory, verify it, and print what to do next. Raises `StorageError` and `CannotFound`.
+
+        `again`: the command line for the other members, without the options of `founding_options`.
+        """
+        dropped: list[Dropped] = []
+
+        def confirm(invalid: Sequence[Dropped]) -> None:
+            self._check_losses([one for one in invalid if one.is_user_data])
+            dropped.extend(invalid)
+
+        with Console(stderr=True).status("writing and checking the new directory"):
+            reborn = found(machine, saved, self.new, RealFiles(str(self.data)), confirm=confirm)
+            with closing(Survivor(StoppedFiles(str(self.data)))) as written:
+                state = load(written)
+        assert state.digest() == machine.digest(), "a server finds what was written"
+        for warning in (*(f"dropped at {one}" for one in dropped), *_size_warnings(machine)):
+            click.echo(f"Warning: {warning}", err=True)
+        for path in reborn.near_overflow:
+            click.echo(
+                f"Warning: half of the {MAX_INT32:,} sequence numbers below {path} are used up: have programs use"
+                " another parent in good time",
+                err=True,
+            )
+        founded = datetime.fromtimestamp(self.new.founded_ms / 1000, UTC).isoformat(timespec="milliseconds")
+        document = {
+            "cluster": f"{reborn.cluster.id:016x}",
+            "member": self.new.member,
+            "zxid": reborn.log_id.index,
+            "znodes": len(machine.znodes),
+            "ended": reborn.ended,
+            "founded": founded,
+            "near_overflow": reborn.near_overflow,
+            "dropped": [one._asdict() for one in dropped],
+        }
+        if self.as_json:
+            click.echo(json.dumps(document))
+            return
+        click.echo(
+            f"member {self.new.member} of the new cluster {reborn.cluster.id:016x} is in {self.data}:"
+            f" {len(machine.znodes):,} znodes,\n"
+            f"{reborn.ended:,} sessions and leases ended, zxids go on from {reborn.log_id.index:#x}"
+        )
+        self._tell_others([*again, *(["--drop-invalid"] if self.drops_invalid else [])], founded)
+
+    def _check_losses(self, losses: Sequence[Dropped]) -> None:
+        """Raise `CannotFound` if data of applications would be lost without the operator's consent."""
+        if losses and not self.drops_invalid:
+            listed = "".join(f"\n  {one}" for one in losses[:MAX_LISTED])
+            raise CannotFound(
+                f"coord cannot store {len(losses):,} of the znodes or ACLs, and has written nothing. Repair them in the"
+                f" old cluster, or add --drop-invalid to drop them:{listed}"
+            )
+
+    def _tell_others(self, again: Sequence[str], founded: str) -> None:
+        """Print the commands that create the other members."""
+        others = sorted(self.new.members.keys() - {self.new.member})
+        if others:
+            click.echo("the others, each from the same files, with its own --data:")
+        listed = ",".join(f"{member}={address}" for member, address in sorted(self.new.members.items()))
+        for member in others:
+            line = [*again, "--id", str(member), "--members", listed, "--founded", founded, "--data"]
+            click.echo(f"{shlex.join(line)} …")
+
+
+def _size_warnings(machine: Machine) -> list[str]:
+    """Return warnings about sizes that are valid, but for which the new servers may need other settings."""
+    warnings = []
+    large = [path for path, znode in machine.znodes.items() if len(znode.data or b"") > MAX_FRAME_BYTES]
+    if large:
+        warnings.append(
+            f"{len(large):,} znodes have more than {MAX_FRAME_BYTES:,} bytes of data, such as {printable(min(large))}:"
+            " raise limits.max_frame_bytes, and jute.maxbuffer in Java clients"
+        )
+    if machine.state_bytes > machine.tree.max_bytes:
+        warnings.append(
+            f"the state takes {machine.state_bytes:,} bytes: raise limits.max_state_bytes, or no znode can be created"
+        )
+    quotas = machine.tree.quotas
+    if quotas is None:
+        return warnings
+    for subtree, limits in sorted(quotas.limits.items()):
+        used = quotas.usage(subtree)
+        if limits.is_hard and used.overhead_bytes >= limits.max_overhead_bytes:
+            warnings.append(
+                f"the {used.znodes:,} znodes of {printable(subtree)} take more memory than its quota allows besides"
+                " data: raise the limit with `coord quota set --max-znodes`, or no znode can be created there"
+            )
+    return warnings
+
+
+def policy_warnings(machine: Machine) -> list[str]:
+    """Return a warning for each subtree that may have acknowledged writes outside the log."""
+    policies = machine.tree.policies
+    if policies is None:
+        return []
+    return [
+        f"warning: {printable(path)} is a CRDT subtree, and the new cluster lacks writes that were still unmerged"
+        for path in sorted(policies.types)
+    ]
+
+
+def founding_options(command: Callable[..., T]) -> Callable[..., T]:
+    """Add the options that describe the new member. The command receives them as a `Plan`, its first argument."""
+
+    @json_option
+    @click.option(
+        "--data", type=click.Path(file_okay=False, path_type=Path), required=True,
+        help="Data directory of the new member; must be empty or not exist.",
+    )  # fmt: skip
+    @click.option(
+        "--id", "member", type=click.IntRange(min=1), default=1, show_default=True, help="Id of the new member."
+    )
+    @click.option(
+        "--members", type=Parsed("1=HOST:PEERPORT,…", parse_new_members, ConfigError, LocalProtocolError),
+        help="All members of the new cluster, as for `coord serve`.  [default: only this one]",
+    )  # fmt: skip
+    @click.option(
+        "--founded", type=Parsed("TIME", parse_founding_time),
+        help="Founding time that the command for the first member printed; required for all others.",
+    )  # fmt: skip
+    @click.option(
+        "--drop-invalid", is_flag=True,
+        help="Drop the znodes, data and ACL entries that a server would refuse, instead of exiting with 1.",
+    )  # fmt: skip
+    @wraps(command)
+    def with_plan(
+        *args: Any,
+        data: Path,
+        member: int,
+        members: dict[MemberId, str] | None,
+        founded: int | None,
+        as_json: bool,
+        drop_invalid: bool,
+        **kwargs: Any,
+    ) -> T:
+        if members is not None and member not in members:
+            raise click.UsageError(f"--id {member} is not among --members")
+        moment = _now_ms() if founded is None else founded
+        everybody = {MemberId(member): ""} if members is None else members
+        new = NewMember(MemberId(member), everybody, moment, secrets.randbits(63))
+        return command(Plan(new, data, as_json, drop_invalid), *args, **kwargs)
+
+    return with_plan
+
+
+def _number(text: str) -> int:
+    if not text.isdecimal() or not 0 < int(text) <= 0xFFFF_FFFF:
+        raise ConfigError(f"members: {text!r} is no member's number")
+    return int(text)
+
+
+def _now_ms() -> int:
+    return time.time_ns() // 1_000_000

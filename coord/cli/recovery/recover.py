@@ -1,0 +1,109 @@
+"""`coord recover`: create a new cluster from the remaining members after the loss of a majority."""
+
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from datetime import UTC, datetime
+from pathlib import Path
+
+import click
+from rich.console import Console
+
+from coord.backends.crdt.deltas import unmerged_paths
+from coord.backup.bootstrap import load
+from coord.backup.errors import DATA_ERRORS
+from coord.backup.survivors import Survivor, losses, most_up_to_date
+from coord.cli.common.exit_codes import errors_as_exit_codes
+from coord.cli.recovery.bootstrap import Plan, founding_options, policy_warnings
+from coord.raft.types import MemberId
+from coord.storage.files import StoppedFiles
+from coord.tree.machine import Machine
+from coord_protocol.printable import printable
+
+
+@click.command()
+@click.argument(
+    "directories", metavar="DIRECTORY…", nargs=-1, required=True,
+    type=click.Path(exists=True, file_okay=False, path_type=Path),
+)  # fmt: skip
+@click.option("-y", "--yes", is_flag=True, help="Do not ask; required without a terminal.")
+@founding_options
+def recover(plan: Plan, *, directories: tuple[Path, ...], yes: bool) -> None:
+    """Create the data directory of one member of a new cluster from the directories of the remaining members.
+
+    Use this when a majority is lost for good. Name all remaining directories, or copies of them; their servers must be
+    stopped. The most up-to-date directory is used, and none is changed. The command reports what may be lost, and asks
+    for confirmation. Then run it for the other members of the new cluster, as described in `coord restore --help`.
+    Members of the old cluster that come back are refused.
+
+    Only the log is recovered: CRDT subtrees lack the unmerged writes.
+
+    Exits with 1 if a directory is in use or damaged, and names it: leave it out if necessary.
+    """
+    if not yes and not sys.stdin.isatty():
+        raise click.UsageError("--yes is required without a terminal")
+    with errors_as_exit_codes(*DATA_ERRORS), _opened(directories) as survivors:
+        best = most_up_to_date(survivors)
+        with Console(stderr=True).status("loading"):
+            machine = load(best)
+        _tell_losses(survivors, best, machine)
+        if not yes:
+            click.confirm("Create a new cluster from it?", abort=True, err=True)
+        plan.carry_out(machine, best, ["coord", "recover", *map(str, directories)])
+
+
+@contextmanager
+def _opened(directories: Sequence[Path]) -> Iterator[list[Survivor]]:
+    """Open and lock the directories, so that their servers cannot start meanwhile."""
+    with ExitStack() as stack:
+        survivors = []
+        for directory in directories:
+            click.echo(f"reading {directory}", err=True)
+            survivor = Survivor(StoppedFiles(str(directory)))
+            stack.callback(survivor.close)
+            survivors.append(survivor)
+        yield survivors
+
+
+def _tell_losses(survivors: Sequence[Survivor], best: Survivor, machine: Machine) -> None:
+    lost = losses(survivors, machine)
+    moment = datetime.fromtimestamp(machine.wall_ms / 1000, UTC).isoformat(sep=" ", timespec="seconds")
+    for survivor in survivors:
+        click.echo(
+            f"{survivor.directory}: member {survivor.member} up to zxid {survivor.end.index:#x} of term"
+            f" {survivor.end.term}",
+            err=True,
+        )
+    click.echo(f"{best.directory} is the most up-to-date. Its last entry is from {moment}.", err=True)
+    missing = _listed(lost.missing) or "none"
+    click.echo(f"Members were {_listed(lost.members)}; missing or incomplete: {missing}.", err=True)
+    warnings = policy_warnings(machine)
+    for survivor in survivors:
+        if paths := unmerged_paths(survivor.values, machine):
+            warnings.append(
+                f"warning: {survivor.directory} has unmerged writes that the new cluster lacks;"
+                f" znodes: {len(paths):,}, such as {printable(min(paths))}"
+            )
+    for warning in warnings:
+        click.echo(warning, err=True)
+    if lost.is_complete and warnings:
+        click.echo(
+            "A majority is here, so no recovery is needed: start these members again, and replace the others. That"
+            " keeps their unmerged writes.",
+            err=True,
+        )
+    elif lost.is_complete:
+        click.echo(
+            "A majority is here, so nothing that was acknowledged is missing, and no recovery is needed: start these"
+            " members again, and replace the others.",
+            err=True,
+        )
+    else:
+        click.echo(
+            "Every later write that only those members have is lost, even if it was acknowledged to its client.",
+            err=True,
+        )
+
+
+def _listed(members: Sequence[MemberId]) -> str:
+    return ", ".join(map(str, members))

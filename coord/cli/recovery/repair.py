@@ -1,0 +1,53 @@
+"""`coord repair`: let a single server go on although it has lost data."""
+
+import sys
+from contextlib import closing
+from pathlib import Path
+
+import click
+
+from coord.backup.bootstrap import load
+from coord.backup.errors import DATA_ERRORS, CannotFound
+from coord.backup.survivors import Survivor, losses
+from coord.cli.common.exit_codes import errors_as_exit_codes
+from coord.cli.common.lines import print_lines
+from coord.raft.ready import Persist
+from coord.raft.types import Integrity, MemberId
+from coord.storage.files import RealFiles, StoppedFiles
+from coord.storage.store import Store
+
+
+@click.command()
+@click.argument("directory", type=click.Path(exists=True, file_okay=False, path_type=Path))
+@click.option("--id", "member", type=click.IntRange(min=1), default=1, show_default=True, help="Id of the server.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask; required without a terminal.")
+def repair(*, directory: Path, member: int, yes: bool) -> None:
+    """Let a server without other members go on from the intact beginning of its damaged log.
+
+    Everything after the damage is lost, although it was acknowledged to clients. If there is a backup that is newer,
+    use `coord restore` instead. The damaged files are kept until the server starts again.
+
+    A member of a cluster is left as it is: it repairs itself, and restores the lost data from the other members.
+    """
+    if not yes and not sys.stdin.isatty():
+        raise click.UsageError("--yes is required without a terminal")
+    files = RealFiles(str(directory))
+    with errors_as_exit_codes(*DATA_ERRORS):
+        with closing(Store.open(files, MemberId(member), repairs=True)) as store:
+            integrity, damage = store.stored.integrity, store.damage
+        if integrity is Integrity.INTACT:
+            print_lines([f"{directory} is not damaged"])
+            return
+        print_lines([damage or f"{directory} has lost data, or is a copy that may be older than the original"])
+        with closing(Survivor(StoppedFiles(str(directory)))) as survivor:
+            others = [other for other in losses([survivor], load(survivor)).members if other != member]
+        if others:
+            listed = ", ".join(map(str, others))
+            raise CannotFound(
+                f"member {member} restores what it has lost from members {listed} when it starts; if most of them are"
+                " gone for good, use `coord recover`"
+            )
+        if not yes:
+            click.confirm("Go on without what is lost?", abort=True, err=True)
+        with closing(Store.open(files, MemberId(member))) as store:
+            store.write([Persist(1, None, None, [], integrity=Integrity.INTACT)])

@@ -1,0 +1,46 @@
+"""`coord restore`: create a new cluster from a backup."""
+
+from contextlib import closing
+from pathlib import Path
+
+import click
+from rich.console import Console
+
+from coord.backup.archive import SavedBackup
+from coord.backup.bootstrap import load
+from coord.backup.errors import DATA_ERRORS
+from coord.cli.common.exit_codes import errors_as_exit_codes
+from coord.cli.recovery.bootstrap import Plan, founding_options, policy_warnings
+from coord.storage.files import StoppedFiles
+
+
+@click.command()
+@click.argument("backup", type=click.Path(file_okay=False, path_type=Path))
+@founding_options
+def restore(plan: Plan, *, backup: Path) -> None:
+    """Create the data directory of one member of a new cluster from the backup in the directory BACKUP.
+
+    Run this for each member, with copies of the same backup: for the first one without --founded, for the others with
+    the value that the first run printed. Directories made from another backup, or with other --members, belong to
+    another cluster, and their servers refuse each other. Then start all of them with `coord serve`. Do not start any on
+    an empty directory: it would not know this cluster and might found its own.
+
+    The result is a new cluster even if the old one still runs: servers and sessions of one are refused by the other.
+    All sessions and leases have ended, and their znodes are deleted. Zxids, lease ids and fencing tokens continue above
+    all values that the old cluster ever assigned. So do the numbers of sequential znodes, unless since the backup the
+    old cluster created more than a million of them below one parent, and more than ever before.
+
+    CRDT subtrees lack the writes that were unmerged at the time of the backup.
+
+    The data is checked as a server checks requests. Invalid policies and quotas are dropped with a warning. Invalid
+    paths, ACLs and data outside /zookeeper are dropped only with --drop-invalid.
+
+    Exits with 1 if the backup is damaged or invalid, and names the place, or if --data is not empty.
+    """
+    with errors_as_exit_codes(*DATA_ERRORS), closing(StoppedFiles(str(backup))) as files:
+        saved = SavedBackup.open(files)
+        with Console(stderr=True).status("loading"):
+            machine = load(saved)
+        plan.carry_out(machine, saved, ["coord", "restore", str(backup)])
+        for warning in policy_warnings(machine):
+            click.echo(warning, err=True)

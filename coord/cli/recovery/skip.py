@@ -1,0 +1,53 @@
+"""`coord skip`: restart members without a log entry that they cannot apply."""
+
+import sys
+from contextlib import ExitStack
+from pathlib import Path
+
+import click
+
+from coord.backup.errors import DATA_ERRORS
+from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes
+from coord.cli.common.lines import print_lines
+from coord.storage.files import RealFiles
+from coord.storage.identity import read_identity
+from coord.storage.recovery import Recovery
+from coord.storage.skipped import command_of, read_skipped, write_skipped
+from coord.tree.commands import describe
+
+
+@click.command()
+@click.argument("index", type=click.IntRange(min=1))
+@click.argument(
+    "directories", metavar="DIRECTORY…", nargs=-1, required=True,
+    type=click.Path(exists=True, file_okay=False, path_type=Path),
+)  # fmt: skip
+@click.option("-y", "--yes", is_flag=True, help="Do not ask; required without a terminal.")
+def skip(*, index: int, directories: tuple[Path, ...], yes: bool) -> None:
+    """Have stopped members start again without the command at INDEX of the log.
+
+    Use this when every member of a cluster ends with "cannot apply entry INDEX". Run it for the data directory of each
+    member, with the same INDEX, and then start them all. The command has no effect and was never acknowledged to its
+    client, so no acknowledged write is lost. If only one member ends with this error, its machine or its data is at
+    fault: replace it with `coord member replace` instead.
+
+    Exits with 1 if a directory is in use or damaged, or its log has no command at INDEX; then none is changed.
+    """
+    if not yes and not sys.stdin.isatty():
+        raise click.UsageError("--yes is required without a terminal")
+    with errors_as_exit_codes(*DATA_ERRORS), ExitStack() as stack:
+        opened = []
+        for directory in directories:
+            files = RealFiles(str(directory))
+            files.lock()
+            stack.callback(files.close)
+            identity = read_identity(files)
+            command = b"" if identity is None else command_of(Recovery(files, identity.member).run().batches, index)
+            if identity is None or not command:
+                raise Failure(f"{directory}: its log has no command at index {index}", ExitCode.NO)
+            print_lines([f"{directory}: member {identity.member}, entry {index}: {describe(command)}"])
+            opened.append(files)
+        if not yes:
+            click.confirm("Start these members without it from now on?", abort=True, err=True)
+        for files in opened:
+            write_skipped(files, {*read_skipped(files), index})

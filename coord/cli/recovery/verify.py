@@ -1,0 +1,39 @@
+"""`coord verify`: check backups and data directories."""
+
+from contextlib import closing
+from pathlib import Path
+
+import click
+from rich.console import Console
+
+from coord.backup.errors import DATA_ERRORS
+from coord.backup.verification import verify as verify_directory
+from coord.cli.common.exit_codes import ExitCode, Failure
+from coord.cli.common.lines import print_lines
+from coord.storage.files import StoppedFiles
+
+
+@click.command()
+@click.argument(
+    "directories", metavar="DIRECTORY…", nargs=-1, required=True,
+    type=click.Path(exists=True, file_okay=False, path_type=Path),
+)  # fmt: skip
+def verify(*, directories: tuple[Path, ...]) -> None:
+    """Read backups, and the data directories of stopped servers, and report the first damaged place of each.
+
+    All checksums and the hash chain of the log are checked, so a single changed byte is found. Nothing is changed.
+
+    Exits with 1 if a directory is damaged or in use.
+    """
+    is_sound = True
+    for directory in directories:
+        with closing(StoppedFiles(str(directory))) as files, Console(stderr=True).status("checking"):
+            try:
+                found = verify_directory(files)
+            except DATA_ERRORS as error:
+                is_sound = False
+                print_lines([f"{directory}: {error}"])
+            else:
+                print_lines([f"{directory}: intact, {found}"])
+    if not is_sound:
+        raise Failure("not all directories are intact", ExitCode.NO)

@@ -1,0 +1,1 @@
+"""Commands that run a server, and commands that inspect or operate a running cluster."""

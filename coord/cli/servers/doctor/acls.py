@@ -1,0 +1,131 @@
+"""Check by `coord doctor` whether all clients can change the root, its children or the system znodes."""
+
+import shlex
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Final
+
+import trio
+
+from coord.cli.common.acl_option import LETTERS, format_acl
+from coord.cli.common.cluster import ClusterOptions
+from coord.cli.common.concurrency import for_each
+from coord.cli.common.unfiltered import read_unfiltered
+from coord.cli.servers.doctor.findings import Finding, ok, unknown, warn
+from coord.tree.quotas import QUOTA_PATH
+from coord.tree.system import is_system_path
+from coord.tree.tree import ROOT, SYSTEM_ROOT
+from coord_client import ACL, Client
+from coord_protocol.errors import CoordError, NoAuth, NoNode
+from coord_protocol.paths import join
+from coord_protocol.policies import POLICY_PATH
+
+PATIENCE: Final = 20.0  # seconds to read all ACLs
+MAX_CHILDREN: Final = 1000  # children of the root whose ACLs are read
+MAX_NAMED: Final = 10  # paths in one finding
+
+ALL_CLIENTS: Final = {("world", "anyone"), ("ip", "0.0.0.0/0"), ("ip", "::/0")}
+
+
+@dataclass(slots=True)
+class Survey:
+    """Result of reading the ACLs."""
+
+    open_entries: dict[str, ACL] = field(default_factory=dict)
+    """An ACL entry that lets all clients change the znode, by path."""
+
+    refused: set[str] = field(default_factory=set)
+    """Paths whose ACL or children the client may not read."""
+
+    skipped: int = 0
+    """Number of the root's children beyond `MAX_CHILDREN`."""
+
+
+async def check_acls(cluster: ClusterOptions) -> list[Finding]:
+    """Read and judge the ACLs, with operator rights if they are needed and this process has them."""
+    try:
+        with trio.move_on_after(PATIENCE):
+            async with cluster.connect(connect_timeout=cluster.timeout) as client:
+                return list(_judge(await read_unfiltered(client, _survey, lambda survey: bool(survey.refused))))
+    except CoordError as error:
+        return [unknown("ACLs", f"not checked: {error}")]
+    return [unknown("ACLs", f"not checked: they could not be read in {PATIENCE:g} s")]
+
+
+def open_entry(acl: Sequence[ACL]) -> ACL | None:
+    """Return an entry that lets all clients change the znode, or None."""
+    return next((each for each in acl if (each.scheme, each.id) in ALL_CLIENTS and each.perms & ~LETTERS["r"]), None)
+
+
+async def _survey(client: Client) -> Survey:
+    survey = Survey()
+
+    async def read_acl(path: str) -> None:
+        try:
+            with suppress(NoNode):
+                if entry := open_entry((await client.get_acl(path))[0]):
+                    survey.open_entries[path] = entry
+        except NoAuth:
+            survey.refused.add(path)
+
+    async def add_children(found: list[str], path: str) -> None:
+        try:
+            with suppress(NoNode):
+                found.extend([join(path, name) for name in await client.list_children(path)])
+        except NoAuth:
+            survey.refused.add(path)
+
+    await for_each([ROOT, SYSTEM_ROOT], read_acl)
+    level = [POLICY_PATH, QUOTA_PATH]
+    while level:  # the servers limit the number and the depth of system znodes
+        parents, level = level, []
+        await for_each(parents, read_acl)
+        await for_each(parents, partial(add_children, level))
+    if ROOT not in survey.open_entries:  # below an open root, open children are no additional risk
+        children: list[str] = []
+        await add_children(children, ROOT)
+        children = sorted(set(children) - {SYSTEM_ROOT})
+        survey.skipped = len(children[MAX_CHILDREN:])
+        await for_each(children[:MAX_CHILDREN], read_acl)
+    return survey
+
+
+def _judge(survey: Survey) -> Iterator[Finding]:
+    # A user without operator rights must close the root last: ADMIN on the root is needed to close the system znodes.
+    for path in sorted(filter(is_system_path, survey.open_entries)):
+        what = "change its quota" if path.startswith(QUOTA_PATH) else "give it a policy that escapes its quota"
+        yield _close(path, survey.open_entries[path], f"any client with ADMIN on a subtree can {what}", "world:anyone:")
+    if entry := survey.open_entries.get(ROOT):
+        risk = "any client can store data outside of all quotas, or lock out the other clients"
+        yield _close(ROOT, entry, risk, "world:anyone:r")
+    elif children := [path for path in survey.open_entries if not is_system_path(path)]:
+        yield warn(
+            "ACLs below /",
+            f"the root is closed, but all clients can change {_name_some(children)}",
+            "restrict them and their descendants with `coord acl set`, and give their creators a default ACL",
+        )
+    if survey.refused:
+        yield unknown(
+            "ACLs",
+            f"not checked, because this client may not read them: {_name_some(list(survey.refused))}",
+            "run this on a server's machine as its user or root, or set COORD_AUTH=digest:super:PASSWORD",
+        )
+    if survey.skipped:
+        yield unknown("ACLs", f"not checked: {survey.skipped:,} children of the root after the first {MAX_CHILDREN:,}")
+    if not (survey.open_entries or survey.refused or survey.skipped):
+        yield ok("ACLs", "the root and the system znodes are closed")
+
+
+def _close(path: str, entry: ACL, risk: str, closed: str) -> Finding:
+    return warn(
+        "ACL of /" if path == ROOT else "ACL of a system znode",
+        f"{path} is open to all ({format_acl(entry)}): {risk}",
+        f"leave changes to operators: coord acl set {shlex.quote(path)} {closed}",  # tenants choose these paths
+    )
+
+
+def _name_some(paths: Sequence[str]) -> str:
+    more = len(paths) - MAX_NAMED
+    return ", ".join(sorted(paths)[:MAX_NAMED]) + (f" and {more:,} more" if more > 0 else "")

@@ -1,0 +1,71 @@
+"""Checks of `coord doctor` for the certificates that a server shows to clients and to other members."""
+
+import ssl
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Final
+
+from coord.cli.servers.doctor.findings import Finding, bad, ok, warn
+from coord.server.certificates import context_of
+from coord.server.settings import ConfigError, PeerTls, TlsSettings
+
+DAYS_TO_RENEW: Final = 14  # automatic renewal happens weeks before expiry, so with 14 days left it has failed
+DAY: Final = 86_400
+
+
+def check_certificates(settings: TlsSettings | PeerTls, table: str) -> Iterator[Finding]:
+    """Check the certificate that `table` of the configuration names.
+
+    Makes a TLS handshake in memory with a client that trusts only this certificate.
+    """
+    if settings.cert is None:
+        return
+    users = "clients" if table == "tls" else "other members"
+    try:
+        server = context_of(settings, table)
+    except ConfigError as error:
+        yield bad(table, str(error), "correct it: the server would not start")
+        return
+    try:
+        days = (_end_of(settings, server) - time.time()) / DAY
+    except ssl.SSLError as error:
+        yield bad(table, f"{settings.cert}: {users} refuse it: {error}", "renew it; a server that runs takes it up")
+        return
+    if isinstance(settings, PeerTls):
+        try:
+            _, accepted = _shake_hands(context_of(settings, table, ssl.PROTOCOL_TLS_CLIENT), server)
+            accepted.do_handshake()
+        except ssl.SSLError as error:
+            remedy = "use a certificate of that CA, with both serverAuth and clientAuth if it has an extendedKeyUsage"
+            yield bad(table, f"{settings.cert}: members that trust {settings.ca} refuse it: {error}", remedy)
+            return
+    if days < DAYS_TO_RENEW:
+        yield warn(table, f"{settings.cert} expires in {days:.0f} days", "renew it; a server that runs takes it up")
+    else:
+        yield ok(table, f"{settings.cert} and its key are good for {days:.0f} days")
+
+
+def _end_of(settings: TlsSettings | PeerTls, server: ssl.SSLContext) -> int:
+    """Time when the certificate expires, in seconds since 1970. Raises `ssl.SSLError` if it has expired or is not a
+    server certificate."""
+    client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    client.check_hostname = False  # only clients know under which name they reach the server
+    client.load_verify_locations(settings.cert)
+    client.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    dialled, _ = _shake_hands(client, server)
+    certificate = dialled.getpeercert()
+    assert certificate is not None, "a client's handshake is over when it has checked the server's certificate"
+    return ssl.cert_time_to_seconds(str(certificate["notAfter"]))
+
+
+def _shake_hands(client: ssl.SSLContext, server: ssl.SSLContext) -> tuple[ssl.SSLObject, ssl.SSLObject]:
+    """Return both ends of a connection in memory. The client has checked the server's certificate; the server checks
+    the client's in its next `do_handshake`."""
+    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+    theirs = client.wrap_bio(to_client, to_server)
+    ours = server.wrap_bio(to_server, to_client, server_side=True)
+    for end in (theirs, ours, theirs):
+        with suppress(ssl.SSLWantReadError):
+            end.do_handshake()
+    return theirs, ours

@@ -1,0 +1,82 @@
+"""`coord doctor`: check a cluster, a configuration or a machine, and suggest remedies."""
+
+import json
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Final
+
+import click
+import trio
+
+from coord.cli.common.cluster import ClusterOptions, connection_options
+from coord.cli.common.exit_codes import ExitCode, errors_as_exit_codes
+from coord.cli.servers.doctor.acls import check_acls
+from coord.cli.servers.doctor.configuration import check_configuration
+from coord.cli.servers.doctor.findings import Finding, Verdict
+from coord.cli.servers.doctor.machine import check_data, check_machine
+from coord.cli.servers.doctor.servers import check_servers, probe_cluster
+from coord_protocol.printable import printable
+
+WORDS: Final = {Verdict.OK: "ok", Verdict.UNKNOWN: "?", Verdict.WARN: "warn", Verdict.BAD: "BAD"}
+COLOURS: Final = {Verdict.OK: "green", Verdict.UNKNOWN: "white", Verdict.WARN: "yellow", Verdict.BAD: "red"}
+
+
+@click.command()
+@click.option(
+    "--config",
+    type=click.Path(path_type=Path),
+    help="Check this configuration file of a server, and its data directory.",
+)
+@click.option(
+    "--data", type=click.Path(path_type=Path), help="Check this existing or future data directory of a server."
+)
+@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+@connection_options
+def doctor(cluster: ClusterOptions, *, config: Path | None, data: Path | None, as_json: bool) -> None:
+    """Check a cluster from here, or a machine on which a server is to run, and suggest remedies.
+
+    Checks of the servers: reachability, TLS, leader, versions, lag, disks, clocks, the size of the state, and the ACLs
+    of the root, its children and the system znodes. Checks of this machine: Python and its limits; with --config, the
+    configuration file; with --data, the directory, in which 400 writes of 4 KiB are synced and then removed. With these
+    two options, servers are checked only if --servers or --profile names them.
+
+    Exits with 1 if any finding is BAD; a warning does not change the exit code.
+    """
+    findings = list(check_machine())
+    if config is not None:
+        found, settings = check_configuration(config)
+        findings += found
+        if data is None and settings is not None:
+            data = settings.data
+    if data is not None:
+        findings += check_data(data)
+    given = click.get_current_context().params
+    if given["servers"] or given["profile"] or (config is None and data is None):
+        with errors_as_exit_codes():
+            probes = trio.run(probe_cluster, cluster)
+            findings += check_servers(probes)
+            if serving := [probe.address for probe in probes if probe.is_listening and not probe.problem]:
+                findings += trio.run(check_acls, cluster.at(serving[0]))
+    worst = max(finding.verdict for finding in findings)
+    if as_json:
+        click.echo(json.dumps({"verdict": worst.name.lower(), "findings": _documents(findings)}))
+    else:
+        _print(findings)
+    if worst is Verdict.BAD:
+        raise SystemExit(ExitCode.NO)
+
+
+def _documents(findings: Iterable[Finding]) -> list[dict[str, str]]:
+    return [
+        {"check": each.check, "verdict": each.verdict.name.lower(), "says": each.says, "remedy": each.remedy}
+        for each in findings
+    ]
+
+
+def _print(findings: list[Finding]) -> None:
+    width = max(len(finding.check) for finding in findings)
+    for finding in findings:
+        word = click.style(f"{WORDS[finding.verdict]:<4}", fg=COLOURS[finding.verdict], bold=True)
+        click.echo(f"{word}  {finding.check:<{width}}  {printable(finding.says)}")
+        if finding.remedy:
+            click.echo(f"{'':<4}  {'':<{width}}  → {printable(finding.remedy)}")

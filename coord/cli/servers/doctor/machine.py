@@ -1,0 +1,146 @@
+"""Checks of the local machine by `coord doctor`: Python, limits, and the directory for a server's data."""
+
+import os
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+from coord.cli.servers.doctor.findings import Finding, bad, ok, unknown, warn
+from coord.platform.cores import usable_cores
+from coord.platform.descriptors import max_file_descriptors
+from coord.platform.files import file_system_of, reserve, sync_data
+
+FEW_DESCRIPTORS: Final = 4096  # each client takes one; the usual limit of 1024 is reached early
+LOW_SPACE: Final = 1 << 30  # bytes; room for several log segments, but not for long
+LOW_SPACE_SHARE: Final = 0.1
+
+WRITE_BYTES: Final = 4096
+WRITES: Final = 400
+MEASURE_SECONDS: Final = 2.0
+# A server writes inline up to 1.5 ms (coord/storage/disk.py). Each client write waits until a majority has synced it.
+SLOW_SYNC_MS: Final = 10.0
+STALLED_SYNC_MS: Final = 100.0  # two heartbeats: followers may take a leader that syncs this long for dead
+FORGETFUL: Final = {"tmpfs", "ramfs"}
+REMOTE: Final = {"nfs", "nfs4", "cifs", "smb3", "9p", "fuse.sshfs", "glusterfs", "ceph"}
+
+
+def check_machine() -> Iterator[Finding]:
+    version = ".".join(map(str, sys.version_info[:3]))
+    if not __debug__:
+        yield bad("python", f"{version} with -O, which removes checks that keep data safe", "start it without -O")
+    else:
+        yield ok("python", f"{version}, checks are on")
+    cores = usable_cores()
+    if cores < 2:
+        yield warn(
+            "processors",
+            "only one: a server and its disk share it, and other programs delay both",
+            "give it two, or expect elections when the machine is busy",
+        )
+    else:
+        yield ok("processors", f"{cores}")
+    yield _check_descriptors(max_file_descriptors())
+
+
+def _check_descriptors(limit: int) -> Finding:
+    if 0 <= limit < FEW_DESCRIPTORS:
+        return warn(
+            "open files",
+            f"{limit} for a process started from here, and each client of a server takes one",
+            "raise it for the server: `ulimit -n 65536`, or LimitNOFILE=65536 in its systemd unit",
+        )
+    return ok("open files", "no limit" if limit < 0 else f"up to {limit:,}")
+
+
+def check_data(directory: Path) -> Iterator[Finding]:
+    """Check the data directory, or the nearest existing parent if it does not exist yet."""
+    place = directory.absolute()
+    while not place.exists() and place != place.parent:
+        place = place.parent
+    if not place.is_dir():
+        yield bad("data", f"{place} is not a directory", "name a directory of its own for `data`")
+        return
+    if not os.access(place, os.W_OK | os.X_OK):
+        yield bad("data", f"{place} cannot be written to", f"make it the server's own: chown its user {place}")
+        return
+    yield ok("data", f"{directory} can be written to" if place == directory.absolute() else f"{directory} can be made")
+    yield _check_filesystem(place)
+    yield _check_space(place)
+    yield _check_disk(place)
+
+
+def _check_filesystem(place: Path) -> Finding:
+    kind = file_system_of(place)
+    if kind is None:
+        return unknown("file system", "unknown on this system")
+    if kind in FORGETFUL:
+        return warn(
+            "file system",
+            f"{kind}: data is lost when the machine restarts, but a member must not forget its vote",
+            "put `data` on a disk; this is for tests",
+        )
+    if kind in REMOTE:
+        return warn(
+            "file system",
+            f"{kind}: each write waits for the network, and file locks may not work",
+            "put `data` on a local disk",
+        )
+    return ok("file system", kind)
+
+
+def _check_space(place: Path) -> Finding:
+    space = os.statvfs(place)
+    free, total = space.f_bavail * space.f_frsize, max(space.f_blocks * space.f_frsize, 1)
+    says = f"{free / (1 << 30):,.1f} GiB free of {total / (1 << 30):,.1f}"
+    remedy = "a full disk stops the server: make room, or move `data`"
+    if free < LOW_SPACE:
+        return bad("disk space", says, remedy)
+    return warn("disk space", says, remedy) if free < total * LOW_SPACE_SHARE else ok("disk space", says)
+
+
+def _check_disk(place: Path) -> Finding:
+    try:
+        milliseconds = sorted(_measure_syncs(place))
+    except OSError as error:
+        return bad("disk", f"{place}: {error.strerror}", "a server could not write its log there")
+    p50, p99 = milliseconds[len(milliseconds) // 2], milliseconds[len(milliseconds) * 99 // 100]
+    return judge_syncs("disk", f"{len(milliseconds)} syncs of 4 KiB in {place}", p50, p99)
+
+
+def judge_syncs(check: str, what: str, p50: float, p99: float) -> Finding:
+    """Judge the latency of disk syncs; `p50` and `p99` in milliseconds."""
+    says = f"{what}: median {p50:.2f} ms, one in a hundred takes {p99:.2f} ms"
+    if p99 >= STALLED_SYNC_MS:
+        return bad(
+            check,
+            f"{says}: while a leader waits so long, its followers may elect another",
+            "give the log a disk of its own, or raise timing.election on all members",
+        )
+    if p50 >= SLOW_SYNC_MS:
+        return warn(
+            check,
+            f"{says}; each write waits for the disks of a majority",
+            "an SSD with power-loss protection takes 0.1 ms; see which other programs write to this disk",
+        )
+    return ok(check, says)
+
+
+def _measure_syncs(place: Path) -> list[float]:
+    """Durations of single syncs in milliseconds. Syncs as a server's log does, after appends into reserved space."""
+    taken = []
+    with tempfile.NamedTemporaryFile(dir=place, prefix=".coord-doctor-") as file:
+        reserve(file.fileno(), WRITES * WRITE_BYTES)
+        sync_data(file.fileno())
+        block = os.urandom(WRITE_BYTES)
+        end = time.monotonic() + MEASURE_SECONDS
+        for position in range(WRITES):
+            os.pwrite(file.fileno(), block, position * WRITE_BYTES)
+            begin = time.perf_counter()
+            sync_data(file.fileno())
+            taken.append((time.perf_counter() - begin) * 1000)
+            if time.monotonic() > end:
+                break
+    return taken

@@ -1,0 +1,272 @@
+"""Checks of a cluster's servers by `coord doctor`: the queries, and how the answers are judged."""
+
+import statistics
+import time
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Final
+
+import trio
+
+from coord.cli.common.cluster import ClusterOptions
+from coord.cli.common.concurrency import for_each
+from coord.cli.servers.doctor.configuration import check_voters
+from coord.cli.servers.doctor.findings import Finding, bad, ok, unknown, warn
+from coord.cli.servers.doctor.handshake import check_handshake
+from coord.cli.servers.doctor.machine import judge_syncs
+from coord.version import __version__
+from coord_client import Client
+from coord_client.members import members_to_ask
+from coord_protocol.address import Address
+from coord_protocol.errors import CoordError, ExtensionUnavailable, NoAuth
+from coord_protocol.status import Part, Role, ServerStatus
+
+PATIENCE: Final = 2.0  # seconds for each step with one server
+ROUND_TRIPS: Final = 7
+SLOW_ROUND_TRIP: Final = 0.1  # seconds; acquiring and releasing a lock takes four round trips
+SKEWED: Final = 1.0  # seconds of clock difference above which logs of two machines cannot be compared
+LAGGING: Final = 1000  # log entries; more than a healthy server is behind
+SILENT_MS: Final = 1000  # about twenty heartbeats
+NEARLY_FULL: Final = 0.8
+FULL: Final = 0.99  # writes are refused before the state has exactly the size of its limit
+
+
+@dataclass(slots=True)
+class Probe:
+    """Answers of one server, and their timing."""
+
+    address: Address
+    problem: str = ""
+    """Why no session could be opened."""
+
+    tls_problem: Finding | None = None
+    """The TLS setting that prevents a connection."""
+
+    is_listening: bool = False
+    words: dict[str, str] = field(default_factory=dict)
+    """Output of `mntr`; empty if the server does not answer it."""
+
+    round_trip: float | None = None
+    skew: float | None = None
+    """Seconds by which its wall clock is ahead of ours."""
+
+    status: ServerStatus | None = None
+    """Status of a coord server; None for a plain ZooKeeper."""
+
+    @property
+    def version(self) -> str | None:
+        if self.status is not None:
+            return f"coord {self.status.version}"
+        told = self.words.get("zk_version")
+        return f"ZooKeeper {told.partition('-')[0]}" if told else None
+
+
+async def probe_cluster(cluster: ClusterOptions) -> list[Probe]:
+    """Probe the given servers and the members that they know of."""
+    probes = {address: Probe(address) for address in cluster.addresses}
+    await for_each(list(probes.values()), partial(_probe, cluster))
+    others = [Probe(address) for address in members_to_ask(_members(probes.values()).values(), probes)]
+    await for_each(others, partial(_probe, cluster))
+    return [*probes.values(), *others]
+
+
+def _members(probes: Iterable[Probe]) -> dict[int, ServerStatus]:
+    return {probe.status.member: probe.status for probe in probes if probe.status is not None}
+
+
+async def _probe(cluster: ClusterOptions, probe: Probe) -> None:
+    try:
+        probe.words = await cluster.monitor(probe.address, PATIENCE)
+    except OSError as error:
+        probe.problem = f"it does not accept connections: {error}"
+    if not probe.words:
+        probe.tls_problem = await trio.to_thread.run_sync(
+            check_handshake, probe.address, cluster.tls, PATIENCE, abandon_on_cancel=True
+        )
+    if probe.problem or probe.tls_problem:
+        return
+    probe.is_listening = True
+    try:
+        async with cluster.at(probe.address).connect(session_timeout=2 * PATIENCE, connect_timeout=PATIENCE) as client:
+            probe.round_trip = await _round_trip(client)
+            with trio.fail_after(PATIENCE):
+                before = time.time()
+                probe.status = await client.status()
+                after = time.time()
+            probe.skew = probe.status.wall_ms / 1000 - (before + after) / 2
+    except ExtensionUnavailable:
+        return
+    except trio.TooSlowError:
+        probe.problem = f"no answer in {PATIENCE:g} s"
+    except CoordError as error:
+        probe.problem = str(error)
+
+
+async def _round_trip(client: Client) -> float:
+    taken = []
+    with trio.fail_after(PATIENCE):
+        for _ in range(ROUND_TRIPS):
+            begin = trio.current_time()
+            with suppress(NoAuth):  # a refusal takes a round trip, too
+                await client.exists("/")
+            taken.append(trio.current_time() - begin)
+    return statistics.median(taken)
+
+
+# Judgement of the answers.
+
+
+def check_servers(probes: Sequence[Probe]) -> Iterator[Finding]:
+    yield from _check_reachability(probes)
+    yield from _check_versions(probes)
+    statuses = list(_members(probes).values())
+    if statuses:
+        yield _check_leader(statuses)
+        yield _check_identity(statuses)
+        yield check_voters(sum(known.part is Part.VOTER for known in statuses[0].members.values()))
+        yield from _check_members(statuses)
+        yield _check_lag(statuses)
+        yield _check_state(max(statuses, key=lambda status: status.applied_index))
+    elif any(probe.round_trip is not None for probe in probes):
+        yield unknown(
+            "members", "a plain ZooKeeper does not report its leader, disk latency and clock",
+            "ask each server: echo srvr | nc HOST PORT",
+        )  # fmt: skip
+    for probe in probes:
+        yield from _check_resources(probe)
+    yield from _check_clocks(probes)
+
+
+def _check_reachability(probes: Sequence[Probe]) -> Iterator[Finding]:
+    for probe in probes:
+        check = f"server {probe.address}"
+        if probe.tls_problem is not None:
+            yield probe.tls_problem
+        elif not probe.is_listening:
+            yield bad(check, probe.problem, "start it, or see whether a firewall is between")
+        elif probe.problem:
+            yield bad(
+                check,
+                f"it listens, but opens no session: {probe.problem}",
+                "it may know no leader: see that a majority of members runs and reaches each other's peer addresses",
+            )
+        elif probe.round_trip is not None and probe.round_trip >= SLOW_ROUND_TRIP:
+            yield warn(
+                check,
+                f"a round trip takes {probe.round_trip * 1000:.1f} ms; acquiring and releasing a lock takes four",
+                "see the network between, and how busy the server is",
+            )
+        else:
+            assert probe.round_trip is not None, "a session was had"
+            yield ok(check, f"a round trip takes {probe.round_trip * 1000:.1f} ms")
+
+
+def _check_versions(probes: Sequence[Probe]) -> Iterator[Finding]:
+    versions = sorted({probe.version for probe in probes if probe.version is not None})
+    if len(versions) > 1:
+        told = "; ".join(f"{probe.address} runs {probe.version}" for probe in probes if probe.version is not None)
+        yield warn("versions", told, "finish the upgrade, so that all members run the same release")
+    elif versions and versions[0].startswith("coord ") and versions[0] != f"coord {__version__}":
+        yield warn("versions", f"servers run {versions[0]}, this is {__version__}", "upgrade the older of them")
+    elif versions:
+        yield ok("versions", f"{versions[0]} everywhere")
+    elif any(probe.is_listening for probe in probes):
+        yield unknown(
+            "versions", "not reported", "allow mntr: --four-letter-words, or on ZooKeeper 4lw.commands.whitelist"
+        )
+
+
+def _check_leader(statuses: Sequence[ServerStatus]) -> Finding:
+    said = {status.member: status.leader for status in statuses}
+    leaders = set(said.values())
+    told = ", ".join(f"member {member}: {leader or 'none'}" for member, leader in sorted(said.items()))
+    remedy = "ask again, as an election may be under way; if it stays, see the links between the members"
+    if leaders == {None}:
+        return bad("leader", "no server knows a leader: nothing can be written", remedy)
+    if len(leaders) > 1:
+        return bad("leader", f"members report different leaders ({told})", remedy)
+    return ok(
+        "leader", f"member {leaders.pop()} in term {max(status.term for status in statuses)}, as all members report"
+    )
+
+
+def _check_identity(statuses: Sequence[ServerStatus]) -> Finding:
+    clusters = {status.cluster_id for status in statuses}
+    if len(clusters) > 1:
+        return bad("cluster", f"servers of different clusters: {', '.join(map(str, clusters))}", "correct --servers")
+    return ok("cluster", f"{clusters.pop()}")
+
+
+def _check_members(statuses: Sequence[ServerStatus]) -> Iterator[Finding]:
+    """Findings from the leader's view, because the leader is in constant contact with all members."""
+    leader = next((status for status in statuses if status.role is Role.LEADER), None)
+    for number, member in leader.members.items() if leader is not None else ():
+        if member.silent_ms is not None and member.silent_ms > SILENT_MS:
+            reason = f": {member.link_problem}" if member.link_problem else ""
+            yield bad(
+                f"member {number}",
+                f"the leader has not heard from it for {member.silent_ms / 1000:.1f} s{reason}",
+                "start it, or see whether its peer address can be reached from the leader",
+            )
+
+
+def _check_lag(statuses: Sequence[ServerStatus]) -> Finding:
+    committed = max(status.commit_index for status in statuses)
+    behind = {status.member: committed - status.applied_index for status in statuses}
+    most = max(behind, key=lambda member: behind[member])
+    if behind[most] > LAGGING:
+        return warn(
+            "lag",
+            f"member {most} is {behind[most]:,} entries behind",
+            "it is catching up after a start, or its disk or processor is too slow for the load",
+        )
+    return ok("lag", f"at most {behind[most]} entries")
+
+
+def _check_state(status: ServerStatus) -> Finding:
+    used, limit = status.state_bytes, status.max_state_bytes
+    if not limit:
+        return unknown("state", "the server does not report the size of its state")
+    says = f"znodes and leases take {used:,} of {limit:,} bytes"
+    remedy = "delete znodes, or raise limits.max_state_bytes on all members"
+    if used >= limit * FULL:
+        return bad("state", f"{says}: new znodes and locks are refused", remedy)
+    if used > limit * NEARLY_FULL:
+        return warn("state", f"{says}: at the limit, new znodes and locks are refused", remedy)
+    return ok("state", says)
+
+
+def _check_resources(probe: Probe) -> Iterator[Finding]:
+    where = f"of {probe.address}"
+    disk = probe.status.disk if probe.status is not None else None
+    if disk is not None and disk.p50_ms is not None and disk.p99_ms is not None:
+        yield judge_syncs(f"disk {where}", "its last syncs", disk.p50_ms, disk.p99_ms)
+    elif disk is not None:
+        yield unknown(f"disk {where}", "no data: it has not synced anything yet")
+    opened, limit = (int(probe.words.get(f"zk_{name}_file_descriptor_count", 0)) for name in ("open", "max"))
+    if limit > 0 and opened > limit * NEARLY_FULL:
+        yield bad(
+            f"open files {where}",
+            f"{opened:,} of {limit:,}: it will soon refuse new clients",
+            "raise its limit (LimitNOFILE in its systemd unit), or find who connects so often: echo cons | nc",
+        )
+    elif limit > 0:
+        yield ok(f"open files {where}", f"{opened:,} of {limit:,}")
+
+
+def _check_clocks(probes: Sequence[Probe]) -> Iterator[Finding]:
+    skews = {probe.address: probe.skew for probe in probes if probe.skew is not None}
+    if not skews:
+        return
+    worst = max(skews, key=lambda address: abs(skews[address]))
+    says = f"{worst} is {abs(skews[worst]):.2f} s {'ahead of' if skews[worst] > 0 else 'behind'} this machine"
+    if abs(skews[worst]) >= SKEWED:
+        yield warn(
+            "clocks",
+            f"{says}; leases do not depend on it, but times in logs and znodes do",
+            "run an NTP client (chrony, systemd-timesyncd) on both",
+        )
+    else:
+        yield ok("clocks", says)

@@ -1,0 +1,225 @@
+"""`coord member`: list the cluster's members, and change them while the cluster serves."""
+
+from collections.abc import Sequence
+from typing import Final
+
+import click
+import trio
+from rich.console import Console
+from rich.table import Table
+from rich.text import Text
+
+from coord.cli.common.cluster import ClusterOptions, cluster_options, connection_options, json_option
+from coord.cli.common.exit_codes import ExitCode, Failure
+from coord.cli.common.lines import print_lines
+from coord.cli.common.parameters import Parsed
+from coord.cli.common.tables import plain_table, print_table
+from coord.cli.servers.status import ask_cluster, leader_of, statuses_of
+from coord_client import Client
+from coord_client.members import member_addresses
+from coord_protocol.address import Address
+from coord_protocol.errors import LocalProtocolError
+from coord_protocol.extensions import JoiningMember
+from coord_protocol.printable import printable
+from coord_protocol.status import Part, ServerStatus, encode_json
+
+POLL: Final = 0.1  # seconds; each step of a change takes at least one heartbeat
+
+
+MEMBER: Final = click.IntRange(min=1, max=(1 << 31) - 1)
+address_argument = click.argument(
+    "address", type=Parsed("HOST:PEERPORT", lambda text: str(Address.parse(text)), LocalProtocolError)
+)
+wait_option = click.option("--no-wait", is_flag=True, help="Return when the change has started.")
+force_option = click.option(
+    "--force", is_flag=True, help="Also if the old member is down: writes to CRDT subtrees that only it has are lost."
+)
+
+
+@click.group()
+def member() -> None:
+    """List, add, remove and replace members while the cluster serves.
+
+    Only one change can run at a time. A new member first receives the state, and becomes a voter automatically when it
+    has caught up. If it never connects, the change is given up and nothing is lost. Changes are only for operators: the
+    server's user and root on its machine; elsewhere, set COORD_AUTH=digest:super:PASSWORD.
+    """
+
+
+@member.command(name="list")
+@json_option
+@connection_options
+def list_members(cluster: ClusterOptions, *, as_json: bool) -> None:
+    """List the members: role, addresses, and how many log entries each lags behind."""
+    answers = trio.run(ask_cluster, cluster)
+    leader = leader_of(answers)
+    statuses = statuses_of(answers)
+    if not statuses:
+        raise Failure("; ".join(answer.problem or "no answer" for answer in answers), ExitCode.UNREACHABLE)
+    # Prefer the leader's status: only the leader knows how far the others are.
+    status = next((one for one in statuses if one.member == leader), statuses[0])
+    if as_json:
+        click.echo(encode_json({"leader": leader, "members": status.members, "change": status.change}))
+        return
+    print_table(_table(status, leader))
+    print_lines(_link_problems(status).values())
+    if status.change.doing:
+        print_lines([f"under way: {status.change.doing}"])
+    elif status.change.failure:
+        print_lines([f"the last change was given up: {status.change.failure}"])
+
+
+def _link_problems(status: ServerStatus) -> dict[int, str]:
+    """Return a line for each member that the server cannot reach."""
+    return {
+        number: f"member {status.member} has no link to member {number} at {known.peer}: {known.link_problem}"
+        for number, known in status.members.items()
+        if known.link_problem
+    }
+
+
+def _table(status: ServerStatus, leader: int | None) -> Table:
+    shown = plain_table("member", "part", "members reach it at", "clients at")
+    shown.add_column("lag", justify="right")
+    for number, known in status.members.items():
+        is_leader = number == leader
+        part = Text("leader" if is_leader else known.part, style="bold cyan" if is_leader else "")
+        lag = "?" if known.match_index is None else str(max(0, status.commit_index - known.match_index))
+        shown.add_row(str(number), part, known.peer, known.client, lag)
+    return shown
+
+
+@member.command()
+@click.argument("id", type=MEMBER)
+@address_argument
+@click.option("--learner", is_flag=True, help="Keep the member a learner without a vote: a read replica.")
+@wait_option
+@cluster_options
+def add(cluster: ClusterOptions, *, id: int, address: str, learner: bool, no_wait: bool) -> None:
+    """Add member ID, which other members reach at HOST:PEERPORT.
+
+    Start its server there, before or after this command, with an empty data directory and the address of any member:
+    `coord serve --id ID --peer HOST:PEERPORT --join HOST:PEERPORT`. To make a learner a voter, add it again.
+    """
+    done = f"member {id} is a learner" if learner else f"member {id} has a vote"
+    _change(cluster, [JoiningMember(id, address, learner)], [], no_wait=no_wait, done=done)
+
+
+@member.command()
+@click.argument("id", type=MEMBER)
+@wait_option
+@force_option
+@cluster_options
+def remove(cluster: ClusterOptions, *, id: int, no_wait: bool, force: bool) -> None:
+    """Remove member ID. If it is the leader, it transfers leadership first.
+
+    Stop its server afterwards. Its data directory cannot be used again: to add the member again, start with an empty
+    one.
+    """
+    _change(cluster, [], [id], no_wait=no_wait, force=force, done=f"member {id} is removed; stop its server")
+
+
+@member.command()
+@click.argument("old", type=MEMBER)
+@click.argument("new", type=MEMBER)
+@address_argument
+@wait_option
+@force_option
+@cluster_options
+def replace(cluster: ClusterOptions, *, old: int, new: int, address: str, no_wait: bool, force: bool) -> None:
+    """Replace member OLD with member NEW at HOST:PEERPORT, in one step, once NEW has caught up.
+
+    Start NEW with an empty data directory and --join, as for `coord member add`. OLD may be down: see --force.
+    """
+    done = f"member {new} has taken the place of member {old}"
+    _change(cluster, [JoiningMember(new, address, False)], [old], no_wait=no_wait, force=force, done=done)
+
+
+@member.command()
+@click.argument("id", type=MEMBER)
+@address_argument
+@cluster_options
+def move(cluster: ClusterOptions, *, id: int, address: str) -> None:
+    """Change the address of member ID for other members to HOST:PEERPORT. Open connections are kept."""
+
+    async def readdress(client: Client) -> None:
+        known = (await client.status()).members.get(id)
+        if known is None:
+            raise Failure(f"there is no member {id}: add it with `coord member add {id} {address}`", ExitCode.NO)
+        await client.change_members([JoiningMember(id, address, known.part is Part.LEARNER)])
+        await _wait(client)
+
+    cluster.run(readdress, writes=True)
+    click.echo(f"member {id} is reached at {address}")
+
+
+@member.command()
+@click.argument("to", type=MEMBER, required=False)
+@cluster_options
+def transfer(cluster: ClusterOptions, *, to: int | None) -> None:
+    """Transfer leadership to member TO, or to the most up-to-date follower.
+
+    Only the leader can do this, so operators without a password run it on the leader's machine.
+    """
+    answers = trio.run(ask_cluster, cluster)
+    leader = leader_of(answers)
+    if leader is None:
+        raise Failure("no server knows a leader; see `coord status`", ExitCode.UNREACHABLE)
+    if to == leader:
+        click.echo(f"member {leader} leads already")
+        return
+    # The servers that the user has named come first, and the user's operator rights always hold there.
+    reached = (answer.address for answer in answers if answer.status is not None and answer.status.member == leader)
+    address = next(reached, None) or member_addresses(statuses_of(answers))[leader]
+
+    async def hand_over(client: Client) -> int:
+        await client.transfer_leadership(to or 0)
+        while True:
+            status = await client.status()
+            if status.leader not in (None, leader):
+                return status.leader
+            if status.leader == leader and not status.is_handing_over:
+                raise Failure(f"member {leader} leads on: the other did not take over in time", ExitCode.NO)
+            await trio.sleep(POLL)
+
+    now_leads = cluster.at(address).run(hand_over, writes=True)
+    click.echo(f"member {now_leads} leads")
+
+
+def _change(
+    cluster: ClusterOptions,
+    joining: Sequence[JoiningMember],
+    leaving: Sequence[int],
+    *,
+    no_wait: bool,
+    done: str,
+    force: bool = False,
+) -> None:
+    """Start a change of members. Unless `no_wait`, wait until it is done and print `done`. Raises `Failure` with the
+    reason if it is given up."""
+
+    async def change(client: Client) -> None:
+        await client.change_members(joining, leaving, force=force)
+        if not no_wait:
+            await _wait(client)
+
+    cluster.run(change, writes=True, endless=not no_wait)
+    if not no_wait:
+        click.echo(done)
+
+
+async def _wait(client: Client) -> None:
+    """Show the progress of the change until it is done. Raises `Failure` if it is given up."""
+    reported: set[str] = set()
+    with Console(stderr=True).status("") as shown:
+        while (status := await client.status()).change.doing:
+            for number, line in _link_problems(status).items():
+                if status.members[number].part is Part.LEARNER and line not in reported:
+                    reported.add(line)
+                    shown.console.print(Text(printable(f"waiting: {line}")), soft_wrap=True)
+            matches = [known.match_index or 0 for known in status.members.values() if known.part is Part.LEARNER]
+            so_far = f", {min(matches):,} of {status.commit_index:,} entries" if matches and any(matches) else ""
+            shown.update(Text(printable(f"{status.change.doing}{so_far} …")))
+            await trio.sleep(POLL)
+    if status.change.failure:
+        raise Failure(f"given up: {status.change.failure}", ExitCode.NO)

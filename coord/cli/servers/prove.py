@@ -1,0 +1,24 @@
+"""`coord prove`: verify that the history of a cluster was not changed."""
+
+import click
+
+from coord.cli.common.cluster import ClusterOptions, cluster_options
+from coord.cli.common.parameters import Parsed
+from coord_protocol.errors import LocalProtocolError
+from coord_protocol.history import HistoryHead
+
+
+@click.command()
+@click.argument("head", type=Parsed("HEAD", HistoryHead.parse, LocalProtocolError), required=False)
+@click.option(
+    "--zxid", type=Parsed("ZXID", lambda text: int(text, 0)), default="0", show_default=False,
+    help="A write that the history must contain: the mzxid of `coord stat`.",
+)  # fmt: skip
+@cluster_options
+def prove(cluster: ClusterOptions, *, head: HistoryHead | None, zxid: int) -> None:
+    """Verify that the history of the cluster still begins with everything before HEAD, and print the current head.
+
+    A head is a short text that identifies everything the cluster had committed. Store it outside of the cluster, and
+    give it to the next call. Exits with 1 if entries of the log were changed or removed since.
+    """
+    click.echo(cluster.run(lambda client: client.prove(head, zxid=zxid)))

@@ -1,0 +1,168 @@
+"""`coord serve`: run one member of a cluster."""
+
+import logging
+import os
+import re
+import stat
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, Final
+
+import click
+import trio
+
+from coord.admin.four_letter_words import DEFAULT_WORDS
+from coord.cli.common.exit_codes import ExitCode, errors_as_exit_codes
+from coord.server.config import load_settings
+from coord.server.environment import parse_setting, settings_in, warn_of_misspelled
+from coord.server.listeners import CannotListen
+from coord.server.log_lines import log_to_stderr
+from coord.server.process import serve_until_signal
+from coord.server.settings import ConfigError, Settings
+from coord.server.zookeeper_data import require_import
+from coord.storage.errors import StorageError
+from coord.tree.commands import CannotApply, UnreadableLog
+from coord.tree.snapshots import DamagedState
+
+log = logging.getLogger("coord.server")
+
+EXPECTED: Final = (ConfigError, CannotListen, StorageError, UnreadableLog, CannotApply, DamagedState)
+"""Errors that the operator can remedy; the messages say how."""
+
+FLAGS: Final = {
+    "id INTEGER": "Id of this member.  [default: 1]",
+    "data TEXT": "Data directory of this member, locked while it runs.  [default: coord-data]",
+    "client HOST:PORT": "Address to listen on for clients.  [default: 127.0.0.1:2181]",
+    "peer HOST:PORT": "Address to listen on for other members.  [default: as in --members]",
+    "members 1=HOST:PEERPORT,…": "Founding members of a new cluster; the same value on each of them.",
+    "join HOST:PORT": "Join a running cluster; the peer address of any of its members.",
+    "peer_secret_file FILE": "Secrets, one per line, with which members authenticate each other: the first is used, "
+    "all are accepted.  [default: COORD_PEER_SECRET in the environment]",
+    "peer_tls.ca FILE": "TLS between members: CA of their certificates, in PEM.",
+    "peer_tls.cert FILE": "This member's certificate in PEM.",
+    "peer_tls.key FILE": "Its private key.",
+    "peer_auth_required": "If a secret or certificates are configured, refuse members without.  [default: yes]",
+    "advertise_client HOST:PORT": "Address that clients are told, if it differs from --client.",
+    "super_digest_file FILE": "File with super:BASE64, the digest of super:PASSWORD, which bypasses all ACLs. Or set "
+    "COORD_SUPER_DIGEST.",
+    "closed_root": "In a new cluster, only operators may change the root and the system znodes.  [default: no]",
+    "sasl_users FILE": "JSON file with the passwords of SASL users by name.",
+    "four_letter_words stat,mntr,…": "Enabled four-letter words, as in ZooKeeper's whitelist; * for all.  "
+    f"[default: {','.join(DEFAULT_WORDS)}]",
+    "admin HOST:PORT": "Address for HTTP: /metrics, health probes, and ZooKeeper's /commands.  [default: none]",
+    "tls.cert FILE": "Certificate in PEM. --client then accepts TLS as well as plain text.",
+    "tls.key FILE": "Its private key.",
+    "tls.ca FILE": "Accept TLS only from clients with a certificate of this CA.",
+    "tls.required": "Refuse clients that use plain text.  [default: no]",
+    "tls.client HOST:PORT": "Additional client address that accepts only TLS.",
+    "readers INTEGER": "Additional processes that serve clients, each with a copy of the tree: 0 to 32.  [default: 0]",
+    "log_level TEXT": "Log level: debug, info, warning or error.  [default: info]",
+    "log_format TEXT": "Format of the log on stderr: text or json.  [default: text]",
+    "audit_log FILE": "File that records which client changed what, as lines of JSON.  [default: none]",
+    "timing.heartbeat FLOAT": "Seconds between heartbeats of the leader.",
+    "timing.election FLOAT": "Seconds without a heartbeat before an election.",
+    "timing.lease_reads": "Serve linearizable reads from a leader lease, which relies on clocks, without a round trip. "
+    " [default: no]",
+    "timing.max_clock_drift FLOAT": "Maximum relative drift of these clocks.  [default: 0.1]",
+    "timing.tick FLOAT": "Seconds for which keep-alives are collected before they are logged together.",
+    "timing.min_session FLOAT": "Shortest session timeout, in seconds.",
+    "timing.max_session FLOAT": "Longest session timeout, in seconds.",
+    "timing.change_patience FLOAT": "Seconds without progress after which adding a member is given up.",
+    "timing.prune FLOAT": "Seconds between checks for empty containers and expired TTLs.",
+    "reconfig": "Allow ZooKeeper's reconfig.  [default: no]",
+    "read_only_mode": "Without a leader, serve possibly stale data to clients that accept it.  [default: no]",
+    "limits.max_frame_bytes INTEGER": "Maximum size of a request in bytes.",
+    "limits.max_connections INTEGER": "Maximum number of client connections.",
+    "limits.max_connections_per_address INTEGER": "Maximum number of client connections from one address.",
+    "limits.max_output_bytes INTEGER": "Maximum size in bytes of the replies that one client has not read.",
+    "limits.max_total_output_bytes INTEGER": "Maximum size in bytes of the replies that all clients together have not "
+    "read.",
+    "limits.max_waiting_bytes INTEGER": "Maximum size in bytes of the requests that wait to be served.",
+    "limits.max_watch_bytes INTEGER": "Maximum memory in bytes for the watches of all clients.",
+    "limits.max_state_bytes INTEGER": "Maximum memory in bytes for all znodes and leases.",
+    "snapshots.log_bytes INTEGER": "Bytes that are added to the log between snapshots.",
+}
+"""Settings that are flags, with the form of the value, and the help text. Those without a value are switches.
+Secrets are not flags, because other users can read the command line."""
+
+TYPES: Final = {"INTEGER": int, "FLOAT": float, "": bool}  # others are text, which `load_settings` parses
+
+
+def setting_flags(command: Callable[..., None]) -> Callable[..., None]:
+    """Add all `FLAGS`. The command receives each by the name of its setting, with "__" for the dot of a table's key."""
+    for usage, text in reversed(FLAGS.items()):
+        setting, _, form = usage.partition(" ")
+        flag = re.sub(r"^(timing|limits)\.", "", setting).replace("snapshots.", "snapshot-")
+        flag = "--" + flag.replace(".", "-").replace("_", "-")
+        command = click.option(
+            flag if form else f"{flag}/{flag.replace('--', '--no-')}", setting.replace(".", "__"),
+            type=TYPES.get(form, str), default=None, metavar=form or None, help=text,
+        )(command)  # fmt: skip
+    return command
+
+
+@click.command()
+@click.option(
+    "--config", type=click.Path(path_type=Path), help="TOML file with any of these settings; options take precedence."
+)
+@setting_flags
+def serve(config: Path | None, **flags: Any) -> None:
+    """Run one member until SIGTERM. On SIGTERM a leader first transfers leadership.
+
+    Without options: a cluster of one on 127.0.0.1:2181 with its data in ./coord-data. With --join: a new member of a
+    running cluster, after `coord member add` has announced it.
+
+    Each key of the configuration file is also a variable: timing.election is COORD_TIMING_ELECTION. Options override
+    variables, which override the file. SIGHUP reloads certificates and peer secrets.
+    """
+    with reporting_errors(flags["log_format"]), errors_as_exit_codes(*EXPECTED):
+        settings = settings_of(config, flags)
+    run_server(settings, config)
+
+
+def settings_of(config: Path | None, flags: Mapping[str, Any], defaults: Mapping[str, Any] | None = None) -> Settings:
+    """Return the settings from the flags, the environment, the file and `defaults`, in this order of precedence."""
+    given = {name.replace("__", "."): value for name, value in flags.items() if value is not None}
+    parsed = {key: parse_setting(key, value) if isinstance(value, str) else value for key, value in given.items()}
+    return load_settings(config, settings_in(os.environ) | parsed, defaults)
+
+
+def run_server(settings: Settings, config: Path | None) -> None:
+    """Set up the log, and run one member until SIGTERM. `config`: the file that the settings were read from."""
+    with reporting_errors(settings.log_format), errors_as_exit_codes(*EXPECTED):
+        log_to_stderr(settings.id, settings.log_level, settings.log_format)
+        warn_of_readable_secrets(settings, config)
+        warn_of_misspelled(os.environ)
+        require_import(settings, [settings.data])
+        trio.run(serve_until_signal, settings)
+
+
+@contextmanager
+def reporting_errors(log_format: str | None) -> Iterator[None]:
+    """Log an error of the body and exit, if the log is JSON. `log_format`: None for that of the environment."""
+    try:
+        yield
+    except Exception as error:
+        if (log_format or os.environ.get("COORD_LOG_FORMAT")) != "json":
+            raise
+        if not logging.root.handlers:  # the settings are invalid
+            log_to_stderr(None, "error", "json")
+        if isinstance(error, click.ClickException):
+            log.critical("exiting: %s", error.message)
+            raise SystemExit(error.exit_code) from None
+        log.critical("exiting after an unexpected error; please report this", exc_info=True)
+        raise SystemExit(ExitCode.NO) from None
+
+
+def warn_of_readable_secrets(settings: Settings, config: Path | None) -> None:
+    """Log a warning for each file with a secret that all users of the machine can read."""
+    has_digest = settings.super_digest and not (settings.super_digest_file or os.environ.get("COORD_SUPER_DIGEST"))
+    has_peer_secret = settings.peer_secret and not os.environ.get("COORD_PEER_SECRET")
+    for path in (
+        config if has_digest or has_peer_secret else None,
+        *(settings.super_digest_file, settings.sasl_users, settings.tls.key),
+        *(settings.peer_secret_file, settings.peer_tls.key),
+    ):
+        if path is not None and path.is_file() and path.stat().st_mode & stat.S_IROTH:
+            log.warning("%s holds a secret, and all users can read it: run `chmod o-r %s`", path, path)

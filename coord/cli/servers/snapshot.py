@@ -1,0 +1,25 @@
+"""`coord snapshot`: have a server write a snapshot now."""
+
+import json
+
+import click
+
+from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
+
+
+@click.command()
+@json_option
+@cluster_options
+def snapshot(cluster: ClusterOptions, *, as_json: bool) -> None:
+    """Have the first server that answers write a snapshot of its state to its disk, and wait until it is written.
+
+    Servers also do so automatically as their logs grow. Name a single server with --servers to choose which. A large
+    state takes longer than the usual --timeout. Only for operators: the server's user and root on its machine;
+    elsewhere, set COORD_AUTH=digest:super:PASSWORD.
+    """
+    taken = cluster.run(lambda client: client.snapshot())
+    if as_json:
+        click.echo(json.dumps({"zxid": taken.zxid, "bytes": taken.file_bytes}))
+    else:
+        size = f", {taken.file_bytes:,} bytes" if taken.file_bytes else ""
+        click.echo(f"snapshot of zxid {taken.zxid:#x} is on the disk{size}")

@@ -1,0 +1,145 @@
+"""`coord demo`: three servers and four workers survive three leader failures, and each job is done exactly once."""
+
+import tempfile
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from signal import SIGCONT, SIGKILL, SIGSTOP, Signals
+from typing import Final
+
+import click
+import trio
+
+from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes
+from coord.cli.common.signals import cancelled_by_signals
+from coord.cli.tryout.worker_pool import (
+    RESULTS,
+    SESSION_TIMEOUT,
+    WorkerEnded,
+    WorkerPool,
+    add_jobs,
+    faulty_jobs,
+    open_pool,
+)
+from coord.local.cluster import LocalCluster, MemberEnded, NoLeader, running
+from coord.local.ports import NoFreePorts
+from coord_client import Client, connect
+from coord_protocol.errors import ConnectionLost
+
+JOB_COUNT: Final = 120
+JOB_SECONDS: Final = 0.4
+WORKERS: Final = ("w1", "w2", "w3", "w4")
+PATIENCE: Final = 100.0  # seconds; the demo takes a quarter of this on an idle machine
+PAUSE: Final = 0.01  # seconds between two looks at the workers' reports
+
+
+@click.command(name="demo")
+def demo() -> None:
+    """Watch a cluster and a pool of workers survive the failures of their leaders.
+
+    Starts three servers and four workers (examples/worker_pool.py) on this machine, kills and stops the leaders, and
+    counts the jobs that were done. Takes half a minute. Exits with 1 if any job was not done exactly once.
+    """
+    with (
+        tempfile.TemporaryDirectory(prefix="coord-demo-", ignore_cleanup_errors=True) as directory,
+        errors_as_exit_codes(MemberEnded, NoFreePorts, NoLeader, WorkerEnded),
+    ):
+        is_complete = trio.run(_run, Path(directory))
+    if not is_complete:
+        raise click.Abort
+
+
+async def _run(directory: Path) -> bool:
+    """Play the demo. Returns False if a signal interrupted it."""
+    async with cancelled_by_signals():
+        with trio.move_on_after(PATIENCE):
+            click.echo("three servers start")
+            async with (
+                running(directory) as cluster,
+                connect(cluster.servers, name="demo") as client,
+                open_pool(cluster.servers) as pool,
+            ):
+                await Demo(cluster, client, pool).play()
+            return True
+        raise Failure(f"given up after {PATIENCE:g} s: what should follow the last line did not happen", ExitCode.NO)
+    return False
+
+
+class Demo:
+    """The script of the demo. `client` is connected to all servers."""
+
+    def __init__(self, cluster: LocalCluster, client: Client, pool: WorkerPool) -> None:
+        self._cluster = cluster
+        self._client = client
+        self._pool = pool
+        self._started_at = trio.current_time()
+
+    async def play(self) -> None:
+        """Raise `Failure` if any job was not done exactly once."""
+        pool = self._pool
+        self._tell(f"member {await self._cluster.leader()} leads the cluster")
+        self._tell(f"to see more, run in another terminal: coord top --servers {self._cluster.address(1)}")
+        jobs = await add_jobs(self._client, JOB_COUNT, JOB_SECONDS)
+        self._tell(f"{len(jobs)} jobs for {len(WORKERS)} workers, which elect a leader")
+        for name in WORKERS:
+            await pool.start(name)
+        await _until(lambda: pool.token > 0)
+        self._tell(f"{pool.leader} leads the pool, with token {pool.token}")
+
+        await self._until_done(0.1)
+        killed = await self._end_leading_worker("kill -9", SIGKILL)
+        await pool.start(killed)
+        self._tell(f"{killed} is started again")
+
+        await self._until_done(0.3)
+        token = pool.token
+        suspended = await self._end_leading_worker("kill -STOP", SIGSTOP)
+        pool.processes[suspended].send_signal(SIGCONT)
+        self._tell(f"kill -CONT {suspended}, which writes on with token {token}")
+        await _until(lambda: token in pool.refused)
+        self._tell(f"the late write with token {token} was refused")
+
+        await self._until_done(0.6)
+        await self._kill_leading_server()
+        if faulty := await faulty_jobs(self._client, jobs, pool):
+            raise Failure(f"jobs that were not done exactly once: {', '.join(faulty)}", ExitCode.NO)
+        click.echo(f"{len(jobs)} jobs, {len(jobs)} results, none twice: each was done exactly once.")
+
+    async def _end_leading_worker(self, how: str, signal: Signals) -> str:
+        """Send a signal to the worker that leads the pool, and wait until another leads. Returns the old one's name."""
+        pool, leader, token = self._pool, self._pool.leader, self._pool.token
+        self._tell(f"{how} {leader}, which leads the pool; its session ends after {SESSION_TIMEOUT:g} s")
+        failed_at = trio.current_time()
+        pool.processes[leader].send_signal(signal)
+        await _until(lambda: pool.token > token)
+        self._tell_failover(f"{pool.leader} leads the pool, with token {pool.token}", failed_at)
+        return leader
+
+    async def _kill_leading_server(self) -> None:
+        leader = await self._cluster.leader()
+        self._tell(f"kill -9 member {leader}, which leads the cluster")
+        failed_at = trio.current_time()
+        await self._cluster.kill(leader)
+        is_written = False
+        while not is_written:
+            with suppress(ConnectionLost):
+                await self._client.set(RESULTS, b"")
+                is_written = True
+        self._tell_failover("the cluster accepts writes", failed_at)
+        self._tell(f"member {await self._cluster.leader()} leads the cluster")
+        await self._cluster.start(leader)
+        self._tell(f"member {leader} is back")
+
+    async def _until_done(self, share: float) -> None:
+        await _until(lambda: self._pool.done.total() >= share * JOB_COUNT)
+
+    def _tell_failover(self, what: str, failed_at: float) -> None:
+        self._tell(f"{what}, {trio.current_time() - failed_at:.2f} s after the failure")
+
+    def _tell(self, text: str) -> None:
+        click.echo(f"{trio.current_time() - self._started_at:5.1f} s  {text}")
+
+
+async def _until(condition: Callable[[], bool]) -> None:
+    while not condition():
+        await trio.sleep(PAUSE)

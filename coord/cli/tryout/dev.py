@@ -1,0 +1,64 @@
+"""`coord dev`: a local cluster for development, in one terminal."""
+
+import subprocess
+from pathlib import Path
+from typing import Final
+
+import click
+import trio
+from rich.console import Console
+from rich.text import Text
+
+from coord.cli.common.exit_codes import errors_as_exit_codes
+from coord.cli.common.signals import cancelled_by_signals
+from coord.local.cluster import LocalCluster, MemberEnded
+from coord.local.processes import lines_of
+from coord_protocol.printable import printable
+
+PEER_PORT_OFFSET: Final = 100  # peer ports are 2281 … if client ports are 2181 …
+COLOURS: Final = ("cyan", "magenta", "green", "yellow", "blue", "red", "white")
+
+
+@click.command(name="dev")
+@click.option(
+    "--first-port", type=click.IntRange(1, 65_000), default=2181, show_default=True,
+    help="Client port of the first member; the others use the next ones.",
+)  # fmt: skip
+@click.option(
+    "--members", type=click.IntRange(1, len(COLOURS)), default=3, show_default=True, help="Number of members."
+)
+@click.option(
+    "--data", type=click.Path(file_okay=False, path_type=Path), default=Path("coord-data/dev"), show_default=True,
+    help="Directory for the members' data; existing data is used again.",
+)  # fmt: skip
+def dev(*, first_port: int, members: int, data: Path) -> None:
+    """Run a cluster on this machine until Ctrl-C, and print the members' logs.
+
+    A member that ends, or that you kill, is not restarted, so you can see how the others continue.
+    """
+    client_ports = range(first_port, first_port + members)
+    cluster = LocalCluster(data, client_ports, [port + PEER_PORT_OFFSET for port in client_ports])
+    with errors_as_exit_codes(MemberEnded):
+        trio.run(_run, cluster, Console(highlight=False, soft_wrap=True))
+
+
+async def _run(cluster: LocalCluster, console: Console) -> None:
+    # The readers are outside of the cancelled scope, so that the members' last log lines are printed, too.
+    async with trio.open_nursery() as readers, cancelled_by_signals(), cluster:
+        for member in cluster.members:
+            process = await cluster.start_soon(member, output=subprocess.PIPE)
+            readers.start_soon(_print_log, member, process, console)
+        for member in cluster.members:
+            await cluster.wait_serving(member)
+        where = (f"connect to {cluster.servers}", "bold")
+        console.print(Text.assemble(where, f"; data in {cluster.directory}; Ctrl-C stops all"))
+        for process in cluster.processes.values():
+            await process.wait()
+
+
+async def _print_log(member: int, process: trio.Process, console: Console) -> None:
+    assert process.stdout is not None, "started with a pipe"
+    prefix = (f"{member} │ ", COLOURS[member - 1])
+    async for line in lines_of(process.stdout):
+        console.print(Text.assemble(prefix, printable(line)))
+    console.print(Text.assemble(prefix, (f"ended with exit code {await process.wait()}", "bold")))

@@ -1,0 +1,89 @@
+"""`coord tour`: measure the ways to replicate data on a local cluster, healthy and partitioned."""
+
+import tempfile
+from collections import defaultdict
+from pathlib import Path
+
+import click
+import trio
+from rich.table import Table
+
+from coord.cli.common.exit_codes import errors_as_exit_codes
+from coord.cli.common.signals import cancelled_by_signals
+from coord.cli.common.tables import plain_table, print_table
+from coord.local.cluster import MemberEnded, NoLeader, running
+from coord.local.ports import NoFreePorts
+from coord.tour.histories import replay
+from coord.tour.measuring import FULL, QUICK, Plan, Result, Tour
+from coord.tour.plot import plot
+from coord.tour.recommendation import Rows, joined, median_ms, recommend
+
+
+@click.command()
+@click.option("--quick", is_flag=True, help="Only a healthy and a partitioned cluster, without link delays.")
+@click.option(
+    "--svg", type=click.Path(dir_okay=False, writable=True, path_type=Path), help="Write the latencies as a plot."
+)
+def tour(*, quick: bool, svg: Path | None) -> None:
+    """Compare the ways to replicate data (`coord policy`) on a local cluster.
+
+    Plays four textbook examples. Then it measures requests on a healthy and a partitioned cluster: how many succeed,
+    how long they take, how many reads are stale, and how many acknowledged writes are lost. It ends with a
+    recommendation: which choice fits which need. Takes three minutes, with --quick 20 seconds.
+    """
+    plan = QUICK if quick else FULL
+    with (
+        tempfile.TemporaryDirectory(prefix="coord-tour-", ignore_cleanup_errors=True) as directory,
+        errors_as_exit_codes(MemberEnded, NoFreePorts, NoLeader),
+    ):
+        rows = trio.run(_run, Path(directory), plan)
+    if rows is None:
+        raise click.Abort
+    print_table(_table(rows))
+    if len(plan.delays) > 1:
+        delays = joined(f"{delay * 1000:.0f}" for delay in plan.delays)
+        click.echo(f"Figures with a slash are for {delays} ms of delay between the servers.\n")
+    _print_recommendation(rows)
+    if svg is not None:
+        svg.write_text(plot(rows))
+
+
+async def _run(directory: Path, plan: Plan) -> Rows | None:
+    """Print the examples, and return the measurements; None if a signal interrupted them."""
+    async with cancelled_by_signals(), running(directory) as cluster:
+        async for title, steps in replay(cluster):
+            click.echo("\n    ".join([title, *steps]))
+        rows: dict[tuple[str, str], list[Result]] = defaultdict(list)
+        async for results in Tour(cluster, plan).run():
+            for result in results:
+                rows[result.choice, result.place].append(result)
+            click.echo(f"measured: {', '.join({result.place: None for result in results})}", err=True)
+        order = list(dict.fromkeys(choice for choice, _ in rows))
+        return dict(sorted(rows.items(), key=lambda row: order.index(row[0][0])))
+    return None
+
+
+def _table(rows: Rows) -> Table:
+    table = plain_table(
+        "choice", "client", "writes", "ms", "reads", "ms", "stale reads", "lost writes", "converged after"
+    )
+    for (choice, place), results in rows.items():
+        table.add_row(
+            choice,
+            place,
+            joined(f"{result.writes.success:.0%}" for result in results),
+            joined(median_ms(result.writes) for result in results),
+            joined(f"{result.reads.success:.0%}" for result in results),
+            joined(median_ms(result.reads) for result in results),
+            joined(f"{result.stale_share:.0%}" for result in results),
+            joined(str(result.lost) for result in results),
+            joined(f"{result.convergence:.1f} s" for result in results),
+        )
+    return table
+
+
+def _print_recommendation(rows: Rows) -> None:
+    click.echo("Which choice fits which need")
+    for advice in recommend(rows):
+        click.echo(f"{advice.need}: {advice.choice} ({advice.usage})")
+        click.echo(f"    benefit: {advice.benefit}\n    price:   {advice.price}")

@@ -1,0 +1,70 @@
+"""`coord acl`: show or replace a znode's ACL."""
+
+import json
+
+import click
+
+from coord.cli.common.acl_option import acl_documents, acl_entry, format_acl
+from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
+from coord.cli.common.lines import print_lines
+from coord.cli.common.znode_documents import stat_document
+from coord.cli.common.znode_paths import path_argument
+from coord.tree.acl import digest_of, fix_up
+from coord_client import ACL, Client, Stat
+from coord_protocol.requests import ANY_VERSION
+
+
+@click.group()
+def acl() -> None:
+    """Show or replace a znode's ACL: who may do what with it.
+
+    Entries have ZooKeeper's form SCHEME:ID:PERMISSIONS. Permissions are letters of cdrwa: create and delete children,
+    read, write, administer the ACL. Examples:
+
+    \b
+        world:anyone:r            all clients may read
+        world:anyone:             no permissions: only operators have access
+        auth::cdrwa               the identity given by --auth may do everything
+        ip:10.0.0.0/8:rw          by address
+        digest:ann:HASH:cdrwa     by password
+
+    Operators pass every ACL, so they can repair a wrong one: the server's user and root on its machine; elsewhere, set
+    COORD_AUTH=digest:super:PASSWORD.
+    """
+
+
+@acl.command()
+@path_argument
+@json_option
+@cluster_options
+def get(cluster: ClusterOptions, *, path: str, as_json: bool) -> None:
+    """Print the ACL entries, one per line, in the form that `acl set` accepts."""
+    entries, stat = cluster.run(lambda client: client.get_acl(path), or_as_operator=True)
+    if as_json:
+        click.echo(json.dumps({"path": path, "acl": acl_documents(entries), "aversion": stat.aversion}))
+    else:
+        print_lines(map(format_acl, entries))
+
+
+@acl.command(name="set")
+@path_argument
+@click.argument("entries", type=acl_entry, nargs=-1, required=True, metavar="SCHEME:ID:PERMISSIONS…")
+@click.option(
+    "--version",
+    type=click.IntRange(min=0),
+    help="Replace only if the ACL has this version (`aversion` of stat); else exit with 1.",
+)
+@json_option
+@cluster_options
+def set_(cluster: ClusterOptions, *, path: str, entries: tuple[ACL, ...], version: int | None, as_json: bool) -> None:
+    """Replace all entries and print the ACL's new version. The ACLs of children do not change."""
+    expected = ANY_VERSION if version is None else version
+    digests = tuple((scheme, digest_of(text.encode())) for scheme, text in cluster.auth if scheme == "digest")
+
+    async def write(client: Client) -> Stat:
+        # A session on the operator socket has no credentials, so the server could not replace `auth` by them.
+        replaced = None if client.session.credentials else fix_up(entries, digests)
+        return await client.set_acl(path, replaced or entries, expected)
+
+    stat = cluster.run(write, writes=True, or_as_operator=True)
+    click.echo(json.dumps({"path": path, **stat_document(stat)}) if as_json else stat.aversion)

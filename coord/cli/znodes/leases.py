@@ -1,0 +1,200 @@
+"""`coord lease` and `coord session`: list leases and sessions, and end any of them."""
+
+import json
+from collections.abc import Sequence
+from functools import partial
+from typing import Any, Final, Literal
+
+import click
+
+from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
+from coord.cli.common.exit_codes import ExitCode, Failure
+from coord.cli.common.parameters import Parsed
+from coord.cli.common.tables import plain_table, print_table
+from coord.cli.common.unfiltered import HIDDEN_BY_ACLS, read_unfiltered
+from coord.cli.common.znode_documents import data_document, format_id
+from coord.tui.words import duration
+from coord_client import Client, LeaseInfo
+from coord_protocol.errors import NoLease
+
+Kind = Literal["lease", "session"]
+
+_MAX_ID: Final = 2**63 - 1
+_COMMAND_TO_END: Final[dict[str, str]] = {"lease": "coord lease revoke", "session": "coord session close"}
+
+
+def parse_id(text: str) -> int:
+    """Parse the id of a lease or session, in hexadecimal as commands and logs print it, or in decimal.
+
+    >>> parse_id("0x1A"), parse_id("26")
+    (26, 26)
+    """
+    try:
+        number = int(text, 16 if text.lower().startswith("0x") else 10)
+    except ValueError:
+        number = 0
+    if not 0 < number <= _MAX_ID:
+        raise ValueError(f"{text!r} is no id: expected a hexadecimal number like 0x1a2b, or a decimal one")
+    return number
+
+
+id_argument = click.argument("lease_id", type=Parsed("ID", parse_id), metavar="ID")
+
+
+@click.group()
+def lease() -> None:
+    """List and show leases, and revoke any of them.
+
+    Requires coord servers: ZooKeeper has no leases. Paths are absolute on the servers, also if --servers has a ROOT.
+    """
+
+
+@lease.command(name="list")
+@json_option
+@cluster_options
+def list_leases(cluster: ClusterOptions, *, as_json: bool) -> None:
+    """List all leases, the oldest first."""
+    _list(cluster, "lease", as_json=as_json)
+
+
+@lease.command()
+@id_argument
+@json_option
+@cluster_options
+def show(cluster: ClusterOptions, *, lease_id: int, as_json: bool) -> None:
+    """Show all details of a lease or session, and the znodes that are deleted when it ends.
+
+    Exits with 1 if there is no lease or session with this id.
+    """
+    look_up = partial(_look_up, lease_id=lease_id, with_znodes=True)
+    info = cluster.run(lambda client: read_unfiltered(client, look_up, lambda info: info.is_filtered), is_list=True)
+    if info.is_filtered:
+        click.echo(HIDDEN_BY_ACLS, err=True)
+    if as_json:
+        click.echo(json.dumps(_document(info)))
+        return
+    table = plain_table("field", "value")
+    table.add_row("id", format_id(info.lease_id))
+    table.add_row("kind", info.kind)
+    table.add_row("name", info.name)
+    if info.address:
+        table.add_row("address", info.address)
+    table.add_row("ttl", duration(info.ttl_ms / 1000))
+    table.add_row("remaining", duration(info.remaining_ms / 1000))
+    if info.meta:
+        table.add_row("meta", info.meta.decode(errors="backslashreplace"))
+    for position, path in enumerate(info.znodes):
+        table.add_row("" if position else "znodes", path)
+    print_table(table)
+
+
+@lease.command()
+@id_argument
+@cluster_options
+def revoke(cluster: ClusterOptions, *, lease_id: int) -> None:
+    """End any lease and delete its znodes.
+
+    The holder learns of this with its next keep-alive, up to a third of the TTL later. Exits with 1 if there is no such
+    lease. Only for operators: the server's user and root on its machine; elsewhere, set
+    COORD_AUTH=digest:super:PASSWORD.
+    """
+    _end(cluster, lease_id, "lease")
+
+
+@click.group()
+def session() -> None:
+    """List sessions, and close any of them.
+
+    Requires coord servers: ZooKeeper does not provide this.
+    """
+
+
+@session.command(name="list")
+@json_option
+@cluster_options
+def list_sessions(cluster: ClusterOptions, *, as_json: bool) -> None:
+    """List all sessions except the command's own, the oldest first."""
+    _list(cluster, "session", as_json=as_json)
+
+
+@session.command()
+@id_argument
+@cluster_options
+def close(cluster: ClusterOptions, *, lease_id: int) -> None:
+    """Close any session and delete its ephemeral znodes.
+
+    Its client is told that the session has expired. Exits with 1 if there is no such session. Only for operators: the
+    server's user and root on its machine; elsewhere, set COORD_AUTH=digest:super:PASSWORD.
+    """
+    _end(cluster, lease_id, "session")
+
+
+def _list(cluster: ClusterOptions, kind: Kind, *, as_json: bool) -> None:
+    """Print all leases or sessions, except the command's own sessions. Only JSON needs the paths of their znodes."""
+    own_sessions = set()
+
+    async def read(client: Client) -> list[LeaseInfo]:
+        own_sessions.add(client.session_id)
+        return [info for info in await client.leases(kind, with_znodes=as_json) if info.lease_id not in own_sessions]
+
+    infos = cluster.run(lambda client: read_unfiltered(client, read, _is_any_filtered), is_list=True)
+    if _is_any_filtered(infos):
+        click.echo(HIDDEN_BY_ACLS, err=True)
+    _print_all(infos, kind, as_json=as_json)
+
+
+def _is_any_filtered(infos: Sequence[LeaseInfo]) -> bool:
+    return any(info.is_filtered for info in infos)
+
+
+def _print_all(infos: Sequence[LeaseInfo], kind: Kind, *, as_json: bool) -> None:
+    if as_json:
+        click.echo(json.dumps([_document(info) for info in infos]))
+    elif not infos:
+        click.echo(f"There are no {kind}s.", err=True)
+    else:
+        headings = ["id", "ttl", "remaining", "znodes", "name", "address"]
+        if kind == "lease":
+            headings.pop()  # only clients have an address
+        table = plain_table(*headings, numbers=4)
+        for info in infos:
+            times = [duration(info.ttl_ms / 1000), duration(info.remaining_ms / 1000)]
+            cells = [format_id(info.lease_id), *times, str(info.znode_count), info.name, info.address]
+            table.add_row(*cells[: len(headings)])
+        print_table(table)
+
+
+def _document(info: LeaseInfo) -> dict[str, Any]:
+    """The document that `--json` prints. The id is a string because JavaScript numbers are too small for it."""
+    return {
+        "id": format_id(info.lease_id),
+        "kind": info.kind,
+        "name": info.name,
+        "ttl_ms": info.ttl_ms,
+        "remaining_ms": info.remaining_ms,
+        "znodes": info.znodes,
+        "meta": data_document(info.meta or b""),
+        "address": info.address,
+    }
+
+
+async def _look_up(client: Client, lease_id: int, *, with_znodes: bool) -> LeaseInfo:
+    """Return a lease or session. Raises `Failure` if it does not exist."""
+    try:
+        return await client.lease_info(lease_id, with_znodes=with_znodes)
+    except NoLease:
+        raise Failure(f"{format_id(lease_id)}: no such lease or session", ExitCode.NO) from None
+
+
+def _end(cluster: ClusterOptions, lease_id: int, kind: Kind) -> None:
+    """End a lease or session as an operator. Refuses an id of the other kind, so that a mistyped id does not end a
+    session."""
+
+    async def end(client: Client) -> None:
+        found = (await _look_up(client, lease_id, with_znodes=False)).kind
+        if found != kind:
+            shown = format_id(lease_id)
+            raise Failure(f"{shown} is a {found}: to end it, use {_COMMAND_TO_END[found]} {shown}", ExitCode.NO)
+        await client.end_lease(lease_id)
+
+    cluster.run(end, writes=True)

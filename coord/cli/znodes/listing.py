@@ -1,0 +1,165 @@
+"""`coord ls` and `coord tree`: list znodes."""
+
+import json
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import asdict, dataclass, field
+from functools import partial
+from typing import Final
+
+import click
+from rich.table import Table
+
+from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
+from coord.cli.common.concurrency import for_each
+from coord.cli.common.lines import print_lines
+from coord.cli.common.tables import plain_table, print_table
+from coord.cli.common.znode_documents import format_id, iso_time, stat_document
+from coord.cli.common.znode_paths import ZnodePath
+from coord_client import Client, Stat
+from coord_protocol.errors import NoAuth, NoNode
+from coord_protocol.paths import join
+
+
+@click.command()
+@click.argument("path", type=ZnodePath(), default="/")
+@click.option(
+    "-l", "--long", "is_long", is_flag=True, help="Also show version, size, children, owner and time of change."
+)
+@json_option
+@cluster_options
+def ls(cluster: ClusterOptions, *, path: str, is_long: bool, as_json: bool) -> None:
+    """List the children of a znode, one per line, sorted by name.
+
+    Exits with 1 if the znode does not exist.
+    """
+    if not is_long:
+        names = sorted(cluster.run(lambda client: client.list_children(path), is_list=True, reads=path))
+        print_lines([json.dumps(names)] if as_json else names)
+        return
+    children = cluster.run(lambda client: _children_with_stats(client, path), is_list=True, reads=path)
+    if as_json:
+        click.echo(json.dumps([{"name": name, **(stat_document(stat) if stat else {})} for name, stat in children]))
+    else:
+        print_table(_table(children))
+
+
+async def _children_with_stats(client: Client, path: str) -> list[tuple[str, Stat | None]]:
+    """Return the children by name. The `Stat` is None if the child's ACL forbids reading it."""
+    found: dict[str, Stat | None] = {}
+
+    async def look(name: str) -> None:
+        try:
+            if stat := await client.exists(join(path, name)):  # None if it was deleted meanwhile
+                found[name] = stat
+        except NoAuth:
+            found[name] = None
+
+    await for_each(await client.list_children(path), look)
+    return sorted(found.items())
+
+
+def _table(children: list[tuple[str, Stat | None]]) -> Table:
+    shown = plain_table("version", "bytes", "children", "owner", "modified", "name", numbers=3)
+    for name, stat in children:
+        if stat is None:
+            shown.add_row("?", "?", "?", "?", "(not permitted)", name)
+            continue
+        owner = format_id(stat.ephemeral_owner) if stat.ephemeral_owner else "-"
+        numbers = (str(stat.version), str(stat.data_length), str(stat.num_children))
+        shown.add_row(*numbers, owner, iso_time(stat.mtime), name)
+    return shown
+
+
+DEEPEST: Final = 100  # levels that `tree` shows; more is unreadable, and Python's recursion depth is limited
+
+
+@dataclass(slots=True)
+class Branch:
+    """A znode and the children that were found below it."""
+
+    name: str
+    path: str
+    children: list["Branch"] = field(default_factory=list)
+    hidden: int = 0
+    """Number of children that are not shown, because of --depth or --max; -1 if the ACL forbids listing them."""
+
+
+@click.command()
+@click.argument("path", type=ZnodePath(), default="/")
+@click.option(
+    "--depth",
+    type=click.IntRange(1, DEEPEST),
+    default=DEEPEST,
+    show_default=True,
+    help="Number of levels below PATH to show.",
+)
+@click.option(
+    "--max", "most", type=click.IntRange(min=1), default=1000, show_default=True,
+    help="Maximum number of znodes to show; the others are counted.",
+)  # fmt: skip
+@json_option
+@cluster_options
+def tree(cluster: ClusterOptions, *, path: str, depth: int, most: int, as_json: bool) -> None:
+    """Show a znode and its descendants, level by level until --max is reached.
+
+    Exits with 1 if the znode does not exist.
+    """
+    root = cluster.run(lambda client: grow(client, path, depth, most), is_list=True, reads=path)
+    if as_json:
+        click.echo(json.dumps(asdict(root)))
+    else:
+        print_lines([root.path, *_lines(root, "")])
+
+
+async def grow(client: Client, path: str, depth: int, most: int) -> Branch:
+    """Return the tree below `path`. Raises `NoNode` if `path` does not exist.
+
+    A znode is listed only if some of its children are shown. The number of the others is in its `Stat`.
+    """
+    stat = await client.exists(path)
+    if stat is None:
+        raise NoNode(path)
+    root = Branch(path, path, hidden=stat.num_children)
+    level, left = [root], most - 1
+    for _ in range(depth):
+        shares = []
+        for branch in level:
+            if (share := min(branch.hidden, left)) > 0:
+                shares.append((branch, share))
+                left -= share
+        await for_each(shares, lambda pair: _add_children(client, *pair))
+        level = [child for branch in level for child in branch.children]
+        await for_each(level, partial(_count_children, client))
+    return root
+
+
+async def _add_children(client: Client, branch: Branch, most: int) -> None:
+    names = []
+    try:
+        with suppress(NoNode):
+            names = sorted(await client.list_children(branch.path))
+    except NoAuth:  # older ZooKeepers show the `Stat` to all clients
+        branch.hidden = -1
+        return
+    branch.children = [Branch(name, join(branch.path, name)) for name in names[:most]]
+    branch.hidden = len(names) - len(branch.children)
+
+
+async def _count_children(client: Client, branch: Branch) -> None:
+    try:
+        stat = await client.exists(branch.path)
+        branch.hidden = 0 if stat is None else stat.num_children
+    except NoAuth:
+        branch.hidden = -1
+
+
+def _lines(branch: Branch, indent: str) -> Iterator[str]:
+    more = {0: [], -1: ["(not permitted)"]}.get(branch.hidden, [f"… {branch.hidden} more"])
+    count = len(branch.children) + len(more)
+    for position, child in enumerate(branch.children, 1):
+        is_last = position == count
+        yield f"{indent}{'└── ' if is_last else '├── '}{child.name}"
+        yield from _lines(child, indent + ("    " if is_last else "│   "))
+    for text in more:
+        yield f"{indent}└── {text}"

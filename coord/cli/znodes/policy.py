@@ -1,0 +1,125 @@
+"""`coord policy`: how the znodes of a subtree are read, and how writes are replicated."""
+
+import json
+
+import click
+
+from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
+from coord.cli.common.exit_codes import ExitCode, Failure
+from coord.cli.common.tables import plain_table, print_table
+from coord.cli.common.znode_paths import path_argument
+from coord_client import Client
+from coord_protocol.errors import LocalProtocolError, NoNode
+from coord_protocol.policies import POLICY_PATH, parse_policy, subtrees_containing
+
+
+@click.group()
+def policy() -> None:
+    """Choose how the znodes of a subtree are read, and how writes are replicated.
+
+    \b
+        reads=session            a client sees its own writes, and never goes back in time; the default
+        reads=linearizable       a client sees every write that was acknowledged before its read
+        reads=any                as session; clients that accept read-only servers also read without a quorum
+        kind=crdt type=counter   each server accepts +N and -N alone, and the servers merge them later
+        kind=crdt type=max       the same for the highest number written
+        kind=crdt type=register  the same for a text; texts written at the same time are all kept
+        kind=crdt type=set       the same for the names of znodes, which cannot be deleted
+        kind=chain               any server answers linearizable reads from memory; writes pass each server
+
+    The policy holds for all clients, also for those written for ZooKeeper. Linearizable reads need a majority of the
+    servers. A lost server delays the writes of a chain once. Only clients with ADMIN permission on PATH may change its
+    policy.
+
+    Of several reads= policies above a znode, the nearest holds. A chain or CRDT policy covers all znodes below PATH. A
+    CRDT subtree cannot be inside a chain or CRDT subtree, nor contain a chain or linearizable subtree.
+    """
+
+
+@policy.command(name="set")
+@path_argument
+@click.argument("settings", metavar="SETTING...", nargs=-1, required=True)
+@cluster_options
+def set_(cluster: ClusterOptions, *, path: str, settings: tuple[str, ...]) -> None:
+    """Set the policy of PATH and everything below it, for example: coord policy set /config reads=linearizable.
+
+    For kind=crdt and kind=chain, PATH is created if it does not exist. A new CRDT subtree must be empty. Replacing a
+    CRDT policy needs all members, as clearing it does.
+    """
+    try:
+        new = parse_policy(" ".join(settings))
+    except LocalProtocolError as error:
+        raise click.BadParameter(str(error), param_hint="SETTINGS") from None
+
+    async def write(client: Client) -> None:
+        # A session on the operator socket has no default ACL.
+        await client.set_policy(path, new, acl=cluster.default_acl, timeout=cluster.timeout)
+
+    cluster.run(write, writes=True, endless=True, or_as_operator=True)
+
+
+@policy.command(name="list")
+@json_option
+@cluster_options
+def list_(cluster: ClusterOptions, *, as_json: bool) -> None:
+    """List the subtrees that have a policy."""
+    root = cluster.chroot
+    whole = cluster.at(*cluster.addresses) if root else cluster  # policy znodes are outside of ROOT
+    found = whole.run(lambda client: _read_all(client, root), is_list=True, or_as_operator=True)
+    if as_json:
+        click.echo(json.dumps([{"path": path, **_settings_of(text)} for path, text in found]))
+    elif found:
+        table = plain_table("subtree", "policy")
+        for row in found:
+            table.add_row(*row)
+        print_table(table)
+
+
+@policy.command()
+@path_argument
+@cluster_options
+def clear(cluster: ClusterOptions, *, path: str) -> None:
+    """Remove the policy of PATH. Exits with 1 if it has none.
+
+    The znodes remain. For a CRDT subtree, the command waits until all members have merged their writes. If a member
+    does not answer within --timeout, the subtree keeps its policy. A CRDT policy cannot be set again until the subtree
+    is empty.
+    """
+
+    async def remove(client: Client) -> None:
+        if await client.clear_policy(path, timeout=cluster.timeout):
+            return
+        inherited = await client.get_policy(path, inherited=True)
+        for subtree in reversed(["/", *subtrees_containing(path)]) if inherited else ():
+            if await client.get_policy(subtree) == inherited:
+                raise Failure(f"{path}: has no policy of its own; it is inside {subtree} ({inherited})", ExitCode.NO)
+        raise Failure(f"{path}: has no policy of its own", ExitCode.NO)
+
+    cluster.run(remove, writes=True, endless=True, or_as_operator=True)
+
+
+def _settings_of(text: str) -> dict[str, str]:
+    """Return the settings of a policy by name."""
+    return dict(setting.split("=", 1) for setting in text.split() if "=" in setting)
+
+
+def subtrees_of_kind(cluster: ClusterOptions, kind: str) -> list[str]:
+    """Return the roots of the cluster's subtrees whose kind is "crdt" or "chain"."""
+    policies = cluster.at(*cluster.addresses).run(_read_all, is_list=True, or_as_operator=True)
+    return [path for path, text in policies if _settings_of(text).get("kind") == kind]
+
+
+async def _read_all(client: Client, root: str = "") -> list[tuple[str, str]]:
+    """Return each subtree with a policy, relative to `root`, and the policy's text, in the order of the paths."""
+    found: list[tuple[str, str]] = []
+    paths = [POLICY_PATH + root]
+    while paths:
+        path = paths.pop()
+        try:
+            data, names = (await client.get(path)).data, await client.list_children(path)
+        except NoNode:
+            continue
+        paths += [f"{path}/{name}" for name in names]
+        if data and path != POLICY_PATH:
+            found.append((path.removeprefix(POLICY_PATH + root) or "/", data.decode(errors="replace").strip()))
+    return sorted(found)

@@ -1,0 +1,160 @@
+"""`coord quota`: limits for subtrees, in the same znodes as those of zkCli (`coord.tree.quotas`)."""
+
+import json
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import Final
+
+import click
+
+from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
+from coord.cli.common.exit_codes import ExitCode, Failure
+from coord.cli.common.tables import plain_table, print_table
+from coord.cli.common.unfiltered import read_unfiltered
+from coord.cli.common.znode_paths import path_argument
+from coord.tree.quotas import LIMITS, QUOTA_PATH, STATS, parse_quota
+from coord_client import OPEN_ACL_UNSAFE, Client, Create, Delete, Set
+from coord_client.transaction import Op
+from coord_protocol.errors import NoAuth, NoNode, NotEmpty
+from coord_protocol.paths import parent_of
+
+LIMIT: Final = click.IntRange(0, 2**63 - 1)  # a Java long, as in ZooKeeper
+COLUMNS: Final = ("path", "znodes", "warn_znodes", "max_znodes", "bytes", "warn_bytes", "max_bytes")
+
+
+@click.group()
+def quota() -> None:
+    """Limit the number of znodes in a subtree, its root included, and the bytes of their data.
+
+    A maximum also limits the memory for paths, ACLs and the znodes themselves: to 1 MiB, plus --max-bytes, plus 2 KiB
+    for each of --max-znodes.
+
+    Only clients with ADMIN permission on the subtree may change its quota, and only operators if the system znodes are
+    closed. ZooKeeper servers enforce a maximum only with enforceQuota.
+    """
+
+
+@quota.command(name="set")
+@path_argument
+@click.option("--max-znodes", type=LIMIT, metavar="N", help="Refuse to create more znodes.")
+@click.option("--max-bytes", type=LIMIT, metavar="N", help="Refuse to store more data.")
+@click.option("--warn-znodes", type=LIMIT, metavar="N", help="Log a warning above this number of znodes.")
+@click.option("--warn-bytes", type=LIMIT, metavar="N", help="Log a warning above this size of the data.")
+@cluster_options
+def set_(cluster: ClusterOptions, *, path: str, **limits: int | None) -> None:
+    """Set the quota of PATH. It replaces all earlier limits of PATH. Exits with 1 if PATH does not exist."""
+    directory = _directory_of(cluster, path)
+    if all(limit is None for limit in limits.values()):
+        raise click.UsageError("give a limit, such as --max-znodes 1000; `coord quota clear` removes a quota")
+    form = "count={warn_znodes},bytes={warn_bytes}=;byteHardLimit={max_bytes};countHardLimit={max_znodes}"
+    text = form.format_map({name: -1 if limit is None else limit for name, limit in limits.items()}).encode()
+
+    async def write(client: Client) -> None:
+        if await client.exists(path) is None:
+            raise NoNode(path)
+        inherited = OPEN_ACL_UNSAFE  # a system znode then gets the ACL of its parent, not the user's default ACL
+        with _needing_admin(path):
+            await client.ensure_path(directory, acl=inherited)
+        znode = directory + LIMITS
+        changes: list[Op] = [Set(znode, text) if await client.exists(znode) else Create(znode, text, acl=inherited)]
+        if await client.exists(directory + STATS) is None:
+            changes.append(Create(directory + STATS, b"count=0,bytes=0", acl=inherited))
+        with _needing_admin(path):
+            await client.multi(changes)
+
+    cluster.run(write, writes=True, or_as_operator=True)
+
+
+@quota.command(name="list")
+@json_option
+@cluster_options
+def list_(cluster: ClusterOptions, *, as_json: bool) -> None:
+    """List the subtrees that have a quota, with their use and their limits."""
+    _refuse_chroot(cluster)
+    rows, refusals = cluster.run(
+        lambda client: read_unfiltered(client, _read_all, lambda found: bool(found[1])),
+        is_list=True,
+        or_as_operator=True,
+    )
+    for error in refusals:
+        click.echo(f"warning: {error}", err=True)
+    if as_json:
+        click.echo(json.dumps([dict(zip(COLUMNS, (path, *numbers), strict=True)) for path, numbers in rows]))
+    elif rows:
+        table = plain_table(*(column.replace("_", " ") for column in COLUMNS))
+        for path, numbers in rows:
+            table.add_row(path, *("-" if number is None else f"{number:,}" for number in numbers))
+        print_table(table)
+
+
+@quota.command()
+@path_argument
+@cluster_options
+def clear(cluster: ClusterOptions, *, path: str) -> None:
+    """Remove the quota of PATH; quotas below it remain. Exits with 1 if it has none."""
+    directory = _directory_of(cluster, path)
+
+    async def remove(client: Client) -> None:
+        znodes = [directory + name for name in (LIMITS, STATS) if await client.exists(directory + name)]
+        if not znodes:
+            raise Failure(f"{path}: has no quota of its own; see `coord quota list`", ExitCode.NO)
+        with _needing_admin(path):
+            await client.multi([Delete(znode) for znode in znodes])
+        empty = directory
+        with suppress(NotEmpty, NoNode, NoAuth):
+            while empty != QUOTA_PATH:
+                await client.delete(empty)
+                empty = parent_of(empty)
+
+    cluster.run(remove, writes=True, or_as_operator=True)
+
+
+def _refuse_chroot(cluster: ClusterOptions) -> None:
+    if cluster.chroot:
+        raise click.UsageError("quotas belong to the whole cluster: use --servers without a ROOT, and absolute paths")
+
+
+def _directory_of(cluster: ClusterOptions, path: str) -> str:
+    """Return the parent of the two znodes that hold the quota of `path`."""
+    _refuse_chroot(cluster)
+    names = [f"/{name}" for name in path.split("/")[1:]]
+    if names[0] in ("/", "/zookeeper") or LIMITS in names or STATS in names:
+        raise Failure(f"{path} cannot have a quota: name the subtree of an application", ExitCode.USAGE)
+    return QUOTA_PATH + path
+
+
+@contextmanager
+def _needing_admin(path: str) -> Iterator[None]:
+    """Replace a `NoAuth` about a system znode by one that names the subtree and the permission."""
+    try:
+        yield
+    except NoAuth:
+        needs = "a change of its quota requires ADMIN permission, and operator rights if the system znodes are closed"
+        raise NoAuth(path, needs) from None
+
+
+async def _read_all(client: Client) -> tuple[list[tuple[str, list[int | None]]], list[NoAuth]]:
+    """Return the values of `COLUMNS` for each quota, in the order of the paths, and the errors for the quotas that
+    ACLs hide. None: no limit, or not counted."""
+    rows, refusals = {}, []
+    directories = [QUOTA_PATH]
+    while directories:
+        directory = directories.pop()
+        try:
+            names = {f"/{name}" for name in await client.list_children(directory)}
+            directories += [directory + name for name in names - {LIMITS, STATS}]
+            if LIMITS not in names or directory == QUOTA_PATH:
+                continue
+            limits = parse_quota((await client.get(directory + LIMITS)).data)
+            used = parse_quota((await client.get(directory + STATS)).data if STATS in names else None)
+        except NoNode:
+            continue
+        except NoAuth as error:
+            if directory == QUOTA_PATH:
+                raise
+            refusals.append(error)
+            continue
+        znodes = (used.znodes, limits.znodes, limits.hard_znodes)
+        sizes = (used.data_bytes, limits.data_bytes, limits.hard_data_bytes)
+        rows[directory.removeprefix(QUOTA_PATH)] = [None if number < 0 else number for number in (*znodes, *sizes)]
+    return sorted(rows.items()), refusals

@@ -1,0 +1,148 @@
+"""`coord get` and `coord stat`: read one znode."""
+
+import json
+import sys
+from typing import Final, get_args
+
+import click
+
+from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
+from coord.cli.common.znode_documents import data_document, format_id, iso_time, stat_document
+from coord.cli.common.znode_paths import path_argument
+from coord_client import Client, Stat
+from coord_client.client import Znode
+from coord_client.policies import crdt_type
+from coord_client.reads import Level
+from coord_protocol.errors import NoNode
+from coord_protocol.policies import DataType
+
+BYTES_A_LINE: Final = 16
+
+
+@click.command()
+@path_argument
+@json_option
+@click.option(
+    "--reads", "level", type=click.Choice(get_args(Level)),
+    help="Which state to read: any = what the server has, also without a quorum; linearizable = with all writes"
+    " committed before; leader = only the leader answers. By default session: never an older state than before.",
+)  # fmt: skip
+@click.option("--max-age", type=click.FloatRange(min=0), help="Highest accepted age of the server's state, in seconds.")
+@click.option("--at-least", type=int, metavar="ZXID", help="Read a state that is at least as new as this zxid.")
+@cluster_options
+def get(
+    cluster: ClusterOptions,
+    *,
+    path: str,
+    as_json: bool,
+    level: Level | None,
+    max_age: float | None,
+    at_least: int | None,
+) -> None:
+    """Write a znode's data to stdout, byte for byte.
+
+    On a terminal and in `coord shell`: text with a final newline, other data in hexadecimal. Exits with 1 if the znode
+    does not exist, but a CRDT counter reads as 0 until the first addition. CRDT subtrees are also read without a
+    quorum.
+
+    With --reads or --max-age, --json also shows which server answered, and the age of its state.
+    """
+
+    async def read(client: Client) -> tuple[Znode, dict[str, object]]:
+        if at_least is not None:
+            await client.sync(at_least=at_least)
+        if level is None and max_age is None:
+            return await client.get(path), {}
+        answer = await client.reads(level or "session", max_age=max_age).get(path)
+        return answer.value, {"zxid": answer.zxid, "age_ms": answer.age_ms, "server": answer.server}
+
+    async def read_or_zero(client: Client) -> tuple[bytes, dict[str, object]]:
+        try:
+            (data, stat), source = await read(client)
+        except NoNode:
+            if not await _is_counter(client, path):
+                raise
+            return b"0", {"stat": None}
+        return data or (b"0" if await _is_counter(client, path) else b""), {"stat": stat_document(stat), **source}
+
+    is_default = level is None and max_age is None and at_least is None
+    data, details = cluster.run(read_or_zero, read_only=level == "any", reads=path if is_default else None)
+    if as_json:
+        click.echo(json.dumps({"path": path, **data_document(data), **details}))
+    elif sys.stdout.isatty() or cluster.session is not None:
+        click.echo(for_people(data), nl=False)
+    else:
+        sys.stdout.buffer.write(data)
+
+
+async def _is_counter(client: Client, path: str) -> bool:
+    return await crdt_type(client, path) is DataType.COUNTER
+
+
+def for_people(data: bytes) -> str:
+    r"""The data in a form that a terminal can show.
+
+    >>> for_people(b"on")
+    'on\n'
+    >>> " ".join(for_people(b"\x1b\xff!").split())
+    '00000000 1b ff 21 ..!'
+    """
+    try:
+        text = data.decode()
+    except UnicodeDecodeError:
+        return _hexadecimal(data)
+    if all(character.isprintable() or character in "\n\t" for character in text):
+        return text if not text or text.endswith("\n") else f"{text}\n"
+    return _hexadecimal(data)
+
+
+def _hexadecimal(data: bytes) -> str:
+    lines = []
+    for offset in range(0, len(data), BYTES_A_LINE):
+        part = data[offset : offset + BYTES_A_LINE]
+        text = "".join(chr(byte) if 0x20 <= byte < 0x7F else "." for byte in part)
+        lines.append(f"{offset:08x}  {part.hex(' '):<{3 * BYTES_A_LINE - 1}}  {text}\n")
+    return "".join(lines)
+
+
+@click.command()
+@path_argument
+@json_option
+@cluster_options
+def stat(cluster: ClusterOptions, *, path: str, as_json: bool) -> None:
+    """Show a znode's metadata.
+
+    Exits with 1 if the znode does not exist.
+    """
+    from coord.cli.common.tables import plain_table, print_table  # noqa: PLC0415  (`get` starts 25 ms sooner without rich)
+
+    async def read(client: Client) -> Stat:
+        if (found := await client.exists(path)) is None:
+            raise NoNode(path)
+        return found
+
+    found = cluster.run(read, reads=path)
+    if as_json:
+        click.echo(json.dumps({"path": path, **stat_document(found)}))
+        return
+    shown = plain_table("field", "value", "meaning")
+    for row in _explained(found):
+        shown.add_row(*row)
+    print_table(shown)
+
+
+def _explained(stat: Stat) -> list[tuple[str, str, str]]:
+    owner = format_id(stat.ephemeral_owner) if stat.ephemeral_owner else "none"
+    return [
+        ("version", str(stat.version), "writes of the data; for --version of set and rm"),
+        ("data_length", str(stat.data_length), "bytes"),
+        ("num_children", str(stat.num_children), "children now"),
+        ("ephemeral_owner", owner, "session or lease with which it ends"),
+        ("ctime", iso_time(stat.ctime), "created"),
+        ("mtime", iso_time(stat.mtime), "data last written"),
+        ("czxid", str(stat.czxid), "change that created it; of a lock's znode: the fencing token"),
+        ("mzxid", str(stat.mzxid), "last change of the data"),
+        ("pzxid", str(stat.pzxid), "last change of the list of children"),
+        ("cversion", str(stat.cversion), "children that came and went"),
+        ("aversion", str(stat.aversion), "writes of the ACL; for --version of acl set"),
+    ]
