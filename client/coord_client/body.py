@@ -44,7 +44,7 @@ class TaskBody:
         self._exists = exists
 
     @classmethod
-    def of_right(cls) -> TaskBody:
+    def of_grant(cls) -> TaskBody:
         """Return the body of a lock or similar right. In case of doubt, it is the entering task."""
         if any(map(_may_start_body, stack_from(sys._getframe(1)))):
             return cls(exists=True)

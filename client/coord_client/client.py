@@ -24,7 +24,7 @@ from coord_client.leases import DEFAULT_TTL, Lease, LeaseKeeper, LeaseKey
 from coord_client.operators import as_operator
 from coord_client.pages import add_older_znodes, read_children, read_lease, read_leases
 from coord_client.policies import DEFAULT_POLICY_TIMEOUT, clear_policy, get_policy, set_policy
-from coord_client.reads import Level, Reads
+from coord_client.reads import ReadConsistency, Reads
 from coord_client.session import Session, SessionState
 from coord_client.signals import Mailbox
 from coord_client.transaction import Create, Op, OpResult, Transaction, creation, failure_of, result_of
@@ -395,7 +395,7 @@ class Client:
         response = GetACLResponse.decode(answer.frame, ANSWER_OFFSET)
         return response.acl, response.stat
 
-    def reads(self, level: Level = "session", *, max_age: float | None = None) -> Reads:
+    def reads(self, level: ReadConsistency = "session", *, max_age: float | None = None) -> Reads:
         """Return reads of a level: `answer = await client.reads("linearizable").get(path)`; see `coord_client.reads`.
 
         `max_age`: highest accepted age of the server's state, in seconds. Requires a coord server.

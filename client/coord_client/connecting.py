@@ -43,8 +43,8 @@ async def connect(
     read_only: bool = False,
     max_request_bytes: int = MAX_FRAME_BYTES,
     dial: Dial = dial_tcp,
-    itinerary: HostProvider | None = None,
-    chance: Random | None = None,
+    host_provider: HostProvider | None = None,
+    rng: Random | None = None,
 ) -> AsyncIterator[Client]:
     """Open a session with one of `hosts` ("host:port,host:port/chroot"), and close it at the end of the scope.
 
@@ -57,7 +57,7 @@ async def connect(
     only (1 - drift) of the timeout that the server granted. `tls`: context for TLS connections, such as
     `ssl.create_default_context(cafile=…)`, with `load_cert_chain` if the servers ask for a certificate. `read_only`:
     also use a server that has no quorum. Its data may be stale, and it accepts only writes to CRDT subtrees; others
-    raise `NotReadOnly`. `chance`: source of all randomness of the client and its recipes, for reproducible tests.
+    raise `NotReadOnly`. `rng`: source of all randomness of the client and its recipes, for reproducible tests.
     Unique names come from it, so each client needs a different seed. `max_request_bytes`: `jute.maxbuffer` of ZooKeeper
     servers; coord announces its own limit. Larger requests raise `RequestTooLarge`.
     """
@@ -70,15 +70,15 @@ async def connect(
         raise LocalProtocolError(
             f"default_acl: expected a sequence of ACL such as CREATOR_ALL_ACL, not {default_acl!r}"
         )
-    chance = chance or SystemRandom()  # it has no state that forked processes would share
+    rng = rng or SystemRandom()  # it has no state that forked processes would share
     session = Session(
-        itinerary or HostProvider(addresses, shuffle=chance.shuffle, jitter=chance.random),
+        host_provider or HostProvider(addresses, shuffle=rng.shuffle, jitter=rng.random),
         timeout=session_timeout,
         retry_timeout=session_timeout if retry_timeout is None else retry_timeout,
         connect_timeout=session_timeout if connect_timeout is None else connect_timeout,
         max_request_bytes=max_request_bytes,
         drift=drift,
-        chance=chance,
+        rng=rng,
         chroot=chroot,
         name=name,
         credentials=[_credentials_of(identity) for identity in auth],

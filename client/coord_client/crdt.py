@@ -56,7 +56,7 @@ class Additions:
         if self._connection != self._session.connections or not self._id:
             # Use a new id on each connection. Unanswered additions are sent again with their old id.
             self._connection = self._session.connections
-            self._id, self._number, self._open = self._session.chance.randbytes(ID_BYTES), 0, set()
+            self._id, self._number, self._open = self._session.rng.randbytes(ID_BYTES), 0, set()
         self._number += 1
         number, open_ = self._number, self._open
         open_.add(number)

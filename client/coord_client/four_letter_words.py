@@ -1,6 +1,6 @@
 """Send ZooKeeper's four-letter words to a server. They are answered without a session, also if there is no leader.
 
-These functions block for up to `patience` seconds to connect, and again for the answer. They raise `OSError` if the
+These functions block for up to `timeout` seconds to connect, and again for the answer. They raise `OSError` if the
 server accepts no connection, or the TLS handshake fails. In asynchronous code, call them in a thread.
 """
 
@@ -10,21 +10,21 @@ from typing import Final
 
 from coord_protocol.address import Address
 
-PATIENCE: Final = 1.0  # seconds; a running server answers at once, a paused one never
+DEFAULT_TIMEOUT: Final = 1.0  # seconds; a running server answers at once, a paused one never
 
 
-def open_socket(address: Address, patience: float, tls: SSLContext | None) -> socket.socket:
+def open_socket(address: Address, timeout: float, tls: SSLContext | None) -> socket.socket:
     """Open a blocking connection to a server, with TLS if there is a context."""
-    connection = socket.create_connection(address, patience)
+    connection = socket.create_connection(address, timeout)
     if tls is None:
         return connection
     with connection:  # the TLS socket takes over its file descriptor
         return tls.wrap_socket(connection, server_hostname=address.host)
 
 
-def ask(server: str, word: str, patience: float = PATIENCE, tls: SSLContext | None = None) -> str:
+def ask(server: str, word: str, timeout: float = DEFAULT_TIMEOUT, tls: SSLContext | None = None) -> str:
     """Return the answer of the server at HOST:PORT to a word such as `srvr`; empty if it does not answer."""
-    with open_socket(Address.parse(server), patience, tls) as connection:
+    with open_socket(Address.parse(server), timeout, tls) as connection:
         answer = b""
         try:
             connection.sendall(word.encode())
@@ -35,7 +35,7 @@ def ask(server: str, word: str, patience: float = PATIENCE, tls: SSLContext | No
         return answer.decode(errors="replace")
 
 
-def monitor(server: str, patience: float = PATIENCE, tls: SSLContext | None = None) -> dict[str, str]:
+def monitor(server: str, timeout: float = DEFAULT_TIMEOUT, tls: SSLContext | None = None) -> dict[str, str]:
     """Return the values of `mntr` by key; empty if the server does not serve, or does not answer this word."""
-    lines = ask(server, "mntr", patience, tls).splitlines()
+    lines = ask(server, "mntr", timeout, tls).splitlines()
     return dict(line.split("\t", 1) for line in lines if "\t" in line)

@@ -57,10 +57,10 @@ class HostProvider:
         self._preferred: Address | None = None
 
     def prefer(self, address: Address) -> None:
-        """Return this server from the next call of `next_stop`. It need not be one of `addresses`."""
+        """Return this server from the next call of `next_attempt`. It need not be one of `addresses`."""
         self._preferred = address
 
-    def next_stop(self) -> tuple[float, Address]:
+    def next_attempt(self) -> tuple[float, Address]:
         """Return the seconds to wait, and the server to try after that."""
         if self._preferred is not None:
             preferred, self._preferred = self._preferred, None
@@ -73,7 +73,7 @@ class HostProvider:
             pause = min(LONGEST_PAUSE, FIRST_PAUSE * 2.0 ** min(rounds - 1, 16)) * (0.5 + self._jitter() / 2)
         return pause, next(self._round)
 
-    def arrived(self, lived: float) -> None:
+    def on_disconnected(self, lived: float) -> None:
         """Report that a connection was up for `lived` seconds. A very short one counts as a failed attempt."""
         if lived >= SETTLED_AFTER:
             self._tries = 0

@@ -260,7 +260,7 @@ class LeaseKeeper:
 
     @asynccontextmanager
     async def _hold(self, take: Callable[[], Awaitable[Lease]]) -> AsyncIterator[Lease]:
-        body = TaskBody.of_right()
+        body = TaskBody.of_grant()
         lease = await take()
         lost = None
         try:

@@ -59,12 +59,10 @@ async def _find_operator(client: Client, stack: AsyncExitStack) -> Client | None
     session = client.session
     with suppress(CoordError, OSError):
         return await stack.enter_async_context(_operator_at_server_of(client, session))
-    for address in session.itinerary.addresses:
+    for address in session.host_provider.addresses:
         with suppress(CoordError, OSError):
             other = await stack.enter_async_context(
-                connect(
-                    str(address), connect_timeout=PATIENCE, dial=session.dial, tls=session.tls, chance=session.chance
-                )
+                connect(str(address), connect_timeout=PATIENCE, dial=session.dial, tls=session.tls, rng=session.rng)
             )
             return await stack.enter_async_context(_operator_at_server_of(other, session))
     return None
@@ -89,7 +87,7 @@ async def _operator_at_server_of(client: Client, refused: Session) -> AsyncItera
             return await _dial_socket(named)
 
     async with connect(
-        f"localhost{refused.chroot}", connect_timeout=refused.connect_timeout, dial=dial, chance=refused.chance
+        f"localhost{refused.chroot}", connect_timeout=refused.connect_timeout, dial=dial, rng=refused.rng
     ) as operator:
         yield operator
 
@@ -109,7 +107,7 @@ async def _checked_socket_of(client: Client) -> OperatorSocketAddress:
             "localhost",
             connect_timeout=session.connect_timeout,
             dial=lambda _: _dial_socket(named),
-            chance=session.chance,
+            rng=session.rng,
         ) as probe:
             reported = (await probe.status()).operator_socket
     except CoordError as error:
@@ -127,7 +125,7 @@ def _local_server_of(session: Session) -> Address | None:
     if session.server is None:
         return None
     listed, stream = session.server
-    if listed not in session.itinerary.addresses or not isinstance(stream, TypedAttributeProvider):
+    if listed not in session.host_provider.addresses or not isinstance(stream, TypedAttributeProvider):
         return None
     near, far = stream.extra(SocketAttribute.local_address, ""), stream.extra(SocketAttribute.remote_address, "")
     if isinstance(near, str) or isinstance(far, str):

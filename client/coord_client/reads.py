@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 S = TypeVar("S")
 T = TypeVar("T")
 
-Level = Literal["session", "any", "linearizable", "leader"]
+ReadConsistency = Literal["session", "any", "linearizable", "leader"]
 
 _CHECKS: Final = {"linearizable": CheckLevel.LINEARIZABLE, "leader": CheckLevel.LEADER}
 
@@ -73,10 +73,14 @@ class Answer(NamedTuple, Generic[T]):
 class Reads:
     """Reads of one level. `Client.reads` returns it."""
 
-    def __init__(self, session: Session, full: Callable[[str], str], level: Level, max_age: float | None) -> None:
+    def __init__(
+        self, session: Session, full: Callable[[str], str], level: ReadConsistency, max_age: float | None
+    ) -> None:
         """`full`: returns the path on the server. `max_age`: seconds, or None for any age."""
-        if level not in get_args(Level):
-            raise LocalProtocolError(f"{level!r} is not a read level: use one of {', '.join(get_args(Level))}")
+        if level not in get_args(ReadConsistency):
+            raise LocalProtocolError(
+                f"{level!r} is not a read level: use one of {', '.join(get_args(ReadConsistency))}"
+            )
         require_optional_seconds(max_age=max_age)
         if max_age is not None and not max_age >= 0:
             raise LocalProtocolError(f"max_age is a number of seconds, not {max_age!r}")
@@ -129,7 +133,7 @@ class Reads:
 
     async def _look_for_leader(self, error: NotLeader) -> None:
         """Move to the leader that a server has named. Credentials are sent only to the servers in the client's list."""
-        session, listed = self._session, self._session.itinerary.addresses
+        session, listed = self._session, self._session.host_provider.addresses
         leader = Address.parse(error.leader_hint) if error.leader_hint else None
         if leader is not None and (leader in listed or not session.credentials):
             await session.move_to(leader)

@@ -95,14 +95,14 @@ class Session:
 
     def __init__(
         self,
-        itinerary: HostProvider,
+        host_provider: HostProvider,
         *,
         timeout: float,
         retry_timeout: float,
         connect_timeout: float,
         max_request_bytes: int,
         drift: float,
-        chance: Random,
+        rng: Random,
         chroot: str = "",
         name: str | None = None,
         credentials: list[tuple[str, bytes]],
@@ -115,7 +115,7 @@ class Session:
         self.timeout = timeout
         """Timeout of the session in seconds: first as requested, after the handshake as granted by the server."""
         self.drift = drift
-        self.chance = chance
+        self.rng = rng
         """The only source of randomness of the client and its recipes."""
         self.extensions = 0
         self.watches = Watches(chroot)
@@ -123,7 +123,7 @@ class Session:
         """Authentication schemes with their data; sent first on each connection."""
         self._errors: dict[Address | str, str] = {}
         self._new_event = event_class()
-        self.itinerary = itinerary
+        self.host_provider = host_provider
         self._requested_timeout = timeout
         self.retry_timeout = retry_timeout
         self.accepts_read_only = accepts_read_only
@@ -143,7 +143,7 @@ class Session:
         self._assumed_limit = max_request_bytes
         self._max_body = 0
         """Bytes that the connected server accepts after the header of a request."""
-        self._suspects = Suspects(chance)
+        self._suspects = Suspects(rng)
         self._password = bytes(16)
         self._last_zxid = 0
         self._confirmed_at = float("-inf")
@@ -185,7 +185,7 @@ class Session:
 
     def unique_name(self) -> str:
         """Return 32 random hex digits."""
-        return self.chance.randbytes(16).hex()
+        return self.rng.randbytes(16).hex()
 
     # For callers.
 
@@ -273,12 +273,12 @@ class Session:
 
     async def leave_server(self, reason: str) -> None:
         """Close the connection, as if it had broken, if there is another server to connect to."""
-        if len(self.itinerary.addresses) > 1 or self._routes > 1:
+        if len(self.host_provider.addresses) > 1 or self._routes > 1:
             await self._leave(reason)
 
     async def move_to(self, address: Address) -> None:
         """Close the connection, and try this server first for the next one."""
-        self.itinerary.prefer(address)
+        self.host_provider.prefer(address)
         await self._leave(f"another server is needed: {address}")
 
     async def _leave(self, reason: str) -> None:
@@ -375,19 +375,19 @@ class Session:
             finally:
                 self._on_disconnected(connection)
                 await _close_now(stream)
-            self.itinerary.arrived(anyio.current_time() - connected_at)
+            self.host_provider.on_disconnected(anyio.current_time() - connected_at)
             if self._refused is not None:
                 raise self._refused
 
     async def _establish(self) -> tuple[ByteStream, Connection]:
         """Try servers until one accepts the connection."""
         while True:
-            pause, address = self.itinerary.next_stop()
+            pause, address = self.host_provider.next_attempt()
             await anyio.sleep(pause)
             routes: list[Route] = []
             with self._attempt(address, self._attempt_timeout(1)):
                 routes = await routes_to(address, self.dial, self.tls)
-            self.chance.shuffle(routes)
+            self.rng.shuffle(routes)
             self._routes = len(routes)
             for route in routes:
                 with self._attempt(address, self._attempt_timeout(len(routes))):
@@ -422,7 +422,7 @@ class Session:
         total = self.timeout * 2 / 3
         if not self.connections:
             total = min(total, self.connect_timeout)
-        share = total / len(self.itinerary.addresses) / routes
+        share = total / len(self.host_provider.addresses) / routes
         return max(SHORTEST_ATTEMPT, min(LONGEST_ATTEMPT, share))
 
     async def _shake_hands(self, stream: ByteStream) -> Connection:

@@ -35,8 +35,8 @@ class _Losses(NamedTuple):
 class Suspects:
     """Requests that were lost with a connection and have not been answered since."""
 
-    def __init__(self, chance: Random) -> None:
-        self._chance = chance
+    def __init__(self, rng: Random) -> None:
+        self._chance = rng
         self.losses: dict[int, _Losses] = {}
         """Losses by the hash of the request's content. Normally empty."""
 

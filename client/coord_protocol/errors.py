@@ -32,7 +32,7 @@
 
 Which errors to catch: around an operation, catch the `ApiError`s that you expect (`NoNode` after a read), and let the
 others propagate. Before a retry, check `error.definite`: True means that the request had no effect, False that it may
-have had one. Catch the end of a right (`SessionExpired`, `LockLost`, `LeaseLost`) around the scope that owns the right,
+have had one. Catch the end of a grant (`SessionExpired`, `LockLost`, `LeaseLost`) around the scope that owns the grant,
 not around single calls. Do not catch `ProtocolError`: it closes the connection, and its text belongs in a bug report.
 """
 

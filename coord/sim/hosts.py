@@ -46,7 +46,7 @@ class Host:
     async def connect(self, members: Iterable[int], **options: Any) -> AsyncIterator[Client]:
         """Call `coord_client.connect` with the addresses of these members."""
         addresses = ",".join(str(client_address_of(member)) for member in members)
-        async with connect(addresses, dial=self.dial, chance=self.chance, **options) as client:
+        async with connect(addresses, dial=self.dial, rng=self.chance, **options) as client:
             client.start_soon(self._add_background_tasks)
             yield client
 

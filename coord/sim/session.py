@@ -98,7 +98,7 @@ class CheckedSession(Session):
             connect_timeout=inf,
             max_request_bytes=MAX_FRAME_BYTES,
             drift=LEASE_DRIFT,
-            chance=chance,
+            rng=chance,
             credentials=[],
             dial=host.dial,
             accepts_read_only=host.number % 2 == 0,

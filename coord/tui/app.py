@@ -78,7 +78,7 @@ class App:
         self._quit()
 
     async def _end(self, cluster: ClusterPoller, question: Question) -> None:
-        outcome = await end(cluster.clients, question.target.right, question.cluster_id)
+        outcome = await end(cluster.clients, question.target.lease, question.cluster_id)
         self.screen = replace(self.screen, notice=outcome)
         self._is_new.set()
 

@@ -62,17 +62,17 @@ WITH_QUEUE: Final = frozenset({HoldingKind.LOCK, HoldingKind.ELECTION, HoldingKi
 
 
 class QueuedZnode(NamedTuple):
-    """Session or lease (`right`) with one of its znodes. `znode` is "" for a session or lease without znodes."""
+    """Session or lease with one of its znodes. `znode` is "" for a session or lease without znodes."""
 
     znode: str
-    right: LeaseInfo
+    lease: LeaseInfo
     identifier: str = ""
     """Name that the znode gives its owner; "" if unknown."""
 
     @property
     def name(self) -> str:
         """Display name. Only coord's clients name their sessions."""
-        return self.right.name or self.identifier or f"{self.right.address} {self.right.lease_id:#x}".lstrip()
+        return self.lease.name or self.identifier or f"{self.lease.address} {self.lease.lease_id:#x}".lstrip()
 
     @property
     def basename(self) -> str:
@@ -95,32 +95,32 @@ class Holding(NamedTuple):
     @property
     def id(self) -> str:
         """Identifier that is unique in a list, and stays the same in later lists."""
-        return self.path or f"#{self.holders[0].right.lease_id}"
+        return self.path or f"#{self.holders[0].lease.lease_id}"
 
     @property
     def first_to_expire(self) -> LeaseInfo:
         """Session or lease of the holder with the shortest remaining time."""
-        return min((holder.right for holder in self.holders), key=lambda right: right.remaining_ms)
+        return min((holder.lease for holder in self.holders), key=lambda lease: lease.remaining_ms)
 
     @property
     def contenders(self) -> list[QueuedZnode]:
         return [*self.holders, *self.waiting]
 
 
-def claims_of(rights: Iterable[LeaseInfo], data: Mapping[str, bytes]) -> list[Holding]:
+def claims_of(leases: Iterable[LeaseInfo], data: Mapping[str, bytes]) -> list[Holding]:
     """Return all claims, in no particular order. Each znode is in at most one of them.
 
     `data`: the data of `paths_to_read`, as far as it is known. Sessions without znodes are included, with kind SESSION.
     """
     claims = []
     directories: dict[str, list[QueuedZnode]] = {}
-    for right in rights:
-        if not right.znodes:
-            claims.append(Holding("", HoldingKind(right.kind), (QueuedZnode("", right),)))
-        for znode in right.znodes:
+    for lease in leases:
+        if not lease.znodes:
+            claims.append(Holding("", HoldingKind(lease.kind), (QueuedZnode("", lease),)))
+        for znode in lease.znodes:
             parent, name = split(znode)
             identifier = _text(data[znode]) if znode in data and _has_identifier(name) else ""
-            directories.setdefault(parent, []).append(QueuedZnode(znode, right, identifier))
+            directories.setdefault(parent, []).append(QueuedZnode(znode, lease, identifier))
     for children in directories.values():
         children.sort(key=lambda child: (sequence_of(child.znode) or 0, child.znode))
     for path in directories:
@@ -131,20 +131,20 @@ def claims_of(rights: Iterable[LeaseInfo], data: Mapping[str, bytes]) -> list[Ho
     return claims
 
 
-def paths_to_read(rights: Iterable[LeaseInfo]) -> dict[str, int]:
+def paths_to_read(leases: Iterable[LeaseInfo]) -> dict[str, int]:
     """Return the paths whose data `claims_of` uses, the heads of all queues first.
 
     Each has the id of a session or lease. If that changes, the znode may have been created again with other data.
     """
     paths = {}
     unnamed: dict[str, list[tuple[int, str, int]]] = {}
-    for right in rights:
-        for znode in right.znodes:
+    for lease in leases:
+        for znode in lease.znodes:
             parent, name = split(znode)
             if _is_permit(name):
-                paths[parent] = right.lease_id
-            if not right.name and _has_identifier(name):
-                unnamed.setdefault(parent, []).append((sequence_of(name) or 0, znode, right.lease_id))
+                paths[parent] = lease.lease_id
+            if not lease.name and _has_identifier(name):
+                unnamed.setdefault(parent, []).append((sequence_of(name) or 0, znode, lease.lease_id))
     places = sorted(place for siblings in unnamed.values() for place in enumerate(sorted(siblings)))
     return paths | {znode: owner for _, (_, znode, owner) in places}
 
@@ -195,7 +195,7 @@ def _take_curator_semaphore(path: str, directories: Mapping[str, list[QueuedZnod
         return None
     waiting = _take(directories.get(join(base, "locks"), []), _is_queued)
     # The first client of the queue creates its permit's znode, and then waits until there are few enough.
-    if waiting and len(holders) > 1 and holders[-1].right.lease_id == waiting[0].right.lease_id:
+    if waiting and len(holders) > 1 and holders[-1].lease.lease_id == waiting[0].lease.lease_id:
         waiting[0] = holders.pop()
     return Holding(base, HoldingKind.SEMAPHORE, holders, waiting)
 
@@ -211,13 +211,13 @@ def _claims_below(path: str, children: list[QueuedZnode]) -> list[Holding]:
 def _is_group(path: str, children: Sequence[QueuedZnode]) -> bool:
     if path.rpartition("/")[2] in NO_GROUPS:
         return False
-    owners = {child.right.lease_id for child in children}
+    owners = {child.lease.lease_id for child in children}
     return len(owners) > 1 or any(_is_party_member(child.basename) for child in children)
 
 
 def _group_member(child: QueuedZnode) -> QueuedZnode:
     """Name the member after its znode, unless that name is random."""
-    return child if child.right.name or _has_identifier(child.basename) else child._replace(identifier=child.basename)
+    return child if child.lease.name or _has_identifier(child.basename) else child._replace(identifier=child.basename)
 
 
 def _lock_or_election(path: str, queue: Sequence[QueuedZnode]) -> Holding:

@@ -39,13 +39,13 @@ def details(model: ClusterView, screen: Screen, width: int, room: int | None) ->
         Column("", lambda each, _: SELECTED if order[each.znode] == selected else "", 1),
         Column("", place, 5),
         Column("who", lambda each, _: each.name, 20 if width > NARROW else 14, share=2, most=48, is_path=True),
-        Column("", lambda each, cells: remaining_bar(each.right, cells), 6, share=1, most=16, rank=5),
-        Column("left", lambda each, _: duration(each.right.remaining_ms / 1000), 7, to_right=True),
-        Column("ttl", lambda each, _: duration(each.right.ttl_ms / 1000), 7, rank=6, to_right=True),
+        Column("", lambda each, cells: remaining_bar(each.lease, cells), 6, share=1, most=16, rank=5),
+        Column("left", lambda each, _: duration(each.lease.remaining_ms / 1000), 7, to_right=True),
+        Column("ttl", lambda each, _: duration(each.lease.ttl_ms / 1000), 7, rank=6, to_right=True),
         Column("queued", lambda each, _: _since(model, each), 7, rank=3, to_right=True),
         Column("token", lambda each, _: _token(model, each), 9, rank=2, to_right=True),
-        Column("from", lambda each, _: each.right.address, 13, rank=4),
-        Column("by", lambda each, _: f"{each.right.kind} {each.right.lease_id:#x}", 14, rank=5),
+        Column("from", lambda each, _: each.lease.address, 13, rank=4),
+        Column("by", lambda each, _: f"{each.lease.kind} {each.lease.lease_id:#x}", 14, rank=5),
         Column("znode", lambda each, _: each.basename, 14, share=3, rank=znode_rank, is_path=True),
     ]
     placed = widths_of(columns, width)
@@ -73,16 +73,16 @@ def _title(claim: Holding, width: int) -> Line:
 
 def _about(model: ClusterView, contender: QueuedZnode) -> list[Line]:
     """Return lines with the contender's other znodes, and the data of its znode and lease."""
-    right = contender.right
+    lease = contender.lease
     lines: list[Line] = [[]]
-    others = [path for path in right.znodes if path != contender.znode]
+    others = [path for path in lease.znodes if path != contender.znode]
     if others:
         lines.append([("  it also has ", LABEL), (", ".join(printable(each) for each in others[:8]), "")])
     detail = model.details.get(contender.znode)
     if detail is not None and detail.data_bytes:
         lines.append([("  its data is ", LABEL), (_shown(detail.data) or f"{count(detail.data_bytes)} bytes long", "")])
-    if right.meta:
-        lines.append([("  the lease says ", LABEL), (_shown(right.meta), "")])
+    if lease.meta:
+        lines.append([("  the lease says ", LABEL), (_shown(lease.meta), "")])
     return lines if len(lines) > 1 else []
 
 

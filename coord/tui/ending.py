@@ -17,11 +17,11 @@ NOT_OPERATOR: Final = (
 )
 
 
-async def end(clients: Sequence[Client], right: LeaseInfo, cluster_id: str) -> str:
+async def end(clients: Sequence[Client], lease: LeaseInfo, cluster_id: str) -> str:
     """End a session or lease of the cluster `cluster_id`, and return the outcome as a message."""
-    what = f"{right.kind} {right.lease_id:#x}"
-    ended = "closed" if right.kind == "session" else "revoked"
-    if any(client.session_id == right.lease_id for client in clients):
+    what = f"{lease.kind} {lease.lease_id:#x}"
+    ended = "closed" if lease.kind == "session" else "revoked"
+    if any(client.session_id == lease.lease_id for client in clients):
         return f"{what} belongs to this coord top; quit to close it"
     reason = "no server of its cluster answers; try again later"
     with trio.move_on_after(END_TIMEOUT):
@@ -30,7 +30,7 @@ async def end(clients: Sequence[Client], right: LeaseInfo, cluster_id: str) -> s
             if not await _is_in_cluster(client, cluster_id):
                 continue
             try:
-                await client.end_lease(right.lease_id)
+                await client.end_lease(lease.lease_id)
                 return f"{ended} {what}"
             except NoLease:
                 return f"{what} has already ended"

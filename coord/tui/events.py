@@ -61,17 +61,17 @@ def hand_overs(before: Iterable[Holding], now: Sequence[Holding], wall_ms: int) 
     moved = [
         (path, former[path], holder)
         for path, holder in _first_holders(now).items()
-        if path in former and former[path].right.lease_id != holder.right.lease_id
+        if path in former and former[path].lease.lease_id != holder.lease.lease_id
     ]
     if not moved:
         return []
-    alive = {contender.right.lease_id for claim in now for contender in claim.contenders}
+    alive = {contender.lease.lease_id for claim in now for contender in claim.contenders}
     return [
         ClusterEvent(
             wall_ms,
             LOCK,
             f"{path} went from {old.name} to {new.name}",
-            "it was released" if old.right.lease_id in alive else f"its {old.right.kind} ended",
+            "it was released" if old.lease.lease_id in alive else f"its {old.lease.kind} ended",
         )
         for path, old, new in moved[:HAND_OVERS_AT_ONCE]
     ]

@@ -62,7 +62,7 @@ def _own_requests(status: ServerStatus) -> int:
 def _why_incomplete(sample: Sample) -> str:
     if sample.is_cut_short:
         return "too long, see `coord session list`"
-    return "ACLs hide some" if any(right.is_filtered for right in sample.rights or ()) else ""
+    return "ACLs hide some" if any(lease.is_filtered for lease in sample.leases or ()) else ""
 
 
 class SampleHistory:
@@ -87,8 +87,8 @@ class SampleHistory:
             # All members report the ends of leases, but a filtered status has other texts for them.
             omits_leases = has_unfiltered and status.is_filtered
             self._events.add_reports(event for event in status.events if not (omits_leases and event.lease))
-        if sample.rights is not None:
-            claims = claims_of(sample.rights, {path: detail.data for path, detail in sample.details.items()})
+        if sample.leases is not None:
+            claims = claims_of(sample.leases, {path: detail.data for path, detail in sample.details.items()})
             for event in () if sample.is_cut_short else hand_overs(self._claims, claims, self._wall_ms):
                 self._events.add(event)
             self._claims = claims
@@ -99,7 +99,7 @@ class SampleHistory:
             members=self._members(sample),
             watches=sum(status.watches for status in statuses),
             claims=self._claims,
-            are_claims_old=sample.rights is None,
+            are_claims_old=sample.leases is None,
             why_incomplete=_why_incomplete(sample),
             requests=tuple(self._requests),
             latency_ms=tuple(self._latency_ms),

@@ -81,8 +81,8 @@ def _holder(claim: Holding) -> str:
 
 def _left(claim: Holding) -> str:
     """Return the remaining time. A "!" marks less than a fifth of the TTL, because colours may not be visible."""
-    right = claim.first_to_expire
-    return ("!" if right.remaining_ms * 5 < right.ttl_ms else "") + duration(right.remaining_ms / 1000)
+    lease = claim.first_to_expire
+    return ("!" if lease.remaining_ms * 5 < lease.ttl_ms else "") + duration(lease.remaining_ms / 1000)
 
 
 def _waiting(claim: Holding, cells: int) -> str:

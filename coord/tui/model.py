@@ -54,14 +54,14 @@ class Sample:
     answers: Sequence[ServerAnswer]
     """One answer for each known server."""
 
-    rights: Sequence[LeaseInfo] | None
+    leases: Sequence[LeaseInfo] | None
     """All sessions and leases; None if no server could return them."""
 
     details: Mapping[str, Detail] = field(default_factory=dict)
     """Details by znode, for `paths_to_read` and for the claim that the user has opened."""
 
     is_cut_short: bool = False
-    """Whether `rights` lacks leases or znodes, because reading all of them would have taken too long."""
+    """Whether `leases` lacks leases or znodes, because reading all of them would have taken too long."""
 
 
 class ClusterEvent(NamedTuple):

@@ -202,18 +202,18 @@ class ClusterPoller:
                 asking.start_soon(source.ask)
         if all(source.is_settled for source in self.sources):
             self._learn()
-        rights, is_cut_short = None, False
+        leases, is_cut_short = None, False
         for client in self.clients:
-            rights, is_cut_short = await _rights_within_patience(client)
-            if rights is not None:
+            leases, is_cut_short = await _leases_within_patience(client)
+            if leases is not None:
                 with trio.move_on_after(PATIENCE):
-                    await self._reader.update(client, rights, looked_at)
+                    await self._reader.update(client, leases, looked_at)
                 break
-        if any(right.is_filtered for right in rights or ()):
+        if any(lease.is_filtered for lease in leases or ()):
             for source in self.sources:
                 source.needs_operator_rights = True
         answers = [source.answer for source in self.sources]
-        return Sample(trio.current_time(), answers, rights, self._reader.details, is_cut_short)
+        return Sample(trio.current_time(), answers, leases, self._reader.details, is_cut_short)
 
     @property
     def clients(self) -> list[Client]:
@@ -249,16 +249,16 @@ class ClusterPoller:
         return sorted((source for source in self.sources if source.is_answering), key=freshness, reverse=True)
 
 
-async def _rights_within_patience(client: Client) -> tuple[list[LeaseInfo] | None, bool]:
+async def _leases_within_patience(client: Client) -> tuple[list[LeaseInfo] | None, bool]:
     """Return the sessions and leases that the server returns in time, or None, and whether some pages are missing.
 
     Sessions come first, and long lists of znodes last, so that one client's flood displaces as little as possible.
     """
-    rights: list[LeaseInfo] = []
+    leases: list[LeaseInfo] = []
     with trio.move_on_after(PATIENCE), suppress(CoordError):
         for kind in ("session", "lease"):
-            await read_leases(client.session, kind, rights, with_znodes=True)
-        for right in sorted(rights, key=lambda right: right.older_znodes):
-            await add_older_znodes(client.session, right)
-        return rights, False
-    return rights or None, bool(rights)
+            await read_leases(client.session, kind, leases, with_znodes=True)
+        for lease in sorted(leases, key=lambda lease: lease.older_znodes):
+            await add_older_znodes(client.session, lease)
+        return leases, False
+    return leases or None, bool(leases)

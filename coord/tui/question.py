@@ -11,16 +11,16 @@ from coord.tui.words import LABEL, TROUBLE, count
 
 def question(model: ClusterView, target: QueuedZnode, width: int, room: int) -> list[Line]:
     """Return at most `room` lines. They list the znodes that the target has in `model`, which may be newer."""
-    right = target.right
-    rights = (each.right for claim in model.claims for each in claim.contenders)
-    current = next((each for each in rights if each.lease_id == right.lease_id), None)
-    verb = "close" if right.kind == "session" else "revoke"
+    lease = target.lease
+    leases = (each.lease for claim in model.claims for each in claim.contenders)
+    current = next((each for each in leases if each.lease_id == lease.lease_id), None)
+    verb = "close" if lease.kind == "session" else "revoke"
     lines: list[Line] = [
-        [(f" {verb} {right.kind} {right.lease_id:#x}?", TROUBLE)],
+        [(f" {verb} {lease.kind} {lease.lease_id:#x}?", TROUBLE)],
         [("   name ", LABEL), (shortened(target.name, width - 8, is_path=True), "")],
     ]
-    if right.address:
-        lines.append([("   from ", LABEL), (right.address, "")])
+    if lease.address:
+        lines.append([("   from ", LABEL), (lease.address, "")])
     if current is None:
         return [*lines, [(" it has already ended", TROUBLE)]][:room]
     znodes = current.znodes

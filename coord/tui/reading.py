@@ -29,10 +29,10 @@ class DetailReader:
     def details(self) -> dict[str, Detail]:
         return {path: detail for (path, _), detail in self._known.items() if detail is not None}
 
-    async def update(self, client: Client, rights: Sequence[LeaseInfo], looked_at: Collection[str]) -> None:
+    async def update(self, client: Client, leases: Sequence[LeaseInfo], looked_at: Collection[str]) -> None:
         """Read missing details, first those of `looked_at`, and drop unused ones. A cancelled call keeps its reads."""
-        wanted = {znode: right.lease_id for right in rights for znode in right.znodes if znode in looked_at}
-        wanted |= paths_to_read(rights)
+        wanted = {znode: lease.lease_id for lease in leases for znode in lease.znodes if znode in looked_at}
+        wanted |= paths_to_read(leases)
         self._known = {key: self._known[key] for key in wanted.items() if key in self._known}
         missing = [key for key in wanted.items() if key not in self._known][:MAX_ZNODES_PER_SAMPLE]
 

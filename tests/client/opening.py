@@ -9,7 +9,7 @@ from tests.client.keeper import Keeper
 
 
 def calm(*addresses: Address) -> HostProvider:
-    """An itinerary that tries the servers in the given order, with pauses of full length."""
+    """A host provider that tries the servers in the given order, with pauses of full length."""
     return HostProvider(list(addresses), shuffle=lambda _: None, jitter=lambda: 1.0)
 
 
@@ -28,7 +28,7 @@ def client_of(
         name=name,
         retry_timeout=retry_timeout,
         dial=keeper.dialler(name or ""),
-        itinerary=calm(Address("a", 1), Address("b", 2)),
+        host_provider=calm(Address("a", 1), Address("b", 2)),
     )
 
 

@@ -36,7 +36,7 @@ def test_address_str_equals_its_input() -> None:
     assert [str(address) for address in parse_hosts("zk:1,[::1]:2")[0]] == ["zk:1", "[::1]:2"]
 
 
-def itinerary(jitter: float = 1.0) -> HostProvider:
+def host_provider(jitter: float = 1.0) -> HostProvider:
     """Three servers, shuffled so that the last comes first."""
     return HostProvider(
         [Address(host, 1) for host in "abc"],
@@ -47,16 +47,16 @@ def itinerary(jitter: float = 1.0) -> HostProvider:
 
 def test_client_tries_all_servers_before_the_first_pause() -> None:
     """Another server is probably available, so a pause would only lose time."""
-    journey = itinerary()
-    stops = [journey.next_stop() for _ in range(4)]
+    hosts = host_provider()
+    stops = [hosts.next_attempt() for _ in range(4)]
 
     assert [address.host for _, address in stops] == ["c", "b", "a", "c"]
     assert [pause for pause, _ in stops] == [0, 0, 0, FIRST_PAUSE]
 
 
 def test_pauses_grow_up_to_a_limit() -> None:
-    journey = itinerary()
-    pauses = [journey.next_stop()[0] for _ in range(3000)]
+    hosts = host_provider()
+    pauses = [hosts.next_attempt()[0] for _ in range(3000)]
 
     assert pauses == sorted(pauses)
     assert pauses[-1] == LONGEST_PAUSE
@@ -64,23 +64,23 @@ def test_pauses_grow_up_to_a_limit() -> None:
 
 def test_half_of_each_pause_is_random() -> None:
     """Clients that lost the same server must not all reconnect at the same time."""
-    shortest, longest = itinerary(jitter=0.0), itinerary(jitter=1.0)
+    shortest, longest = host_provider(jitter=0.0), host_provider(jitter=1.0)
     for _ in range(3):
-        shortest.next_stop()
-        longest.next_stop()
+        shortest.next_attempt()
+        longest.next_attempt()
 
-    assert shortest.next_stop()[0] == FIRST_PAUSE / 2
-    assert longest.next_stop()[0] == FIRST_PAUSE
+    assert shortest.next_attempt()[0] == FIRST_PAUSE / 2
+    assert longest.next_attempt()[0] == FIRST_PAUSE
 
 
 def test_only_a_lasting_connection_resets_the_pauses() -> None:
     """A server that accepts connections and closes them at once must not be tried in a tight loop."""
-    journey = itinerary()
+    hosts = host_provider()
     for _ in range(6):
-        journey.next_stop()
+        hosts.next_attempt()
 
-    journey.arrived(SETTLED_AFTER / 2)
-    assert journey.next_stop()[0] > 0
+    hosts.on_disconnected(SETTLED_AFTER / 2)
+    assert hosts.next_attempt()[0] > 0
 
-    journey.arrived(SETTLED_AFTER)
-    assert journey.next_stop()[0] == 0
+    hosts.on_disconnected(SETTLED_AFTER)
+    assert hosts.next_attempt()[0] == 0

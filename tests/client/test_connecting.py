@@ -27,7 +27,7 @@ async def test_each_address_of_a_name_is_tried_within_connect_timeout() -> None:
         patch.setattr(anyio, "getaddrinfo", resolve)
         patch.setattr(anyio, "connect_tcp", lambda host, port: keeper.dialler(host)(Address(host, port)))
         for seed in range(5):
-            async with connect("name", connect_timeout=2, chance=random.Random(seed)) as client:
+            async with connect("name", connect_timeout=2, rng=random.Random(seed)) as client:
                 assert await client.exists("/")
 
 
@@ -45,8 +45,8 @@ async def test_odd_entries_of_the_server_list_do_not_end_the_session() -> None:
     async def dial(address: Address) -> Link:
         return await (Echo() if address.host.encode("idna") == b"echo" else keeper).dial(address)
 
-    itinerary = calm(Address("a", 1), Address("ü" * 63, 1), Address("echo", 1))
-    async with connect("a", dial=dial, itinerary=itinerary) as client, client.lock("/lock"):
+    host_provider = calm(Address("a", 1), Address("ü" * 63, 1), Address("echo", 1))
+    async with connect("a", dial=dial, host_provider=host_provider) as client, client.lock("/lock"):
         keeper.cut_all()
         await anyio.sleep(20)
 
@@ -80,6 +80,6 @@ async def test_sequential_znode_without_a_name_stays_in_the_chroot() -> None:
 async def test_same_seed_gives_the_same_names() -> None:
     names = set()
     for _ in range(2):
-        async with connect("a", dial=Keeper().dial, chance=random.Random(7)) as client, client.lock("/a") as held:
+        async with connect("a", dial=Keeper().dial, rng=random.Random(7)) as client, client.lock("/a") as held:
             names.add(held.znode)
     assert len(names) == 1

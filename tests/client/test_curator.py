@@ -10,13 +10,13 @@ from anyio.abc import Process
 from anyio.streams.text import TextReceiveStream
 
 from coord_protocol.errors import LockTimeout
-from tests.client.test_rights import standing
+from tests.client.test_lock_recipes import standing
 from tests.client.ways import World, in_every_way
 from tests.e2e.clusters import PATIENCE
 
 pytestmark = pytest.mark.needs("java", "curator", "ci group")
 
-PATH = "/right"
+PATH = "/lock"
 
 
 class Curators:

@@ -19,7 +19,7 @@ def test_server_answers_words(coord_address: str) -> None:
 def test_answer_is_empty_if_the_server_hangs() -> None:
     """As when its process is stopped: the kernel still accepts connections."""
     with socket.create_server(("127.0.0.1", 0)) as silent:
-        assert ask(str(Address(*silent.getsockname())), "ruok", patience=0.05) == ""
+        assert ask(str(Address(*silent.getsockname())), "ruok", timeout=0.05) == ""
 
 
 def test_refused_connection_raises() -> None:

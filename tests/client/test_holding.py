@@ -36,7 +36,7 @@ async def test_each_ping_extends_the_deadline() -> None:
 
 
 @on_both_backends
-async def test_released_right_is_no_longer_valid() -> None:
+async def test_released_lock_is_no_longer_valid() -> None:
     keeper = Keeper()
     async with client_of(keeper) as client:
         async with client.lock(PATH) as held:
@@ -85,7 +85,7 @@ async def test_task_outside_the_body_can_wait_for_loss() -> None:
 
 
 @on_both_backends
-async def test_right_ends_at_deadline_without_replies() -> None:
+async def test_lock_ends_at_deadline_without_replies() -> None:
     keeper = Keeper()
     notes: list[tuple[str, float]] = []
     async with client_of(keeper, timeout=TIMEOUT) as client, anyio.create_task_group() as tasks:
@@ -104,7 +104,7 @@ async def test_right_ends_at_deadline_without_replies() -> None:
 
 
 @on_both_backends
-async def test_margin_cancels_body_before_right_ends() -> None:
+async def test_margin_cancels_body_before_lock_ends() -> None:
     keeper = Keeper()
     async with client_of(keeper, timeout=TIMEOUT) as client:
         async with losing(client.lock(PATH, margin=3.0), UNCONFIRMED) as held:

@@ -102,7 +102,7 @@ def test_lease_never_has_two_holders_at_once(seed: int) -> None:
 
     @on_both_backends
     async def story() -> None:
-        chance = random.Random(seed)
+        rng = random.Random(seed)
         keeper = Keeper()
         inside: set[str] = set()
         tokens: list[int] = []
@@ -111,22 +111,22 @@ def test_lease_never_has_two_holders_at_once(seed: int) -> None:
             async with client_of(keeper, name=name, timeout=6.0, retry_timeout=3.0) as client:
                 while True:
                     try:
-                        async with client.lease(chance.choice([2.0, 4.0])) as lease:
+                        async with client.lease(rng.choice([2.0, 4.0])) as lease:
                             _, stat = await lease.create("/owner", include_stat=True)
                             inside.add(name)
                             assert inside == {name}
                             tokens.append(stat.czxid)
                             try:
-                                await anyio.sleep(chance.random() * 6)
+                                await anyio.sleep(rng.random() * 6)
                             finally:
                                 inside.remove(name)
                     except (LeaseLost, NoLease, NodeExists, SessionExpired, ConnectionLost):
-                        await anyio.sleep(chance.random())
+                        await anyio.sleep(rng.random())
 
         async with keeper.expiring_in_time(), anyio.create_task_group() as tasks:
             for name in "abcd":
                 tasks.start_soon(worker, name)
-            await trouble(keeper, chance, OF_LEASES)
+            await trouble(keeper, rng, OF_LEASES)
             before = len(tokens)
             await anyio.sleep(30)
             assert len(tokens) > before + 3, "the path is stuck: a client left a lease behind"

@@ -57,7 +57,7 @@ async def test_watches_are_set_again_within_the_limit() -> None:
 @on_both_backends
 async def test_request_that_breaks_each_connection_ends() -> None:
     keeper = Keeper()
-    async with connect("a", dial=keeper.dial, chance=random.Random(1)) as client, anyio.create_task_group() as tasks:
+    async with connect("a", dial=keeper.dial, rng=random.Random(1)) as client, anyio.create_task_group() as tasks:
         queue = Queue(client, "/q")
         await queue.put(b"")
         fatal = (OpCode.MULTI, OpCode.GET_DATA)

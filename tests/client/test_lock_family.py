@@ -1,6 +1,6 @@
 """Common tests of lock, read/write lock, semaphore and election: no orphans and no second holder after any loss.
 
-Each test runs for every right that can be held exclusively, while another client holds a conflicting right.
+Each test runs for every lock that can be held exclusively, while another client holds a conflicting lock.
 """
 
 from collections.abc import Awaitable, Callable
@@ -24,9 +24,9 @@ from tests.client.backends import on_both_backends
 from tests.client.keeper import Action, Keeper, Once
 from tests.client.opening import client_of, cut
 
-PATH = "/rights/x"
+PATH = "/locks/x"
 
-Right = Callable[..., AbstractAsyncContextManager[Held]]
+MakeLock = Callable[..., AbstractAsyncContextManager[Held]]
 
 
 def write(client: Client, **options: Any) -> AbstractAsyncContextManager[Held]:
@@ -54,10 +54,10 @@ def leadership(client: Client, **options: Any) -> AbstractAsyncContextManager[He
 
 
 class Case(NamedTuple):
-    """A right, and another one that conflicts with it."""
+    """A lock, and another one that conflicts with it."""
 
-    right: Right
-    other: Right
+    lock: MakeLock
+    other: MakeLock
 
 
 CASES: dict[str, Case] = {
@@ -72,8 +72,8 @@ CASES: dict[str, Case] = {
 Story = Callable[[Keeper, Case], Awaitable[None]]
 
 
-def of_every_right(story: Story) -> Callable[..., None]:
-    """Create a test for each right, on both backends, in virtual time."""
+def for_every_lock(story: Story) -> Callable[..., None]:
+    """Create a test for each lock, on both backends, in virtual time."""
 
     @pytest.mark.parametrize("name", CASES)
     def run(name: str) -> None:
@@ -95,8 +95,8 @@ def left_behind(keeper: Keeper) -> list[str]:
     return [path for path, znode in keeper.znodes.items() if znode.owner]
 
 
-async def hold(log: list[str], right: AbstractAsyncContextManager[Held], name: str) -> None:
-    async with right:
+async def hold(log: list[str], lock: AbstractAsyncContextManager[Held], name: str) -> None:
+    async with lock:
         log.append(f"{name} begins")
         await anyio.sleep(1.0)
         log.append(f"{name} ends")
@@ -105,8 +105,8 @@ async def hold(log: list[str], right: AbstractAsyncContextManager[Held], name: s
 # Holding.
 
 
-@of_every_right
-async def test_right_passes_to_the_next_client(keeper: Keeper, case: Case) -> None:
+@for_every_lock
+async def test_lock_passes_to_the_next_client(keeper: Keeper, case: Case) -> None:
     log: list[str] = []
     async with (
         client_of(keeper, name="a") as a,
@@ -115,16 +115,16 @@ async def test_right_passes_to_the_next_client(keeper: Keeper, case: Case) -> No
     ):
         tasks.start_soon(hold, log, case.other(a), "a")
         await anyio.sleep(0.1)
-        tasks.start_soon(hold, log, case.right(b), "b")
+        tasks.start_soon(hold, log, case.lock(b), "b")
 
     assert log == ["a begins", "a ends", "b begins", "b ends"]
     assert left_behind(keeper) == []
 
 
-@of_every_right
+@for_every_lock
 async def test_holder_has_the_common_attributes(keeper: Keeper, case: Case) -> None:
     async with client_of(keeper, name="worker 7") as client:
-        async with case.right(client) as held:
+        async with case.lock(client) as held:
             assert (held.path, held.name) == (PATH, "worker 7")
             stat = await client.exists(held.znode)
             assert stat is not None
@@ -134,11 +134,11 @@ async def test_holder_has_the_common_attributes(keeper: Keeper, case: Case) -> N
         assert held.lost == "it was given up"
 
 
-@of_every_right
+@for_every_lock
 async def test_tokens_increase(keeper: Keeper, case: Case) -> None:
     tokens = []
     async with client_of(keeper) as client:
-        for each in (case.right, case.other, case.right):
+        for each in (case.lock, case.other, case.lock):
             async with each(client) as held:
                 tokens.append(held.token)
 
@@ -148,32 +148,32 @@ async def test_tokens_increase(keeper: Keeper, case: Case) -> None:
 # Timeout and cancellation.
 
 
-@of_every_right
+@for_every_lock
 async def test_timeout_leaves_no_znode(keeper: Keeper, case: Case) -> None:
     async with client_of(keeper) as a, client_of(keeper) as b, case.other(a) as held:
         for seconds in (0, 5):
             started = anyio.current_time()
             with pytest.raises(LockTimeout, match=f"in {seconds} s"):
-                await case.right(b, timeout=seconds).__aenter__()
+                await case.lock(b, timeout=seconds).__aenter__()
             assert anyio.current_time() - started == pytest.approx(seconds)
         assert left_behind(keeper) == [held.znode]
 
 
-@of_every_right
+@for_every_lock
 async def test_cancelled_contender_leaves_no_znode(keeper: Keeper, case: Case) -> None:
     async with client_of(keeper) as a, client_of(keeper) as b, case.other(a) as held:
         with anyio.move_on_after(1.0):
-            await hold([], case.right(b), "b")
+            await hold([], case.lock(b), "b")
         assert left_behind(keeper) == [held.znode]
 
 
-@of_every_right
+@for_every_lock
 async def test_waiting_continues_after_reconnect(keeper: Keeper, case: Case) -> None:
     log: list[str] = []
     async with client_of(keeper) as a, client_of(keeper) as b, anyio.create_task_group() as tasks:
         tasks.start_soon(hold, log, case.other(a), "a")
         await anyio.sleep(0.1)
-        tasks.start_soon(hold, log, case.right(b), "b")
+        tasks.start_soon(hold, log, case.lock(b), "b")
         await anyio.sleep(0.1)
         keeper.is_reachable = False
         cut(keeper, b)
@@ -184,13 +184,13 @@ async def test_waiting_continues_after_reconnect(keeper: Keeper, case: Case) -> 
     assert log == ["a begins", "a ends", "b begins", "b ends"]
 
 
-@of_every_right
+@for_every_lock
 async def test_waiting_ends_when_session_expires(keeper: Keeper, case: Case) -> None:
     async with client_of(keeper) as a, client_of(keeper) as b, case.other(a) as held:
 
         async def wait() -> None:
             with pytest.raises(SessionExpired):
-                await case.right(b).__aenter__()
+                await case.lock(b).__aenter__()
 
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(wait)
@@ -199,30 +199,30 @@ async def test_waiting_ends_when_session_expires(keeper: Keeper, case: Case) -> 
         assert left_behind(keeper) == [held.znode]
 
 
-# Loss of the right.
+# Loss of the lock.
 
 
-@of_every_right
+@for_every_lock
 async def test_body_is_cancelled_when_session_is_lost(keeper: Keeper, case: Case) -> None:
     async with client_of(keeper) as client:
 
         async def hold_until_lost() -> None:
-            async with case.right(client):
+            async with case.lock(client):
                 keeper.expire(client.session_id)
                 await anyio.sleep(600)
 
         with pytest.raises(LockLost, match="the session has expired"):
             await hold_until_lost()
-        async with case.right(client, timeout=0):
+        async with case.lock(client, timeout=0):
             pass
 
 
-@of_every_right
+@for_every_lock
 async def test_body_is_cancelled_when_znode_is_deleted(keeper: Keeper, case: Case) -> None:
     async with client_of(keeper) as client, client_of(keeper) as other:
 
         async def hold_until_lost() -> None:
-            async with case.right(client) as held:
+            async with case.lock(client) as held:
                 await other.delete(held.znode)
                 await anyio.sleep(600)
 
@@ -233,27 +233,27 @@ async def test_body_is_cancelled_when_znode_is_deleted(keeper: Keeper, case: Cas
 # Lost replies.
 
 
-@of_every_right
+@for_every_lock
 async def test_lost_reply_leaves_no_orphan(keeper: Keeper, case: Case) -> None:
     """Runs once for each request of the client."""
     for opcode in (OpCode.CREATE2, OpCode.MULTI, OpCode.GET_DATA, OpCode.GET_CHILDREN2, OpCode.DELETE):
         for action in (Action.CUT_BEFORE, Action.CUT_AFTER):
             async with client_of(keeper) as client:
-                async with case.right(client) as held:
+                async with case.lock(client) as held:
                     assert left_behind(keeper) == [held.znode]
                 keeper.on_request = Once(action, opcode)
-                async with case.right(client) as held:
+                async with case.lock(client) as held:
                     assert left_behind(keeper) == [held.znode]
                 await anyio.sleep(5.0)
                 assert left_behind(keeper) == []
 
 
-@of_every_right
+@for_every_lock
 async def test_contender_cancelled_before_reply_leaves_no_orphan(keeper: Keeper, case: Case) -> None:
     """The server applies the request, while the client is disconnected for some time."""
     for opcode in (OpCode.CREATE2, OpCode.MULTI):
         async with client_of(keeper, timeout=60.0) as client:
-            async with case.right(client):
+            async with case.lock(client):
                 pass
 
             def cut_for_good(seen: OpCode, _: object, opcode: OpCode = opcode) -> Action:
@@ -264,7 +264,7 @@ async def test_contender_cancelled_before_reply_leaves_no_orphan(keeper: Keeper,
 
             keeper.on_request = cut_for_good
             with anyio.move_on_after(2.0):
-                await hold([], case.right(client), "a")
+                await hold([], case.lock(client), "a")
             keeper.on_request = lambda *_: Action.SERVE
             keeper.is_reachable = True
             await anyio.sleep(10.0)
@@ -272,14 +272,14 @@ async def test_contender_cancelled_before_reply_leaves_no_orphan(keeper: Keeper,
             assert left_behind(keeper) == []
 
 
-@of_every_right
+@for_every_lock
 async def test_connection_lost_is_raised_without_server(keeper: Keeper, case: Case) -> None:
     async with client_of(keeper, retry_timeout=2.0) as client:
         keeper.is_reachable = False
         keeper.cut_all()
         await anyio.sleep(0.1)
         with pytest.raises(ConnectionLost):
-            await case.right(client).__aenter__()
+            await case.lock(client).__aenter__()
 
 
 # No re-entry.
@@ -290,11 +290,11 @@ def test_object_is_not_reentrant(recipe: Callable[..., Any]) -> None:
     @on_both_backends
     async def story() -> None:
         async with client_of(Keeper()) as client:
-            right = recipe(client, PATH)
+            lock = recipe(client, PATH)
             for _ in range(2):
-                async with right:
+                async with lock:
                     with pytest.raises(LocalProtocolError, match="in use, and not re-entrant"):
-                        await right.__aenter__()
+                        await lock.__aenter__()
 
     for backend in ("trio", "asyncio"):
         story(backend)

@@ -191,7 +191,7 @@ def test_lock_never_has_two_holders_at_once(seed: int) -> None:
 
     @on_both_backends
     async def story() -> None:
-        chance = random.Random(seed)
+        rng = random.Random(seed)
         keeper = Keeper()
         inside: set[str] = set()
         tokens: list[int] = []
@@ -200,21 +200,21 @@ def test_lock_never_has_two_holders_at_once(seed: int) -> None:
             async with client_of(keeper, name=name, timeout=6.0, retry_timeout=3.0) as client:
                 while True:
                     try:
-                        async with client.lock(PATH, timeout=chance.choice([None, 2.0, 8.0])) as held:
+                        async with client.lock(PATH, timeout=rng.choice([None, 2.0, 8.0])) as held:
                             inside.add(name)
                             assert inside == {name}
                             tokens.append(held.token)
                             try:
-                                await anyio.sleep(chance.random() * 4)
+                                await anyio.sleep(rng.random() * 4)
                             finally:
                                 inside.remove(name)
                     except (LockLost, LockTimeout, SessionExpired, ConnectionLost):
-                        await anyio.sleep(chance.random())
+                        await anyio.sleep(rng.random())
 
         async with keeper.expiring_in_time(), anyio.create_task_group() as tasks:
             for name in "abcd":
                 tasks.start_soon(worker, name)
-            await trouble(keeper, chance)
+            await trouble(keeper, rng)
             before = len(tokens)
             await anyio.sleep(30)
             assert len(tokens) > before + 3, "the lock is stuck: a client left an orphaned znode"

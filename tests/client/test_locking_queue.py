@@ -500,7 +500,7 @@ def test_no_item_is_lost_or_held_twice_under_faults(seed: int) -> None:
 
     @on_both_backends
     async def story() -> None:
-        chance = random.Random(seed)
+        rng = random.Random(seed)
         keeper = Keeper()
         held: set[bytes] = set()
         acknowledged: list[bytes] = []
@@ -511,39 +511,39 @@ def test_no_item_is_lost_or_held_twice_under_faults(seed: int) -> None:
                 for number in range(10):
                     value = f"{name}{number}".encode()
                     try:
-                        await LockingQueue(client, PATH).put(value, chance.choice([50, 100]))
+                        await LockingQueue(client, PATH).put(value, rng.choice([50, 100]))
                         acknowledged.append(value)
                     except (SessionExpired, ConnectionLost):
                         pass
-                    await anyio.sleep(chance.random() * 4)
+                    await anyio.sleep(rng.random() * 4)
 
         async def consume(name: str) -> None:
             async with client_of(keeper, name=name, timeout=6.0, retry_timeout=3.0) as client:
                 while True:
                     try:
-                        async with LockingQueue(client, PATH).take(timeout=chance.choice([None, 5.0])) as item:
+                        async with LockingQueue(client, PATH).take(timeout=rng.choice([None, 5.0])) as item:
                             assert item.value not in held
                             held.add(item.value)
                             try:
-                                await anyio.sleep(chance.random() * 2)
+                                await anyio.sleep(rng.random() * 2)
                             finally:
                                 held.remove(item.value)
                             done[item.value] += 1
                     except (LockLost, LockTimeout, SessionExpired, ConnectionLost):
-                        await anyio.sleep(chance.random())
+                        await anyio.sleep(rng.random())
 
         async def trouble() -> None:
             for _ in range(50):
-                await anyio.sleep(chance.random() * 3)
-                match chance.randrange(4):
+                await anyio.sleep(rng.random() * 3)
+                match rng.randrange(4):
                     case 0:
-                        keeper.cut_off.add(chance.choice("abcpq"))
+                        keeper.cut_off.add(rng.choice("abcpq"))
                     case 1:
                         keeper.heal()
                     case 2:
                         keeper.on_request = Once(
-                            chance.choice([Action.CUT_BEFORE, Action.CUT_AFTER]),
-                            chance.choice([OpCode.MULTI, OpCode.MULTI, OpCode.DELETE, OpCode.CREATE2, OpCode.PING]),
+                            rng.choice([Action.CUT_BEFORE, Action.CUT_AFTER]),
+                            rng.choice([OpCode.MULTI, OpCode.MULTI, OpCode.DELETE, OpCode.CREATE2, OpCode.PING]),
                         )
                     case 3:
                         keeper.cut_all()

@@ -166,7 +166,7 @@ def test_writer_never_overlaps_with_another_holder(seed: int) -> None:
 
     @on_both_backends
     async def story() -> None:
-        chance = random.Random(seed)
+        rng = random.Random(seed)
         keeper = Keeper()
         inside: list[str] = []
         counts = {"read": 0, "write": 0, "shared": 0}
@@ -175,7 +175,7 @@ def test_writer_never_overlaps_with_another_holder(seed: int) -> None:
             async with client_of(keeper, name=name, timeout=6.0, retry_timeout=3.0) as client:
                 files = ReadWriteLock(client, PATH, timeout=8.0)
                 while True:
-                    kind = chance.choice(["read", "read", "write"])
+                    kind = rng.choice(["read", "read", "write"])
                     try:
                         async with files.read() if kind == "read" else files.write():
                             inside.append(kind)
@@ -183,16 +183,16 @@ def test_writer_never_overlaps_with_another_holder(seed: int) -> None:
                             counts[kind] += 1
                             counts["shared"] += len(inside) > 1
                             try:
-                                await anyio.sleep(chance.random() * 3)
+                                await anyio.sleep(rng.random() * 3)
                             finally:
                                 inside.remove(kind)
                     except (LockLost, LockTimeout, SessionExpired, ConnectionLost):
-                        await anyio.sleep(chance.random())
+                        await anyio.sleep(rng.random())
 
         async with keeper.expiring_in_time(), anyio.create_task_group() as tasks:
             for name in "abcd":
                 tasks.start_soon(worker, name)
-            await trouble(keeper, chance)
+            await trouble(keeper, rng)
             before = counts["write"]
             await anyio.sleep(60)
             assert counts["write"] > before + 3, "the lock is stuck: a client left an orphaned znode"

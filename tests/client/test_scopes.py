@@ -97,7 +97,7 @@ async def test_body_is_cancelled_in_any_wait(world: World) -> None:
 
 
 @in_every_way
-async def test_released_right_can_be_left_at_once(world: World) -> None:
+async def test_released_lock_can_be_left_at_once(world: World) -> None:
     """The cancellation must not interrupt the exit from the scope, whichever the event loop processes first."""
 
     async def give_up_again_and_again(client: Client, path: str) -> None:

@@ -231,7 +231,7 @@ def test_holders_never_exceed_permits_under_faults(seed: int) -> None:
 
     @on_both_backends
     async def story() -> None:
-        chance = random.Random(seed)
+        rng = random.Random(seed)
         keeper = Keeper()
         inside: list[str] = []
         at_once: list[int] = []
@@ -240,20 +240,20 @@ def test_holders_never_exceed_permits_under_faults(seed: int) -> None:
             async with client_of(keeper, name=name, timeout=6.0, retry_timeout=3.0) as client:
                 while True:
                     try:
-                        async with Semaphore(client, PATH, 2, timeout=chance.choice([None, 2.0, 8.0])):
+                        async with Semaphore(client, PATH, 2, timeout=rng.choice([None, 2.0, 8.0])):
                             inside.append(name)
                             at_once.append(len(inside))
                             try:
-                                await anyio.sleep(chance.random() * 4)
+                                await anyio.sleep(rng.random() * 4)
                             finally:
                                 inside.remove(name)
                     except (LockLost, LockTimeout, SessionExpired, ConnectionLost):
-                        await anyio.sleep(chance.random())
+                        await anyio.sleep(rng.random())
 
         async with keeper.expiring_in_time(), anyio.create_task_group() as tasks:
             for name in "abcd":
                 tasks.start_soon(worker, name)
-            await trouble(keeper, chance)
+            await trouble(keeper, rng)
             before = len(at_once)
             await anyio.sleep(30)
             assert len(at_once) > before + 6, "the semaphore is stuck: a client left an orphaned znode"

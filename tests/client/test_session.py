@@ -30,7 +30,7 @@ async def test_client_uses_first_server_that_accepts_it() -> None:
         keeper.is_reachable = next(refusals)
         return await keeper.dial(address)
 
-    async with connect("a,b", dial=dial, itinerary=calm(Address("a", 1), Address("b", 2))) as client:  # type: ignore[arg-type]
+    async with connect("a,b", dial=dial, host_provider=calm(Address("a", 1), Address("b", 2))) as client:  # type: ignore[arg-type]
         assert client.state is SessionState.CONNECTED
         assert client.session_id in keeper.sessions
 
@@ -45,7 +45,7 @@ async def test_connect_without_server_fails_and_lists_the_attempts() -> None:
 
     with pytest.raises(OperationTimeout, match="b:2 refuses"):
         async with connect(
-            "a:1,b:2", connect_timeout=7.0, dial=keeper.dial, itinerary=calm(Address("a", 1), Address("b", 2))
+            "a:1,b:2", connect_timeout=7.0, dial=keeper.dial, host_provider=calm(Address("a", 1), Address("b", 2))
         ):
             pass
 
@@ -230,7 +230,7 @@ async def test_credentials_and_name_are_sent_first_on_each_connection() -> None:
         name="worker 7",
         auth=[("digest", "bob:pw")],
         dial=keeper.dial,
-        itinerary=calm(Address("a", 1)),
+        host_provider=calm(Address("a", 1)),
     ) as client:
         await client.add_auth("digest", b"eve:pw")
         _, change = await client.exists_and_watch("/a")
@@ -254,7 +254,7 @@ async def test_refused_credentials_close_the_client() -> None:
     keeper = Keeper()
 
     with pytest.raises(AuthFailed, match="nonsense"):
-        async with connect("a", auth=[("nonsense", "x")], dial=keeper.dial, itinerary=calm(Address("a", 1))):
+        async with connect("a", auth=[("nonsense", "x")], dial=keeper.dial, host_provider=calm(Address("a", 1))):
             raise AssertionError("connected without its credentials")
 
 

@@ -33,26 +33,26 @@ async def slow_client(world: SimulatedWorld) -> Client:
 
 @pytest.mark.ci
 @pytest.mark.parametrize(
-    "right",
+    "grant",
     [
-        lambda client: client.lock("/right"),
+        lambda client: client.lock("/lock"),
         lambda client: client.lease(2.0),
-        lambda client: DoubleBarrier(client, "/right", 1),
+        lambda client: DoubleBarrier(client, "/lock", 1),
         lambda client: LockingQueue(client, "/jobs").take(),
     ],
     ids=["lock", "lease", "double barrier", "item"],
 )
-async def test_body_does_not_begin_if_its_right_has_ended_during_a_pause(
-    world: SimulatedWorld, right: Callable[[Client], AbstractAsyncContextManager[object]]
+async def test_body_does_not_begin_if_its_grant_has_ended_during_a_pause(
+    world: SimulatedWorld, grant: Callable[[Client], AbstractAsyncContextManager[object]]
 ) -> None:
-    """The reply that grants the right waits in the socket. A body would run until its first `await`."""
+    """The reply that grants the lock waits in the socket. A body would run until its first `await`."""
     client, began = await slow_client(world), list[float]()
-    await client.ensure_path("/right")
+    await client.ensure_path("/lock")
     await LockingQueue(client, "/jobs").put_all([b""] * 40)
 
     async def enter() -> None:
         with suppress(CoordError):
-            async with right(client):
+            async with grant(client):
                 began.append(trio.current_time())
 
     for requests in [*range(9)] * 3:  # the order of the tasks after the pause is random

@@ -281,7 +281,7 @@ def test_closing_client_closes_scope_during_entry(server: str) -> None:
 
 
 class GivenUp:
-    """A right that ends by `scope.cancel()` and takes some time to close."""
+    """A grant that ends by `scope.cancel()` and takes some time to close."""
 
     def __init__(self) -> None:
         self.is_left = False
@@ -301,14 +301,14 @@ class GivenUp:
 
 
 def test_loss_during_exit_does_not_interrupt_the_exit() -> None:
-    """The event loop is kept busy, so that it processes the end of the right and the exit together, in this order."""
+    """The event loop is kept busy, so that it processes the end of the grant and the exit together, in this order."""
     portal = the_portal()
-    right = GivenUp()
-    scope = Scope(portal, right)
+    grant = GivenUp()
+    scope = Scope(portal, grant)
     scope.enter()
 
     portal.loop.post(lambda: time.sleep(0.1))
-    portal.loop.post(right.scope.cancel)
+    portal.loop.post(grant.scope.cancel)
     scope.leave(None)
 
-    assert right.is_left
+    assert grant.is_left

@@ -333,9 +333,9 @@ async def test_interrupted_load_does_not_make_cache_live() -> None:
 class Gardener:
     """Random writes below /app, from a seed."""
 
-    def __init__(self, client: Client, chance: random.Random) -> None:
+    def __init__(self, client: Client, rng: random.Random) -> None:
         self._client = client
-        self._chance = chance
+        self._chance = rng
 
     def _path(self) -> str:
         return "/app" + "".join(f"/{self._chance.choice('abc')}" for _ in range(self._chance.randint(0, 3)))
@@ -380,22 +380,22 @@ def test_cache_is_correct_after_random_writes_and_interruptions(seed: int) -> No
 
     @on_both_backends
     async def run() -> None:
-        chance = random.Random(seed)
+        rng = random.Random(seed)
         keeper = Keeper()
         async with client_of(keeper, name="cache") as client, client_of(keeper, name="other") as other:
-            gardener = Gardener(other, chance)
+            gardener = Gardener(other, rng)
             cache = TreeCache(client, "/app", on_change=History().check)
             async with cache:
                 for _ in range(30):
-                    for _ in range(chance.randrange(20)):
+                    for _ in range(rng.randrange(20)):
                         await gardener.write()
-                        match chance.randrange(12):
+                        match rng.randrange(12):
                             case 0:
                                 cut(keeper, client)
                             case 1 if client.session_id in keeper.sessions:
                                 keeper.expire(client.session_id)
                             case 2:
-                                await anyio.sleep(chance.random())
+                                await anyio.sleep(rng.random())
                     await anyio.sleep(20.0)
                     assert client.state is SessionState.CONNECTED
                     assert cache.is_live

@@ -1,4 +1,4 @@
-"""Tests of `ValidityScope`: it ends before the right does, and its end is final."""
+"""Tests of `ValidityScope`: it ends before the grant does, and its end is final."""
 
 import anyio
 
@@ -7,7 +7,7 @@ from tests.client.backends import block, on_both_backends
 
 
 @on_both_backends
-async def test_work_continues_while_right_is_confirmed() -> None:
+async def test_work_continues_while_grant_is_confirmed() -> None:
     validity = ValidityScope(anyio.current_time() + 2.0)
     with validity.scope:
         for _ in range(5):

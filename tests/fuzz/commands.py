@@ -115,7 +115,7 @@ class Hostile:
 def made(hostile: Hostile, session: int, lease: int) -> bytes:
     """Return a command that a server might make from a client's request. Raises `MarshallingError` if it would not make
     one. Some commands name a plain lease as their session, as only a faulty member can."""
-    right: tuple[int, int] = hostile.pick([(session, session)] * 7 + [(lease, 0)])
+    issuer: tuple[int, int] = hostile.pick([(session, session)] * 7 + [(lease, 0)])
     pick, version, number, text, path, data, acl = (
         hostile.pick,
         hostile.version,
@@ -129,28 +129,28 @@ def made(hostile: Hostile, session: int, lease: int) -> bytes:
     def operation() -> bytes:
         return pick(  # type: ignore[no-any-return]
             [
-                lambda: commands.create(*right, path(), data(), acl(), pick(range(8)), pick([0, session, number()])),
-                lambda: commands.delete(*right, path(), version()),
-                lambda: commands.set_data(*right, path(), data(), version()),
-                lambda: commands.check(*right, path(), version()),
+                lambda: commands.create(*issuer, path(), data(), acl(), pick(range(8)), pick([0, session, number()])),
+                lambda: commands.delete(*issuer, path(), version()),
+                lambda: commands.set_data(*issuer, path(), data(), version()),
+                lambda: commands.check(*issuer, path(), version()),
             ]
         )()
 
     def many() -> bytes:
         one = 0, operation()
-        return commands.multi(*right, [one] * pick([1, 2, 1000]) if len(one[1]) < 1000 else [one, (0, operation())])
+        return commands.multi(*issuer, [one] * pick([1, 2, 1000]) if len(one[1]) < 1000 else [one, (0, operation())])
 
     kinds: Sequence[Callable[[], bytes]] = [
         operation,
         operation,
         many,
-        lambda: commands.set_acl(*right, path(), acl(), version()),
-        lambda: commands.add_auth(*right, pick(SCHEMES), text()),
-        lambda: commands.name_session(*right, text()),
-        lambda: commands.lease_grant(*right, number(), text(), data()),
-        lambda: commands.lease_keep_alive(*right, [number()] * pick([0, 1, 50_000])),
-        lambda: commands.lease_revoke(*right, number()),
-        lambda: commands.end_lease(*right, number()),
+        lambda: commands.set_acl(*issuer, path(), acl(), version()),
+        lambda: commands.add_auth(*issuer, pick(SCHEMES), text()),
+        lambda: commands.name_session(*issuer, text()),
+        lambda: commands.lease_grant(*issuer, number(), text(), data()),
+        lambda: commands.lease_keep_alive(*issuer, [number()] * pick([0, 1, 50_000])),
+        lambda: commands.lease_revoke(*issuer, number()),
+        lambda: commands.end_lease(*issuer, number()),
         lambda: commands.create_session(number(), text()),
         lambda: commands.attach_session(pick([session, number()]), number(), text()),
         lambda: commands.keep_alive([(number(), number())] * pick([0, 1, 10_000])),
@@ -160,7 +160,7 @@ def made(hostile: Hostile, session: int, lease: int) -> bytes:
         lambda: commands.limit_state(number()),
         lambda: commands.prune([path()] * pick([0, 1, 50])),
         lambda: commands.change_members(
-            *right,
+            *issuer,
             encode_change(
                 MembersChange(
                     (Joining(MemberId(pick([2, number()])), pick(["b:1", text()])),) * pick([0, 1, 1, 2, 600]),

@@ -112,7 +112,7 @@ async def test_operator_client_finds_the_local_server(tmp_path: Path, monkeypatc
                     await client.snapshot()
             addresses = parse_hosts(f"{elsewhere.address},{here.address}")[0]
             in_order = HostProvider(addresses, shuffle=lambda addresses: None, jitter=lambda: 1.0)
-            async with connect(elsewhere.address, itinerary=in_order) as client:
+            async with connect(elsewhere.address, host_provider=in_order) as client:
                 assert (await client.snapshot()).zxid
 
 

@@ -52,8 +52,8 @@ class History:
         self._model = model
 
     def command(self) -> Command:
-        rights = self._model.state.rights.values()
-        if not any(right.epoch for right in rights):
+        leases = self._model.state.leases.values()
+        if not any(lease.epoch for lease in leases):
             return ("create_session", 3_000, "10.0.0.1")
         name = self._random.choices(list(WEIGHTS), weights=list(WEIGHTS.values()))[0]
         match name:
@@ -115,7 +115,7 @@ class History:
                 return (name, *session, self._existing(), self._version())
 
     def _session(self) -> tuple[int, int]:
-        sessions = [right for right in self._model.state.rights.values() if right.epoch]
+        sessions = [lease for lease in self._model.state.leases.values() if lease.epoch]
         if not sessions:
             return 4711, 4711
         session = self._pick(sessions)
@@ -124,8 +124,8 @@ class History:
         return self._pick([(session.id, session.id), (session.id, session.epoch + 1), (4711, 4711)])
 
     def _lease(self) -> int:
-        leases = [right.id for right in self._model.state.rights.values() if not right.epoch]
-        sessions = [right.id for right in self._model.state.rights.values() if right.epoch]
+        leases = [lease.id for lease in self._model.state.leases.values() if not lease.epoch]
+        sessions = [lease.id for lease in self._model.state.leases.values() if lease.epoch]
         return self._pick(leases) if leases and self._is_usual() else self._pick([4711, *sessions])
 
     def _existing(self) -> str:

@@ -48,7 +48,7 @@ class Vertex:
 
 
 @dataclass
-class Right:
+class Lease:
     id: int
     ttl: int
     deadline: int
@@ -65,7 +65,7 @@ class Right:
 @dataclass
 class State:
     vertices: dict[str, Vertex]
-    rights: dict[int, Right]
+    leases: dict[int, Lease]
     watches: list[tuple[str, int, str]]
     """Kind, connection, path."""
     events: list[tuple[int, EventType, str, int]]
@@ -104,9 +104,9 @@ class Model:
     def begin_batch(self, first: int, clock: int, wall: int) -> None:
         self.zxid, self.wall = first, wall
         self.clock = max(self.clock, clock)
-        over = [right for right in self.state.rights.values() if right.deadline < self.clock]
-        for right in sorted(over, key=lambda right: (right.deadline, right.id)):
-            self._end(right)
+        over = [lease for lease in self.state.leases.values() if lease.deadline < self.clock]
+        for lease in sorted(over, key=lambda lease: (lease.deadline, lease.id)):
+            self._end(lease)
         self._write_stats()
 
     def do(self, zxid: int, command: tuple[Any, ...]) -> Result:
@@ -117,7 +117,7 @@ class Model:
             self._write_stats()
             return result
         session_id, epoch, *arguments = arguments
-        session = self.state.rights.get(session_id)
+        session = self.state.leases.get(session_id)
         if session is None or session.epoch == 0:
             return Code.SESSION_EXPIRED
         if session.epoch != epoch:
@@ -128,13 +128,13 @@ class Model:
         return result
 
     def _create_session(self, ttl: int, address: str) -> Result:
-        right = Right(self.zxid, ttl, 0, self.zxid, "", [("ip", address)])
-        right.deadline = self.clock + right.span
-        self.state.rights[self.zxid] = right
-        return ("lease", right.id, ttl, right.epoch)
+        lease = Lease(self.zxid, ttl, 0, self.zxid, "", [("ip", address)])
+        lease.deadline = self.clock + lease.span
+        self.state.leases[self.zxid] = lease
+        return ("lease", lease.id, ttl, lease.epoch)
 
     def _attach_session(self, session_id: int, ttl: int, address: str) -> Result:
-        session = self.state.rights.get(session_id)
+        session = self.state.leases.get(session_id)
         if session is None or session.epoch == 0:
             return Code.SESSION_EXPIRED
         session.ttl, session.epoch, session.identities = ttl, self.zxid, [("ip", address)]
@@ -143,30 +143,30 @@ class Model:
 
     def _keep_alive(self, touches: list[tuple[int, int]]) -> Result:
         for session_id, epoch in touches:
-            session = self.state.rights.get(session_id)
+            session = self.state.leases.get(session_id)
             if session is not None and session.epoch == epoch:
                 session.deadline = self.clock + session.span
         return ("done",)
 
-    def _close_session(self, session: Right) -> Result:
+    def _close_session(self, session: Lease) -> Result:
         self._end(session)
         return ("done",)
 
-    def _add_auth(self, session: Right, scheme: str, name: str) -> Result:
+    def _add_auth(self, session: Lease, scheme: str, name: str) -> Result:
         if (scheme, name) not in session.identities:
             session.identities.append((scheme, name))
         return ("done",)
 
-    def _lease_grant(self, session: Right, ttl: int, name: str) -> Result:
-        right = Right(self.zxid, ttl, 0, 0, name, [])
-        right.deadline = self.clock + right.span
-        self.state.rights[self.zxid] = right
-        return ("lease", right.id, ttl, 0)
+    def _lease_grant(self, session: Lease, ttl: int, name: str) -> Result:
+        lease = Lease(self.zxid, ttl, 0, 0, name, [])
+        lease.deadline = self.clock + lease.span
+        self.state.leases[self.zxid] = lease
+        return ("lease", lease.id, ttl, 0)
 
-    def _lease_keep_alive(self, session: Right, ids: list[int]) -> Result:
+    def _lease_keep_alive(self, session: Lease, ids: list[int]) -> Result:
         left = []
         for lease_id in ids:
-            lease = self.state.rights.get(lease_id)
+            lease = self.state.leases.get(lease_id)
             if lease is None or lease.epoch:
                 left.append(-1)
             else:
@@ -174,32 +174,32 @@ class Model:
                 left.append(lease.ttl)
         return ("left", left)
 
-    def _lease_revoke(self, session: Right, lease_id: int) -> Result:
-        lease = self.state.rights.get(lease_id)
+    def _lease_revoke(self, session: Lease, lease_id: int) -> Result:
+        lease = self.state.leases.get(lease_id)
         if lease is None or lease.epoch:
             return Code.NO_LEASE
         self._end(lease)
         return ("done",)
 
-    def _end_lease(self, session: Right, lease_id: int) -> Result:
+    def _end_lease(self, session: Lease, lease_id: int) -> Result:
         if ("super", "") not in session.identities:
             return Code.NOT_OPERATOR
-        right = self.state.rights.get(lease_id)
-        if right is None:
+        lease = self.state.leases.get(lease_id)
+        if lease is None:
             return Code.NO_LEASE
-        self._end(right)
+        self._end(lease)
         return ("done",)
 
-    def _end(self, right: Right) -> None:
-        del self.state.rights[right.id]
-        for path in list(right.znodes):
+    def _end(self, lease: Lease) -> None:
+        del self.state.leases[lease.id]
+        for path in list(lease.znodes):
             self._remove(path)
 
     # Znodes
 
     def _create(
         self,
-        session: Right,
+        session: Lease,
         path: str,
         data: bytes | None,
         acl: list[tuple[int, str, str]],
@@ -220,7 +220,7 @@ class Model:
 
     def _create_one(
         self,
-        session: Right,
+        session: Lease,
         path: str,
         data: bytes | None,
         acl: list[tuple[int, str, str]],
@@ -235,7 +235,7 @@ class Model:
             return Code.BAD_ARGUMENTS
         owner = session if mode in (1, 3) else None
         if lease_id and ttl is None:
-            owner = self.state.rights.get(lease_id)
+            owner = self.state.leases.get(lease_id)
             if owner is None or owner.epoch:
                 return Code.NO_LEASE
         if "/" not in path or "\0" in path:
@@ -281,7 +281,7 @@ class Model:
         self._tell(EventType.CREATED, path, ("data", "persistent"))
         self._tell_children(parent_path)
 
-    def _delete(self, session: Right, path: str, version: int) -> Result:
+    def _delete(self, session: Lease, path: str, version: int) -> Result:
         vertices = self.state.vertices
         if "/" not in path or "\0" in path or path in SYSTEM:
             return Code.BAD_ARGUMENTS
@@ -303,7 +303,7 @@ class Model:
 
     def _remove(self, path: str) -> None:
         vertex = self.state.vertices.pop(path)
-        owner = self.state.rights.get(vertex.owner)
+        owner = self.state.leases.get(vertex.owner)
         if owner:
             owner.znodes.remove(path)
         parent_path = path.rpartition("/")[0] or "/"
@@ -312,7 +312,7 @@ class Model:
         self._tell(EventType.DELETED, path, ("child",), but=told)
         self._tell_children(parent_path)
 
-    def _set_data(self, session: Right, path: str, data: bytes | None, version: int) -> Result:
+    def _set_data(self, session: Lease, path: str, data: bytes | None, version: int) -> Result:
         if not is_path(path):
             return Code.BAD_ARGUMENTS
         vertex = self.state.vertices.get(path)
@@ -346,12 +346,12 @@ class Model:
         is_valid = names and names[0] != "zookeeper" and not set(names) & set(QUOTA_NAMES)
         return "/" + "/".join(names) if is_valid else None
 
-    def _administers(self, session: Right, subtree: str) -> bool:
+    def _administers(self, session: Lease, subtree: str) -> bool:
         while subtree not in self.state.vertices:
             subtree = subtree.rpartition("/")[0] or "/"
         return may(self.state.vertices[subtree].acl, ADMIN, session.identities)
 
-    def _system_refusal(self, session: Right, path: str, data: bytes | None) -> Code | None:
+    def _system_refusal(self, session: Lease, path: str, data: bytes | None) -> Code | None:
         if not f"{path}/".startswith("/zookeeper/"):
             return None
         subtree = self._subtree_of(path)
@@ -360,7 +360,7 @@ class Model:
         is_quota = path.endswith(QUOTA_NAMES) and re.fullmatch(rb"(\w+=-?\d+=?[,;]?)+", data or b"")
         return Code.BAD_ARGUMENTS if subtree is None or (data and not is_quota) else None
 
-    def _missing_parents(self, session: Right, path: str) -> list[str]:
+    def _missing_parents(self, session: Lease, path: str) -> list[str]:
         subtree = self._subtree_of(path)
         if subtree is None or not is_path(path) or not self._administers(session, subtree):
             return []
@@ -407,7 +407,7 @@ class Model:
                 self._remove(path)
         return ("done",)
 
-    def _set_acl(self, session: Right, path: str, acl: list[tuple[int, str, str]], version: int) -> Result:
+    def _set_acl(self, session: Lease, path: str, acl: list[tuple[int, str, str]], version: int) -> Result:
         if not is_path(path):
             return Code.BAD_ARGUMENTS
         stored = fix_up(acl, session.identities)
@@ -426,7 +426,7 @@ class Model:
         vertex.aversion += 1
         return ("znode", self.stat(path))
 
-    def _check(self, session: Right, path: str, version: int) -> Result:
+    def _check(self, session: Lease, path: str, version: int) -> Result:
         if not is_path(path):
             return Code.BAD_ARGUMENTS
         vertex = self.state.vertices.get(path)
@@ -436,11 +436,11 @@ class Model:
             return Code.NO_AUTH
         return ("done",) if version in (-1, vertex.version) else Code.BAD_VERSION
 
-    def _multi(self, session: Right, operations: list[tuple[Any, ...]]) -> Result:
+    def _multi(self, session: Lease, operations: list[tuple[Any, ...]]) -> Result:
         before = copy.deepcopy(self.state)
         results = []
         for position, (name, _, _, *arguments) in enumerate(operations):
-            result = getattr(self, f"_{name}")(self.state.rights[session.id], *arguments)
+            result = getattr(self, f"_{name}")(self.state.leases[session.id], *arguments)
             if isinstance(result, Code):
                 self.state = before
                 return ("failed", position, result, len(operations))

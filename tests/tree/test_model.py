@@ -79,12 +79,12 @@ def assert_same_state(machine: Machine, model: Model) -> None:
             assert znode.data == vertex.data
         assert list(znode.acl) == vertex.acl
         assert names_of(znode) == model.children(path)
-    assert set(machine.leases.table) == set(state.rights)
+    assert set(machine.leases.table) == set(state.leases)
     for lease_id, lease in machine.leases.table.items():
-        right = state.rights[lease_id]
-        assert (lease.ttl_ms, lease.deadline_ms, lease.epoch) == (right.ttl, right.deadline, right.epoch)
-        assert lease.znodes_in_order() == right.znodes
-        assert list(lease.identities) == right.identities
+        expected = state.leases[lease_id]
+        assert (lease.ttl_ms, lease.deadline_ms, lease.epoch) == (expected.ttl, expected.deadline, expected.epoch)
+        assert lease.znodes_in_order() == expected.znodes
+        assert list(lease.identities) == expected.identities
 
 
 @settings(max_examples=50)

@@ -76,7 +76,7 @@ def status(
     )
 
 
-def right(
+def lease_info(
     lease_id: int, name: str, *keys: str, remaining: float = 6.0, ttl: float = 10.0, kind: str = "session"
 ) -> LeaseInfo:
     """Return a session or lease. Times are in seconds."""
@@ -98,22 +98,22 @@ def curator(path: str, number: int, pattern: str = "-lock-") -> str:
     return f"{path}/_c_6a1f1e62-0a5c-4c3b-8a53-{number:012x}{pattern}{number:010d}"
 
 
-RIGHTS: Final = [
-    right(0x21, "w1", "/pool/workers/w1", candidate("/pool/leader", 3), remaining=9.2),
-    right(0x22, "w2", "/pool/workers/w2", candidate("/pool/leader", 4), remaining=8.8),
-    right(0x23, "w3", "/pool/workers/w3", candidate("/pool/leader", 5), remaining=4.1),
-    right(0x24, "nightly report", kazoo("/locks/reports/2026-11-25", 1), remaining=1.4),
-    right(0x25, "", curator("/billing/invoice-run", 12), remaining=27.0, ttl=30.0),
-    right(0x26, "billing-b", curator("/billing/invoice-run", 13), remaining=29.5, ttl=30.0),
-    right(0x27, "reader 1", kazoo("/catalogue", 8, "__rlock__"), remaining=7.0),
-    right(0x28, "reader 2", kazoo("/catalogue", 9, "__rlock__"), remaining=7.5),
-    right(0x29, "writer", kazoo("/catalogue", 10), remaining=9.9),
-    right(0x2A, "watcher of nothing", remaining=9.0),
-    right(0x2B, "loader 1", f"/downloads/{1:032x}"),
-    right(0x2C, "loader 2", f"/downloads/{2:032x}"),
-    right(0x2D, "loader 3", kazoo("/downloads-__lock__", 3)),
-    right(0x30, "maintenance window", remaining=512.0, ttl=900.0, kind="lease"),
-    right(0x31, "api-7", "/services/api/10.0.2.7:8080", remaining=2.9, ttl=15.0, kind="lease"),
+LEASES: Final = [
+    lease_info(0x21, "w1", "/pool/workers/w1", candidate("/pool/leader", 3), remaining=9.2),
+    lease_info(0x22, "w2", "/pool/workers/w2", candidate("/pool/leader", 4), remaining=8.8),
+    lease_info(0x23, "w3", "/pool/workers/w3", candidate("/pool/leader", 5), remaining=4.1),
+    lease_info(0x24, "nightly report", kazoo("/locks/reports/2026-11-25", 1), remaining=1.4),
+    lease_info(0x25, "", curator("/billing/invoice-run", 12), remaining=27.0, ttl=30.0),
+    lease_info(0x26, "billing-b", curator("/billing/invoice-run", 13), remaining=29.5, ttl=30.0),
+    lease_info(0x27, "reader 1", kazoo("/catalogue", 8, "__rlock__"), remaining=7.0),
+    lease_info(0x28, "reader 2", kazoo("/catalogue", 9, "__rlock__"), remaining=7.5),
+    lease_info(0x29, "writer", kazoo("/catalogue", 10), remaining=9.9),
+    lease_info(0x2A, "watcher of nothing", remaining=9.0),
+    lease_info(0x2B, "loader 1", f"/downloads/{1:032x}"),
+    lease_info(0x2C, "loader 2", f"/downloads/{2:032x}"),
+    lease_info(0x2D, "loader 3", kazoo("/downloads-__lock__", 3)),
+    lease_info(0x30, "maintenance window", remaining=512.0, ttl=900.0, kind="lease"),
+    lease_info(0x31, "api-7", "/services/api/10.0.2.7:8080", remaining=2.9, ttl=15.0, kind="lease"),
 ]
 
 OLD_EVENTS: Final = [
@@ -149,12 +149,12 @@ def samples(count: int = 12) -> list[Sample]:
             )
             for member in ADDRESSES
         ]
-        made.append(Sample(float(second), answers, RIGHTS))
+        made.append(Sample(float(second), answers, LEASES))
     return made
 
 
 def model(
-    *, rights: Sequence[LeaseInfo] | None = None, lost: Mapping[int, str] | None = None, looks_at: str = ""
+    *, leases: Sequence[LeaseInfo] | None = None, lost: Mapping[int, str] | None = None, looks_at: str = ""
 ) -> ClusterView:
     """Return the model after twelve seconds.
 
@@ -171,11 +171,11 @@ def model(
         ]
         details = {
             znode: Detail(48_000 + number, NOON_MS - 60_000 * number, name.encode(), len(name))
-            for number, (znode, name) in enumerate((key, each.name) for each in RIGHTS for key in each.znodes)
+            for number, (znode, name) in enumerate((key, each.name) for each in LEASES for key in each.znodes)
             if looks_at and znode.startswith(looks_at)
         }
         everybody_is_lost = all(answer.excuse for answer in answers)
-        held = None if everybody_is_lost else RIGHTS if rights is None else rights
+        held = None if everybody_is_lost else LEASES if leases is None else leases
         seen = history.observe(Sample(sample.at, answers, held, details))
     return seen
 

@@ -8,16 +8,16 @@ from hypothesis import strategies as st
 
 from coord.tui.claims import Holding, HoldingKind, QueuedZnode, claims_of
 from coord_protocol.extensions import LeaseInfo
-from tests.tui.scene import curator, kazoo, right
+from tests.tui.scene import curator, kazoo, lease_info
 
 
-def the_claim(*rights: LeaseInfo) -> Holding:
-    (claim,) = claims_of(rights, {})
+def the_claim(*leases: LeaseInfo) -> Holding:
+    (claim,) = claims_of(leases, {})
     return claim
 
 
 def names(contenders: Sequence[QueuedZnode]) -> list[str]:
-    return [each.right.name for each in contenders]
+    return [each.lease.name for each in contenders]
 
 
 @pytest.mark.parametrize(
@@ -33,9 +33,9 @@ def names(contenders: Sequence[QueuedZnode]) -> list[str]:
 )
 def test_numbered_siblings_form_a_queue(name: str, kind: str) -> None:
     """Only the number counts: the rest of the name is random, and sessions are not in queue order."""
-    rights = [right(1, "third", "/a/" + name.format(30)), right(2, "first", "/a/" + name.format(4))]
+    leases = [lease_info(1, "third", "/a/" + name.format(30)), lease_info(2, "first", "/a/" + name.format(4))]
 
-    claim = the_claim(*rights, right(3, "second", "/a/" + name.format(5)))
+    claim = the_claim(*leases, lease_info(3, "second", "/a/" + name.format(5)))
 
     assert (claim.path, claim.kind) == ("/a", kind)
     assert names(claim.holders) == ["first"]
@@ -44,28 +44,28 @@ def test_numbered_siblings_form_a_queue(name: str, kind: str) -> None:
 
 @pytest.mark.parametrize(("reads", "writes"), [("__rlock__", "__lock__"), ("-__READ__", "-__WRIT__")])
 def test_readers_before_a_writer_share_the_lock(reads: str, writes: str) -> None:
-    rights = [
-        right(number, f"{pattern[-4:]} {number}", f"/c/{number:032x}{pattern}{number:010d}")
+    leases = [
+        lease_info(number, f"{pattern[-4:]} {number}", f"/c/{number:032x}{pattern}{number:010d}")
         for number, pattern in enumerate([reads, reads, writes, reads], 1)
     ]
 
-    claim = the_claim(*rights)
+    claim = the_claim(*leases)
 
     assert len(claim.holders) == 2
-    assert [each.right.lease_id for each in claim.waiting] == [3, 4], "a reader behind a writer waits for it"
+    assert [each.lease.lease_id for each in claim.waiting] == [3, 4], "a reader behind a writer waits for it"
 
 
 def test_writer_in_front_holds_alone() -> None:
-    claim = the_claim(right(1, "r", kazoo("/c", 2, "__rlock__")), right(2, "w", kazoo("/c", 1)))
+    claim = the_claim(lease_info(1, "r", kazoo("/c", 2, "__rlock__")), lease_info(2, "w", kazoo("/c", 1)))
 
     assert (names(claim.holders), names(claim.waiting)) == (["w"], ["r"])
 
 
 def test_curator_client_with_a_permit_and_the_inner_lock_waits() -> None:
     claim = the_claim(
-        *(right(number, f"c{number}", curator("/s/leases", number, "-lease-")) for number in (1, 2)),
-        right(3, "c3", curator("/s/leases", 3, "-lease-"), curator("/s/locks", 3)),
-        right(4, "c4", curator("/s/locks", 4)),
+        *(lease_info(number, f"c{number}", curator("/s/leases", number, "-lease-")) for number in (1, 2)),
+        lease_info(3, "c3", curator("/s/leases", 3, "-lease-"), curator("/s/locks", 3)),
+        lease_info(4, "c4", curator("/s/locks", 4)),
     )
 
     assert (claim.path, claim.kind) == ("/s", HoldingKind.SEMAPHORE)
@@ -74,7 +74,7 @@ def test_curator_client_with_a_permit_and_the_inner_lock_waits() -> None:
 
 @pytest.mark.parametrize("name", ["db{}", "member_{:010d}", "block-{:010d}", "thread-{:010d}"])
 def test_other_siblings_form_a_group_without_a_queue(name: str) -> None:
-    claim = the_claim(*(right(number, "", "/g/" + name.format(number)) for number in (2, 1)))
+    claim = the_claim(*(lease_info(number, "", "/g/" + name.format(number)) for number in (2, 1)))
 
     assert (claim.path, claim.kind, claim.waiting) == ("/g", HoldingKind.GROUP, ())
     assert [each.name for each in claim.holders] == [name.format(1), name.format(2)]
@@ -89,20 +89,20 @@ NAMES = ["w", "0" * 32, "0" * 32 + "__party__", *(word + "0" * 10 for word in ("
     st.sampled_from([b"", b"2", b"9" * 5000, b"\xff"]),
 )
 def test_mixed_recipes_hide_no_znode_and_share_no_id(znodes: list[str], data: bytes) -> None:
-    rights = [right(number, "", znode) for number, znode in enumerate(znodes)]
+    leases = [lease_info(number, "", znode) for number, znode in enumerate(znodes)]
 
-    claims = claims_of(rights, dict.fromkeys([*PARENTS, *znodes], data))
+    claims = claims_of(leases, dict.fromkeys([*PARENTS, *znodes], data))
 
     assert sorted(each.znode for claim in claims for each in claim.contenders) == sorted(znodes)
     assert len({claim.id for claim in claims if claim.holders}) == len(claims)
 
 
 def test_longer_number_is_part_of_the_name() -> None:
-    assert the_claim(right(1, "w", "/runs/20261125071500")).kind is HoldingKind.ZNODE
+    assert the_claim(lease_info(1, "w", "/runs/20261125071500")).kind is HoldingKind.ZNODE
 
 
 def test_session_can_be_in_two_queues() -> None:
-    both = right(1, "w", kazoo("/a", 1), kazoo("/b", 2), "/w")
+    both = lease_info(1, "w", kazoo("/a", 1), kazoo("/b", 2), "/w")
 
     assert sorted((claim.path, claim.kind) for claim in claims_of([both], {})) == [
         ("/a", HoldingKind.LOCK),
@@ -112,12 +112,12 @@ def test_session_can_be_in_two_queues() -> None:
 
 
 def test_leases_and_sessions_without_keys_are_listed() -> None:
-    lease, session = claims_of([right(7, "l", kind="lease"), right(8, "s")], {})
+    lease, session = claims_of([lease_info(7, "l", kind="lease"), lease_info(8, "s")], {})
 
     assert (lease.kind, lease.id) == (HoldingKind.LEASE, "#7")
     assert (session.kind, session.id) == (HoldingKind.SESSION, "#8")
 
 
 def test_unnamed_holder_is_shown_by_address() -> None:
-    assert QueuedZnode("", right(0x25, "")).name == "10.0.1.37 0x25"
-    assert QueuedZnode("", right(0x25, "", kind="lease")).name == "0x25"
+    assert QueuedZnode("", lease_info(0x25, "")).name == "10.0.1.37 0x25"
+    assert QueuedZnode("", lease_info(0x25, "", kind="lease")).name == "0x25"

@@ -32,37 +32,37 @@ async def granted(client: Client) -> tuple[LeaseInfo, str]:
     """Grant the only lease. Return it and the id of the cluster."""
     async with client.lease(600.0, name="maintenance") as lease:
         lease.detach()
-    (right,) = await client.leases("lease")
-    return right, (await client.status()).cluster_id or ""
+    (lease,) = await client.leases("lease")
+    return lease, (await client.status()).cluster_id or ""
 
 
 async def test_lease_is_revoked_once(coord_address: str) -> None:
     async with connect(coord_address) as client:
-        right, cluster_id = await granted(client)
+        lease, cluster_id = await granted(client)
 
-        assert await end([client], right, cluster_id) == f"revoked lease {right.lease_id:#x}"
+        assert await end([client], lease, cluster_id) == f"revoked lease {lease.lease_id:#x}"
         assert await client.leases("lease") == []
-        assert await end([client], right, cluster_id) == f"lease {right.lease_id:#x} has already ended"
+        assert await end([client], lease, cluster_id) == f"lease {lease.lease_id:#x} has already ended"
 
 
 async def test_own_session_and_id_of_another_cluster_are_refused(coord_address: str) -> None:
     async with connect(coord_address) as client:
-        right, cluster_id = await granted(client)
+        lease, cluster_id = await granted(client)
 
-        assert "was not revoked: no server of its cluster" in await end([client], right, "another")
+        assert "was not revoked: no server of its cluster" in await end([client], lease, "another")
         assert "quit to close it" in await end([client], await client.lease_info(client.session_id), cluster_id)
         assert len(await client.leases()) == 2
 
 
 async def test_missing_rights_give_the_remedy_unless_another_client_has_them(remote_address: str) -> None:
     async with connect(remote_address) as client, connect(remote_address, auth=[("digest", "super:secret")]) as other:
-        right, cluster_id = await granted(client)
+        lease, cluster_id = await granted(client)
 
-        notice = await end([client], right, cluster_id)
+        notice = await end([client], lease, cluster_id)
 
         assert "was not revoked: only for operators" in notice
         assert "COORD_AUTH=digest:super:PASSWORD" in view(model(), Screen(notice=notice), ScreenSize(40, 10)).text
-        assert await end([client, other], right, cluster_id) == f"revoked lease {right.lease_id:#x}"
+        assert await end([client, other], lease, cluster_id) == f"revoked lease {lease.lease_id:#x}"
 
 
 @pytest.mark.needs("tmux", "ps")
@@ -89,7 +89,7 @@ async def test_confirmed_session_is_closed_although_the_lock_has_moved(remote_ad
 
             await window.until_shown(f"closed session {session:#x}", "worker-2")
         async with connect(remote_address) as client:
-            assert session not in [right.lease_id for right in await client.leases()]
+            assert session not in [lease.lease_id for lease in await client.leases()]
         assert second.Lock("/report").contenders() == ["worker-2"]
     finally:
         for kazoo in (first, second):

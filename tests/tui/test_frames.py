@@ -17,7 +17,7 @@ from coord.tui.model import ClusterView
 from coord.tui.screen import Screen, Sort
 from coord.tui.terminal import ansi_lines
 from coord.tui.view import ScreenSize, view
-from tests.tui.scene import kazoo, model, right, with_policies
+from tests.tui.scene import kazoo, model, lease_info, with_policies
 from tests.tui.test_screen import after
 
 FOLDER = Path(__file__).parent / "frames"
@@ -85,14 +85,14 @@ def test_tiny_screen(keys: str, name: str) -> None:
 
 
 def test_details_scroll_to_the_selected_member() -> None:
-    seen = model(rights=[right(number, "", f"/g/w{number:03}") for number in range(100)])
+    seen = model(leases=[lease_info(number, "", f"/g/w{number:03}") for number in range(100)])
 
     assert "▶  is in  w099" in view(seen, after("enter", "end", seen=seen), TINY).text
 
 
 @pytest.mark.parametrize("name", ["\x1b[2J\x9b\r\n\u202e" * 100, "[/bold][link=x]", "名" * 1000, " " * 500 + "0x9?"])
 def test_hostile_name_cannot_change_the_question(name: str) -> None:
-    seen = model(rights=[right(7, name, *(kazoo(f"/{name}{number}", 1) for number in range(9)))])
+    seen = model(leases=[lease_info(7, name, *(kazoo(f"/{name}{number}", 1) for number in range(9)))])
 
     for key in ("j", "enter", "x"):
         lines = view(seen, after(key, seen=seen), TINY).text.split("\n")
@@ -108,17 +108,17 @@ def test_before_the_first_answer() -> None:
 
 def test_without_height_all_lines_are_shown() -> None:
     """Used for `--once`, where the user cannot scroll."""
-    many = [right(number, f"w{number}", f"/services/{number:04}") for number in range(300)]
+    many = [lease_info(number, f"w{number}", f"/services/{number:04}") for number in range(300)]
 
-    lines = view(model(rights=many), Screen(sort=Sort.PATH), ScreenSize(80, None)).text.split("\n")
+    lines = view(model(leases=many), Screen(sort=Sort.PATH), ScreenSize(80, None)).text.split("\n")
 
     assert sum("/services/" in line for line in lines) == 300
     assert not any("quit" in line for line in lines)
 
 
 def test_selected_line_is_always_visible() -> None:
-    rights = [right(number, f"w{number}", f"/service-{number:04}") for number in range(1000)]
-    seen = model(rights=rights)
+    leases = [lease_info(number, f"w{number}", f"/service-{number:04}") for number in range(1000)]
+    seen = model(leases=leases)
 
     for number in (0, 3, 499, 998, 999):
         text = view(seen, Screen(sort=Sort.PATH, selected=f"/service-{number:04}"), USUAL).text
@@ -149,10 +149,13 @@ def test_frame_fills_its_size_exactly(size: ScreenSize, draw: Callable[[ScreenSi
 
 def test_control_characters_are_not_printed() -> None:
     """Any client may write names, paths and data, and a terminal executes the escape sequences that it receives."""
-    rights = [right(1, "\x1b[2Jmallory\r\n", "/\x1b]0;owned\x07"), right(2, "名前" * 30, "/路径/" + "长" * 40)]
+    leases = [
+        lease_info(1, "\x1b[2Jmallory\r\n", "/\x1b]0;owned\x07"),
+        lease_info(2, "名前" * 30, "/路径/" + "长" * 40),
+    ]
 
     for size in (USUAL, WIDE):
-        frame = view(model(rights=rights), Screen(), size)
+        frame = view(model(leases=leases), Screen(), size)
         assert all(text.isprintable() for line in frame.lines for text, _ in line)
         assert {sum(cell_len(text) for text, _ in line) for line in frame.lines} == {size.width}
 

@@ -8,7 +8,7 @@ import pytest
 from coord.tui.history import NEVER_SEEN, SampleHistory
 from coord.tui.model import ClusterEvent, ClusterView, Sample, ServerAnswer
 from coord_protocol.status import EventKind
-from tests.tui.scene import ADDRESSES, NOON_MS, RIGHTS, event, kazoo, model, right, samples, status
+from tests.tui.scene import ADDRESSES, NOON_MS, LEASES, event, kazoo, model, lease_info, samples, status
 
 
 def answer(member: int, at: float = 0.0, **said: Any) -> ServerAnswer:
@@ -129,7 +129,7 @@ def test_silence_counts_from_last_answering_member() -> None:
 
 def test_last_claims_are_kept_without_answers() -> None:
     history = SampleHistory()
-    history.observe(Sample(0.0, [answer(1)], RIGHTS))
+    history.observe(Sample(0.0, [answer(1)], LEASES))
 
     model = history.observe(Sample(1.0, [answer(1)], None))
 
@@ -185,19 +185,19 @@ def test_events_remain_after_their_member_has_died() -> None:
 
 
 @pytest.mark.parametrize(
-    ("rights", "why"),
+    ("leases", "why"),
     [
-        ([right(1, "w1"), right(2, "w2", kazoo("/leader", 2))], "it was released"),
-        ([right(2, "w2", kazoo("/leader", 2))], "its session ended"),
+        ([lease_info(1, "w1"), lease_info(2, "w2", kazoo("/leader", 2))], "it was released"),
+        ([lease_info(2, "w2", kazoo("/leader", 2))], "its session ended"),
     ],
 )
-def test_lock_hand_over_is_an_event(rights: list[Any], why: str) -> None:
+def test_lock_hand_over_is_an_event(leases: list[Any], why: str) -> None:
     history = SampleHistory()
     history.observe(
-        Sample(0.0, [answer(1)], [right(1, "w1", kazoo("/leader", 1)), right(2, "w2", kazoo("/leader", 2))])
+        Sample(0.0, [answer(1)], [lease_info(1, "w1", kazoo("/leader", 1)), lease_info(2, "w2", kazoo("/leader", 2))])
     )
 
-    model = history.observe(Sample(1.0, [answer(1, 1.0)], rights))
+    model = history.observe(Sample(1.0, [answer(1, 1.0)], leases))
 
     assert model.events == [ClusterEvent(NOON_MS + 1000, "lock", "/leader went from w1 to w2", why)]
 
@@ -206,8 +206,8 @@ def test_busy_lock_does_not_displace_elections() -> None:
     history = SampleHistory()
     told = [event(0, EventKind.ELECTION, "member 2 leads term 7")]
     for second in range(300):
-        rights = [right(second, f"w{second}", kazoo("/leader", second))]
-        model = history.observe(Sample(float(second), [answer(1, second, events=told)], rights))
+        leases = [lease_info(second, f"w{second}", kazoo("/leader", second))]
+        model = history.observe(Sample(float(second), [answer(1, second, events=told)], leases))
 
     assert model.events[0].what == "election"
     assert len(model.events) <= 201

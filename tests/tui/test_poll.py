@@ -45,7 +45,7 @@ def answer_of(sample: Sample, address: str) -> ServerAnswer:
 
 async def sessions_of(server: LocalCluster) -> list[str]:
     async with connect(server.servers, name="looks on") as client:
-        return [right.name for right in await client.leases("session") if right.name != "looks on"]
+        return [lease.name for lease in await client.leases("session") if lease.name != "looks on"]
 
 
 async def test_members_are_found_through_one_member(tmp_path: Path) -> None:
@@ -55,7 +55,7 @@ async def test_members_are_found_through_one_member(tmp_path: Path) -> None:
 
             assert sorted(answer.address for answer in sample.answers) == sorted(servers.servers.split(","))
             assert all(not answer.excuse and answer.status for answer in sample.answers)
-            assert [right.name for right in sample.rights or ()] == ["coord top"] * 3
+            assert [lease.name for lease in sample.leases or ()] == ["coord top"] * 3
         assert await sessions_of(servers) == [], "sessions end with the scope, and need not expire"
 
 
@@ -88,14 +88,14 @@ async def test_samples_open_no_sessions(tmp_path: Path) -> None:
         for _ in range(5):
             last = await cluster.sample(())
 
-    assert {right.lease_id for right in first.rights or ()} == {right.lease_id for right in last.rights or ()}
+    assert {lease.lease_id for lease in first.leases or ()} == {lease.lease_id for lease in last.leases or ()}
 
 
 async def test_dead_member_is_reported_and_found_again(tmp_path: Path) -> None:
     async with running(tmp_path) as servers, asking(servers.servers) as cluster:
         await servers.kill(3)
         sample = await until_excused(cluster, servers.address(3), NO_ANSWER)
-        assert sample.rights is not None, "the others still say who holds what"
+        assert sample.leases is not None, "the others still say who holds what"
         assert answer_of(sample, servers.address(3)).status is not None, "what it said last is kept"
 
         begun = trio.current_time()
@@ -125,7 +125,7 @@ async def test_server_without_quorum_is_reported_as_no_leader(tmp_path: Path) ->
 
         sample = await until_excused(cluster, servers.address(3), NO_LEADER)
 
-        assert sample.rights is None
+        assert sample.leases is None
 
 
 async def test_details_contain_token_and_data(tmp_path: Path) -> None:

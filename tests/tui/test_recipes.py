@@ -33,9 +33,9 @@ def kazoo(coord_address: str) -> Iterator[KazooClient]:
 
 async def observed(client: Client, reader: DetailReader | None = None) -> ClusterView:
     reader = reader or DetailReader()
-    rights = await client.leases()
-    await reader.update(client, rights, ())
-    return SampleHistory().observe(Sample(0.0, [], rights, reader.details))
+    leases = await client.leases()
+    await reader.update(client, leases, ())
+    return SampleHistory().observe(Sample(0.0, [], leases, reader.details))
 
 
 def summary(model: ClusterView) -> dict[str, str]:
@@ -45,7 +45,7 @@ def summary(model: ClusterView) -> dict[str, str]:
 async def until_znodes(client: Client, number: int) -> Holding:
     """Wait for this number of ephemeral znodes, and return the only claim that has any."""
     with trio.fail_after(PATIENCE):
-        while sum(len(right.znodes) for right in await client.leases()) != number:
+        while sum(len(lease.znodes) for lease in await client.leases()) != number:
             await trio.sleep(0.02)
     (claim,) = [claim for claim in (await observed(client)).claims if claim.path]
     return claim
@@ -128,7 +128,7 @@ async def test_recipes_of_curator(coord_address: str, recipe: str, kind: str, zn
             claim = await until_znodes(client, znodes)
 
     assert (claim.path, claim.kind, len(claim.holders), len(claim.waiting)) == ("/c", kind, 1, 1)
-    assert claim.holders[0].right.lease_id < claim.waiting[0].right.lease_id
+    assert claim.holders[0].lease.lease_id < claim.waiting[0].lease.lease_id
     assert claim.holders[0].identifier
 
 

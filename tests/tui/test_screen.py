@@ -7,7 +7,7 @@ import pytest
 from coord.tui.claims import Holding
 from coord.tui.model import ClusterView
 from coord.tui.screen import Screen, Sort, press, rows_of
-from tests.tui.scene import RIGHTS, model
+from tests.tui.scene import LEASES, model
 
 MODEL = model()
 CLAIMS = MODEL.claims
@@ -106,7 +106,7 @@ def confirmed(screen: Screen) -> str | None:
 
 
 def test_question_keeps_its_target_when_the_list_changes() -> None:
-    assert confirmed(after(*"yes", "enter", start=after("x"), seen=model(rights=RIGHTS[1:]))) == "w1"
+    assert confirmed(after(*"yes", "enter", start=after("x"), seen=model(leases=LEASES[1:]))) == "w1"
 
 
 @pytest.mark.parametrize("keys", ["x", "x y", "x y e s esc", "x y e s s", "x y e s backspace", "p r o x y"])

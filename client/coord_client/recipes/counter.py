@@ -97,7 +97,7 @@ class Counter(Generic[Number]):
                     await self._refuse_crdt_subtree()
                     raise
                 except BadVersion:
-                    await anyio.sleep(self._client.session.chance.uniform(0, pause))
+                    await anyio.sleep(self._client.session.rng.uniform(0, pause))
                     pause = min(2 * pause, LONGEST_PAUSE)
 
     async def _try_add(self, amount: Number, *more: Op) -> Added[Number]:

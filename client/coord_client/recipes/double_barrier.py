@@ -84,7 +84,7 @@ class DoubleBarrier:
     @asynccontextmanager
     async def _take_part(self) -> AsyncIterator[None]:
         claim = ContenderNode(self._client, self.path, self._client.session.unique_name(), self.name, sequence=False)
-        body = TaskBody.of_right()
+        body = TaskBody.of_grant()
         lost = None
         try:
             members, validity = await self._enter(claim)

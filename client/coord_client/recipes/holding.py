@@ -110,7 +110,7 @@ async def holding(
     if not 0 <= margin <= LONGEST_MARGIN * client.session.timeout:
         longest = LONGEST_MARGIN * client.session.timeout
         raise LocalProtocolError(f"a margin of {margin:g} s: with this session it can be from 0 to {longest:g} s")
-    body = TaskBody.of_right()
+    body = TaskBody.of_grant()
     lost = None
     try:
         await win()

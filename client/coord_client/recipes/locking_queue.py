@@ -193,7 +193,7 @@ class LockingQueue:
         Raises `LockTimeout` if no item was free for `timeout` seconds (0: do not wait, may raise `ConnectionLost`); we
         hold nothing then. On exit, raises `LockLost` if we no longer hold the item.
         """
-        body = TaskBody.of_right()
+        body = TaskBody.of_grant()
         require_optional_seconds(timeout=timeout)
         search = _Search()
         lost = None

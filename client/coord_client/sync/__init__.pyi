@@ -86,7 +86,7 @@ from coord_client import (
 from coord_client.crdt import Texts
 from coord_client.dialing import Dial
 from coord_client.host_provider import HostProvider
-from coord_client.reads import Answer, Level
+from coord_client.reads import Answer, ReadConsistency
 from coord_client.recipes.queueing import Layout
 from coord_client.signals import T
 from coord_client.sync.portal import ScopeEnded
@@ -194,8 +194,8 @@ def connect(
     read_only: bool = False,
     max_request_bytes: int = ...,
     dial: Dial = ...,
-    itinerary: HostProvider | None = None,
-    chance: Random | None = None,
+    host_provider: HostProvider | None = None,
+    rng: Random | None = None,
 ) -> Client:
     """Open a client. Options are those of `coord_client.connect`.
 
@@ -341,7 +341,7 @@ class Client:
     def get_acl(self, path: str) -> tuple[tuple[ACL, ...], Stat]:
         """Return ACL and `Stat` of a znode. Raises `NoNode`, `NoAuth`."""
 
-    def reads(self, level: Level = "session", *, max_age: float | None = None) -> _Reads:
+    def reads(self, level: ReadConsistency = "session", *, max_age: float | None = None) -> _Reads:
         """Return reads of a level: `answer = client.reads("linearizable").get(path)`; see `coord_client.reads`.
 
         `max_age`: highest accepted age of the server's state, in seconds. Requires a coord server."""

@@ -12,7 +12,7 @@ from coord.cli.common.znode_paths import path_argument
 from coord_client import Client, Stat
 from coord_client.client import Znode
 from coord_client.policies import crdt_type
-from coord_client.reads import Level
+from coord_client.reads import ReadConsistency
 from coord_protocol.errors import NoNode
 from coord_protocol.policies import DataType
 
@@ -23,7 +23,7 @@ BYTES_A_LINE: Final = 16
 @path_argument
 @json_option
 @click.option(
-    "--reads", "level", type=click.Choice(get_args(Level)),
+    "--reads", "level", type=click.Choice(get_args(ReadConsistency)),
     help="Which state to read: any = what the server has, also without a quorum; linearizable = with all writes"
     " committed before; leader = only the leader answers. By default session: never an older state than before.",
 )  # fmt: skip
@@ -35,7 +35,7 @@ def get(
     *,
     path: str,
     as_json: bool,
-    level: Level | None,
+    level: ReadConsistency | None,
     max_age: float | None,
     at_least: int | None,
 ) -> None:

@@ -13,7 +13,7 @@ from coord_protocol.errors import LockLost, LockTimeout, NoCandidate, NoNode, Pe
 from tests.client.ways import SESSION_TIMEOUT, World, in_every_way
 from tests.e2e.clusters import PATIENCE
 
-PATH = "/right"
+PATH = "/lock"
 
 
 @asynccontextmanager
