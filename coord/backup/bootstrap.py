@@ -6,12 +6,12 @@ from typing import Protocol
 
 import msgspec
 
-from coord.backup.errors import CannotFound
+from coord.backup.errors import BootstrapError
 from coord.backup.validation import Dropped, validate
 from coord.raft.configuration import Configuration, MemberInfo
 from coord.raft.types import EntryBatch, LogId, MemberId
+from coord.storage.bootstrap import bootstrap_directory
 from coord.storage.files import Files
-from coord.storage.founding import found_directory
 from coord.storage.identity import Identity
 from coord.storage.wal import SEGMENT_BYTES
 from coord.tree.commands import UnreadableLog
@@ -54,8 +54,8 @@ class NewMember:
     member: MemberId
     members: Mapping[MemberId, str]
     """All members of the new cluster, with their addresses for other members ("" for a single member)."""
-    founded_ms: int
-    """When the cluster was founded, by the clock of the machine that created the first directory. The same for all
+    bootstrap_ms: int
+    """When the cluster was bootstrapped, by the clock of the machine that created the first directory. The same for all
     members."""
     directory: int
     """Unique id of the new directory."""
@@ -71,7 +71,7 @@ def machine_without_clients() -> Machine:
 
 
 def load(saved: Saved) -> Machine:
-    """Return the state at the end of the saved log. Raises `DamagedFile`, and `CannotFound` if the data cannot be
+    """Return the state at the end of the saved log. Raises `DamagedFile`, and `BootstrapError` if the data cannot be
     loaded."""
     machine = machine_without_clients()
     loader = Loader()
@@ -85,16 +85,16 @@ def load(saved: Saved) -> Machine:
         for batch in saved.batches():
             machine.apply(batch, _NOBODY, _nobody_asked)
     except (DamagedState, UnreadableLog, msgspec.MsgspecError) as error:
-        raise CannotFound(f"{error}; the release that saved it can load it") from error
+        raise BootstrapError(f"{error}; the release that saved it can load it") from error
     return machine
 
 
 def _refuse_any(dropped: Sequence[Dropped]) -> None:
     if dropped:
-        raise CannotFound(f"a server would refuse {dropped[0]}")
+        raise BootstrapError(f"a server would refuse {dropped[0]}")
 
 
-def found(
+def bootstrap_member(
     machine: Machine,
     saved: Ending,
     new: NewMember,
@@ -103,18 +103,22 @@ def found(
     *,
     confirm: Callable[[Sequence[Dropped]], None] = _refuse_any,
 ) -> Reborn:
-    """Validate the state, and write the new member's directory. Raises `StorageError`, and `CannotFound` if there is no
-    cluster state to continue.
+    """Validate the state, and write the new member's directory. Raises `StorageError`, and `BootstrapError` if there is
+    no cluster state to continue.
 
-    `confirm` gets what the validation has dropped, before anything is written. It raises `CannotFound` to refuse.
+    `confirm` gets what the validation has dropped, before anything is written. It raises `BootstrapError` to refuse.
     """
     confirm(validate(machine))
     try:
-        reborn = begin_anew(machine, saved.end, saved.chain, new.configuration, new.founded_ms, is_final=saved.is_final)
+        reborn = begin_anew(
+            machine, saved.end, saved.chain, new.configuration, new.bootstrap_ms, is_final=saved.is_final
+        )
     except NoCluster as error:
-        raise CannotFound(f"{error}: there is nothing to go on from; start new members on empty directories") from None
+        raise BootstrapError(
+            f"{error}: there is nothing to go on from; start new members on empty directories"
+        ) from None
     identity = Identity(new.member, reborn.cluster.id, incarnation=0, directory=new.directory)
-    found_directory(files, identity, reborn.log_id, reborn.chain, _pieces(machine), segment_bytes)
+    bootstrap_directory(files, identity, reborn.log_id, reborn.chain, _pieces(machine), segment_bytes)
     return reborn
 
 

@@ -3,7 +3,7 @@
 BackupError
 ├── NoBackup       there is no backup, or the directory holds something else
 ├── OtherCluster   the backup belongs to another cluster than the servers
-└── CannotFound    no new cluster can be created from the data
+└── BootstrapError    no new cluster can be created from the data
 """
 
 from typing import Final
@@ -23,7 +23,7 @@ class OtherCluster(BackupError):
     pass
 
 
-class CannotFound(BackupError):
+class BootstrapError(BackupError):
     pass
 
 

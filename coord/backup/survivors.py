@@ -12,7 +12,7 @@ committed entries that none of the present ones has. All of this holds for the l
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from coord.backup.errors import CannotFound
+from coord.backup.errors import BootstrapError
 from coord.raft.types import EntryBatch, Index, Integrity, LogId, MemberId
 from coord.storage.errors import CorruptLog, CorruptSnapshot
 from coord.storage.files import ReadableFiles
@@ -27,8 +27,8 @@ class Survivor:
     """The data directory of a stopped member, opened for reading and locked until `close`."""
 
     def __init__(self, files: ReadableFiles) -> None:
-        """Open the directory. Raises `StorageError` if it is in use, damaged or of a newer release, and `CannotFound`
-        if it is not a member's directory."""
+        """Open the directory. Raises `StorageError` if it is in use, damaged or of a newer release, and
+        `BootstrapError` if it is not a member's directory."""
         self.directory = directory = files.directory
         self._files = files
         self.is_final = False
@@ -36,12 +36,12 @@ class Survivor:
         try:
             identity = read_identity(self._files)
             if identity is None:
-                raise CannotFound(f"{directory} is no data directory of a member: it has no identity.json")
+                raise BootstrapError(f"{directory} is no data directory of a member: it has no identity.json")
             self.identity: Identity = identity
             self.cluster = identity.cluster
             found = recover(self._files, identity.member)
             if not found.sequence:
-                raise CannotFound(f"{directory} has lost its log: recover without it")
+                raise BootstrapError(f"{directory} has lost its log: recover without it")
             self.values = found.values
             """Data of this member alone: unmerged writes to CRDT subtrees. It is not recovered."""
             self._snapshots = files.subdirectory(SNAPSHOTS_NAME)
@@ -78,16 +78,18 @@ class Losses:
 
 
 def most_up_to_date(survivors: Sequence[Survivor]) -> Survivor:
-    """The survivor with the most up-to-date log. Raises `CannotFound` if they belong to different clusters, or two to
-    one member."""
+    """The survivor with the most up-to-date log. Raises `BootstrapError` if they belong to different clusters, or two
+    to one member."""
     clusters = {one.cluster for one in survivors if one.cluster}
     if len(clusters) > 1:
         listed = ", ".join(f"{one.directory} of {one.cluster:016x}" for one in survivors)
-        raise CannotFound(f"these are of different clusters: {listed}")
+        raise BootstrapError(f"these are of different clusters: {listed}")
     members = [one.member for one in survivors]
     for one in survivors:
         if members.count(one.member) > 1:
-            raise CannotFound(f"{one.directory} is not the only one of member {one.member}: name the one it used last")
+            raise BootstrapError(
+                f"{one.directory} is not the only one of member {one.member}: name the one it used last"
+            )
     return max(survivors, key=lambda one: (one.end.term, one.end.index))
 
 
@@ -95,7 +97,7 @@ def losses(survivors: Sequence[Survivor], machine: Machine) -> Losses:
     """What may be lost. `machine`: the state of the most up-to-date survivor."""
     present = {one.member for one in survivors if one.identity.integrity == Integrity.INTACT}
     configuration = machine.members.membership.configuration
-    # The configuration is empty until all founding members have announced their data directories.
+    # The configuration is empty until all initial members have announced their data directories.
     members = configuration.members or tuple(sorted(machine.members.announced))
     majorities = configuration.majorities if configuration.members else (members,)
     is_complete = all(2 * sum(member in present for member in voters) > len(voters) for voters in majorities)

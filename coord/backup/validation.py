@@ -19,7 +19,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from coord.backup.errors import CannotFound
+from coord.backup.errors import BootstrapError
 from coord.config import LARGEST_FRAME_BYTES
 from coord.crdt.entries import Value, is_value_of
 from coord.tree import system
@@ -64,7 +64,7 @@ class Dropped(NamedTuple):
 
 
 def validate(machine: Machine) -> list[Dropped]:
-    """Remove everything from the state that a server would refuse, and return it. Raises `CannotFound` if the state
+    """Remove everything from the state that a server would refuse, and return it. Raises `BootstrapError` if the state
     contradicts itself."""
     _check_owners(machine)
     validation = _Validation(machine)
@@ -79,13 +79,13 @@ def validate(machine: Machine) -> list[Dropped]:
 
 
 def _check_owners(machine: Machine) -> None:
-    """Raise `CannotFound` unless the end of the sessions and leases can delete exactly their znodes."""
+    """Raise `BootstrapError` unless the end of the sessions and leases can delete exactly their znodes."""
     owned = {(path, lease.id) for lease in machine.leases.table.values() for path in lease.znodes}
     ephemerals = {(path, znode.owner) for path, znode in machine.znodes.items() if znode.owner}
     wrong = [path for path, _ in owned ^ ephemerals]
     wrong += [path for path, _ in ephemerals if machine.znodes[path].child_count]
     if wrong:
-        raise CannotFound(
+        raise BootstrapError(
             f"the data is damaged: the ephemeral znode {_shown(min(wrong))} has children, or not exactly one owner; use"
             " another backup, or the files of another server"
         )

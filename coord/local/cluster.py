@@ -96,7 +96,7 @@ class LocalCluster:
         self._options = options
         self._paused: set[int] = set()
         self._joined: set[int] = set()
-        """Members that were added later, not founders."""
+        """Members that were added later, not initial members."""
         self._temporary: TemporaryDirectory[str] | None = None
         """The members' TMPDIR within the scope, because a killed member may leave a directory there."""
 
@@ -257,11 +257,11 @@ class LocalCluster:
         return [sys.executable, "-m", "coord", "serve"]
 
     def _command(self, member: int) -> list[str]:
-        founders = [other for other in self.members if other not in self._joined]
-        if member in founders:
-            way_in = ("--members", ",".join(f"{other}={self.peer_address(other)}" for other in founders))
+        initial_members = [other for other in self.members if other not in self._joined]
+        if member in initial_members:
+            way_in = ("--members", ",".join(f"{other}={self.peer_address(other)}" for other in initial_members))
         else:
-            way_in = ("--join", self.peer_address(next(iter(self.processes), founders[0])))
+            way_in = ("--join", self.peer_address(next(iter(self.processes), initial_members[0])))
         return [
             *(*self.program(member), "--id", str(member), *way_in),
             *("--data", str(self.directory / f"member-{member}")),

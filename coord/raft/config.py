@@ -14,11 +14,11 @@ class Config:
     """Id of this member."""
 
     voters: tuple[MemberId, ...]
-    """Voters as long as the disk contains no configuration: equal on all founding members of a cluster, in ascending
+    """Voters as long as the disk contains no configuration: equal on all initial members of a cluster, in ascending
     order. Empty for a member that joins an existing cluster."""
 
     infos: tuple[MemberInfo, ...] = ()
-    """Addresses and other data of the founding members; used as long as `voters` is used."""
+    """Addresses and other data of the initial members; used as long as `voters` is used."""
 
     incarnation: int
     """Number of this start of the member; higher than at any earlier one. Distinguishes the process from earlier ones,
@@ -68,7 +68,7 @@ class Config:
     def __post_init__(self) -> None:
         assert self.member > 0, "member ids are positive"
         if self.voters:
-            assert self.member in self.voters, "a founder must be one of the voters"
+            assert self.member in self.voters, "an initial member must be one of the voters"
             flaws = list(self.first.flaws())
             assert not flaws, flaws
         assert 0 <= self.incarnation <= MAX_NUMBER

@@ -150,7 +150,7 @@ class Follower:
     def _truncate(self, raft: "Raft", first: Index) -> None:
         assert first > raft.commit_index, f"the leader contradicts our committed entry at {first}"
         assert first > self.match_index, "the leader contradicts itself"
-        raft.happen(Truncated(first, raft.log.last_index))
+        raft.emit(Truncated(first, raft.log.last_index))
         raft.log.truncate(first)
 
     def grant_vote(self, raft: "Raft", candidate: MemberId, now: float) -> None:

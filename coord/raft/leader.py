@@ -193,7 +193,7 @@ class Leader:
     def _configure(self, raft: "Raft", configuration: Configuration, now: float) -> Index:
         index = Index(raft.log.last_index + 1)
         raft.log.append(EntryBatch(index, 1, raft.term, encode_configuration(configuration), True))
-        raft.happen(MembersChanged(raft.term, index, configuration))
+        raft.emit(MembersChanged(raft.term, index, configuration))
         # Start a new round: answers to older rounds may come from a time when a member that is new now was a member
         # before, with another disk.
         self.round = Round(self.round + 1)
@@ -233,14 +233,14 @@ class Leader:
         assert target in self.progress, f"{target} is not a peer"
         assert target in raft.configuration.voters, f"{target} has no vote"
         self.transfer = Transfer(target, now + raft.config.election_timeout)
-        raft.happen(TransferStarted(raft.term, target))
+        raft.emit(TransferStarted(raft.term, target))
 
     def _leave_slow_disk(self, raft: "Raft", now: float) -> None:
         """Transfer the leadership, because our disk does not respond, if the disk of another voter does. The majority
         commits without us, and our unwritten entries would use more and more memory."""
         successor = self._successor(raft)
         if successor is not None and self.progress[successor].match_index > raft.log.durable_index:
-            raft.happen(DiskStalled(raft.term, raft.disk_silence(now)))
+            raft.emit(DiskStalled(raft.term, raft.disk_silence(now)))
             self.start_transfer(raft, successor, now)
 
     def _successor(self, raft: "Raft") -> MemberId | None:
@@ -324,9 +324,9 @@ class Leader:
         peer.probe(self.round)
         self.progress[member] = peer
         self._look_at_members(raft, now)
-        raft.happen(PeerRecovers(raft.term, member))
+        raft.emit(PeerRecovers(raft.term, member))
 
-    def _go_on_with_recovery(self, raft: "Raft", peer: Progress, recovery: Recovery, now: float) -> None:
+    def _continue_recovery(self, raft: "Raft", peer: Progress, recovery: Recovery, now: float) -> None:
         """Tell a peer that it has lost data, or that it is intact again, if the conditions hold (`recovery`). Repeated
         with each heartbeat until the peer's replies confirm it."""
         if not recovery.is_reported:
@@ -400,7 +400,7 @@ class Leader:
         timeout, heard_at = raft.config.election_timeout, self.heard_at(now)
         if now - heard_at >= timeout:
             raft.promise.heard_at = heard_at
-            raft.happen(QuorumLost(raft.term))
+            raft.emit(QuorumLost(raft.term))
             raft.become_follower(raft.term, None, now)
             return
         membership = raft.log.memberships[-1]
@@ -408,7 +408,7 @@ class Leader:
             self._leave(raft, now)
             return
         if self.transfer is not None and now >= self.transfer.deadline:
-            raft.happen(TransferAborted(raft.term, self.transfer.target))
+            raft.emit(TransferAborted(raft.term, self.transfer.target))
             self.transfer = None
         if self.transfer is None and raft.disk_silence(now) >= DISK_PATIENCE * timeout:
             self._leave_slow_disk(raft, now)
@@ -417,7 +417,7 @@ class Leader:
         self._heartbeats.begin(self.round, now)
         for peer in self._peers:
             if peer.recovery is not None:
-                self._go_on_with_recovery(raft, peer, peer.recovery, now)
+                self._continue_recovery(raft, peer, peer.recovery, now)
 
     # End of a turn.
 
@@ -439,7 +439,7 @@ class Leader:
         if self.reads.under_way:
             self._answer_confirmed(raft)
         if self.transfer is not None:
-            self._go_on_with_transfer(raft, self.transfer)
+            self._continue_transfer(raft, self.transfer)
 
     def awaits_majority(self, raft: "Raft") -> bool:
         """Return whether entries remain uncommitted after the acknowledgements of this turn."""
@@ -574,7 +574,7 @@ class Leader:
             else:
                 raft.send(request.asker, ReadIndexReply(raft.term, request.number, index))
 
-    def _go_on_with_transfer(self, raft: "Raft", transfer: Transfer) -> None:
+    def _continue_transfer(self, raft: "Raft", transfer: Transfer) -> None:
         if transfer.asked_round < self.round:
             peer = self.progress.get(transfer.target)
             if peer is not None and peer.match_index == raft.log.last_index:

@@ -125,7 +125,7 @@ class MembersChanged(msgspec.Struct, frozen=True, gc=False):
     configuration: Configuration
 
 
-Happened: TypeAlias = (
+RaftEvent: TypeAlias = (
     BecameLeader
     | BecameFollower
     | ElectionStarted
@@ -154,4 +154,4 @@ class Ready(msgspec.Struct, frozen=True):
     committed: list[EntryBatch]
     """Entry batches to apply now, in order; each exactly once in the lifetime of this `Raft` object."""
     reads: list[ReadReady]
-    happened: list[Happened]
+    events: list[RaftEvent]

@@ -39,9 +39,9 @@ from .ready import (
     BecameFollower,
     BecameLeader,
     ElectionStarted,
-    Happened,
     IntegrityChanged,
     Persist,
+    RaftEvent,
     ReadReady,
     Ready,
     Voted,
@@ -73,7 +73,7 @@ class Raft:
         "_disk_moved_at",
         "_distrusted",
         "_distrusted_until",
-        "_happened",
+        "_events",
         "_hard_state_changed",
         "_integrity_changed",
         "_read_batches",
@@ -135,7 +135,7 @@ class Raft:
         self.notices: list[Outgoing] = []
         """Messages and notices of this turn."""
         self._reads: list[ReadReady] = []
-        self._happened: list[Happened] = []
+        self._events: list[RaftEvent] = []
 
         if self.term < self.snapshot.term:
             # A leader's snapshot was durable before its term was stored. So this member cannot have voted in that term.
@@ -260,7 +260,7 @@ class Raft:
     def _set_integrity(self, integrity: Integrity) -> None:
         self.integrity = integrity
         self._integrity_changed = True
-        self.happen(IntegrityChanged(integrity))
+        self.emit(IntegrityChanged(integrity))
 
     def persisted(self, token: int, now: float) -> None:
         """Confirm that the disk has completed everything up to the Persist with this token."""
@@ -380,15 +380,15 @@ class Raft:
             self._take_persist(),
             self._take_committed() if self._commit_taken < self.commit_index else [],
             self._reads,
-            self._happened,
+            self._events,
         )
         self.outbox = []
         if self.notices:
             self.notices = []
         if self._reads:
             self._reads = []
-        if self._happened:
-            self._happened = []
+        if self._events:
+            self._events = []
         return ready
 
     # Terms (Raft paper, section 5.1, and figure 2, "All Servers").
@@ -476,7 +476,7 @@ class Raft:
             return
         if self.voted_for is None:
             self._set_hard_state(self.term, sender)
-            self.happen(Voted(self.term, sender))
+            self.emit(Voted(self.term, sender))
         role = self.role
         if not isinstance(role, Follower):  # this member was only asking for pre-votes
             role = self.become_follower(self.term, None, now)
@@ -526,7 +526,7 @@ class Raft:
                 wait = self.config.pre_vote_interval * (1 + self.jitter())
         self.leader, self.is_leader = leader, False
         self.role = role = Follower(now, wait, contact)
-        self.happen(BecameFollower(term, leader))
+        self.emit(BecameFollower(term, leader))
         return role
 
     def become_candidate(self, now: float, *, pre: bool, attempt: int = 0, transfer: bool = False) -> None:
@@ -538,7 +538,7 @@ class Raft:
         if not pre:
             self._set_hard_state(Term(self.term + 1), self.member)
         if not pre or not was_asking:
-            self.happen(ElectionStarted(Term(self.term + 1) if pre else self.term, pre, silence))
+            self.emit(ElectionStarted(Term(self.term + 1) if pre else self.term, pre, silence))
         self.role = candidate = Candidate(self, now, pre=pre, repeats=was_asking, attempt=attempt, transfer=transfer)
         candidate.start(self, now)
 
@@ -550,7 +550,7 @@ class Raft:
             self._set_integrity(Integrity.INTACT)
         self.leader, self.is_leader = self.member, True
         self.role = Leader(self, now)
-        self.happen(BecameLeader(self.term))
+        self.emit(BecameLeader(self.term))
 
     def distrust(self, leader: MemberId, now: float) -> None:
         """Ignore this leader for one heartbeat interval after its connection broke, because it may have failed after
@@ -601,6 +601,6 @@ class Raft:
         """Answer a read of this member's own caller."""
         self._reads.append(ReadReady(request, index))
 
-    def happen(self, event: Happened) -> None:
+    def emit(self, event: RaftEvent) -> None:
         """Report an event to the driver, for logs and metrics."""
-        self._happened.append(event)
+        self._events.append(event)

@@ -18,10 +18,10 @@ from coord.raft.ready import (
     BecameFollower,
     BecameLeader,
     ElectionStarted,
-    Happened,
     IntegrityChanged,
     PeerRecovers,
     QuorumLost,
+    RaftEvent,
     TransferAborted,
     TransferStarted,
 )
@@ -85,7 +85,7 @@ class EventLog:
             self._lost.remove(member)
             self._note(at_ms, EventKind.MEMBER_BACK, f"member {member} is back")
 
-    def happened(self, event: Happened, at_ms: int) -> None:
+    def on_raft_event(self, event: RaftEvent, at_ms: int) -> None:
         match event:
             case ElectionStarted(_, pre, silence):
                 self._on_election_started(pre, silence)

@@ -4,7 +4,7 @@ import msgspec
 
 from coord.frontend.events import FrameTooLong, LimitReached, ReplyTooLong, RequestFailed
 from coord.raft.configuration import Membership
-from coord.raft.ready import Happened
+from coord.raft.ready import RaftEvent
 from coord.raft.types import MemberId
 from coord.replica.inputs import DiskRoom
 from coord.tree.alerts import Alert
@@ -83,7 +83,7 @@ class Audited(msgspec.Struct, frozen=True, gc=False):
 
 
 Event = (
-    Happened
+    RaftEvent
     | Audited
     | ClusterKnown
     | MembersKnown

@@ -397,9 +397,9 @@ class Replica:
         if membership is not self._reported.membership:
             self._reported.membership = membership
             self._on_event(MembersKnown(membership))
-        for happened in ready.happened:
-            self.event_log.happened(happened, self.wall_ms)
-            self._on_event(happened)
+        for event in ready.events:
+            self.event_log.on_raft_event(event, self.wall_ms)
+            self._on_event(event)
 
         # One frame for each member: its Raft messages, then forwarded commands and snapshots.
         messages: dict[MemberId, list[PeerMessage]] = {}

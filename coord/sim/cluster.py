@@ -103,7 +103,7 @@ class SimulatedCluster:
         invariants: Invariants,
         disks: Mapping[MemberId, DiskImage] = MappingProxyType({}),
     ) -> None:
-        """Create the founding servers. `disks`: disks of the founders that do not start with an empty one."""
+        """Create the initial members. `disks`: disks of those initial members that do not start with an empty one."""
         self.profile = profile
         self._invariants = invariants
         self.timeline = timeline
@@ -112,13 +112,13 @@ class SimulatedCluster:
         self.links = SimulatedLinks(timeline, chance, trace, profile.weather)
         self.streams = Streams(timeline, chance, profile.client_delay, profile.cut_chance)
         self._hardware = Hardware(timeline, chance, trace, self.links, self.streams, invariants, profile.machinery)
-        self.founders = tuple(MemberId(number) for number in range(1, profile.members + 1))
+        self.initial_members = tuple(MemberId(number) for number in range(1, profile.members + 1))
         self.servers: dict[MemberId, Server] = {}
         """All servers that have ever existed, including removed ones."""
         self._last_member = MemberId(0)
-        for founder in self.founders:
-            server = self._build(self.founders, PREVIOUS_LEVEL if founder in profile.early else LEVEL)
-            server.image = disks.get(founder, server.image)
+        for initial_member in self.initial_members:
+            server = self._build(self.initial_members, PREVIOUS_LEVEL if initial_member in profile.early else LEVEL)
+            server.image = disks.get(initial_member, server.image)
         self.hosts: dict[int, Host] = {}
         """Machines of the clients, by number."""
         self.operator = Operator(self)
@@ -140,8 +140,8 @@ class SimulatedCluster:
         self._last_member = MemberId(self._last_member + 1)
         return self._last_member
 
-    def _build(self, founders: tuple[MemberId, ...], level: int = LEVEL) -> Server:
-        server = Server(self.unused(), self._hardware, self.new_clock(), self._configure, founders, level)
+    def _build(self, initial_members: tuple[MemberId, ...], level: int = LEVEL) -> Server:
+        server = Server(self.unused(), self._hardware, self.new_clock(), self._configure, initial_members, level)
         self.servers[server.member] = server
         return server
 
@@ -158,8 +158,10 @@ class SimulatedCluster:
         burst_gap, active_period = (0.030, 0.010) if profile.seed % 7 == 6 else (0.002, 0.5)
         raft = RaftConfig(
             member=member,
-            voters=server.founders,
-            infos=tuple(MemberInfo(founder, address_of(founder)) for founder in server.founders),
+            voters=server.initial_members,
+            infos=tuple(
+                MemberInfo(initial_member, address_of(initial_member)) for initial_member in server.initial_members
+            ),
             incarnation=store.incarnation,
             heartbeat_interval=profile.heartbeat,
             election_timeout=profile.election_timeout,
@@ -211,7 +213,7 @@ class SimulatedCluster:
     def configuration(self) -> Configuration:
         """Newest configuration that any server has applied."""
         membership = self.members.membership
-        return membership.configuration if membership.index else Configuration(self.founders)
+        return membership.configuration if membership.index else Configuration(self.initial_members)
 
     def present(self) -> list[Server]:
         """Return the servers of all members. Members whose server was never built are left out."""
@@ -351,9 +353,9 @@ class SimulatedCluster:
         if not self.may_lose(member):
             return
         server = self.servers[member]
-        # A server that founded the cluster alone would found another one: its operator must let it join.
-        has_grown = server.founders == (member,) != self.configuration.members
-        server.change_disk(() if has_grown else server.founders, is_lost=True)
+        # A server that bootstrapped the cluster alone would bootstrap another one: its operator must let it join.
+        has_grown = server.initial_members == (member,) != self.configuration.members
+        server.change_disk(() if has_grown else server.initial_members, is_lost=True)
         self.trace.mark("member wiped")
         self.timeline.after(fault.lasts, server.start)
 
@@ -370,7 +372,7 @@ class SimulatedCluster:
         if self.is_healed or has_grown or not self.may_lose(server.member):
             return
         self.disturbed(lasts)
-        server.change_disk(server.founders, is_lost=True, backup=backup)
+        server.change_disk(server.initial_members, is_lost=True, backup=backup)
         self.trace.mark("old copy put back")
         self.timeline.after(lasts, server.start)
 
@@ -428,7 +430,7 @@ class SimulatedCluster:
             other.kill(loses_power=True)
             self.timeline.after(self.chance.uniform(0.0, fault.down), other.start)
         self._invariants.on_damage(server, is_silent=True)
-        server.change_disk(server.founders, is_lost=True, backup=backup)
+        server.change_disk(server.initial_members, is_lost=True, backup=backup)
         self.trace.mark("volume rolled back")
 
     def _is_known_without(self, raft: Raft) -> bool:

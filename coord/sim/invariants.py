@@ -80,7 +80,7 @@ class Invariants:
     ) -> None:
         """`beginning`: position at which the cluster's history begins, if the cluster was recovered from another one.
 
-        The founders' disks then contain that state, and its last log entry makes them the members.
+        The initial members' disks then contain that state, and its last log entry makes them the members.
         """
         self._merges = Merges()
         self._quorums = Quorums()
@@ -149,7 +149,7 @@ class Invariants:
             self._durable[member] = model
             return
         beginning = self._beginning
-        if beginning != BEGINNING and member not in self._durable and server.founders:
+        if beginning != BEGINNING and member not in self._durable and server.initial_members:
             state = HardState(beginning.term, None)
             self._durable[member] = Durable(member, state, [], beginning, [beginning])
         else:

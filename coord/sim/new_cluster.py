@@ -16,7 +16,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from coord.backup.bootstrap import NewMember, found, load
+from coord.backup.bootstrap import NewMember, bootstrap_member, load
 from coord.backup.survivors import Survivor, losses, most_up_to_date
 from coord.raft.types import BEGINNING, LogId, MemberId
 from coord.sim.cluster import SimulatedCluster
@@ -38,7 +38,7 @@ KILLS = 3
 MAX_CALLS = 40
 """Number of disk calls that creating a directory can take. The power may fail at any of them."""
 
-FOUNDED_MS = 1_800_000_000_000
+BOOTSTRAP_MS = 1_800_000_000_000
 
 
 class Beginning(NamedTuple):
@@ -75,7 +75,7 @@ class Rebirth:
         if machine.cluster is None:
             return Beginning.nothing()  # nothing was ever acknowledged
         before = {path: znode.creates for path, znode in machine.znodes.items()}
-        disks, reborn, machine = self._found(best)
+        disks, reborn, machine = self._bootstrap(best)
         self._check_numbers(machine, reborn, shown, before)
         kept, merged = count_in(machine.znodes), count_in(self.invariants.znodes)
         if is_complete and kept < merged:
@@ -101,7 +101,7 @@ class Rebirth:
         if best.end.index <= frontier:
             self.invariants.check_digest(best.member, machine)
 
-    def _found(self, best: Survivor) -> tuple[dict[MemberId, DiskImage], Reborn, Machine]:
+    def _bootstrap(self, best: Survivor) -> tuple[dict[MemberId, DiskImage], Reborn, Machine]:
         """Create each member's directory, as separate commands do, with random power failures. Also return the new
         state."""
         chance, segment_bytes = self.cluster.chance, self.cluster.profile.machinery.segment_bytes
@@ -114,9 +114,9 @@ class Rebirth:
             files = VirtualFiles(image, f"/new-{member}")
             files.trouble.calls_until_power_loss = chance.choice((None, chance.randint(0, MAX_CALLS)))
             machine = load(best)
-            new = NewMember(member, members, FOUNDED_MS, chance.getrandbits(63))
+            new = NewMember(member, members, BOOTSTRAP_MS, chance.getrandbits(63))
             try:
-                made.append(found(machine, best, new, files, segment_bytes))
+                made.append(bootstrap_member(machine, best, new, files, segment_bytes))
             except PowerLost:
                 files.die()
                 self.cluster.trace.mark("power lost while a directory was made")

@@ -74,15 +74,15 @@ class Server:
         world: Hardware,
         clock: MachineClock,
         configure: Callable[["Server", Store], ReplicaConfig],
-        founders: tuple[MemberId, ...],
+        initial_members: tuple[MemberId, ...],
         level: int = LEVEL,
     ) -> None:
         """Create a machine. `configure` returns the configuration of a process, from its machine and its store."""
         self.member = member
         self.world = world
         self.clock = clock
-        self.founders = founders
-        """Members to found a cluster with; empty if the server is to join an existing cluster."""
+        self.initial_members = initial_members
+        """Members to bootstrap a cluster with; empty if the server is to join an existing cluster."""
         self.image = DiskImage(world.chance)
         self.is_lost = False
         """The disk has lost data that the server acknowledged, and that it has not restored yet."""
@@ -172,11 +172,13 @@ class Server:
         if self.process is not None:
             self.kill(loses_power=False)
 
-    def change_disk(self, founders: tuple[MemberId, ...], *, is_lost: bool, backup: "Backup | None" = None) -> None:
+    def change_disk(
+        self, initial_members: tuple[MemberId, ...], *, is_lost: bool, backup: "Backup | None" = None
+    ) -> None:
         """Kill the process and replace its disk by an empty one, or by an earlier copy."""
         if self.process is not None:
             self.kill(loses_power=True)
-        self.founders = founders
+        self.initial_members = initial_members
         self.is_lost = is_lost
         if backup is None:
             self.image = DiskImage(self.world.chance)

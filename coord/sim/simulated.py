@@ -67,7 +67,7 @@ class SimulatedWorld:
         profile, timeline = healthy_profile(seed, servers), scheduler.timeline
         invariants = Invariants(LeaseBook(is_promised=False), timeline, profile.rates[1])
         self._cluster = SimulatedCluster(profile, timeline, Random(seed), Trace(), invariants)
-        self.servers: tuple[int, ...] = self._cluster.founders
+        self.servers: tuple[int, ...] = self._cluster.initial_members
         self._hosts: dict[str | Client, Host] = {}
         self._cluster.start(())
 
@@ -153,7 +153,7 @@ class SimulatedWorld:
             self._cluster.streams.break_connections(found.number, tells_client=True, tells_server=True)
             return
         self._cluster.streams.break_connections_to(found.member)
-        for peer in self._cluster.founders:
+        for peer in self._cluster.initial_members:
             if peer != found.member:
                 self._cluster.links.break_connection(found.member, peer)
 

@@ -12,7 +12,7 @@ Sessions and leases end, and their znodes are deleted, because their clients hav
 change, and the new configuration of members, are the last two entries of the log; they are applied like any other.
 
 All members of the new cluster must compute the same state. So everything derives from the saved state, the members and
-`founded_ms`. A member with different input computes a different cluster id, and the others refuse it.
+`bootstrap_ms`. A member with different input computes a different cluster id, and the others refuse it.
 """
 
 from dataclasses import dataclass
@@ -34,7 +34,8 @@ INDEX_JUMP = 1 << 40
 
 ENTRIES_PER_SECOND_BITS = 20
 """No cluster writes 2^20 entries a second for long. So an index is always below the seconds since 1970 times 2^20. A
-log that starts at this value is above those of all clusters founded before, whatever backup they were restored from."""
+log that starts at this value is above those of all clusters bootstrapped before, whatever backup they were restored
+from."""
 
 SEQUENCE_JUMP = 1_000_000
 """Minimum number of skipped sequence numbers for the children of each znode."""
@@ -61,7 +62,7 @@ class Reborn:
 
 
 def begin_anew(
-    machine: Machine, end: LogId, chain: bytes, configuration: Configuration, founded_ms: int, *, is_final: bool
+    machine: Machine, end: LogId, chain: bytes, configuration: Configuration, bootstrap_ms: int, *, is_final: bool
 ) -> Reborn:
     """Change the state of `machine`, whose log ends at `end` with `chain`, to that of a new cluster. Raises
     `NoCluster`.
@@ -74,7 +75,7 @@ def begin_anew(
     if machine.cluster is None:
         raise NoCluster("the cluster has no data: nothing was ever written to it")
     encoded = encode_configuration(configuration)
-    seed = msgspec.msgpack.encode((founded_ms, end.index, end.term, chain, encoded, machine.cluster.secret))
+    seed = msgspec.msgpack.encode((bootstrap_ms, end.index, end.term, chain, encoded, machine.cluster.secret))
     machine.cluster = ClusterIdentity(
         int.from_bytes(_derived("id", seed)[:8], "big") >> 1 | 1,
         _derived("secret", seed)[: len(machine.cluster.secret)],
@@ -86,9 +87,9 @@ def begin_anew(
     leases = machine.leases.table.values()
     ended = len(leases)
     clock_ms = max([machine.clock_ms, *(lease.deadline_ms + 1 for lease in leases)])
-    first, term = first_index(end.index, founded_ms), Term(end.term + 1)
+    first, term = first_index(end.index, bootstrap_ms), Term(end.term + 1)
     machine.applied_index = first - 1
-    machine.apply(EntryBatch(first, 1, term, commands.batch_data(clock_ms, founded_ms, [])), _NOBODY, _nobody_asked)
+    machine.apply(EntryBatch(first, 1, term, commands.batch_data(clock_ms, bootstrap_ms, [])), _NOBODY, _nobody_asked)
     assert machine.clock_ms == clock_ms, "the deadlines of all leases have passed"
     last = Index(first + 1)
     machine.apply(EntryBatch(last, 1, term, encoded, is_configuration=True), _NOBODY, _nobody_asked)
@@ -98,7 +99,7 @@ def begin_anew(
     return Reborn(LogId(last, term), _derived("chain", seed)[: len(chain)], machine.cluster, ended, near_overflow)
 
 
-def first_index(saved: int, founded_ms: int) -> Index:
+def first_index(saved: int, bootstrap_ms: int) -> Index:
     """Return the first log index of the new cluster.
 
     >>> first_index(4711, 0) - 4711 == INDEX_JUMP
@@ -106,7 +107,7 @@ def first_index(saved: int, founded_ms: int) -> Index:
     >>> first_index(4711, 1_800_000_000_000) == 1_800_000_000 << 20
     True
     """
-    index = max(saved + INDEX_JUMP, founded_ms // 1000 << ENTRIES_PER_SECOND_BITS)
+    index = max(saved + INDEX_JUMP, bootstrap_ms // 1000 << ENTRIES_PER_SECOND_BITS)
     assert index > saved, "no zxid of the old cluster is used again"
     assert index < MAX_NUMBER // 2, "the clock is centuries ahead"
     return Index(index)

@@ -13,7 +13,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from coord.backup.bootstrap import machine_without_clients
-from coord.backup.errors import CannotFound
+from coord.backup.errors import BootstrapError
 from coord.raft.types import Index, LogId, Term
 from coord.storage.records import CHAIN_BYTES
 from coord.tree.leases import Lease
@@ -44,12 +44,12 @@ class Arrived:
 
 
 def arrive(tree: OldTree, zxid: int, fingerprint: bytes) -> tuple[Machine, Arrived]:
-    """Return the state at the transaction `zxid`, and the end of its virtual log. Raises `CannotFound`.
+    """Return the state at the transaction `zxid`, and the end of its virtual log. Raises `BootstrapError`.
 
     `fingerprint`: hash of the files from which the tree was read.
     """
     if zxid >> MAX_ZXID_BITS:
-        raise CannotFound(f"zxid {zxid:#x} is of an epoch that no ensemble comes to: are these ZooKeeper's files?")
+        raise BootstrapError(f"zxid {zxid:#x} is of an epoch that no ensemble comes to: are these ZooKeeper's files?")
     state = ReplicatedState(
         LEVEL, applied_index=zxid, cluster=ClusterIdentity(1, _derived("secret", fingerprint)[:SECRET_BYTES])
     )
@@ -80,7 +80,7 @@ def arrive(tree: OldTree, zxid: int, fingerprint: bytes) -> tuple[Machine, Arriv
 
 def _znode(path: str, old: OldZnode, paths: dict[str, str], owner: int) -> Znode:
     if old.acl is None:
-        raise CannotFound(
+        raise BootstrapError(
             f"the ACL of {path} is neither in the snapshot nor in a log: logs are missing, or ZooKeeper has lost it"
             " (ZOOKEEPER-4846). Take the data of another server of the ensemble; or a copy of this one's without the"
             " newest snapshot, if an older one and the logs since then are there"

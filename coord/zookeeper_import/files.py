@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from coord.backup.errors import CannotFound
+from coord.backup.errors import BootstrapError
 from coord.storage.errors import DamagedFile
 from coord.zookeeper_import.jute import NotWhatZooKeeperWrites
 from coord.zookeeper_import.log import LogFile
@@ -55,7 +55,7 @@ class ServerFiles:
     """The files of a stopped ZooKeeper server."""
 
     def __init__(self, data: Path, logs: Path | None) -> None:
-        """List the files in the server's dataDir, and in its dataLogDir if it has one. Raises `CannotFound`."""
+        """List the files in the server's dataDir, and in its dataLogDir if it has one. Raises `BootstrapError`."""
         self.directory = _directory(data)
         self.log_directory = self.directory if logs is None else _directory(logs)
         names = _names(self.directory)
@@ -66,22 +66,22 @@ class ServerFiles:
             [(int(match[1], 16), match[0]) for name in _names(self.log_directory) if (match := _LOG.fullmatch(name))]
         )
         if not self._snapshots:
-            raise CannotFound(f"{self.directory} has no snapshot: is this the dataDir of a ZooKeeper server?")
+            raise BootstrapError(f"{self.directory} has no snapshot: is this the dataDir of a ZooKeeper server?")
         if not self._logs and logs is None:
-            raise CannotFound(
+            raise BootstrapError(
                 f"{self.directory} has no log: name the server's dataLogDir with --log-dir. If there is none, and the"
                 f" snapshot is all, say so with --log-dir {self.directory}"
             )
 
     def read(self) -> Found:
-        """Load the tree. Raises `DamagedFile`, and `CannotFound` if a file is missing."""
+        """Load the tree. Raises `DamagedFile`, and `BootstrapError` if a file is missing."""
         found, fuzz, unfinished = self._read_snapshot()
         changed, digest = self._read_logs(found)
         if fuzz is not None and changed <= fuzz.zxid and digest is None:
             digest = fuzz.digest
         reached = max(unfinished, fuzz.zxid if fuzz is not None else 0)
         if found.zxid < reached:
-            raise CannotFound(
+            raise BootstrapError(
                 f"{self.log_directory}: the logs end with zxid {found.zxid:#x}, and a snapshot has something of"
                 f" {reached:#x}: logs are missing (does the server have a dataLogDir? Name it with --log-dir)"
             )
@@ -109,12 +109,12 @@ class ServerFiles:
                 raise DamagedFile(str(self.directory), name, error.offset, f"{error.what}: {REMEDY}") from None
             found.warnings += warnings
             return found, fuzz, max(unfinished, default=0)
-        raise CannotFound(f"{self.directory}: no snapshot was ever finished; {REMEDY}")
+        raise BootstrapError(f"{self.directory}: no snapshot was ever finished; {REMEDY}")
 
     def _read_one(self, zxid: int, name: str) -> tuple[Found, Fuzz | None]:
         path = self.directory / name
         if name.endswith(".snappy"):
-            raise CannotFound(
+            raise BootstrapError(
                 f"{path} is compressed with snappy, which coord cannot read: start the server with"
                 " -Dzookeeper.snapshot.compression.method=gz, and stop it when it has written a new one"
             )

@@ -22,7 +22,7 @@ from tests.tree.world import SEQUENTIAL, World
 
 CLUSTER = 0xC0FFEE
 SECRET = bytes(range(32))
-FOUNDED_MS = 1_800_000_000_000
+BOOTSTRAP_MS = 1_800_000_000_000
 MEMBERS = {MemberId(member): f"host{member}:2281" for member in (1, 2, 3)}
 SEGMENT_BYTES = 4096  # room for a few entries
 NO_ORIGIN = Origin(MemberId(0), 0)
@@ -88,7 +88,7 @@ class History:
         archive = Archive(str(directory))
         draft = archive.begin_state()
         draft.write(self.snapshot_file(indexes[0]))
-        archive.take_state(draft, FOUNDED_MS)
+        archive.take_state(draft, BOOTSTRAP_MS)
         for index in indexes[1:]:
             self.add(archive, index)
         archive.close()
@@ -98,7 +98,7 @@ class History:
         log = archive.begin_log()
         for run in self.batches[archive.manifest.end.index : index]:
             log.write(run)
-        archive.take_log(log, FOUNDED_MS)
+        archive.take_log(log, BOOTSTRAP_MS)
 
     def snapshot_file(self, index: int, cluster: int = CLUSTER) -> bytes:
         """A snapshot file, as a server writes it."""
@@ -131,9 +131,9 @@ class History:
         return directory
 
 
-def new_member(member: int = 1, founded_ms: int = FOUNDED_MS, size: int = 3) -> NewMember:
+def new_member(member: int = 1, bootstrap_ms: int = BOOTSTRAP_MS, size: int = 3) -> NewMember:
     members = {one: MEMBERS[one] for one in list(MEMBERS)[:size]}
-    return NewMember(MemberId(member), members, founded_ms, directory=1000 + member)
+    return NewMember(MemberId(member), members, bootstrap_ms, directory=1000 + member)
 
 
 def opened(directory: Path) -> SavedBackup:

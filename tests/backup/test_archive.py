@@ -9,7 +9,7 @@ from coord.backup.archive import Archive
 from coord.backup.errors import NoBackup, OtherCluster
 from coord.storage import DirectoryInUse, StorageError
 from coord.storage.errors import DamagedFile, NewerFormat
-from tests.backup.building import CLUSTER, FOUNDED_MS, History, loaded, opened
+from tests.backup.building import BOOTSTRAP_MS, CLUSTER, History, loaded, opened
 
 
 @pytest.fixture(scope="module")
@@ -125,7 +125,7 @@ def test_interrupted_backup_keeps_previous_one(
     def replace(archive: Archive) -> None:
         draft = archive.begin_state()
         draft.write(history.snapshot_file(30))
-        archive.take_state(draft, FOUNDED_MS)
+        archive.take_state(draft, BOOTSTRAP_MS)
 
     for attempt in (add, replace):
         archive = Archive(str(directory))
@@ -147,7 +147,7 @@ def test_whole_backup_replaces_previous_files(history: History, backup: Path) ->
     archive = Archive(str(backup))
     draft = archive.begin_state()
     draft.write(history.snapshot_file(history.last))
-    archive.take_state(draft, FOUNDED_MS)
+    archive.take_state(draft, BOOTSTRAP_MS)
     archive.close()
 
     assert loaded(backup).digest() == history.machine(history.last).digest()
@@ -163,7 +163,7 @@ def test_state_of_other_cluster_or_older_index_is_refused(
     draft = archive.begin_state()
     draft.write(history.snapshot_file(index, cluster))
     with pytest.raises(OtherCluster, match="give it another directory"):
-        archive.take_state(draft, FOUNDED_MS)
+        archive.take_state(draft, BOOTSTRAP_MS)
     archive.close()
 
     assert loaded(backup).digest() == history.machine(history.last).digest()
@@ -193,7 +193,7 @@ def test_damaged_state_is_not_accepted(history: History, tmp_path: Path) -> None
     draft = archive.begin_state()
     draft.write(history.snapshot_file(30)[:-1])
     with pytest.raises(StorageError, match="damaged or missing"):
-        archive.take_state(draft, FOUNDED_MS)
+        archive.take_state(draft, BOOTSTRAP_MS)
     archive.close()
 
     with pytest.raises(NoBackup):

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from coord.backup.bootstrap import load
-from coord.backup.errors import CannotFound
+from coord.backup.errors import BootstrapError
 from coord.backup.survivors import Survivor, losses, most_up_to_date
 from coord.raft.ready import Persist
 from coord.raft.types import Integrity, MemberId
@@ -94,13 +94,13 @@ def test_unusable_directories_are_named(history: History, tmp_path: Path) -> Non
     with pytest.raises(DirectoryInUse):
         Survivor(StoppedFiles(str(directory)))
     store.close()
-    with pytest.raises(CannotFound, match="no data directory"):
+    with pytest.raises(BootstrapError, match="no data directory"):
         Survivor(StoppedFiles(str(tmp_path)))
     same = [
         Survivor(StoppedFiles(str(directory))),
         Survivor(StoppedFiles(str(history.member(tmp_path / "copy", 1, 30)))),
     ]
-    with pytest.raises(CannotFound, match="not the only one of member 1"):
+    with pytest.raises(BootstrapError, match="not the only one of member 1"):
         most_up_to_date(same)
     for survivor in same:
         survivor.close()

@@ -11,8 +11,8 @@ import msgspec
 import pytest
 from click.testing import CliRunner, Result
 
-from coord.backup.bootstrap import found, load
-from coord.backup.errors import CannotFound
+from coord.backup.bootstrap import bootstrap_member, load
+from coord.backup.errors import BootstrapError
 from coord.backup.validation import validate
 from coord.backup.verification import verify
 from coord.cli.recovery.restore import restore
@@ -241,5 +241,5 @@ def test_verify_tells_what_a_restore_would_drop(history: History, tmp_path: Path
 def test_no_caller_founds_a_cluster_without_validation(history: History, tmp_path: Path) -> None:
     saved = opened(forged(history, tmp_path, with_znode("/max", data=b"text")))
 
-    with pytest.raises(CannotFound, match=f"a server would refuse {POLICY_PATH}/max"):
-        found(load(saved), saved, new_member(), RealFiles(str(tmp_path / "new")))
+    with pytest.raises(BootstrapError, match=f"a server would refuse {POLICY_PATH}/max"):
+        bootstrap_member(load(saved), saved, new_member(), RealFiles(str(tmp_path / "new")))

@@ -98,9 +98,9 @@ def test_restore_prints_commands_for_other_members(backup: Path, tmp_path: Path)
 @pytest.mark.parametrize(
     ("options", "complaint"),
     [
-        (("--founded", "2020-01-01T00:00:00+00:00"), "24 hours"),
-        (("--founded", "2020-01-01"), "zone"),
-        (("--founded", "yesterday"), "expected a time"),
+        (("--bootstrap-time", "2020-01-01T00:00:00+00:00"), "24 hours"),
+        (("--bootstrap-time", "2020-01-01"), "zone"),
+        (("--bootstrap-time", "yesterday"), "expected a time"),
         (("--members", "1=a:1", "--id", "2"), "not among"),
         (("--members", "a:1"), "expected ID"),
     ],

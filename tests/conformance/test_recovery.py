@@ -88,7 +88,7 @@ async def test_member_that_lost_data_restores_it_from_the_others(kind: Kind, dis
         await cluster.write(member)
         await trio.sleep(0.5)
 
-        machine.change_disk(machine.founders, is_lost=True, backup=None if disk == "empty" else old_copy)
+        machine.change_disk(machine.initial_members, is_lost=True, backup=None if disk == "empty" else old_copy)
 
         assert await cluster.shown() == {kind.shown(2)}
         await cluster.write(member)
@@ -104,7 +104,7 @@ async def test_acknowledged_write_survives_the_immediate_loss_of_one_disk(kind: 
         await cluster.write(member, read_only=True)
 
         machine = cluster.machine(member)
-        machine.change_disk(machine.founders, is_lost=True)
+        machine.change_disk(machine.initial_members, is_lost=True)
 
         assert await cluster.shown() == {kind.shown(1 if Exemption.UNMERGED_DISK.covers(kind) else 2)}
 

@@ -85,9 +85,9 @@ class NewCluster(LocalCluster):
         """Run the command for each member, and return the documents that it prints."""
         documents: list[dict[str, Any]] = []
         for member in self.members:
-            founded: Sequence[str] = ("--founded", documents[0]["founded"]) if documents else ()
+            bootstrap_time: Sequence[str] = ("--bootstrap-time", documents[0]["bootstrap_time"]) if documents else ()
             data = self.directory / f"member-{member}"
-            place = ("--id", str(member), "--data", str(data), "--members", self.listed, "--json", *founded)
+            place = ("--id", str(member), "--data", str(data), "--members", self.listed, "--json", *bootstrap_time)
             documents.append((await coord(old, *command, *place)).document)
         return documents
 

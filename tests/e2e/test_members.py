@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.timeout(180)]
 
 
 @asynccontextmanager
-async def founded(directory: Path) -> AsyncIterator[tuple[LocalCluster, Client]]:
+async def bootstrapped(directory: Path) -> AsyncIterator[tuple[LocalCluster, Client]]:
     """A cluster of three members and a client. Its log has a configuration that can be changed."""
     async with running(directory) as cluster, connect(cluster.servers) as client:
         with trio.fail_after(PATIENCE):
@@ -57,9 +57,9 @@ def count(cluster: LocalCluster, member: int, text: str) -> int:
 
 
 @pytest.mark.slow
-async def test_fourth_member_joins_and_serves_without_two_founders(tmp_path: Path) -> None:
-    """Three of four members are a majority. A founder that was down learns of the new member from the log."""
-    async with founded(tmp_path) as (cluster, client):
+async def test_fourth_member_joins_and_serves_without_two_initial_members(tmp_path: Path) -> None:
+    """Three of four members are a majority. An initial member that was down learns of the new member from the log."""
+    async with bootstrapped(tmp_path) as (cluster, client):
         await client.create("/a", b"before")
         leader = await cluster.leader()
         away = next(member for member in cluster.members if member != leader)
@@ -85,7 +85,7 @@ async def test_fourth_member_joins_and_serves_without_two_founders(tmp_path: Pat
 @pytest.mark.ci
 async def test_member_with_wrong_address_connects_to_the_others(tmp_path: Path) -> None:
     """The others cannot connect to it, so it connects to them; its log has their addresses."""
-    async with founded(tmp_path) as (cluster, client):
+    async with bootstrapped(tmp_path) as (cluster, client):
         await client.change_members([JoiningMember(3, "127.0.0.1:1", False)])
         await is_done(client)
 
@@ -102,7 +102,7 @@ async def test_member_with_wrong_address_connects_to_the_others(tmp_path: Path) 
 async def test_removed_member_logs_it_and_refuses_clients(tmp_path: Path) -> None:
     """One member learns of its removal from the log, the other from the members when it comes back. Neither uses
     processor time."""
-    async with founded(tmp_path) as (cluster, client):
+    async with bootstrapped(tmp_path) as (cluster, client):
         leader = await cluster.leader()
         one, other = (member for member in cluster.members if member != leader)
         new = await cluster.add()
@@ -148,9 +148,9 @@ async def test_members_find_each_other_after_all_have_moved(tmp_path: Path) -> N
 
 
 @pytest.mark.slow
-async def test_founder_recovers_although_all_other_founders_were_replaced(tmp_path: Path) -> None:
+async def test_initial_member_recovers_although_all_other_initial_members_were_replaced(tmp_path: Path) -> None:
     """Its settings name only servers that are gone, so it learns from the new members that it has lost its data."""
-    async with founded(tmp_path) as (cluster, client):
+    async with bootstrapped(tmp_path) as (cluster, client):
         await client.create("/a", b"kept")
         for _ in range(2):
             new = await cluster.add()

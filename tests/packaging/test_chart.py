@@ -32,7 +32,7 @@ pytestmark = pytest.mark.needs("helm", "ci group")
 CHART = PACKAGING / "helm"
 TLS = "peerSecret=,peerTlsSecret=members,tlsSecret=clients,tlsClientAuth=true"
 PASSWORD = "of-the-superuser"
-SINGLE = "replicas=1,founders=1"
+SINGLE = "replicas=1,initialMembers=1"
 
 
 def helm(values: str, *command: str) -> subprocess.CompletedProcess[str]:
@@ -85,8 +85,8 @@ def test_chart_has_the_version_of_the_server() -> None:
     assert f"appVersion: {__version__}" in (CHART / "Chart.yaml").read_text().replace('"', "").splitlines()
 
 
-def test_replicas_change_no_pod_and_founders_are_immutable() -> None:
-    three, seven, other = (render(values)[-1]["spec"] for values in ("", "replicas=7", "replicas=7,founders=7"))
+def test_replicas_change_no_pod_and_initial_members_are_immutable() -> None:
+    three, seven, other = (render(values)[-1]["spec"] for values in ("", "replicas=7", "replicas=7,initialMembers=7"))
 
     assert seven == three | {"replicas": 7}
     assert other["selector"] != three["selector"]
@@ -96,8 +96,8 @@ def test_replicas_change_no_pod_and_founders_are_immutable() -> None:
     ("values", "expected"),
     [
         ("peerSecret=", "peerSecret is missing"),
-        ("replicas=1", "less than founders"),
-        ("founders=1", "cannot grow"),
+        ("replicas=1", "less than initialMembers"),
+        ("initialMembers=1", "cannot grow"),
         ("replicaCount=5", "replicaCount"),
         ("resources.limits.memory=2Gi", "clients can fill 2560Mi: raise it"),
         ("resources.limits.memory=4Gi,readers=1", "clients can fill 5120Mi: raise it"),

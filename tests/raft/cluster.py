@@ -28,7 +28,7 @@ from coord.raft import (
     encode_message,
 )
 from coord.raft.log import Log
-from coord.raft.ready import Happened, ReadReady
+from coord.raft.ready import RaftEvent, ReadReady
 from coord.raft.types import BEFORE_FIRST, BEGINNING, Index, Integrity
 from coord.sim.consensus import InvariantChecker
 
@@ -178,7 +178,7 @@ class Cluster:
         for voter, stored in (disks or {}).items():
             self.members[voter].disk.stored = stored
         self.witness = InvariantChecker()
-        self.happened: list[tuple[MemberId, Happened]] = []
+        self.events: list[tuple[MemberId, RaftEvent]] = []
         self.sent = 0
         self.answers: list[ReadReady] = []
         """Answered reads; each was checked."""
@@ -342,7 +342,7 @@ class Cluster:
         self.sent += len(ready.messages) + len(ready.notices)
         if ready.persist is not None:
             member.disk.queue.append(ready.persist)
-        self.happened += [(number, event) for event in ready.happened]
+        self.events += [(number, event) for event in ready.events]
         disks = {other: self.members[other].disk for other in self.members}
         lost = {other: disk.lost for other, disk in disks.items() if disk.lost is not None}
         self.witness.check(raft, {other: disk.stored for other, disk in disks.items()}, lost)

@@ -64,15 +64,15 @@ def in_office(*voters: int) -> Raft:
 def decides(raft: Raft, index: int, *peers: MemberId) -> list[Configuration]:
     """Confirm `index` on the leader's disk and on these peers; return the configurations that the leader appended
     meanwhile."""
-    happened = save(raft).happened
+    earlier = save(raft).events
     for peer in peers:
         acked(raft, peer, index)
-    return [event.configuration for event in [*happened, *save(raft).happened] if isinstance(event, MembersChanged)]
+    return [event.configuration for event in [*earlier, *save(raft).events] if isinstance(event, MembersChanged)]
 
 
 def stored(*carried: EntryBatch, start: str = "0/0", membership: Membership = UNTOLD) -> Stored:
     return Stored(HardState(carried[-1].term, None), list(carried), place(start), place(start), membership)
 
 
-def founder(disk: Stored, me: MemberId = TWO) -> Raft:
+def initial_member(disk: Stored, me: MemberId = TWO) -> Raft:
     return Raft(Config(member=me, voters=(ONE, TWO, THREE), incarnation=1), disk, 0.0, half)

@@ -88,9 +88,9 @@ class Play:
             self.cluster.answer(number)
 
     def _see(self, number: MemberId) -> None:
-        for who, event in self.cluster.happened[self._events :]:
+        for who, event in self.cluster.events[self._events :]:
             self.lines.append(f"{who} says  {event}")
-        self._events = len(self.cluster.happened)
+        self._events = len(self.cluster.events)
         for answer in self.cluster.answers:
             self.lines.append(f"{number} reads at {answer.index}")
         self.cluster.answers.clear()

@@ -76,7 +76,7 @@ def test_candidate_with_majority_becomes_leader() -> None:
     assert raft.is_leader
     assert (raft.leader, raft.last_index) == (ONE, 4)
     assert raft.log.batches[-1].data == b""
-    assert BecameLeader(Term(2)) in ready.happened
+    assert BecameLeader(Term(2)) in ready.events
 
 
 def test_candidate_follows_leader_of_its_term() -> None:
@@ -163,7 +163,7 @@ def test_follower_votes_once_per_term() -> None:
     raft = member(me=3)
 
     raft.step(ONE, request_vote(1), 0.0)
-    assert raft.take_ready().happened == [
+    assert raft.take_ready().events == [
         BecameFollower(Term(1), None),
         Voted(Term(1), ONE),
     ]
@@ -355,7 +355,7 @@ def test_leader_without_quorum_steps_down() -> None:
 
     assert not raft.is_leader
     assert raft.term == 1
-    assert raft.take_ready().happened == [QuorumLost(Term(1)), BecameFollower(Term(1), None)]
+    assert raft.take_ready().events == [QuorumLost(Term(1)), BecameFollower(Term(1), None)]
 
 
 def test_leader_with_quorum_stays_leader() -> None:

@@ -211,13 +211,13 @@ def lease_of_any_one_peer_will_do(patch: pytest.MonkeyPatch) -> None:
 
 
 def lease_outlives_a_handover(patch: pytest.MonkeyPatch) -> None:
-    go_on = Leader._go_on_with_transfer
+    continue_transfer = Leader._continue_transfer
 
     def hold_on(self: Leader, raft: Raft, transfer: Transfer) -> None:
-        go_on(self, raft, transfer)
+        continue_transfer(self, raft, transfer)
         self._may_be_replaced = False
 
-    patch.setattr(Leader, "_go_on_with_transfer", hold_on)
+    patch.setattr(Leader, "_continue_transfer", hold_on)
 
 
 def lease_before_anything_of_the_term_is_committed(patch: pytest.MonkeyPatch) -> None:

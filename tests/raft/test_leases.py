@@ -452,7 +452,7 @@ def test_restarted_member_delays_its_candidacy(voters: tuple[MemberId, ...]) -> 
     """Not even as the only voter: there may have been other voters before its restart."""
     raft = member("1/1", voters=voters, started=0.0)
     now = 0.0
-    while not raft.take_ready().happened:
+    while not raft.take_ready().events:
         now = raft.next_deadline()
         raft.advance_time(now)
 

@@ -29,7 +29,7 @@ from coord.raft.messages import (
 from coord.raft.ready import QuorumLost
 from coord.raft.types import BEFORE_FIRST, Index, Round
 
-from .members import acked, brings, decides, entry, founder, in_office, of, stored
+from .members import acked, brings, decides, entry, in_office, initial_member, of, stored
 from .texts import append, follower, half, leader, place, save, save_and_say, say, show_log
 
 ONE, TWO, THREE, FOUR, FIVE, SIX, SEVEN = (MemberId(number) for number in range(1, 8))
@@ -80,7 +80,7 @@ def test_truncation_restores_previous_configuration() -> None:
 @pytest.mark.parametrize("newest", [of(1, 2, 3, learners=(4,)), of(2, 4, 5, outgoing=(1, 2, 3))])
 def test_restarted_member_uses_newest_configuration(newest: Configuration) -> None:
     """Committed or not (Raft paper, section 6). The initial configuration no longer counts."""
-    raft = founder(stored(entry("1/1", of(1, 2, 3)), entry("1/2", newest)))
+    raft = initial_member(stored(entry("1/1", of(1, 2, 3)), entry("1/2", newest)))
 
     assert raft.commit_index == 0
     assert raft.configuration == newest
@@ -141,7 +141,7 @@ def test_commit_needs_majority_of_old_voters() -> None:
 
 def test_election_needs_both_majorities() -> None:
     """Neither set of voters can elect a leader without the other (Raft paper, section 6)."""
-    raft = founder(stored(entry("1/1", of(2, 4, 5, outgoing=(1, 2, 3)))))
+    raft = initial_member(stored(entry("1/1", of(2, 4, 5, outgoing=(1, 2, 3)))))
     raft.advance_time(1.0)
     assert [line.partition(":")[0] for line in say(raft)] == ["1", "3", "4", "5"]
 
@@ -185,7 +185,7 @@ def test_check_quorum_needs_both_majorities(heard: tuple[MemberId, ...]) -> None
 
     raft.advance_time(0.5)
 
-    assert QuorumLost(raft.term) in raft.take_ready().happened
+    assert QuorumLost(raft.term) in raft.take_ready().events
 
 
 def test_leader_completes_committed_joint_configuration() -> None:
@@ -206,7 +206,7 @@ def test_leader_completes_committed_joint_configuration() -> None:
 def test_later_leader_completes_joint_configuration() -> None:
     """A new leader completes the change, but only when an entry of its own term is committed (Raft paper, sections
     5.4.2 and 6)."""
-    raft = founder(stored(entry("1/1", of(2, 4, 5, outgoing=(1, 2, 3)))))
+    raft = initial_member(stored(entry("1/1", of(2, 4, 5, outgoing=(1, 2, 3)))))
     elect_jointly(raft)
     save(raft)
 
@@ -331,7 +331,7 @@ def test_learner_votes_for_any_candidate() -> None:
 
 def test_member_without_configuration_does_not_vote() -> None:
     """It becomes a voter only when its log is up-to-date. Until then it may be a member that lost its disk: together
-    with another one that starts the same cluster again, it would form a majority of founding members without the
+    with another one that starts the same cluster again, it would form a majority of initial members without the
     committed entries."""
     raft = Raft(Config(member=FOUR, voters=(), incarnation=1), Stored.nothing(), 0.0, half)
     assert raft.configuration == NO_MEMBERS
@@ -343,7 +343,7 @@ def test_member_without_configuration_does_not_vote() -> None:
 
 def test_votes_of_non_voters_do_not_count() -> None:
     """Neither the vote of a learner nor that of a removed member counts."""
-    raft = founder(stored(entry("1/1", of(1, 2, 3, learners=(4,)))))
+    raft = initial_member(stored(entry("1/1", of(1, 2, 3, learners=(4,)))))
     raft.advance_time(1.0)
 
     raft.step(FOUR, PreVoteReply(Term(2), granted=True), 1.0)
@@ -354,7 +354,7 @@ def test_votes_of_non_voters_do_not_count() -> None:
 
 def test_candidate_asks_only_voters() -> None:
     """Neither at the start of an election nor when a connection is established."""
-    raft = founder(stored(entry("1/1", of(1, 2, 3, learners=(4,)))))
+    raft = initial_member(stored(entry("1/1", of(1, 2, 3, learners=(4,)))))
     raft.advance_time(1.0)
     assert [line.partition(":")[0] for line in say(raft)] == ["1", "3"]
 
@@ -437,7 +437,7 @@ def test_removed_member_becomes_candidate_until_commit() -> None:
     member 2 has that entry. Member 2 needs the vote of member 1, which refuses it because its own log is longer.
     """
     joint, new = entry("1/1", of(2, outgoing=(1, 2))), entry("1/2", of(2))
-    raft = founder(stored(joint, new), me=ONE)
+    raft = initial_member(stored(joint, new), me=ONE)
 
     raft.advance_time(1.0)
     assert say(raft) == ["2: pre-vote? t2 1/2"]

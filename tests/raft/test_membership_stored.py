@@ -19,7 +19,7 @@ from coord.raft import (
 from coord.raft.configuration import encode_configuration
 from coord.raft.types import Index
 
-from .members import brings, entry, founder, of
+from .members import brings, entry, initial_member, of
 from .texts import append, follower, place, save
 
 ONE, TWO, THREE, FOUR, FIVE, SIX, SEVEN = (MemberId(number) for number in range(1, 8))
@@ -73,7 +73,7 @@ def test_restart_ignores_configurations_older_than_snapshot() -> None:
     ]
     disk = Stored(HardState(Term(1), None), log, place("0/0"), place("1/3"), newest)
 
-    raft = founder(disk)
+    raft = initial_member(disk)
 
     assert raft.log.memberships == [newest]
     assert raft.configuration == newest.configuration

@@ -28,11 +28,11 @@ def test_repeated_pre_votes_are_reported_once() -> None:
     """The events are written to the log of the server, which operators read."""
     raft = member()
     raft.advance_time(0.08)
-    assert raft.take_ready().happened == [ElectionStarted(Term(1), pre=True, silence=None)]
+    assert raft.take_ready().events == [ElectionStarted(Term(1), pre=True, silence=None)]
 
     raft.advance_time(raft.next_deadline())
 
-    assert raft.take_ready().happened == []
+    assert raft.take_ready().events == []
 
 
 def test_majority_of_pre_votes_starts_election() -> None:

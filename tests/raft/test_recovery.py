@@ -278,7 +278,7 @@ def test_member_takes_leaders_word() -> None:
     raft = follower("1/1")
     raft.step(ONE, SetIntegrity(Term(1), LOST, 0), 0.0)
     ready = save(raft)
-    assert IntegrityChanged(LOST) in ready.happened
+    assert IntegrityChanged(LOST) in ready.events
     assert ready.persist is not None
     assert ready.persist.integrity is LOST
 

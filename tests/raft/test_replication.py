@@ -130,7 +130,7 @@ def test_follower_deletes_only_conflicting_entries() -> None:
     assert ready.persist is not None
     assert ready.persist.truncate_from == 3
     assert [run.first for run in ready.persist.batches] == [3]
-    assert Truncated(Index(3), Index(5)) in ready.happened
+    assert Truncated(Index(3), Index(5)) in ready.events
 
 
 @pytest.mark.parametrize("late", [append("1/1", "1/2"), append("0/0", "1/1"), append("1/2"), append()])

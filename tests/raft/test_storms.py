@@ -26,7 +26,7 @@ def test_same_seed_gives_same_schedule() -> None:
     """A failure is reproducible: nothing depends on hashes, object ids or the real clock."""
     storms = [weather_the_storm(4, seconds=2.0) for _ in range(2)]
 
-    assert storms[0].cluster.happened == storms[1].cluster.happened
+    assert storms[0].cluster.events == storms[1].cluster.events
     assert storms[0].cluster.witness.history == storms[1].cluster.witness.history
     assert storms[0].cluster.sent == storms[1].cluster.sent
 

@@ -26,7 +26,7 @@ def test_leader_transfers_to_up_to_date_target_at_once() -> None:
     raft.transfer_leadership(0.1)
     ready = raft.take_ready()
 
-    assert ready.happened == [TransferStarted(Term(1), THREE)]
+    assert ready.events == [TransferStarted(Term(1), THREE)]
     assert ready.messages == [(THREE, TimeoutNow(Term(1)))]
 
 
@@ -82,7 +82,7 @@ def test_leader_aborts_transfer_after_election_timeout() -> None:
         now = raft.next_deadline()
         acked(raft, THREE, 1, now)
         raft.advance_time(now)
-        events += raft.take_ready().happened
+        events += raft.take_ready().events
 
     assert events == [TransferAborted(Term(1), TWO)]
     assert raft.can_propose
@@ -100,7 +100,7 @@ def test_leader_chooses_reachable_target_with_longest_log() -> None:
 
     raft.transfer_leadership(0.0)
 
-    assert raft.take_ready().happened == [TransferStarted(Term(1), MemberId(5))]
+    assert raft.take_ready().events == [TransferStarted(Term(1), MemberId(5))]
 
 
 def test_target_starts_election_at_once() -> None:
@@ -175,7 +175,7 @@ def test_leader_with_silent_disk_transfers_leadership() -> None:
     ready = raft.take_ready()
 
     assert 0.9 < raft.now < 1.2
-    assert [type(event) for event in ready.happened] == [DiskStalled, TransferStarted]
+    assert [type(event) for event in ready.events] == [DiskStalled, TransferStarted]
 
 
 def test_leader_keeps_leading_if_all_disks_are_silent() -> None:

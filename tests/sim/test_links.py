@@ -16,7 +16,7 @@ from coord.transport.links import FAREWELL_SECONDS
 ONE, TWO, THREE = MemberId(1), MemberId(2), MemberId(3)
 
 
-FOUNDERS = Membership(
+INITIAL_MEMBERS = Membership(
     Index(0),
     Configuration((ONE, TWO, THREE), infos=tuple(MemberInfo(member, "", 100 + member) for member in (ONE, TWO, THREE))),
 )
@@ -25,7 +25,7 @@ FOUNDERS = Membership(
 class Recorder:
     """Member that only records its frames and events."""
 
-    def __init__(self, member: MemberId, membership: Membership = FOUNDERS, directory: int = 0) -> None:
+    def __init__(self, member: MemberId, membership: Membership = INITIAL_MEMBERS, directory: int = 0) -> None:
         self.standpoint = HandshakeState(member, 1, directory or 100 + member, 0, membership, lambda member: (0, 0))
         self.frames: list[bytes] = []
         self.hints: list[tuple[str, int]] = []

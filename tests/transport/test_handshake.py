@@ -31,28 +31,30 @@ from coord.transport.handshake import (
 )
 
 ONE, TWO, THREE, FOUR, NINE = (MemberId(number) for number in (1, 2, 3, 4, 9))
-FOUNDERS = Configuration((ONE, TWO, THREE))
+INITIAL_MEMBERS = Configuration((ONE, TWO, THREE))
 HEAD_BYTES = 6
 
 T = TypeVar("T")
 
 
-def membership(index: int, configuration: Configuration = FOUNDERS) -> Membership:
+def membership(index: int, configuration: Configuration = INITIAL_MEMBERS) -> Membership:
     return Membership(Index(index), configuration)
 
 
-FOUNDED = membership(0)
+BOOTSTRAPPED = membership(0)
 
 
 def seated(*directories: tuple[MemberId, int]) -> Configuration:
-    """Return the configuration of the founders, with the directories of some of them."""
-    return Configuration(FOUNDERS.voters, infos=tuple(MemberInfo(member, "", number) for member, number in directories))
+    """Return the configuration of the initial members, with the directories of some of them."""
+    return Configuration(
+        INITIAL_MEMBERS.voters, infos=tuple(MemberInfo(member, "", number) for member, number in directories)
+    )
 
 
 def standpoint(
     member: MemberId,
     cluster: int = 0,
-    known: Membership = FOUNDED,
+    known: Membership = BOOTSTRAPPED,
     announced: Mapping[MemberId, int] | None = None,
     versions: Versions = SPOKEN,
 ) -> HandshakeState:

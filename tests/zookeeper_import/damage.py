@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from coord.backup.errors import CannotFound
+from coord.backup.errors import BootstrapError
 from coord.backup.validation import validate
 from coord.storage.errors import DamagedFile
 from coord.zookeeper_import.arrival import arrive
@@ -38,7 +38,7 @@ def is_refused(directory: Path, name: str, sound: Found) -> bool:
         found = ServerFiles(directory, None).read()
     except DamagedFile as error:
         refused = error
-    except CannotFound as error:  # damage at the end looks like an unfinished snapshot
+    except BootstrapError as error:  # damage at the end looks like an unfinished snapshot
         return "finished" in str(error) or "missing" in str(error)
     else:
         assert (found.zxid, state_of(found)) == (sound.zxid, state_of(sound)), name

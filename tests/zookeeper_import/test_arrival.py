@@ -127,7 +127,15 @@ def test_members_made_from_same_files_form_one_cluster(left: Left, tmp_path: Pat
     members = "1=127.0.0.1:7001,2=127.0.0.1:7002"
     first = moved(left.directory, tmp_path / "1", "--members", members, "--json").document
     second = moved(
-        left.directory, tmp_path / "2", "--members", members, "--id", "2", "--founded", first["founded"], "--json"
+        left.directory,
+        tmp_path / "2",
+        "--members",
+        members,
+        "--id",
+        "2",
+        "--bootstrap-time",
+        first["bootstrap_time"],
+        "--json",
     ).document
 
     assert (first["cluster"], first["zxid"]) == (second["cluster"], second["zxid"])
@@ -141,10 +149,13 @@ def new_cluster(left: Left, tmp_path: Path) -> LocalCluster:
     """A cluster of three members whose directories were imported, not yet started."""
     ports = free_ports(6)
     members = ",".join(f"{member}={LOOPBACK}:{port}" for member, port in enumerate(ports[3:], 1))
-    founded: tuple[str, ...] = ()
+    bootstrap_time: tuple[str, ...] = ()
     for member in (1, 2, 3):
-        place = ("--id", str(member), "--members", members, "--json", *founded)
-        founded = ("--founded", moved(left.directory, tmp_path / f"member-{member}", *place).document["founded"])
+        place = ("--id", str(member), "--members", members, "--json", *bootstrap_time)
+        bootstrap_time = (
+            "--bootstrap-time",
+            moved(left.directory, tmp_path / f"member-{member}", *place).document["bootstrap_time"],
+        )
     return LocalCluster(tmp_path, ports[:3], ports[3:])
 
 

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.backup.errors import CannotFound
+from coord.backup.errors import BootstrapError
 from coord.storage.errors import DamagedFile
 from coord.zookeeper_import.files import Found, ServerFiles
 from coord.zookeeper_import.old_tree import CONTAINER, ttl_of
@@ -261,9 +261,9 @@ def test_zxids_have_no_gap_within_epoch(tmp_path: Path) -> None:
 def test_missing_logs_are_detected(tmp_path: Path, form: dict[str, int]) -> None:
     base = snapshot().finished(**form)  # type: ignore[arg-type]
     written(tmp_path, {"snapshot.5": base})
-    with pytest.raises(CannotFound, match="name the server's dataLogDir with --log-dir"):
+    with pytest.raises(BootstrapError, match="name the server's dataLogDir with --log-dir"):
         read(tmp_path)
-    with pytest.raises(CannotFound, match="end with zxid 0x5, and a snapshot has something of 0x9"):
+    with pytest.raises(BootstrapError, match="end with zxid 0x5, and a snapshot has something of 0x9"):
         read(tmp_path, tmp_path)
     written(tmp_path, {"log.9": log_file(entry(9, DELETE, text("/a")))})
     with pytest.raises(DamagedFile, match="zxid 0x9 after 0x5: what is between them is missing"):
@@ -281,14 +281,14 @@ def test_unfinished_snapshot_is_skipped_if_logs_are_complete(tmp_path: Path, mis
     assert "snapshot.3 was not finished" in found.warnings[0]
     assert "/3" in found.tree.znodes
     written(tmp_path, {"snapshot.4": b""})
-    with pytest.raises(CannotFound, match="a snapshot has something of 0x4"):
+    with pytest.raises(BootstrapError, match="a snapshot has something of 0x4"):
         read(tmp_path)
 
 
 def test_directory_without_snapshot_is_refused(tmp_path: Path) -> None:
-    with pytest.raises(CannotFound, match="has no snapshot"):
+    with pytest.raises(BootstrapError, match="has no snapshot"):
         read(tmp_path)
-    with pytest.raises(CannotFound, match="no snapshot was ever finished"):
+    with pytest.raises(BootstrapError, match="no snapshot was ever finished"):
         read(written(tmp_path, {"snapshot.0": b"ZKSN", "log.1": b""}))
 
 

@@ -8,7 +8,7 @@ from random import Random
 import pytest
 from click.testing import CliRunner
 
-from coord.backup.errors import CannotFound
+from coord.backup.errors import BootstrapError
 from coord.backup.validation import Dropped, validate
 from coord.cli.recovery.zookeeper_import import import_
 from coord.config import LARGEST_FRAME_BYTES
@@ -24,7 +24,7 @@ from coord_protocol.paths import MAX_DEPTH, MAX_PATH_LENGTH, parent_of
 from coord_protocol.policies import MAX_SUBTREE_DEPTH, POLICY_PATH
 from coord_protocol.records import ACL, MAX_ACL_ENTRIES
 from tests.tree.invariants import check_invariants
-from tests.zookeeper_import.test_founding import FINGERPRINT, old, tree_with
+from tests.zookeeper_import.test_bootstrap import FINGERPRINT, old, tree_with
 from tests.zookeeper_import.writing import SnapshotFile
 
 POLICY = f"{POLICY_PATH}/app"
@@ -195,7 +195,7 @@ def test_invalid_acl_never_becomes_more_open(acl: Acl, bob_may_read: bool) -> No
 
 
 def test_ephemeral_znode_with_children_is_refused() -> None:
-    with pytest.raises(CannotFound, match="the ephemeral znode /app has children"):
+    with pytest.raises(BootstrapError, match="the ephemeral znode /app has children"):
         validated({"/app": old(owner=7), "/app/child": old()})
 
 

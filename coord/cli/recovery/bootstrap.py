@@ -15,8 +15,8 @@ from typing import Any, Final, TypeVar
 import click
 from rich.console import Console
 
-from coord.backup.bootstrap import Ending, NewMember, found, load
-from coord.backup.errors import CannotFound
+from coord.backup.bootstrap import Ending, NewMember, bootstrap_member, load
+from coord.backup.errors import BootstrapError
 from coord.backup.survivors import Survivor
 from coord.backup.validation import Dropped
 from coord.cli.common.cluster import json_option
@@ -33,8 +33,8 @@ from coord_protocol.errors import LocalProtocolError
 from coord_protocol.printable import printable
 
 FRESH_MS: Final = 24 * 3600 * 1000
-"""Maximum age of `--founded`. All members of a new cluster are created within a day; an older time belongs to another
-cluster."""
+"""Maximum age of `--bootstrap-time`. All members of a new cluster are created within a day; an older time belongs to
+another cluster."""
 
 SKEW_MS: Final = 60_000  # tolerated difference between the clocks of the members' machines
 
@@ -44,18 +44,18 @@ MAX_LISTED: Final = 20
 T = TypeVar("T")
 
 
-def parse_founding_time(text: str) -> int:
+def parse_bootstrap_time(text: str) -> int:
     """Parse the time that the command for the first member printed, into milliseconds since 1970."""
     try:
-        founded_ms = (datetime.fromisoformat(text) - datetime.fromtimestamp(0, UTC)) // timedelta(milliseconds=1)
+        bootstrap_ms = (datetime.fromisoformat(text) - datetime.fromtimestamp(0, UTC)) // timedelta(milliseconds=1)
     except (ValueError, TypeError):  # a time without a zone cannot be subtracted
         raise ValueError("expected a time with its zone, as printed, like 2026-01-31T12:00:00.000+00:00") from None
-    if not -FRESH_MS <= founded_ms - _now_ms() <= SKEW_MS:
+    if not -FRESH_MS <= bootstrap_ms - _now_ms() <= SKEW_MS:
         raise ValueError(
-            "this is not of the last 24 hours: it names the cluster that was founded then; leave it out for the"
+            "this is not of the last 24 hours: it names the cluster that was bootstrapped then; leave it out for the"
             " first member of a new one, and give the others what that prints"
         )
-    return founded_ms
+    return bootstrap_ms
 
 
 def parse_new_members(text: str) -> dict[MemberId, str]:
@@ -74,9 +74,9 @@ class Plan:
     """Whether invalid znodes outside /zookeeper may be dropped."""
 
     def carry_out(self, machine: Machine, saved: Ending, again: Sequence[str]) -> None:
-        """Write the data directory, verify it, and print what to do next. Raises `StorageError` and `CannotFound`.
+        """Write the data directory, verify it, and print what to do next. Raises `StorageError` and `BootstrapError`.
 
-        `again`: the command line for the other members, without the options of `founding_options`.
+        `again`: the command line for the other members, without the options of `bootstrap_options`.
         """
         dropped: list[Dropped] = []
 
@@ -85,7 +85,7 @@ class Plan:
             dropped.extend(invalid)
 
         with Console(stderr=True).status("writing and checking the new directory"):
-            reborn = found(machine, saved, self.new, RealFiles(str(self.data)), confirm=confirm)
+            reborn = bootstrap_member(machine, saved, self.new, RealFiles(str(self.data)), confirm=confirm)
             with closing(Survivor(StoppedFiles(str(self.data)))) as written:
                 state = load(written)
         assert state.digest() == machine.digest(), "a server finds what was written"
@@ -97,14 +97,14 @@ class Plan:
                 " another parent in good time",
                 err=True,
             )
-        founded = datetime.fromtimestamp(self.new.founded_ms / 1000, UTC).isoformat(timespec="milliseconds")
+        bootstrap_time = datetime.fromtimestamp(self.new.bootstrap_ms / 1000, UTC).isoformat(timespec="milliseconds")
         document = {
             "cluster": f"{reborn.cluster.id:016x}",
             "member": self.new.member,
             "zxid": reborn.log_id.index,
             "znodes": len(machine.znodes),
             "ended": reborn.ended,
-            "founded": founded,
+            "bootstrap_time": bootstrap_time,
             "near_overflow": reborn.near_overflow,
             "dropped": [one._asdict() for one in dropped],
         }
@@ -116,25 +116,25 @@ class Plan:
             f" {len(machine.znodes):,} znodes,\n"
             f"{reborn.ended:,} sessions and leases ended, zxids go on from {reborn.log_id.index:#x}"
         )
-        self._tell_others([*again, *(["--drop-invalid"] if self.drops_invalid else [])], founded)
+        self._tell_others([*again, *(["--drop-invalid"] if self.drops_invalid else [])], bootstrap_time)
 
     def _check_losses(self, losses: Sequence[Dropped]) -> None:
-        """Raise `CannotFound` if data of applications would be lost without the operator's consent."""
+        """Raise `BootstrapError` if data of applications would be lost without the operator's consent."""
         if losses and not self.drops_invalid:
             listed = "".join(f"\n  {one}" for one in losses[:MAX_LISTED])
-            raise CannotFound(
+            raise BootstrapError(
                 f"coord cannot store {len(losses):,} of the znodes or ACLs, and has written nothing. Repair them in the"
                 f" old cluster, or add --drop-invalid to drop them:{listed}"
             )
 
-    def _tell_others(self, again: Sequence[str], founded: str) -> None:
+    def _tell_others(self, again: Sequence[str], bootstrap_time: str) -> None:
         """Print the commands that create the other members."""
         others = sorted(self.new.members.keys() - {self.new.member})
         if others:
             click.echo("the others, each from the same files, with its own --data:")
         listed = ",".join(f"{member}={address}" for member, address in sorted(self.new.members.items()))
         for member in others:
-            line = [*again, "--id", str(member), "--members", listed, "--founded", founded, "--data"]
+            line = [*again, "--id", str(member), "--members", listed, "--bootstrap-time", bootstrap_time, "--data"]
             click.echo(f"{shlex.join(line)} …")
 
 
@@ -175,7 +175,7 @@ def policy_warnings(machine: Machine) -> list[str]:
     ]
 
 
-def founding_options(command: Callable[..., T]) -> Callable[..., T]:
+def bootstrap_options(command: Callable[..., T]) -> Callable[..., T]:
     """Add the options that describe the new member. The command receives them as a `Plan`, its first argument."""
 
     @json_option
@@ -191,8 +191,8 @@ def founding_options(command: Callable[..., T]) -> Callable[..., T]:
         help="All members of the new cluster, as for `coord serve`.  [default: only this one]",
     )  # fmt: skip
     @click.option(
-        "--founded", type=Parsed("TIME", parse_founding_time),
-        help="Founding time that the command for the first member printed; required for all others.",
+        "--bootstrap-time", type=Parsed("TIME", parse_bootstrap_time),
+        help="Bootstrap time that the command for the first member printed; required for all others.",
     )  # fmt: skip
     @click.option(
         "--drop-invalid", is_flag=True,
@@ -204,14 +204,14 @@ def founding_options(command: Callable[..., T]) -> Callable[..., T]:
         data: Path,
         member: int,
         members: dict[MemberId, str] | None,
-        founded: int | None,
+        bootstrap_time: int | None,
         as_json: bool,
         drop_invalid: bool,
         **kwargs: Any,
     ) -> T:
         if members is not None and member not in members:
             raise click.UsageError(f"--id {member} is not among --members")
-        moment = _now_ms() if founded is None else founded
+        moment = _now_ms() if bootstrap_time is None else bootstrap_time
         everybody = {MemberId(member): ""} if members is None else members
         new = NewMember(MemberId(member), everybody, moment, secrets.randbits(63))
         return command(Plan(new, data, as_json, drop_invalid), *args, **kwargs)

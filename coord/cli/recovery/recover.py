@@ -14,7 +14,7 @@ from coord.backup.bootstrap import load
 from coord.backup.errors import DATA_ERRORS
 from coord.backup.survivors import Survivor, losses, most_up_to_date
 from coord.cli.common.exit_codes import errors_as_exit_codes
-from coord.cli.recovery.bootstrap import Plan, founding_options, policy_warnings
+from coord.cli.recovery.bootstrap import Plan, bootstrap_options, policy_warnings
 from coord.raft.types import MemberId
 from coord.storage.files import StoppedFiles
 from coord.tree.machine import Machine
@@ -27,7 +27,7 @@ from coord_protocol.printable import printable
     type=click.Path(exists=True, file_okay=False, path_type=Path),
 )  # fmt: skip
 @click.option("-y", "--yes", is_flag=True, help="Do not ask; required without a terminal.")
-@founding_options
+@bootstrap_options
 def recover(plan: Plan, *, directories: tuple[Path, ...], yes: bool) -> None:
     """Create the data directory of one member of a new cluster from the directories of the remaining members.
 

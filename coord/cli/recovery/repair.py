@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from coord.backup.bootstrap import load
-from coord.backup.errors import DATA_ERRORS, CannotFound
+from coord.backup.errors import DATA_ERRORS, BootstrapError
 from coord.backup.survivors import Survivor, losses
 from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.common.lines import print_lines
@@ -43,7 +43,7 @@ def repair(*, directory: Path, member: int, yes: bool) -> None:
             others = [other for other in losses([survivor], load(survivor)).members if other != member]
         if others:
             listed = ", ".join(map(str, others))
-            raise CannotFound(
+            raise BootstrapError(
                 f"member {member} restores what it has lost from members {listed} when it starts; if most of them are"
                 " gone for good, use `coord recover`"
             )

@@ -10,20 +10,20 @@ from coord.backup.archive import SavedBackup
 from coord.backup.bootstrap import load
 from coord.backup.errors import DATA_ERRORS
 from coord.cli.common.exit_codes import errors_as_exit_codes
-from coord.cli.recovery.bootstrap import Plan, founding_options, policy_warnings
+from coord.cli.recovery.bootstrap import Plan, bootstrap_options, policy_warnings
 from coord.storage.files import StoppedFiles
 
 
 @click.command()
 @click.argument("backup", type=click.Path(file_okay=False, path_type=Path))
-@founding_options
+@bootstrap_options
 def restore(plan: Plan, *, backup: Path) -> None:
     """Create the data directory of one member of a new cluster from the backup in the directory BACKUP.
 
-    Run this for each member, with copies of the same backup: for the first one without --founded, for the others with
-    the value that the first run printed. Directories made from another backup, or with other --members, belong to
+    Run this for each member, with copies of the same backup: for the first one without --bootstrap-time, for the others
+    with the value that the first run printed. Directories made from another backup, or with other --members, belong to
     another cluster, and their servers refuse each other. Then start all of them with `coord serve`. Do not start any on
-    an empty directory: it would not know this cluster and might found its own.
+    an empty directory: it would not know this cluster and might bootstrap its own.
 
     The result is a new cluster even if the old one still runs: servers and sessions of one are refused by the other.
     All sessions and leases have ended, and their znodes are deleted. Zxids, lease ids and fencing tokens continue above

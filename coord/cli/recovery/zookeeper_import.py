@@ -7,7 +7,7 @@ from rich.console import Console
 
 from coord.backup.errors import DATA_ERRORS
 from coord.cli.common.exit_codes import errors_as_exit_codes
-from coord.cli.recovery.bootstrap import Plan, founding_options
+from coord.cli.recovery.bootstrap import Plan, bootstrap_options
 from coord.tree.machine import Machine
 from coord.zookeeper_import.arrival import arrive
 from coord.zookeeper_import.files import Found, ServerFiles
@@ -20,14 +20,14 @@ from coord_protocol.printable import printable
     "--log-dir", type=click.Path(exists=True, file_okay=False, path_type=Path),
     help="The server's dataLogDir, if it has one.",
 )  # fmt: skip
-@founding_options
+@bootstrap_options
 def import_(plan: Plan, *, data_dir: Path, log_dir: Path | None) -> None:
     """Create the data directory of one member of a new cluster from the data of a ZooKeeper server, 3.4 to 3.9.
 
     DATADIR is the server's dataDir; nothing in it is changed. Stop the clients, then all servers, and use the server
     that stopped last, or a copy of its directories. Run this for each new member, with the same files: for the first
-    one without --founded, for the others with the value that the first run printed. Then start all of them with `coord
-    serve`, and start the clients with the addresses of the new servers.
+    one without --bootstrap-time, for the others with the value that the first run printed. Then start all of them with
+    `coord serve`, and start the clients with the addresses of the new servers.
 
     All znodes are imported with their data, ACLs and versions, including containers, TTLs and quotas. Hard limits are
     enforced from now on, even if ZooKeeper was started without enforceQuota. All sessions have ended, and their

@@ -35,7 +35,7 @@ FLAGS: Final = {
     "data TEXT": "Data directory of this member, locked while it runs.  [default: coord-data]",
     "client HOST:PORT": "Address to listen on for clients.  [default: 127.0.0.1:2181]",
     "peer HOST:PORT": "Address to listen on for other members.  [default: as in --members]",
-    "members 1=HOST:PEERPORT,…": "Founding members of a new cluster; the same value on each of them.",
+    "members 1=HOST:PEERPORT,…": "Initial members of a new cluster; the same value on each of them.",
     "join HOST:PORT": "Join a running cluster; the peer address of any of its members.",
     "peer_secret_file FILE": "Secrets, one per line, with which members authenticate each other: the first is used, "
     "all are accepted.  [default: COORD_PEER_SECRET in the environment]",

@@ -2,10 +2,10 @@
 image: ""
 imagePullSecrets: []
 
-# Number of pods. Pods beyond the founders wait for `coord member add`.
+# Number of pods. Pods beyond the initial members wait for `coord member add`.
 replicas: 3
 # Number of pods that form the new cluster: 1, 3, 5 or 7. It cannot be changed later.
-founders: 3
+initialMembers: 3
 
 # Names of existing Secrets. Members authenticate each other with at least one of the first two.
 peerSecret: ""      # key: peers

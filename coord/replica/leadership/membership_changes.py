@@ -87,8 +87,8 @@ class MembershipChanges:
         raft, members = self._raft, self._machine.members
         newest = raft.log.memberships[-1]
         # A new cluster writes its first configuration without the pause, so that its first clients find it complete.
-        is_founded_now = not newest.index and members.announced.keys() >= set(newest.configuration.members)
-        if now < self._look_at and not is_founded_now:
+        is_bootstrap_complete = not newest.index and members.announced.keys() >= set(newest.configuration.members)
+        if now < self._look_at and not is_bootstrap_complete:
             return None
         self._look_at = now + self._pause
         if newest.index != members.membership.index or newest.configuration.is_joint or not raft.can_propose:

@@ -165,7 +165,7 @@ class SnapshotWriter:
             self._freeze_on(self._frozen)
         elif now >= self.next_deadline():
             self._next_piece_at = now + self._config.snapshot_piece_pause
-            self._go_on(self._frozen)
+            self._write_next_piece(self._frozen)
         if self._forget_until:
             self._forget_some()
         if not self._work:
@@ -202,7 +202,7 @@ class SnapshotWriter:
         frozen.copy_some()
         self.is_freezing = not frozen.is_whole
 
-    def _go_on(self, frozen: Frozen) -> None:
+    def _write_next_piece(self, frozen: Frozen) -> None:
         piece = frozen.next_piece(self._config.snapshot_piece_znodes, self._config.snapshot_piece_bytes)
         if piece is None:
             self._frozen = None

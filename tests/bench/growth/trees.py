@@ -7,8 +7,8 @@ from coord.backup.bootstrap import PIECE_BYTES, PIECE_ZNODES, NewMember, machine
 from coord.frontend.passwords import SECRET_BYTES
 from coord.local.ports import LOOPBACK
 from coord.raft.types import BEGINNING, MemberId
+from coord.storage.bootstrap import bootstrap_directory
 from coord.storage.files import RealFiles
-from coord.storage.founding import found_directory
 from coord.storage.identity import Identity
 from coord.storage.records import CHAIN_BYTES
 from coord.tree.acl import OPEN
@@ -37,7 +37,7 @@ def write_directories(layout: Layout, znodes: int) -> None:
     pieces = list(iter(lambda: frozen.next_piece(PIECE_ZNODES, PIECE_BYTES), None))
     for member in members:
         identity = Identity(member, reborn.cluster.id, incarnation=0, directory=member)
-        found_directory(RealFiles(str(data_of(layout, member - 1))), identity, reborn.log_id, reborn.chain, pieces)
+        bootstrap_directory(RealFiles(str(data_of(layout, member - 1))), identity, reborn.log_id, reborn.chain, pieces)
 
 
 def _fill(tree: Tree, znodes: int, now_ms: int) -> None:

@@ -73,13 +73,13 @@ def all_connections_are_served_in_one_turn(patch: pytest.MonkeyPatch) -> None:
 @bug(BUSY.but(**SNAPSHOTS), "the work of a turn is bounded")
 def snapshot_is_encoded_in_one_turn(patch: pytest.MonkeyPatch) -> None:
     """A turn encodes all pieces of a snapshot."""
-    go_on = SnapshotWriter._go_on
+    write_next_piece = SnapshotWriter._write_next_piece
 
     def all_pieces(self: SnapshotWriter, frozen: Frozen) -> None:
         while self._frozen is not None:
-            go_on(self, frozen)
+            write_next_piece(self, frozen)
 
-    patch.setattr(SnapshotWriter, "_go_on", all_pieces)
+    patch.setattr(SnapshotWriter, "_write_next_piece", all_pieces)
 
 
 @bug(scenario("probe", 1.0, members=1), "every request is answered or its connection closed")

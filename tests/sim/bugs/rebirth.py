@@ -20,7 +20,7 @@ def oldest_disk_is_taken(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.LOST_CLUSTER, "numbers continue above all earlier ones", is_slow=True)
 def new_cluster_numbers_on_from_what_was_saved(patch: pytest.MonkeyPatch) -> None:
     """Entries that were acknowledged after the snapshot had the same indexes."""
-    patch.setattr(rebirth, "first_index", lambda saved, founded_ms: Index(saved + 1))
+    patch.setattr(rebirth, "first_index", lambda saved, bootstrap_ms: Index(saved + 1))
 
 
 @bug(scenarios.LOST_CLUSTER, "numbers continue above all earlier ones", is_slow=True)

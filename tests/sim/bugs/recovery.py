@@ -62,17 +62,17 @@ def leader_believes_acknowledgements_from_before_the_loss(patch: pytest.MonkeyPa
 def member_has_its_vote_back_before_it_has_its_data_back(patch: pytest.MonkeyPatch) -> None:
     """It can then elect a leader without the entries that it had acknowledged."""
 
-    def go_on(self: Leader, raft: Raft, peer: Progress, recovery: Recovery, now: float) -> None:
+    def continue_recovery(self: Leader, raft: Raft, peer: Progress, recovery: Recovery, now: float) -> None:
         recovery.is_over = True
         raft.send(peer.member, SetIntegrity(raft.term, Integrity.INTACT, peer.incarnation))
 
-    patch.setattr(Leader, "_go_on_with_recovery", go_on)
+    patch.setattr(Leader, "_continue_recovery", continue_recovery)
 
 
 @bug(scenarios.WIPE, "all members reach the same state")
 def member_never_gets_its_vote_back(patch: pytest.MonkeyPatch) -> None:
     """The cluster tolerates one failure less for ever."""
-    patch.setattr(Leader, "_go_on_with_recovery", lambda self, raft, peer, recovery, now: None)
+    patch.setattr(Leader, "_continue_recovery", lambda self, raft, peer, recovery, now: None)
 
 
 @bug(scenarios.SLOW_RECOVERY, "no link to a member that does not know that it has lost data")

@@ -59,14 +59,14 @@ def snapshot_has_no_clock(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.RESTARTS_FROM_SNAPSHOTS, Stop("AssertionError", "what is cut is contained in every kept snapshot"))
 def log_is_cut_before_the_snapshot_is_durable(patch: pytest.MonkeyPatch) -> None:
     """As in ZOOKEEPER-2325: data is missing after a crash."""
-    go_on = SnapshotWriter._go_on
+    write_next_piece = SnapshotWriter._write_next_piece
 
-    def go_on_and_cut(self: SnapshotWriter, frozen: Any) -> None:
-        go_on(self, frozen)
+    def write_and_cut(self: SnapshotWriter, frozen: Any) -> None:
+        write_next_piece(self, frozen)
         if self._is_ending:
             self._work.append(CutLog(self._log_id.index))
 
-    patch.setattr(SnapshotWriter, "_go_on", go_on_and_cut)
+    patch.setattr(SnapshotWriter, "_write_next_piece", write_and_cut)
 
 
 @bug(scenarios.RESTARTS_FROM_SNAPSHOTS, "a snapshot is replaced only by a newer one", "recovery loses nothing durable")

@@ -39,18 +39,18 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 
 {{- define "coord.check" }}
 {{- $replicas := int .Values.replicas }}
-{{- $founders := int .Values.founders }}
+{{- $initialMembers := int .Values.initialMembers }}
 {{- if not (regexMatch "^[a-z][a-z0-9-]{0,51}$" (include "coord.name" .)) }}
 {{- fail "the release name is not valid for pods: use at most 46 letters, digits and hyphens, with a letter first" }}
 {{- end }}
 {{- if not (or .Values.peerSecret .Values.peerTlsSecret) }}
 {{- fail "peerSecret is missing: run `kubectl create secret generic NAME --from-file=peers=<(openssl rand -hex 32)`, and set peerSecret=NAME" }}
 {{- end }}
-{{- if and $replicas (lt $replicas $founders) }}
-{{- fail "replicas is less than founders: keep all founders; for a new single server, set both to 1" }}
+{{- if and $replicas (lt $replicas $initialMembers) }}
+{{- fail "replicas is less than initialMembers: keep all initial members; for a new single server, set both to 1" }}
 {{- end }}
-{{- if and (eq $founders 1) (gt $replicas 1) }}
-{{- fail "a single founder cannot grow: after the loss of its volume it would found a second cluster; install a release with founders=3" }}
+{{- if and (eq $initialMembers 1) (gt $replicas 1) }}
+{{- fail "a single initial member cannot grow: after the loss of its volume it would bootstrap a second cluster; install a release with initialMembers=3" }}
 {{- end }}
 {{- if and .Values.tlsClientAuth (not .Values.tlsSecret) }}
 {{- fail "tlsClientAuth needs certificates: set tlsSecret" }}

@@ -2,7 +2,7 @@
 {{- $name := include "coord.name" . }}
 {{- $domain := include "coord.domain" . }}
 {{- $members := list }}
-{{- range until (int .Values.founders) }}
+{{- range until (int .Values.initialMembers) }}
 {{- $members = append $members (printf "%d=%s-%d.%s:2888" (add1 .) $name . $domain) }}
 {{- end }}
 {{- $secrets := dict "peer-secret" .Values.peerSecret "peer-tls" .Values.peerTlsSecret "tls" .Values.tlsSecret }}
@@ -22,12 +22,12 @@ spec:
   minReadySeconds: 10
   selector:
     matchLabels: {{- include "coord.labels" . | nindent 6 }}
-      # Kubernetes refuses changes of the selector. With more founders, new pods could form a second cluster.
-      coord/founders: {{ .Values.founders | quote }}
+      # Kubernetes refuses changes of the selector. With more initial members, new pods could form a second cluster.
+      coord/initial-members: {{ .Values.initialMembers | quote }}
   template:
     metadata:
       labels: {{- include "coord.labels" . | nindent 8 }}
-        coord/founders: {{ .Values.founders | quote }}
+        coord/initial-members: {{ .Values.initialMembers | quote }}
       annotations: {{ toJson .Values.podAnnotations }}
     spec:
       automountServiceAccountToken: false
@@ -60,7 +60,7 @@ spec:
               trap '' HUP
               id=$((${POD_NAME##*-} + 1))
               cluster=--members={{ join "," $members }}
-              [ "$id" -le {{ .Values.founders }} ] || cluster=--join={{ $name }}-0.{{ $domain }}:2888
+              [ "$id" -le {{ .Values.initialMembers }} ] || cluster=--join={{ $name }}-0.{{ $domain }}:2888
               COORD_SUPER_DIGEST=$(coord digest super </etc/coord/superuser/password)
               export COORD_SUPER_DIGEST
               exec python -P -m coord.packaging.entrypoint --id="$id" "$cluster" "$@"

@@ -15,7 +15,7 @@ from coord.storage.snapshot_files import SNAPSHOTS_NAME, SnapshotFiles
 from coord.storage.wal import SEGMENT_BYTES, Wal
 
 
-def found_directory(
+def bootstrap_directory(
     files: Files,
     identity: Identity,
     log_id: LogId,

@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from coord.backup.bootstrap import found
-from coord.backup.errors import CannotFound
+from coord.backup.bootstrap import bootstrap_member
+from coord.backup.errors import BootstrapError
 from coord.cli.recovery.bootstrap import Plan
 from coord.storage import RealFiles
 from coord.tree.acl import OPEN
@@ -34,7 +34,7 @@ def tree_with(znodes: dict[str, OldZnode], sessions: dict[int, int] | None = Non
 
 def new_cluster(tree: OldTree, zxid: int, directory: Path, fingerprint: bytes = FINGERPRINT) -> tuple[Machine, Reborn]:
     machine, arrived = arrive(tree, zxid, fingerprint)
-    return machine, found(machine, arrived, new_member(), RealFiles(str(directory)))
+    return machine, bootstrap_member(machine, arrived, new_member(), RealFiles(str(directory)))
 
 
 @pytest.mark.parametrize("epoch", [0, 3000, 1 << 20, 1 << 28])
@@ -48,7 +48,7 @@ def test_zxids_continue_above_highest_epoch(tmp_path: Path, epoch: int) -> None:
 
 
 def test_impossible_epoch_is_refused() -> None:
-    with pytest.raises(CannotFound, match="no ensemble comes to"):
+    with pytest.raises(BootstrapError, match="no ensemble comes to"):
         arrive(tree_with({}), 1 << 62, FINGERPRINT)
 
 
@@ -57,7 +57,7 @@ def test_znode_without_known_acl_is_refused(tmp_path: Path) -> None:
     lost = old()
     lost.acl = None
 
-    with pytest.raises(CannotFound, match="the ACL of /a is neither in the snapshot nor in a log"):
+    with pytest.raises(BootstrapError, match="the ACL of /a is neither in the snapshot nor in a log"):
         arrive(tree_with({"/a": lost}), 9, FINGERPRINT)
 
 
@@ -104,7 +104,7 @@ def test_written_directory_is_verified(tmp_path: Path) -> None:
     root = machine.znodes["/"]
     machine.znodes["/"] = replace(root, child_count=root.child_count + 1)
 
-    with pytest.raises(CannotFound, match="/ should have 2 children"):
+    with pytest.raises(BootstrapError, match="/ should have 2 children"):
         Plan(new_member(), tmp_path / "new").carry_out(machine, arrived, [])
 
 

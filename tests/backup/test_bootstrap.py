@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from coord.backup.bootstrap import NewMember, found, load
-from coord.backup.errors import CannotFound
+from coord.backup.bootstrap import NewMember, bootstrap_member, load
+from coord.backup.errors import BootstrapError
 from coord.backup.survivors import Survivor
 from coord.raft.stored import Stored
 from coord.raft.types import LogId, MemberId
@@ -18,7 +18,7 @@ from coord.tree.rebirth import INDEX_JUMP, Reborn
 from coord.tree.snapshots import Loader
 from coord.tree.watches import Watches
 from coord.tree.znode import NEAR_OVERFLOW
-from tests.backup.building import CLUSTER, FOUNDED_MS, MEMBERS, SECRET, History, new_member, opened
+from tests.backup.building import BOOTSTRAP_MS, CLUSTER, MEMBERS, SECRET, History, new_member, opened
 from tests.tree.invariants import check_invariants
 from tests.tree.world import EPHEMERAL
 
@@ -43,7 +43,7 @@ def backup(history: History, tmp_path_factory: pytest.TempPathFactory) -> Path:
 def restored(backup: Path, directory: Path, new: NewMember | None = None) -> Reborn:
     saved = opened(backup)
     machine = load(saved)
-    return found(machine, saved, new or new_member(), RealFiles(str(directory)))
+    return bootstrap_member(machine, saved, new or new_member(), RealFiles(str(directory)))
 
 
 def started(directory: Path, member: int = 1) -> tuple[Stored, Machine, int]:
@@ -98,12 +98,12 @@ def test_all_members_start_with_same_state(backup: Path, tmp_path: Path) -> None
 
 
 def test_members_made_from_other_input_form_another_cluster(history: History, backup: Path, tmp_path: Path) -> None:
-    """Another founding time, other members, or another backup, even if it is only one entry older."""
+    """Another bootstrap time, other members, or another backup, even if it is only one entry older."""
     history.save(tmp_path / "older", 20, history.last - 1)
 
     made = [
         restored(backup, tmp_path / "1"),
-        restored(backup, tmp_path / "2", new_member(2, founded_ms=FOUNDED_MS + 1)),
+        restored(backup, tmp_path / "2", new_member(2, bootstrap_ms=BOOTSTRAP_MS + 1)),
         restored(backup, tmp_path / "3", new_member(2, size=2)),
         restored(tmp_path / "older", tmp_path / "4", new_member(2)),
     ]
@@ -118,8 +118,8 @@ def test_numbers_continue_above_those_of_earlier_restored_cluster(
 ) -> None:
     """The same backup is restored twice; the first new cluster ran for an hour, and wrote as fast as possible."""
     first = restored(backup, tmp_path / "1")
-    second = restored(backup, tmp_path / "2", new_member(founded_ms=FOUNDED_MS + 3_600_000))
-    behind = restored(backup, tmp_path / "3", new_member(founded_ms=0))
+    second = restored(backup, tmp_path / "2", new_member(bootstrap_ms=BOOTSTRAP_MS + 3_600_000))
+    behind = restored(backup, tmp_path / "3", new_member(bootstrap_ms=0))
 
     assert second.log_id.index > first.log_id.index + 3600 * 1_000_000
     assert behind.log_id.index > history.last + INDEX_JUMP, "the clock may be wrong"
@@ -134,8 +134,8 @@ def test_restored_cluster_can_be_recovered_again(backup: Path, tmp_path: Path) -
     assert (survivor.cluster, survivor.end, survivor.chain) == (first.cluster.id, first.log_id, first.chain)
     assert machine.digest() == started(tmp_path / "1")[1].digest()
 
-    later = new_member(2, founded_ms=FOUNDED_MS + 1000)
-    second = found(machine, survivor, later, RealFiles(str(tmp_path / "2")))
+    later = new_member(2, bootstrap_ms=BOOTSTRAP_MS + 1000)
+    second = bootstrap_member(machine, survivor, later, RealFiles(str(tmp_path / "2")))
     assert second.cluster.id != first.cluster.id
     assert second.log_id.index > first.log_id.index
     assert second.log_id.term > first.log_id.term
@@ -150,7 +150,7 @@ def test_sequence_numbers_double_and_warn_before_overflow(backup: Path, tmp_path
         saved = opened(backup)
         machine = load(saved)
         machine.znodes["/q"] = replace(machine.znodes["/q"], creates=creates)
-        reborn = found(machine, saved, new_member(), RealFiles(str(tmp_path / str(creates))))
+        reborn = bootstrap_member(machine, saved, new_member(), RealFiles(str(tmp_path / str(creates))))
         assert abs(machine.znodes["/q"].creates - expected) <= 1
         assert reborn.near_overflow == (["/q"] if creates == NEAR_OVERFLOW else [])
 
@@ -174,5 +174,5 @@ def test_cluster_without_any_entry_cannot_be_restored(tmp_path: Path) -> None:
         batches = pieces
 
     nothing = Nothing()
-    with pytest.raises(CannotFound, match="start new members"):
-        found(load(nothing), nothing, new_member(), RealFiles(str(tmp_path)))  # type: ignore[arg-type]
+    with pytest.raises(BootstrapError, match="start new members"):
+        bootstrap_member(load(nothing), nothing, new_member(), RealFiles(str(tmp_path)))  # type: ignore[arg-type]

@@ -4,7 +4,7 @@ import pytest
 
 from coord.raft.types import Index, LogId, MemberId, Term
 from coord.storage import StorageError
-from coord.storage.founding import found_directory
+from coord.storage.bootstrap import bootstrap_directory
 from coord.storage.history import LogSummary
 from coord.storage.identity import IDENTITY_NAME, Identity
 from tests.storage.building import open_store
@@ -18,7 +18,7 @@ IDENTITY = Identity(MemberId(1), cluster=0xC0FFEE, incarnation=0, directory=4711
 
 
 def make(files: SimulatedFiles) -> None:
-    found_directory(files, IDENTITY, PLACE, CHAIN, PIECES, SEGMENT_BYTES)
+    bootstrap_directory(files, IDENTITY, PLACE, CHAIN, PIECES, SEGMENT_BYTES)
 
 
 def is_whole(files: SimulatedFiles) -> bool:
