@@ -1,4 +1,4 @@
-"""Pairs each request that changes something with its reply, for the audit log (`coord.server.audit_log`).
+"""Pairs each request that changes something with its reply, for the audit log (`coord.server.logs.audit_log`).
 
 `AuditedReplies` replaces `ReplyQueue` if there is an audit log, so a server without one executes none of this code.
 

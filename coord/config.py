@@ -104,7 +104,7 @@ class ReplicaConfig:
     """Whether clients that accept it are served possibly stale data while no leader is known
     (`coord.frontend.read_only`)."""
 
-    change_patience: float = 60.0
+    member_change_timeout: float = 60.0
     """Seconds without progress after which a new member that is to become a voter is given up."""
 
     link_problem: Callable[[MemberId], str] = lambda member: ""
@@ -145,7 +145,7 @@ class ReplicaConfig:
         assert 0 < self.max_frame_bytes <= LARGEST_FRAME_BYTES, "a longer command would not fit into an entry batch"
         assert self.turn_budget > 0
         assert self.burst_gap > 0
-        assert self.change_patience > 0
+        assert self.member_change_timeout > 0
         assert self.prune_interval > 0
         assert self.max_outstanding_bytes > 0
         assert self.max_waiting_bytes > 0

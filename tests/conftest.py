@@ -15,7 +15,7 @@ from hypothesis import HealthCheck, settings
 
 import coord
 from coord.local.ports import free_ports
-from coord.server.environment import VARIABLES
+from coord.server.configuration.environment import VARIABLES
 from coord.tree.commands import CONTAINER, CommandKind
 from coord.tree.levels import LEVEL, LEVELS, Level
 from coord_client.four_letter_words import ask

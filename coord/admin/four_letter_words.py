@@ -66,7 +66,7 @@ DEFAULT_WORDS: Final = ("srvr", "ruok", "isro", "mntr", "envi")
 """kazoo learns the server's version from `envi`; clients look for a server that accepts writes with `isro`."""
 
 
-class Words:
+class FourLetterWords:
     """Four-letter words for one server."""
 
     def __init__(self, source: FactsSource, allowed: Collection[str] = WORDS) -> None:

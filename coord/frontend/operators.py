@@ -1,9 +1,9 @@
 """Requests that only operators may send: they affect a whole server or cluster, or other clients' sessions and leases.
 
 A client is an operator if it has proved the identity `super`, or if it connected through the server's operator socket
-(`coord.server.operator_socket`). In both cases its session has the identity `SUPER`, which passes every ACL. Its
-address does not matter: every process on the server's machine has a loopback address, and so has every client behind a
-proxy there.
+(`coord.server.network.operator_socket`). In both cases its session has the identity `SUPER`, which passes every ACL.
+Its address does not matter: every process on the server's machine has a loopback address, and so has every client
+behind a proxy there.
 """
 
 from collections.abc import Callable

@@ -24,7 +24,7 @@ import trio
 from coord.local.network import Network, open_network
 from coord.local.ports import LOOPBACK, free_ports
 from coord.local.processes import end, open_process
-from coord.server.environment import VARIABLES
+from coord.server.configuration.environment import VARIABLES
 from coord_client import connect
 from coord_client.four_letter_words import monitor
 from coord_protocol.errors import OperationTimeout

@@ -37,8 +37,8 @@ import trio
 
 from coord.local.loop_thread import LoopThread
 from coord.local.ports import LOOPBACK
+from coord.server.configuration.settings import Limits, Settings, TimingSettings, check
 from coord.server.server import serve
-from coord.server.settings import Limits, Settings, TimingSettings, check
 from coord.storage.memory import MemoryFiles
 from coord_protocol.address import Address
 

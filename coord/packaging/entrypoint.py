@@ -13,8 +13,8 @@ import click
 from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.servers.serve import reporting_errors, run_server, serve, settings_of
 from coord.packaging.zoo_variables import translate
-from coord.server.settings import ConfigError
-from coord.server.zookeeper_data import require_import
+from coord.server.configuration.settings import ConfigError
+from coord.server.configuration.zookeeper_data import require_import
 
 SERVER_COMMANDS: Final = (["coord", "serve"], ["zkServer.sh", "start-foreground"])
 BITNAMI_VOLUME: Final = Path("/bitnami/zookeeper")

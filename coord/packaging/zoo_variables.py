@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from coord.admin.four_letter_words import WORDS
-from coord.server.environment import parse_setting
-from coord.server.settings import WILDCARDS, ConfigError
+from coord.server.configuration.environment import parse_setting
+from coord.server.configuration.settings import WILDCARDS, ConfigError
 from coord.storage.identity import IDENTITY_NAME
 
 ENTRIES: Final = {

@@ -11,8 +11,8 @@ import trio
 
 from coord.platform.descriptors import raise_limit_of_files
 from coord.platform.process import return_freed_memory
+from coord.server.configuration.settings import Settings
 from coord.server.server import serve
-from coord.server.settings import Settings
 from coord_protocol.address import Address
 
 LARGE_BYTES = 512 * 1024

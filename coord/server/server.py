@@ -20,7 +20,7 @@ from dataclasses import replace
 
 import trio
 
-from coord.admin.four_letter_words import Words
+from coord.admin.four_letter_words import FourLetterWords
 from coord.audit import AuditedReplies
 from coord.platform.clock import monotonic
 from coord.platform.descriptors import max_file_descriptors, room_for_clients
@@ -35,18 +35,18 @@ from coord.replica.inputs import DataLost, DiskRoom, HandOver
 from coord.replica.replica import Replica
 from coord.replica.restart import RestartNeeded, StateDiverged
 from coord.replica.stored_starts import StoredStarts
-from coord.server.audit_log import AuditLog
-from coord.server.certificates import Certificates, Renewed
+from coord.server.configuration.settings import Limits, Settings
 from coord.server.driver import drive
-from coord.server.event_lines import LOSS, tell
 from coord.server.handshake_state import handshake_state_of
-from coord.server.hub import SocketHub
-from coord.server.listeners import Listeners, SparingListener, address_of, listen
-from coord.server.membership_log import MembershipLog
-from coord.server.peer_credentials import credentials_of, warn_if_open
-from coord.server.settings import Limits, Settings
+from coord.server.logs.audit_log import AuditLog
+from coord.server.logs.event_lines import LOSS, tell
+from coord.server.logs.membership_log import MembershipLog
+from coord.server.network.hub import SocketHub
+from coord.server.network.listeners import Listeners, SparingListener, address_of, listen
+from coord.server.security.certificates import Certificates, Renewed
+from coord.server.security.peer_credentials import credentials_of, warn_if_open
+from coord.server.security.users import read_users
 from coord.server.statistics import Monitor
-from coord.server.users import read_users
 from coord.storage.disk import Disk
 from coord.storage.files import Files, RealFiles
 from coord.storage.store import Store
@@ -158,7 +158,9 @@ class _Server:
         )
         self._monitor = monitor_type(settings, directory, self._replica, lambda: self._hub, audit)
         self._replica.event_log.on_ended = self._on_ended
-        self._hub: SocketHub = hub_type(settings.limits, Words(self._monitor, settings.answered_words), certificates)
+        self._hub: SocketHub = hub_type(
+            settings.limits, FourLetterWords(self._monitor, settings.answered_words), certificates
+        )
         self._disk = Disk(store, self._hub.post, self._fail, self._replica.log_writes)
         join = "" if settings.join is None else str(settings.join)
         self._links: Links = Links(

@@ -29,9 +29,9 @@ from coord.raft.leader import Leader
 from coord.raft.ready import BecameFollower, BecameLeader, ElectionStarted, QuorumLost
 from coord.replica.events import Event
 from coord.replica.replica import Replica
-from coord.server.audit_log import AuditLog
-from coord.server.hub import PATIENCE, SocketHub
-from coord.server.settings import BACKLOG, Settings
+from coord.server.configuration.settings import BACKLOG, Settings
+from coord.server.logs.audit_log import AuditLog
+from coord.server.network.hub import PATIENCE, SocketHub
 from coord.storage.snapshot_files import SNAPSHOTS_NAME
 from coord.storage.snapshot_format import name_of
 from coord.tree.leases import End, EndedLease
@@ -187,7 +187,7 @@ def _configuration(settings: Settings, directory: str) -> ZooKeeperSettings:
         max_session_ms=_ms(timing.max_session),
         tick_ms=_ms(timing.tick),
         election_ticks=round(timing.election / timing.tick),
-        change_ticks=round(timing.change_patience / timing.tick),
+        change_ticks=round(timing.member_change_timeout / timing.tick),
     )
 
 

@@ -181,7 +181,7 @@ class SimulatedCluster:
             directory_id=store.directory_id,
             level=server.level,
             read_only_mode=not profile.is_mixed,  # there, the policies switch it on
-            change_patience=profile.change_patience,
+            member_change_timeout=profile.member_change_timeout,
             prune_interval=10 * profile.heartbeat,
             compare_interval=40 * profile.heartbeat,
             tick=profile.tick,

@@ -172,7 +172,7 @@ class Profile:
     """All servers lose power in the middle of the faults, and a new cluster is created from some of the disks."""
     lease_reads: bool
     """Only if clocks keep the allowed drift."""
-    change_patience: float
+    member_change_timeout: float
     """Time after which a change is aborted if a member that is to become a voter makes no progress."""
 
     retained_log_bytes: int
@@ -243,7 +243,7 @@ def healthy_profile(seed: int, members: int) -> Profile:
         snapshot_piece_bytes=1 << 17,
         is_lost=False,
         lease_reads=False,
-        change_patience=60.0,
+        member_change_timeout=60.0,
         retained_log_bytes=1 << 18,
     )
 
@@ -438,7 +438,7 @@ def _draw(
         has_chain=kind == CHAIN or is_mixed,
         is_lost=seed % 12 == LOST and not is_calm,
         lease_reads=keeps_drift and seed % 3 == 0,
-        change_patience=chance.choice((0.5, 1.0, 2.0)),
+        member_change_timeout=chance.choice((0.5, 1.0, 2.0)),
         retained_log_bytes=chance.choice((0, 0, 1000, 10_000)),
     )
     if is_calm:

@@ -45,7 +45,7 @@ _RECORD_HEAD_BYTES: Final = 5  # of a TLS record: type (1), version (2), length 
 
 
 class TlsEnd(LinkGuard, Protocol):
-    """One end of TLS without I/O: `coord.server.tls.TlsConnection`."""
+    """One end of TLS without I/O: `coord.server.security.tls.TlsConnection`."""
 
     def greet(self) -> None:
         """Start the TLS handshake, if this is the client end."""

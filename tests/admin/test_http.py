@@ -12,9 +12,9 @@ import trio.testing
 
 from coord.admin import http
 from coord.admin.http import MAX_HEAD_BYTES, HttpServer
-from coord.server.listeners import CannotListen
+from coord.server.configuration.settings import Settings
+from coord.server.network.listeners import CannotListen
 from coord.server.server import serve
-from coord.server.settings import Settings
 from coord.storage.memory import MemoryFiles
 from coord.tree.acl import digest_of
 from coord_protocol.address import Address

@@ -8,7 +8,7 @@ from time import sleep
 import pytest
 
 from coord.admin.facts import MAX_LISTED, ZOOKEEPER_VERSION, Mode, Recent, Statistics
-from coord.admin.four_letter_words import Words
+from coord.admin.four_letter_words import FourLetterWords
 from coord.platform.descriptors import max_file_descriptors, open_file_descriptors
 from coord.version import __version__
 from coord_client.four_letter_words import ask as ask_server
@@ -112,7 +112,7 @@ ZOOKEEPER_MNTR_OF_A_LEADER = """
 
 
 def ask(word: str, statistics: Statistics = FOLLOWER) -> str:
-    answer = Words(Told(statistics)).answer(word.encode())
+    answer = FourLetterWords(Told(statistics)).answer(word.encode())
     assert answer is not None
     return answer.decode()
 
@@ -314,8 +314,8 @@ def test_dirs_shows_disk_usage() -> None:
 def test_srst_and_crst_reset_counters() -> None:
     told = Told()
 
-    assert Words(told).answer(b"srst") == b"Server stats reset.\n"
-    assert Words(told).answer(b"crst") == b"Connection stats reset.\n"
+    assert FourLetterWords(told).answer(b"srst") == b"Server stats reset.\n"
+    assert FourLetterWords(told).answer(b"crst") == b"Connection stats reset.\n"
     assert told.restarted == ["statistics", "connections"]
 
 
@@ -367,7 +367,7 @@ def test_kazoo_reads_the_version_from_envi() -> None:
 def test_other_first_bytes_are_not_a_word(first_bytes: bytes) -> None:
     """A handshake begins with its length. ZooKeeper also treats unknown letters as a length, including commands that it
     answers only over HTTP."""
-    assert Words(Told()).answer(first_bytes) is None
+    assert FourLetterWords(Told()).answer(first_bytes) is None
 
 
 def test_open_descriptors_are_counted() -> None:

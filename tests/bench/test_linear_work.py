@@ -17,10 +17,10 @@ import pytest
 from coord.frontend import connections
 from coord.frontend.inputs import ConnectionId
 from coord.frontend.listings import MAX_ENCODED, Listings
-from coord.server.admission import Admission
-from coord.server.hub import SocketHub
-from coord.server.settings import Limits
-from coord.server.sockets import ClientSocket
+from coord.server.configuration.settings import Limits
+from coord.server.network.admission import Admission
+from coord.server.network.hub import SocketHub
+from coord.server.network.sockets import ClientSocket
 from coord.tree import commands, leases
 from coord.tree.snapshots import freeze
 from coord.tree.watches import Watches
@@ -150,7 +150,7 @@ def test_connection_at_the_limit_does_not_scan_all_addresses(monkeypatch: pytest
         number: int
         address: str
 
-    monkeypatch.setattr("coord.server.admission.len", lambda items: items.__len__(), raising=False)  # as a line
+    monkeypatch.setattr("coord.server.network.admission.len", lambda items: items.__len__(), raising=False)  # as a line
 
     def work(addresses: int) -> int:
         dropped: list[Any] = []

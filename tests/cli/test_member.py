@@ -80,7 +80,7 @@ async def test_leadership_is_transferred(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 async def test_change_with_wrong_address_is_given_up(tmp_path: Path) -> None:
-    async with running(tmp_path, options=("--change-patience", "3")) as cluster:
+    async with running(tmp_path, options=("--member-change-timeout", "3")) as cluster:
         begun = await run(cluster, "add", "9", "127.0.0.1:1", "--no-wait")
         assert begun.code == 0, begun.stderr
         second = await run(cluster, "remove", "1")
@@ -97,7 +97,7 @@ async def test_change_with_wrong_address_is_given_up(tmp_path: Path) -> None:
 
 @pytest.mark.ci
 async def test_addition_names_the_reason_for_a_refused_link(tmp_path: Path) -> None:
-    async with running(tmp_path, options=("--change-patience", "3")) as cluster:
+    async with running(tmp_path, options=("--member-change-timeout", "3")) as cluster:
         fourth = await cluster.add()
         cluster.environments[fourth] = {"COORD_PEER_SECRET": "the secret of another cluster, by mistake"}
         await cluster.start_soon(fourth)

@@ -12,8 +12,8 @@ from kazoo.security import make_acl
 
 from coord.cli.servers.serve import FLAGS, warn_of_readable_secrets
 from coord.local.ports import free_ports
-from coord.server.config import load_settings
-from coord.server.environment import VARIABLES
+from coord.server.configuration.environment import VARIABLES
+from coord.server.configuration.loading import load_settings
 from coord.tree.acl import digest_of
 from tests.cli.commands import PATIENCE, until
 from tests.conftest import serving

@@ -14,7 +14,7 @@ from coord.cli import main
 from coord.cli.common import znode_paths
 from coord.local.embedded import Embedding
 from coord.local.ports import free_ports
-from coord.server.settings import Settings, TlsSettings
+from coord.server.configuration.settings import Settings, TlsSettings
 from coord_client.sync import connect
 from coord_protocol.address import Address
 from tests.certificates import Authority, Papers

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from coord.local.ports import free_ports
-from coord.server.admission import MAX_HANDSHAKES
-from coord.server.settings import Limits
+from coord.server.configuration.settings import Limits
+from coord.server.network.admission import MAX_HANDSHAKES
 from coord.tree import acl, commands, leases, system
 from coord_protocol import multi, paths, policies, records
 from tests.docs.reader import BLOCK, ROOT, examples_in, run_script

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from coord.raft.types import Index, MemberId
 from coord.replica.inputs import FromPeer, Input
-from coord.server.sockets import PeerSocket
+from coord.server.network.sockets import PeerSocket
 from coord.transport.codec import encode_frame
 from coord.transport.handshake import SPOKEN, LinkHello, Refusal, Steps, Versions, encode_verdict
 from tests.fuzz.damage import NOISE, cut_up, damaged

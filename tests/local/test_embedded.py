@@ -13,8 +13,8 @@ from kazoo.client import KazooClient
 
 import coord
 from coord.local.embedded import Embedding
-from coord.server.listeners import CannotListen
-from coord.server.settings import ConfigError
+from coord.server.configuration.settings import ConfigError
+from coord.server.network.listeners import CannotListen
 from coord.storage.errors import DirectoryInUse
 from coord.storage.memory import MemoryFiles
 from coord_client import connect

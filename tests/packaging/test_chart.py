@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from coord.cli.common.client_tls import client_context
-from coord.server.settings import Limits
+from coord.server.configuration.settings import Limits
 from coord.tree.acl import digest_of
 from coord.tree.leases import MAX_SESSIONS_BYTES
 from coord.version import __version__

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from coord.packaging.zoo_variables import translate
-from coord.server.config import load_settings
-from coord.server.settings import ConfigError, Settings
-from coord.server.zookeeper_data import require_import
+from coord.server.configuration.loading import load_settings
+from coord.server.configuration.settings import ConfigError, Settings
+from coord.server.configuration.zookeeper_data import require_import
 from coord_client.sync import connect
 from coord_protocol.address import Address
 from tests.e2e.clusters import PATIENCE

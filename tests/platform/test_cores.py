@@ -7,7 +7,7 @@ import pytest
 
 from coord.cli.servers.serve import settings_of
 from coord.platform import cores
-from coord.server.settings import ConfigError
+from coord.server.configuration.settings import ConfigError
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ from coord.audit import AUDITED, AuditedReplies
 from coord.frontend.replies import ReplyQueue
 from coord.frontend.requests import LONG_MULTI_BYTES
 from coord.replica.events import Audited
-from coord.server.audit_records import Fields, record_of_request
+from coord.server.logs.audit_records import Fields, record_of_request
 from coord.tree.acl import OPEN
 from coord_protocol.extensions import ChangeMembersRequest, JoiningMember, MergedRequest
 from coord_protocol.multi import encode_multi_request

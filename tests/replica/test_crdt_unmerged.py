@@ -18,7 +18,7 @@ from coord_protocol.requests import GetChildrenRequest, OpCode, SetACLRequest
 from tests.chain.world import create, intercept
 from tests.replica.test_crdt import crdt_world, joined, names, reconnected
 from tests.replica.test_members import operator
-from tests.replica.world import CHANGE_PATIENCE, World
+from tests.replica.world import MEMBER_CHANGE_TIMEOUT, World
 
 
 def with_unmerged(*elements: str, size: int = 3) -> tuple[World, MemberId]:
@@ -76,7 +76,7 @@ def test_removal_of_a_member_that_cannot_hand_over_ends(is_forced: bool) -> None
     request = ChangeMembersRequest([], [holder], -1, not is_forced)
     assert operator(world, world.leader.member).ask(OpCode.CHANGE_MEMBERS, request)[0] == Code.OK
 
-    world.pass_time(CHANGE_PATIENCE + 0.5, step=0.05)
+    world.pass_time(MEMBER_CHANGE_TIMEOUT + 0.5, step=0.05)
 
     members = world.leader.machine.members
     assert (members.desired, members.knows(holder)) == (None, not is_forced)

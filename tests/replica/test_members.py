@@ -25,7 +25,7 @@ from coord_protocol.requests import (
     OpCode,
     SetDataRequest,
 )
-from tests.replica.world import CHANGE_PATIENCE, Client, World
+from tests.replica.world import MEMBER_CHANGE_TIMEOUT, Client, World
 
 SECONDS = 2.0  # enough for a change whose new members are running
 
@@ -116,7 +116,7 @@ def test_added_member_may_start_later() -> None:
     world = World(3)
     client = operator(world)
     change(client, (4, address_of(4)))
-    world.pass_time(CHANGE_PATIENCE / 2)
+    world.pass_time(MEMBER_CHANGE_TIMEOUT / 2)
     assert parts(world) == ([1, 2, 3], [4]), "it waits as a learner"
     world.join(4)
     world.pass_time(SECONDS)
@@ -185,7 +185,7 @@ def test_member_that_never_starts_is_given_up() -> None:
     world = World(3)
     client = operator(world)
     change(client, (4, "no-such-host:2281"))
-    world.pass_time(CHANGE_PATIENCE + SECONDS)
+    world.pass_time(MEMBER_CHANGE_TIMEOUT + SECONDS)
     assert parts(world) == ([1, 2, 3], [])
     assert "member 4 did not answer at no-such-host:2281 within" in failure(world)
     assert "coord serve --id 4 --join" in failure(world)
@@ -202,7 +202,7 @@ def test_change_that_is_given_up_does_not_affect_other_members() -> None:
     world.pass_time(SECONDS)
     before = world.leader.raft.configuration
     assert change(client, (4, "nowhere:1"), (2, "moved:9"), leaving=(5,)) == ""
-    world.pass_time(CHANGE_PATIENCE + SECONDS)
+    world.pass_time(MEMBER_CHANGE_TIMEOUT + SECONDS)
     assert "member 4 did not answer" in failure(world)
     assert world.leader.raft.configuration == before
 
@@ -216,7 +216,7 @@ def test_learner_that_cannot_be_promoted_stays_a_learner() -> None:
     world.cut_off.add(MemberId(4))
     client.ask(OpCode.CREATE, CreateRequest("/a", b"x", OPEN_ACL_UNSAFE, CreateMode.PERSISTENT))
     assert change(client, (4, "")) == ""
-    world.pass_time(CHANGE_PATIENCE + SECONDS)
+    world.pass_time(MEMBER_CHANGE_TIMEOUT + SECONDS)
     assert "member 4 did not" in failure(world)
     assert parts(world) == ([1, 2, 3], [4])
 
@@ -232,7 +232,7 @@ def test_member_that_stops_is_given_up_with_its_progress() -> None:
         world.pass_time(0.001, step=0.001)
     world.cut_off.add(MemberId(4))
     client.ask(OpCode.CREATE, CreateRequest("/a", b"x", OPEN_ACL_UNSAFE, CreateMode.PERSISTENT))
-    world.pass_time(CHANGE_PATIENCE + SECONDS)
+    world.pass_time(MEMBER_CHANGE_TIMEOUT + SECONDS)
     assert parts(world) == ([1, 2, 3], [])
     assert "member 4 did not catch up within" in failure(world)
     assert "entries; see its log" in failure(world)
@@ -253,7 +253,7 @@ def test_member_that_never_catches_up_is_given_up() -> None:
     newcomer = proposer._changes._newcomers[MemberId(4)]
     for _ in range(3 * ALL_PATIENCE):
         newcomer.moved_at = world.now
-        world.pass_time(CHANGE_PATIENCE / 2)
+        world.pass_time(MEMBER_CHANGE_TIMEOUT / 2)
     assert parts(world) == ([1, 2, 3], [])
     assert failure(world)
 

@@ -5,7 +5,7 @@ import pytest
 from coord_protocol.errors import Code
 from coord_protocol.requests import AuthPacket, GetDataRequest, GetDataResponse, OpCode, ReconfigRequest
 from tests.replica.test_members import SECONDS, operator, parts
-from tests.replica.world import CHANGE_PATIENCE, Client, World
+from tests.replica.world import MEMBER_CHANGE_TIMEOUT, Client, World
 
 
 def reconfig(
@@ -92,7 +92,7 @@ def test_reconfig_fails_if_the_new_member_never_starts() -> None:
     world = World(3)
     client = operator(world)
     client.request(OpCode.RECONFIG, ReconfigRequest("server.4=nowhere:1:2", "", "", -1))
-    world.pass_time(CHANGE_PATIENCE + 0.4)
+    world.pass_time(MEMBER_CHANGE_TIMEOUT + 0.4)
     assert client.take()[2] == Code.NEW_CONFIG_NO_QUORUM
 
 

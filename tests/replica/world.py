@@ -33,7 +33,7 @@ from tests.replica.snapshot_disk import SnapshotDisk
 R = TypeVar("R", bound=Record)
 
 TIMEOUT_MS = 6000
-CHANGE_PATIENCE = 2.0
+MEMBER_CHANGE_TIMEOUT = 2.0
 
 
 class Client:
@@ -191,7 +191,7 @@ class World:
             max_state_bytes=max_state_bytes,
             super_digest=super_digest,
             sasl_users=sasl_users or {},
-            change_patience=CHANGE_PATIENCE,
+            member_change_timeout=MEMBER_CHANGE_TIMEOUT,
             reconfig=reconfig,
             audit=audit,
             closed_root=closed_root,

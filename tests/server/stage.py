@@ -7,9 +7,9 @@ from time import monotonic, sleep
 from typing import Any
 
 from coord.replica.inputs import Input
-from coord.server.certificates import Certificates
-from coord.server.hub import SocketHub
-from coord.server.settings import Limits
+from coord.server.configuration.settings import Limits
+from coord.server.network.hub import SocketHub
+from coord.server.security.certificates import Certificates
 
 FIRST_REQUEST = b"\0\0\0\0"
 """The shortest possible first request. The hub only checks its length."""

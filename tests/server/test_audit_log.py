@@ -9,10 +9,10 @@ import pytest
 
 from coord.frontend import reply_encoding
 from coord.replica.events import Audited
-from coord.server import audit_log
-from coord.server.audit_log import AuditLog
+from coord.server.configuration.settings import ConfigError, Settings
+from coord.server.logs import audit_log
+from coord.server.logs.audit_log import AuditLog
 from coord.server.server import serve
-from coord.server.settings import ConfigError, Settings
 from coord_client import connect
 from coord_protocol.address import Address
 from coord_protocol.frames import REQUEST_HEADER

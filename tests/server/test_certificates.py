@@ -13,9 +13,9 @@ from cryptography.hazmat.primitives.serialization import (
     load_pem_private_key,
 )
 
-from coord.server import certificates
-from coord.server.certificates import Certificates
-from coord.server.settings import ConfigError, TlsSettings
+from coord.server.configuration.settings import ConfigError, TlsSettings
+from coord.server.security import certificates
+from coord.server.security.certificates import Certificates
 from tests.certificates import Authority
 from tests.e2e.clusters import until
 

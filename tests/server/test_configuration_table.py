@@ -6,8 +6,8 @@ from dataclasses import fields, is_dataclass
 from pathlib import Path
 from typing import Any
 
-from coord.server.config import load_settings
-from coord.server.settings import Settings
+from coord.server.configuration.loading import load_settings
+from coord.server.configuration.settings import Settings
 from tests.docs.reader import ROOT, examples_in
 
 PAGE = "coord/README.md"

@@ -11,8 +11,8 @@ from time import monotonic, thread_time
 import pytest
 
 from coord.frontend.inputs import Closed, ConnectionId, Opened, Received, Replies
-from coord.server import unread
-from coord.server.sockets import Output
+from coord.server.network import unread
+from coord.server.network.sockets import Output
 from tests.server.stage import FIRST_REQUEST, Stage, is_closed, stage
 
 

@@ -6,9 +6,9 @@ import pytest
 
 from coord.cli.servers.serve import settings_of
 from coord.local.cluster import running
-from coord.server.config import load_settings
-from coord.server.environment import VARIABLES, settings_in, warn_of_misspelled
-from coord.server.settings import ConfigError, Settings
+from coord.server.configuration.environment import VARIABLES, settings_in, warn_of_misspelled
+from coord.server.configuration.loading import load_settings
+from coord.server.configuration.settings import ConfigError, Settings
 from tests.server.test_configuration_table import defaults
 
 

@@ -7,8 +7,8 @@ import pytest
 from coord.local.ports import LOOPBACK, free_ports
 from coord.raft.messages import NewerTerm
 from coord.raft.types import MAX_NUMBER, Term
+from coord.server.configuration.settings import Settings
 from coord.server.server import serve
-from coord.server.settings import Settings
 from coord_protocol.address import Address
 from tests.transport.test_links import TWO, member, running, until
 

@@ -16,8 +16,8 @@ from coord.raft.messages import NewerTerm
 from coord.raft.types import MemberId, Term
 from coord.replica.inputs import FromPeer, Input, PeerLost, PeerUp, Persisted
 from coord.replica.messages import Forward
-from coord.server import hub
-from coord.server.hub import SocketHub
+from coord.server.network import hub
+from coord.server.network.hub import SocketHub
 from coord.transport.codec import encode_frame
 from tests.server.stage import FIRST_REQUEST, LONG_ANSWER, Stage, is_closed, stage
 

@@ -13,7 +13,7 @@ import pytest
 
 from coord.cli.servers.serve import reporting_errors
 from coord.local.ports import free_ports
-from coord.server.log_lines import (
+from coord.server.logs.log_lines import (
     MAX_CHARACTERS,
     MAX_EQUAL,
     MAX_SIMILAR,

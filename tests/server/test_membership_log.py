@@ -6,8 +6,8 @@ import pytest
 
 from coord.raft.configuration import Configuration, Membership
 from coord.raft.types import Index, MemberId
-from coord.server.membership_log import MembershipLog
-from coord.server.settings import Settings
+from coord.server.configuration.settings import Settings
+from coord.server.logs.membership_log import MembershipLog
 from coord_protocol.address import Address
 
 

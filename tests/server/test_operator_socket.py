@@ -12,7 +12,7 @@ import pytest
 
 import coord
 from coord.platform.sockets import can_identify_peers
-from coord.server.operator_socket import may_operate, open_operator_socket
+from coord.server.network.operator_socket import may_operate, open_operator_socket
 from coord_client import connect, sync
 from coord_client.host_provider import HostProvider, parse_hosts
 from coord_protocol.errors import NotOperator

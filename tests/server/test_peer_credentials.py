@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 import trio
 
-from coord.server import certificates
-from coord.server.peer_credentials import credentials_of, warn_if_open
-from coord.server.settings import ConfigError, PeerTls, Settings
+from coord.server.configuration.settings import ConfigError, PeerTls, Settings
+from coord.server.security import certificates
+from coord.server.security.peer_credentials import credentials_of, warn_if_open
 from coord.transport.authentication import key_of
 from coord_protocol.address import Address
 from tests.certificates import Authority

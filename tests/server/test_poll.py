@@ -10,7 +10,7 @@ import trio
 import trio.testing
 
 from coord.platform.poll import PortablePoller
-from coord.server.poll import Poll
+from coord.server.network.poll import Poll
 
 
 class Reader:
@@ -37,7 +37,7 @@ class Reader:
 @pytest.fixture(params=["of the system", "portable"])
 def poll(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[Poll[list[str]]]:
     if request.param == "portable":
-        monkeypatch.setattr("coord.server.poll.open_poller", PortablePoller)
+        monkeypatch.setattr("coord.server.network.poll.open_poller", PortablePoller)
     poll: Poll[list[str]] = Poll()
     yield poll
     poll.close()

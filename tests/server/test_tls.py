@@ -16,10 +16,10 @@ import pytest
 import trio
 
 from coord.frontend.inputs import Closed, ConnectionId, Opened, Received, Replies
-from coord.server import admission, hub, sockets
-from coord.server.certificates import Certificates
+from coord.server.configuration.settings import Settings, TlsSettings
+from coord.server.network import admission, hub, sockets
+from coord.server.security.certificates import Certificates
 from coord.server.server import serve
-from coord.server.settings import Settings, TlsSettings
 from coord.storage.memory import MemoryFiles
 from coord_protocol.address import Address
 from coord_protocol.frames import frame

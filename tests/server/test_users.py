@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from coord.server.settings import ConfigError
-from coord.server.users import read_users
+from coord.server.configuration.settings import ConfigError
+from coord.server.security.users import read_users
 
 
 def test_users_are_read_from_a_file(tmp_path: Path) -> None:

@@ -44,7 +44,7 @@ _SMALL = replace(
     session_timeout=(1.0, 1.4),
     think=0.1,
     keys=1,
-    change_patience=0.5,
+    member_change_timeout=0.5,
 )
 
 

@@ -98,7 +98,7 @@ MOVES_AND_WHAT_COMES_OF_THEM: list[tuple[list[Fault], str]] = [
 
 @pytest.mark.parametrize(("moves", "mark"), MOVES_AND_WHAT_COMES_OF_THEM)
 def test_operator_completes_moves(moves: list[Fault], mark: str) -> None:
-    scenario("queue", 7.0, *moves, think=0.4, change_patience=1.0, **LONG_SESSIONS).reach(mark)
+    scenario("queue", 7.0, *moves, think=0.4, member_change_timeout=1.0, **LONG_SESSIONS).reach(mark)
 
 
 def test_torn_writes_are_truncated_at_restart() -> None:

@@ -6,10 +6,10 @@ import pytest
 import trio
 
 from coord.replica.inputs import FromPeer, Input
-from coord.server.peer_credentials import credentials_of
-from coord.server.settings import PeerTls, Settings
-from coord.server.sockets import PeerSocket
-from coord.server.tls import TlsConnection
+from coord.server.configuration.settings import PeerTls, Settings
+from coord.server.network.sockets import PeerSocket
+from coord.server.security.peer_credentials import credentials_of
+from coord.server.security.tls import TlsConnection
 from coord.transport.authentication import Seal, key_of
 from coord.transport.codec import encode_frame
 from coord.transport.credentials import Credentials

@@ -17,7 +17,7 @@ from coord.tui.model import ClusterView
 from coord.tui.screen import Screen, Sort
 from coord.tui.terminal import ansi_lines
 from coord.tui.view import ScreenSize, view
-from tests.tui.scene import kazoo, model, lease_info, with_policies
+from tests.tui.scene import kazoo, lease_info, model, with_policies
 from tests.tui.test_screen import after
 
 FOLDER = Path(__file__).parent / "frames"

@@ -8,7 +8,7 @@ import pytest
 from coord.tui.history import NEVER_SEEN, SampleHistory
 from coord.tui.model import ClusterEvent, ClusterView, Sample, ServerAnswer
 from coord_protocol.status import EventKind
-from tests.tui.scene import ADDRESSES, NOON_MS, LEASES, event, kazoo, model, lease_info, samples, status
+from tests.tui.scene import ADDRESSES, LEASES, NOON_MS, event, kazoo, lease_info, model, samples, status
 
 
 def answer(member: int, at: float = 0.0, **said: Any) -> ServerAnswer:

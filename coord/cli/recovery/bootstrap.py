@@ -23,8 +23,8 @@ from coord.cli.common.cluster import json_option
 from coord.cli.common.parameters import Parsed
 from coord.config import MAX_FRAME_BYTES
 from coord.raft.types import MemberId
-from coord.server.config import parse_members
-from coord.server.settings import ConfigError
+from coord.server.configuration.loading import parse_members
+from coord.server.configuration.settings import ConfigError
 from coord.storage.files import RealFiles, StoppedFiles
 from coord.tree.machine import Machine
 from coord.tree.znode import MAX_INT32

@@ -14,13 +14,13 @@ import trio
 
 from coord.admin.four_letter_words import DEFAULT_WORDS
 from coord.cli.common.exit_codes import ExitCode, errors_as_exit_codes
-from coord.server.config import load_settings
-from coord.server.environment import parse_setting, settings_in, warn_of_misspelled
-from coord.server.listeners import CannotListen
-from coord.server.log_lines import log_to_stderr
+from coord.server.configuration.environment import parse_setting, settings_in, warn_of_misspelled
+from coord.server.configuration.loading import load_settings
+from coord.server.configuration.settings import ConfigError, Settings
+from coord.server.configuration.zookeeper_data import require_import
+from coord.server.logs.log_lines import log_to_stderr
+from coord.server.network.listeners import CannotListen
 from coord.server.process import serve_until_signal
-from coord.server.settings import ConfigError, Settings
-from coord.server.zookeeper_data import require_import
 from coord.storage.errors import StorageError
 from coord.tree.commands import CannotApply, UnreadableLog
 from coord.tree.snapshots import DamagedState
@@ -68,7 +68,7 @@ FLAGS: Final = {
     "timing.tick FLOAT": "Seconds for which keep-alives are collected before they are logged together.",
     "timing.min_session FLOAT": "Shortest session timeout, in seconds.",
     "timing.max_session FLOAT": "Longest session timeout, in seconds.",
-    "timing.change_patience FLOAT": "Seconds without progress after which adding a member is given up.",
+    "timing.member_change_timeout FLOAT": "Seconds without progress after which adding a member is given up.",
     "timing.prune FLOAT": "Seconds between checks for empty containers and expired TTLs.",
     "reconfig": "Allow ZooKeeper's reconfig.  [default: no]",
     "read_only_mode": "Without a leader, serve possibly stale data to clients that accept it.  [default: no]",

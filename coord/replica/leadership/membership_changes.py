@@ -7,8 +7,8 @@
   3  One joint configuration change makes all requested members voters and takes the votes of the others.
      A leader that would lose its own vote transfers leadership first.
 
-A new member that makes no progress for `change_patience` is given up, and the old members are restored. A wrong address
-therefore costs only that time. The requested change is in the log, so the next leader continues it.
+A new member that makes no progress for `member_change_timeout` is given up, and the old members are restored. A wrong
+address therefore costs only that time. The requested change is in the log, so the next leader continues it.
 Unless the operator forces it, a change is also given up if a leaving member is down and there are CRDT subtrees.
 
 The leader also writes the data directory ids that members announce into the configuration. A member knows the
@@ -32,7 +32,7 @@ from coord.tree.machine import Machine
 from coord.tree.members import Desired, Members
 
 ALL_PATIENCE = 10
-"""Multiple of `change_patience` after which a new member is given up that makes progress, but slower than the log
+"""Multiple of `member_change_timeout` after which a new member is given up that makes progress, but slower than the log
 grows."""
 
 HAND_OVERS = 3
@@ -66,7 +66,7 @@ class MembershipChanges:
     """Membership changes during one leadership."""
 
     def __init__(self, config: ReplicaConfig, raft: Raft, machine: Machine, snapshots: SnapshotWriter) -> None:
-        self._patience = config.change_patience
+        self._patience = config.member_change_timeout
         self._link_problem = config.link_problem
         self._pause = config.raft.heartbeat_interval
         self._raft = raft
@@ -149,7 +149,7 @@ class MembershipChanges:
     def _have_left(self, desired: Desired, present: Configuration, now: float) -> bool:
         """Return whether the members that are to be removed have handed over what only they may have: writes to CRDT
         subtrees (`coord.backends.crdt.exchange`). A forced change does not wait for members that do not answer, and
-        waits for the other members at most `change_patience`."""
+        waits for the other members at most `member_change_timeout`."""
         silences = self._unmerged(desired, present, now).values()
         if not silences:
             return True

@@ -12,8 +12,8 @@ from coord.platform.sockets import packet_pair
 from coord.readers.link import MAX_LAG_BYTES
 from coord.readers.messages import Message
 from coord.replica.inputs import Input, Woken
-from coord.server.poll import Poll
-from coord.server.sockets import PEER_READ_BYTES, READ_BYTES, Output
+from coord.server.network.poll import Poll
+from coord.server.network.sockets import PEER_READ_BYTES, READ_BYTES, Output
 from coord_protocol.frames import FrameSplitter
 
 MAX_PACKET_BYTES: Final = 2 * READ_BYTES

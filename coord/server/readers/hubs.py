@@ -19,13 +19,13 @@ from coord.platform.descriptors import max_file_descriptors, room_for_clients
 from coord.readers.link import MAX_LAG_BYTES, ReaderLink
 from coord.readers.messages import ToMember
 from coord.replica.inputs import Input
-from coord.server.hub import MAX_ACCEPTED, SocketHub
+from coord.server.configuration.settings import Limits
+from coord.server.network.hub import MAX_ACCEPTED, SocketHub
+from coord.server.network.sockets import ClientSocket
 from coord.server.readers.channel import MAX_PACKET_BYTES, Drop, End, MessageSocket, Passed, Reload, Spoke, Word
 from coord.server.readers.reporter import Figures, ToReporter
 from coord.server.readers.survey import SURVEYED, ReaderRecord, Running, Survey
-from coord.server.settings import Limits
-from coord.server.sockets import ClientSocket
-from coord.server.tls import FIRST_BYTE
+from coord.server.security.tls import FIRST_BYTE
 
 log = logging.getLogger("coord.server")
 

@@ -23,12 +23,12 @@ from coord.platform.clock import monotonic
 from coord.platform.descriptors import close_all_but
 from coord.platform.process import die_first_without_memory, die_with_parent, set_name, stop_preempting
 from coord.readers.reader import Reader, Start
-from coord.server.event_lines import tell
-from coord.server.log_lines import log_to_stderr
+from coord.server.configuration.settings import Settings
+from coord.server.logs.event_lines import tell
+from coord.server.logs.log_lines import log_to_stderr
 from coord.server.readers.channel import End
 from coord.server.readers.hubs import MemberHub, MemberLost, ReaderHub
 from coord.server.readers.reporter import Reporter
-from coord.server.settings import Settings
 from coord.tree.machine import Machine
 
 log = logging.getLogger("coord.server")

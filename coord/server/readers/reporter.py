@@ -9,7 +9,7 @@ from coord.admin.facts import MAX_LISTED, MAX_LISTED_CHARACTERS, ConnectionStati
 from coord.frontend.durations import Durations
 from coord.readers.messages import Message, Probe, ToReader
 from coord.readers.reader import Reader
-from coord.server.hub import SocketHub
+from coord.server.network.hub import SocketHub
 from coord.server.statistics import connections_of, watched_paths_of
 from coord.tree.watches import WatchCount, Watches
 

@@ -15,13 +15,13 @@ from coord.platform.cores import usable_cores
 from coord.platform.process import has_default_scheduling, stop_preempting
 from coord.readers.member import INSTALLED, ReplicaWithReaders
 from coord.replica.replica import Replica
-from coord.server.hub import SocketHub
+from coord.server.configuration.settings import Settings
+from coord.server.network.hub import SocketHub
 from coord.server.process import tune_process
 from coord.server.readers.channel import open_channel
 from coord.server.readers.hubs import MemberHub
 from coord.server.readers.process import fork, serve_clients
 from coord.server.readers.survey import ReaderRecord
-from coord.server.settings import Settings
 
 log = logging.getLogger("coord.server")
 

@@ -23,8 +23,8 @@ from coord.raft.types import MemberId
 from coord.replica.inputs import FromPeer, Input, ReplicaReady
 from coord.replica.messages import Forward, PeerMessage
 from coord.replica.replica import Replica
-from coord.server import poll
-from coord.server.hub import SocketHub
+from coord.server.network import poll
+from coord.server.network.hub import SocketHub
 from coord.storage.disk import Disk
 from coord.storage.files import RealFiles
 from coord_protocol.frames import REPLY_ZXID

@@ -7,8 +7,8 @@ from contextlib import suppress
 from typing import Final
 
 from coord.cli.servers.doctor.findings import Finding, bad, ok, warn
-from coord.server.certificates import context_of
-from coord.server.settings import ConfigError, PeerTls, TlsSettings
+from coord.server.configuration.settings import ConfigError, PeerTls, TlsSettings
+from coord.server.security.certificates import context_of
 
 DAYS_TO_RENEW: Final = 14  # automatic renewal happens weeks before expiry, so with 14 days left it has failed
 DAY: Final = 86_400

@@ -8,8 +8,8 @@ from typing import Final
 from coord.cli.servers.doctor.certificates import check_certificates
 from coord.cli.servers.doctor.findings import Finding, bad, ok, warn
 from coord.platform.descriptors import RESERVED, max_file_descriptors, room_for_clients
-from coord.server.config import load_settings
-from coord.server.settings import WILDCARDS, ConfigError, Settings
+from coord.server.configuration.loading import load_settings
+from coord.server.configuration.settings import WILDCARDS, ConfigError, Settings
 
 BUSY_STALL: Final = 0.3  # seconds for which a busy machine or a garbage collection can stop a healthy leader
 

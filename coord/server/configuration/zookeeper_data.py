@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from glob import glob
 from pathlib import Path
 
-from coord.server.settings import ConfigError, Settings
+from coord.server.configuration.settings import ConfigError, Settings
 from coord.storage.identity import IDENTITY_NAME
 
 

@@ -14,7 +14,7 @@ from typing import Any
 import cattrs
 from cattrs.errors import ForbiddenExtraKeysError
 
-from coord.server.settings import ConfigError, Settings, check
+from coord.server.configuration.settings import ConfigError, Settings, check
 from coord_protocol.address import Address
 from coord_protocol.errors import LocalProtocolError
 

@@ -10,7 +10,7 @@ import json
 from collections.abc import Mapping
 from pathlib import Path
 
-from coord.server.settings import ConfigError
+from coord.server.configuration.settings import ConfigError
 
 
 def read_users(path: Path | None) -> Mapping[str, str]:

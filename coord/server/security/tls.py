@@ -24,7 +24,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Final
 
-from coord.server.distinguished_names import subject_of
+from coord.server.security.distinguished_names import subject_of
 
 FIRST_BYTE: Final = b"\x16"
 """First byte of a TLS connection, which begins with a handshake record. As plain text, it would start a frame of 370

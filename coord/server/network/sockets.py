@@ -17,14 +17,14 @@ from coord.platform.sockets import queued_bytes
 from coord.raft.codec import MalformedMessage
 from coord.raft.types import MemberId
 from coord.replica.inputs import FromPeer, Input
-from coord.server.tls import TlsConnection
+from coord.server.security.tls import TlsConnection
 from coord.transport.authentication import LinkGuard
 from coord.transport.codec import MAX_FRAME_BYTES, decode_frame
 from coord_protocol.errors import FrameTooLarge
 from coord_protocol.frames import FrameSplitter
 
 if TYPE_CHECKING:
-    from coord.server.hub import SocketHub
+    from coord.server.network.hub import SocketHub
 
 # Bytes per read. Most requests are far smaller; a client that pipelines requests fills it. Larger values are not faster
 # on loopback (measured).

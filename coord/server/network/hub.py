@@ -21,7 +21,7 @@ from functools import partial
 
 import trio
 
-from coord.admin.four_letter_words import WORDS, Words
+from coord.admin.four_letter_words import WORDS, FourLetterWords
 from coord.frontend.inputs import Closed, ConnectionId, Opened, Received, Replies
 from coord.platform.clock import monotonic
 from coord.platform.descriptors import is_among_last, max_file_descriptors
@@ -30,14 +30,14 @@ from coord.platform.sockets import accept, limit_unsent, send_without_delay, use
 from coord.raft.types import MemberId
 from coord.replica.inputs import Input, PeerLost, PeerUp
 from coord.replica.messages import PeerMessage
-from coord.server.admission import Admission
-from coord.server.certificates import Certificates
-from coord.server.operator_socket import PEER_ADDRESS, may_operate
-from coord.server.poll import Poll
-from coord.server.settings import Limits
-from coord.server.sockets import CONNECTION_BYTES, ClientSocket, PeerSocket, work_since
-from coord.server.tls import FIRST_BYTE, TlsConnection
-from coord.server.unread import Unread
+from coord.server.configuration.settings import Limits
+from coord.server.network.admission import Admission
+from coord.server.network.operator_socket import PEER_ADDRESS, may_operate
+from coord.server.network.poll import Poll
+from coord.server.network.sockets import CONNECTION_BYTES, ClientSocket, PeerSocket, work_since
+from coord.server.network.unread import Unread
+from coord.server.security.certificates import Certificates
+from coord.server.security.tls import FIRST_BYTE, TlsConnection
 from coord.transport.authentication import LinkGuard
 from coord.transport.codec import encode_frame
 from coord_protocol.address import Address
@@ -78,7 +78,7 @@ ACCEPT_PAUSE = 0.1
 
 
 class SocketHub:
-    def __init__(self, limits: Limits, words: Words, certificates: Certificates | None = None) -> None:
+    def __init__(self, limits: Limits, words: FourLetterWords, certificates: Certificates | None = None) -> None:
         """With `certificates`, clients may use TLS."""
         self._limits = limits
         self.words = words

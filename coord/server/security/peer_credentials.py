@@ -8,9 +8,9 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from coord.server.certificates import Renewed, context_of
-from coord.server.settings import ConfigError, Settings
-from coord.server.tls import TlsConnection
+from coord.server.configuration.settings import ConfigError, Settings
+from coord.server.security.certificates import Renewed, context_of
+from coord.server.security.tls import TlsConnection
 from coord.transport.authentication import key_of
 from coord.transport.credentials import Credentials, StartTls
 from coord_protocol.address import Address

@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from coord.platform.sockets import can_identify_peers, lasting_path
-from coord.server.settings import BACKLOG
+from coord.server.configuration.settings import BACKLOG
 from coord_protocol.address import Address
 from coord_protocol.status import OperatorSocketAddress
 

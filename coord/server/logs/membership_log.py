@@ -4,7 +4,7 @@ import logging
 
 from coord.raft.configuration import NO_MEMBERS, Configuration, Membership
 from coord.raft.types import BEFORE_FIRST, MemberId
-from coord.server.settings import Settings
+from coord.server.configuration.settings import Settings
 
 log = logging.getLogger("coord.server")
 

@@ -65,7 +65,7 @@ class TimingSettings:
     max_session: float = 60.0
     """Range of the session timeouts that clients may negotiate."""
 
-    change_patience: float = 60.0
+    member_change_timeout: float = 60.0
     """Seconds without progress after which a new member is given up."""
 
     prune: float = 10.0
@@ -99,7 +99,7 @@ class Limits:
 
     max_total_output_bytes: int = 64 * 1024 * 1024
     """Limit for the unread output of all clients. Above it, clients that do not read are disconnected
-    (`server.unread`)."""
+    (`coord.server.network.unread`)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -173,7 +173,7 @@ class Settings:
     """Whether a new cluster begins with ACLs that leave the root and the system znodes to the operators. All its
     initial members need the setting. It has no effect on an existing cluster."""
     sasl_users: Path | None = None
-    """File with the users that may authenticate with SASL: see `coord.server.users`."""
+    """File with the users that may authenticate with SASL: see `coord.server.security.users`."""
     reconfig: bool = False
     """Whether operators may also change members with ZooKeeper's `reconfig`."""
     read_only_mode: bool = False
@@ -187,7 +187,7 @@ class Settings:
     log_level: str = "info"
     log_format: str = "text"
     audit_log: Path | None = None
-    """File that records which client changed what (`coord.server.audit_log`), or None."""
+    """File that records which client changed what (`coord.server.logs.audit_log`), or None."""
     timing: TimingSettings = TimingSettings()
     limits: Limits = Limits()
     snapshots: SnapshotSettings = SnapshotSettings()
@@ -269,7 +269,7 @@ class Settings:
             reconfig=self.reconfig,
             audit=self.audit_log is not None,
             read_only_mode=self.read_only_mode,
-            change_patience=self.timing.change_patience,
+            member_change_timeout=self.timing.member_change_timeout,
             prune_interval=self.timing.prune,
             snapshot_log_bytes=self.snapshots.log_bytes,
         )
@@ -341,7 +341,7 @@ def check(settings: Settings) -> None:
 
 
 def _check_tls(tls: TlsSettings) -> None:
-    """Check that the settings are complete. The files are checked when they are read: `coord.server.certificates`."""
+    """Check that the TLS settings are complete. `coord.server.security.certificates` checks the files."""
     if tls.cert is None:
         required = "true" if tls.required else None
         for name, value in (("key", tls.key), ("ca", tls.ca), ("client", tls.client), ("required", required)):

@@ -11,8 +11,8 @@ from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final
 
-from coord.server.settings import Limits
-from coord.server.sockets import ClientSocket
+from coord.server.configuration.settings import Limits
+from coord.server.network.sockets import ClientSocket
 
 MAX_HANDSHAKES: Final = 1000
 """Number of TLS connections without a first request. OpenSSL may use 230 KB for each: 130 KB for the client's hello

@@ -14,7 +14,7 @@ from typing import Final, Generic, NoReturn, TypeVar
 
 import trio
 
-from coord.server.settings import ConfigError, PeerTls, TlsSettings
+from coord.server.configuration.settings import ConfigError, PeerTls, TlsSettings
 
 log = logging.getLogger("coord.server")
 

@@ -14,7 +14,7 @@ import math
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from coord.server.sockets import ClientSocket
+from coord.server.network.sockets import ClientSocket
 
 STALLED = 5.0
 """Seconds without progress. Buffers hide a slow reader for a while: its kernel acknowledges 64 KiB or more at a

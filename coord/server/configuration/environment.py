@@ -8,8 +8,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import fields, is_dataclass
 from typing import Any, Final
 
-from coord.server.config import EXPECTED_VALUES, parse_members
-from coord.server.settings import ConfigError, Settings
+from coord.server.configuration.loading import EXPECTED_VALUES, parse_members
+from coord.server.configuration.settings import ConfigError, Settings
 
 log = logging.getLogger("coord.server")
 

@@ -9,8 +9,8 @@ from dataclasses import dataclass
 import trio
 
 from coord.platform.descriptors import is_among_last
-from coord.server.operator_socket import OperatorSocket, open_operator_socket
-from coord.server.settings import BACKLOG, Settings
+from coord.server.configuration.settings import BACKLOG, Settings
+from coord.server.network.operator_socket import OperatorSocket, open_operator_socket
 from coord_protocol.address import Address
 from coord_protocol.pickling import PicklableError
 

@@ -1,0 +1,1 @@
+"""TLS, certificates and the credentials with which clients and members authenticate."""
