@@ -28,7 +28,7 @@ AUDITED: Final[dict[int, type[Record] | None]] = {
     OpCode.SET_DATA: requests.SetDataRequest,
     OpCode.SET_ACL: requests.SetACLRequest,
     OpCode.MULTI: None,
-    OpCode.MERGED: extensions.MergedRequest,
+    OpCode.CRDT: extensions.CrdtRequest,
     OpCode.LEASE_GRANT: extensions.LeaseGrantRequest,
     OpCode.LEASE_REVOKE: extensions.LeaseRevokeRequest,
     OpCode.END_LEASE: extensions.EndLeaseRequest,

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from coord.raft.config import Config as RaftConfig
 from coord.raft.types import MemberId
 from coord.replica.snapshots.disk_work import PIECE_BYTES
-from coord.tree.levels import LEVEL
+from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
 from coord.tree.tree import MAX_STATE_BYTES
 from coord.tree.watches import MAX_WATCH_BYTES
 from coord_protocol.status import OperatorSocketAddress
@@ -53,7 +53,7 @@ class ReplicaConfig:
     directory_id: int = 0
     """Id of this member's data directory. Other members use it to detect that a member has lost its data."""
 
-    level: int = LEVEL
+    feature_level: int = LATEST_FEATURE_LEVEL
     """Highest feature level of this release. Tests run other releases with other values."""
 
     tick: float = 0.1

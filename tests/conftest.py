@@ -17,7 +17,7 @@ import coord
 from coord.local.ports import free_ports
 from coord.server.configuration.environment import VARIABLES
 from coord.tree.commands import CONTAINER, CommandKind
-from coord.tree.levels import LEVEL, LEVELS, Level
+from coord.tree.feature_levels import FEATURE_LEVELS, LATEST_FEATURE_LEVEL, FeatureLevel
 from coord_client.four_letter_words import ask
 from coord_protocol.address import Address
 from tests.bench.kinds import ZOOKEEPER_JAR
@@ -60,10 +60,10 @@ def coord_address(coord_server: coord.EmbeddedServer) -> str:
 def next_level(monkeypatch: pytest.MonkeyPatch) -> int:
     """Define a level after the newest one, as the next release would. Changes of members and containers need it."""
     kinds, modes = frozenset({CommandKind.CHANGE_MEMBERS}), frozenset({CONTAINER})
-    for number, level in list(LEVELS.items()):
-        monkeypatch.setitem(LEVELS, number, Level(level.text, level.kinds - kinds, level.modes - modes))
-    monkeypatch.setitem(LEVELS, LEVEL + 1, Level("for tests", kinds, modes))
-    return LEVEL + 1
+    for number, level in list(FEATURE_LEVELS.items()):
+        monkeypatch.setitem(FEATURE_LEVELS, number, FeatureLevel(level.text, level.kinds - kinds, level.modes - modes))
+    monkeypatch.setitem(FEATURE_LEVELS, LATEST_FEATURE_LEVEL + 1, FeatureLevel("for tests", kinds, modes))
+    return LATEST_FEATURE_LEVEL + 1
 
 
 @pytest.fixture(scope="session")

@@ -395,12 +395,12 @@ class Client:
         response = GetACLResponse.decode(answer.frame, ANSWER_OFFSET)
         return response.acl, response.stat
 
-    def reads(self, level: ReadConsistency = "session", *, max_age: float | None = None) -> Reads:
-        """Return reads of a level: `answer = await client.reads("linearizable").get(path)`; see `coord_client.reads`.
+    def reads(self, consistency: ReadConsistency = "session", *, max_age: float | None = None) -> Reads:
+        """Return reads of a consistency: `await client.reads("linearizable").get(path)`; see `coord_client.reads`.
 
         `max_age`: highest accepted age of the server's state, in seconds. Requires a coord server.
         """
-        return Reads(self.session, self._full, level, max_age)
+        return Reads(self.session, self._full, consistency, max_age)
 
     async def sync(self, path: str = "/", *, at_least: int | None = None) -> None:
         """Wait until the server has applied all writes committed before this call, so that later reads see them.

@@ -28,7 +28,7 @@ from coord_client.connection import ANSWER_OFFSET, Fate, Request
 from coord_client.pages import read_children
 from coord_protocol.arguments import require_type, wrong_type
 from coord_protocol.errors import ApiError, ClientClosed, ConnectionLost, LocalProtocolError, NoNode, SessionExpired
-from coord_protocol.extensions import MergedRequest, MergedResponse
+from coord_protocol.extensions import CrdtRequest, CrdtResponse
 from coord_protocol.paths import join, parent_of, validate_path
 from coord_protocol.policies import DataType
 from coord_protocol.requests import OpCode
@@ -51,7 +51,7 @@ class Additions:
         self._open: set[int] = set()
         """Numbers without a reply."""
 
-    async def send(self, full: str, amount: int) -> MergedResponse:
+    async def send(self, full: str, amount: int) -> CrdtResponse:
         """Add `amount` to the counter at `full`, its path on the server."""
         if self._connection != self._session.connections or not self._id:
             # Use a new id on each connection. Unanswered additions are sent again with their old id.
@@ -60,20 +60,20 @@ class Additions:
         self._number += 1
         number, open_ = self._number, self._open
         open_.add(number)
-        request = MergedRequest(full, b"%+d" % amount, self._id, number, min(open_), None, DataType.COUNTER)
+        request = CrdtRequest(full, b"%+d" % amount, self._id, number, min(open_), None, DataType.COUNTER)
         try:
             return await send(self._session, request)
         finally:
             open_.discard(number)
 
 
-async def send(session: Session, request: MergedRequest) -> MergedResponse:
+async def send(session: Session, request: CrdtRequest) -> CrdtResponse:
     """Send a request for a CRDT znode, and repeat it until it is answered, also in a new session.
 
     The write of a register is not repeated: another client may have replaced the text in the meantime.
     """
     is_repeatable = request.data is None or request.type is not DataType.REGISTER
-    answer = Request(OpCode.MERGED, request.encode(), request.path or "", is_repeatable=is_repeatable)
+    answer = Request(OpCode.CRDT, request.encode(), request.path or "", is_repeatable=is_repeatable)
     connection = session.connections
     try:
         while answer.fate is not Fate.ANSWERED:
@@ -87,21 +87,19 @@ async def send(session: Session, request: MergedRequest) -> MergedResponse:
             error = NoNode(parent_of(error.path), f"create it first, as the parent of {error.path}")
         error.definite = connection == session.connections  # another server may have accepted it before
         raise error from None
-    return MergedResponse.decode(answer.frame, ANSWER_OFFSET)
+    return CrdtResponse.decode(answer.frame, ANSWER_OFFSET)
 
 
-async def _read(session: Session, full: str, type_: DataType) -> MergedResponse | None:
+async def _read(session: Session, full: str, type_: DataType) -> CrdtResponse | None:
     """Read a CRDT znode. Return None if it does not exist."""
     try:
-        return await send(session, MergedRequest(full, None, None, 0, 0, None, type_))
+        return await send(session, CrdtRequest(full, None, None, 0, 0, None, type_))
     except NoNode:
         return None
 
 
-async def _write(
-    session: Session, full: str, type_: DataType, data: bytes, seen: bytes | None = None
-) -> MergedResponse:
-    return await send(session, MergedRequest(full, data, None, 0, 0, seen, type_))
+async def _write(session: Session, full: str, type_: DataType, data: bytes, seen: bytes | None = None) -> CrdtResponse:
+    return await send(session, CrdtRequest(full, data, None, 0, 0, seen, type_))
 
 
 def _require_whole(name: str, number: object) -> None:
@@ -185,7 +183,7 @@ class CrdtRegister:
         return _texts_of(await _write(self._session, self._full, DataType.REGISTER, text.encode(), seen))
 
 
-def _texts_of(response: MergedResponse) -> Texts:
+def _texts_of(response: CrdtResponse) -> Texts:
     text = (response.data or b"").decode()
     return Texts(tuple(text.split("\n")) if text else (), response.seen or NOTHING_SEEN)
 

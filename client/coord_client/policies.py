@@ -110,7 +110,7 @@ async def set_policy(
     deadline = anyio.current_time() + timeout
     while True:
         # Read the feature level before the write: the cluster may raise it just after it has refused the write.
-        level = (await client.status()).level
+        level = (await client.status()).feature_level
         try:
             return await _replace(client, full, new, deadline)
         except BadArguments:

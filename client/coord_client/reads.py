@@ -1,4 +1,4 @@
-"""Reads with a level per request, and where their answers come from.
+"""Reads with a consistency per request, and where their answers come from.
 
     answer = await client.reads("linearizable").get("/config")
     answer.value.data, answer.zxid, answer.age_ms, answer.server
@@ -24,7 +24,7 @@ from coord_client.connection import ANSWER_OFFSET, Request
 from coord_protocol.address import Address
 from coord_protocol.arguments import require_optional_seconds
 from coord_protocol.errors import LocalProtocolError, NoNode, NotLeader
-from coord_protocol.extensions import CheckLevel, Freshness, FreshnessRequest
+from coord_protocol.extensions import ConsistencyCheck, Freshness, FreshnessRequest
 from coord_protocol.records import Stat
 from coord_protocol.requests import (
     ExistsRequest,
@@ -45,7 +45,7 @@ T = TypeVar("T")
 
 ReadConsistency = Literal["session", "any", "linearizable", "leader"]
 
-_CHECKS: Final = {"linearizable": CheckLevel.LINEARIZABLE, "leader": CheckLevel.LEADER}
+_CHECKS: Final = {"linearizable": ConsistencyCheck.LINEARIZABLE, "leader": ConsistencyCheck.LEADER}
 
 PAUSE: Final = 0.1  # seconds between two questions for the leader while there is none
 
@@ -71,15 +71,15 @@ class Answer(NamedTuple, Generic[T]):
 
 
 class Reads:
-    """Reads of one level. `Client.reads` returns it."""
+    """Reads of one consistency. `Client.reads` returns it."""
 
     def __init__(
-        self, session: Session, full: Callable[[str], str], level: ReadConsistency, max_age: float | None
+        self, session: Session, full: Callable[[str], str], consistency: ReadConsistency, max_age: float | None
     ) -> None:
         """`full`: returns the path on the server. `max_age`: seconds, or None for any age."""
-        if level not in get_args(ReadConsistency):
+        if consistency not in get_args(ReadConsistency):
             raise LocalProtocolError(
-                f"{level!r} is not a read level: use one of {', '.join(get_args(ReadConsistency))}"
+                f"{consistency!r} is not a read consistency: use one of {', '.join(get_args(ReadConsistency))}"
             )
         require_optional_seconds(max_age=max_age)
         if max_age is not None and not max_age >= 0:
@@ -87,7 +87,7 @@ class Reads:
         self._session = session
         self._full = full
         self._check = FreshnessRequest(
-            _CHECKS.get(level, CheckLevel.ANY), -1 if max_age is None else round(max_age * 1000)
+            _CHECKS.get(consistency, ConsistencyCheck.ANY), -1 if max_age is None else round(max_age * 1000)
         ).encode()
 
     async def get(self, path: str) -> Answer[Znode]:

@@ -20,7 +20,7 @@ EXTENSIONS_PATH.
     1022 readSnapshot      ReadSnapshotRequest      ReadSnapshotResponse
     1023 readLog           ReadLogRequest           ReadLogResponse
     1024 history           HistoryRequest           HistoryProof
-    1025 merged            MergedRequest            MergedResponse
+    1025 crdt              CrdtRequest              CrdtResponse
     1026 freshness         FreshnessRequest         Freshness
     1027 childrenPage      ChildrenPageRequest      ChildrenPage
 
@@ -356,7 +356,7 @@ OptionalDataType = Annotated[DataType | None, Custom(_encode_type, _decode_type)
 """One byte, or nothing: 0 counter, 1 max, 2 register, 3 set."""
 
 
-class MergedRequest(Record):
+class CrdtRequest(Record):
     """Write to a CRDT znode (`coord_protocol.policies`), or only read it if `data` is null. A write creates the znode
     if necessary. A write needs the permission READ, too, because the response contains data.
 
@@ -379,8 +379,8 @@ class MergedRequest(Record):
     type: OptionalDataType = None
 
 
-class MergedResponse(Record):
-    """Data of the znode after the write, and a value for `MergedRequest.seen`."""
+class CrdtResponse(Record):
+    """Data of the znode after the write, and a value for `CrdtRequest.seen`."""
 
     data: buffer
     seen: buffer
@@ -389,14 +389,14 @@ class MergedResponse(Record):
 class FreshnessRequest(Record):
     """Check the server that answers the next request of this connection, which is a read.
 
-    `level`: a `CheckLevel`. `max_age_ms`: highest accepted age of the server's state (`StaleState`); -1 for any.
+    `check`: a `ConsistencyCheck`. `max_age_ms`: highest accepted age of the server's state (`StaleState`); -1 for any.
     """
 
-    level: int32
+    check: int32
     max_age_ms: int64
 
 
-class CheckLevel(IntEnum):
+class ConsistencyCheck(IntEnum):
     """Demand on the server that answers a read."""
 
     ANY = 0

@@ -36,7 +36,7 @@ _SYSTEM_RULE: Final = (
 )
 
 
-class ReadLevel(StrEnum):
+class SubtreeConsistency(StrEnum):
     """Guarantee for the reads of one subtree."""
 
     SESSION = "session"
@@ -74,7 +74,7 @@ class DataType(StrEnum):
 class Policy(NamedTuple):
     """Policy of a subtree."""
 
-    reads: ReadLevel = ReadLevel.SESSION
+    reads: SubtreeConsistency = SubtreeConsistency.SESSION
     type: DataType | None = None
     """Type of a CRDT subtree; None for all other subtrees."""
     is_chain: bool = False
@@ -95,10 +95,10 @@ class Policy(NamedTuple):
         """Return whether a subtree with this policy may contain a subtree with the policy `inner`."""
         if inner.type is not None:
             return self.type is None and not self.is_chain
-        return self.type is None or not (inner.is_chain or inner.reads is ReadLevel.LINEARIZABLE)
+        return self.type is None or not (inner.is_chain or inner.reads is SubtreeConsistency.LINEARIZABLE)
 
 
-_OPEN: Final = (*map(Policy, ReadLevel), *(Policy(type=type_) for type_ in DataType), Policy(is_chain=True))
+_OPEN: Final = (*map(Policy, SubtreeConsistency), *(Policy(type=type_) for type_ in DataType), Policy(is_chain=True))
 _KNOWN: Final = {
     tuple(sorted(str(one).split())): one
     for one in (*_OPEN, *(Policy(type=type_, is_closed=True) for type_ in DataType))
@@ -109,7 +109,7 @@ def parse_policy(text: str) -> Policy:
     """Parse the data of a policy znode. Raises `LocalProtocolError`.
 
     >>> parse_policy("reads=linearizable").reads
-    <ReadLevel.LINEARIZABLE: 'linearizable'>
+    <SubtreeConsistency.LINEARIZABLE: 'linearizable'>
     >>> parse_policy("type=max kind=crdt") == parse_policy("kind=crdt type=max")
     True
     """

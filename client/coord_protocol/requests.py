@@ -62,7 +62,7 @@ class OpCode(IntEnum):
     READ_SNAPSHOT = 1022
     READ_LOG = 1023
     HISTORY = 1024
-    MERGED = 1025
+    CRDT = 1025
     FRESHNESS = 1026
     CHILDREN_PAGE = 1027
 

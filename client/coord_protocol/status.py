@@ -145,7 +145,7 @@ class DurationStatistics:
 
 
 @dataclass(frozen=True, kw_only=True)
-class LevelStatus:
+class FeatureLevelStatus:
     """Feature levels, which let two releases work together during an upgrade."""
 
     in_force: int
@@ -170,7 +170,7 @@ class MemberStatus:
 
     part: Part
 
-    level: int | None = None
+    feature_level: int | None = None
     """Highest feature level that the member supports; None if unknown."""
 
     link_problem: str = ""
@@ -211,7 +211,7 @@ class SubtreeStatus:
 
     unmerged: int = 0
     """Number of entries of this subtree that the server has, and that the log does not contain yet. An entry is the
-    total of what one server has accepted for one znode. 0 if the subtree is not merged."""
+    total of what one server has accepted for one znode. 0 if it is not a CRDT subtree."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -360,7 +360,7 @@ class ServerStatus:
 
     version: str
 
-    level: LevelStatus
+    feature_level: FeatureLevelStatus
 
     cluster_id: str | None
     """None until the cluster has had a leader."""

@@ -99,7 +99,7 @@ def _own(now: Statistics) -> Iterator[str]:
     yield _gauge("coord_state_bytes", "Counted memory of all znodes and leases.", status.state_bytes)
     yield _gauge("coord_state_limit_bytes", "Limit of coord_state_bytes.", status.max_state_bytes)
     yield _gauge("coord_snapshot_index", "Last entry in the newest snapshot.", status.snapshot.index)
-    yield _gauge("coord_level", "Feature level that is in force.", status.level.in_force)
+    yield _gauge("coord_feature_level", "Feature level that is in force.", status.feature_level.in_force)
     yield _counter("coord_leases_expired_total", "Leases that have expired in the cluster.", now.expired_leases)
     yield _counter("coord_replies_too_long_total", "Replies above ZooKeeper's default limit.", now.long_replies)
     yield _gauge("coord_audit_failing", "1 if the audit log cannot be written.", int(now.is_audit_failing))

@@ -7,5 +7,5 @@
     survivors.py    reading the directories of the remaining members after the loss of a majority
     bootstrap.py    creating the data directory of a member of a new cluster from either
 
-`coord.tree.rebirth` describes how the new cluster relates to the old one.
+`coord.tree.restore` describes how the new cluster relates to the old one.
 """

@@ -41,7 +41,7 @@ class SavedBackup:
         self.manifest = manifest
         self.cluster = manifest.cluster
         self.end = manifest.end
-        self.chain = manifest.chain
+        self.log_hash = manifest.log_hash
         self.is_final = False
         names = files.names()
         for part in manifest.parts:
@@ -63,18 +63,18 @@ class SavedBackup:
         part = self.manifest.state
         reader = SnapshotReader(self._files, part.name)
         head = reader.head
-        if (head.cluster, head.log_id, head.summary.chain.hex()) != (self.cluster, part.log_id, part.chain):
+        if (head.cluster, head.log_id, head.summary.log_hash.hex()) != (self.cluster, part.log_id, part.chain):
             raise DamagedFile(self._files.directory, part.name, 0, f"it is not of index {part.index}")
         yield from reader.pieces()
 
     def batches(self) -> Iterator[EntryBatch]:
         """The entry batches of the log after the state."""
-        log_id, chain = self.manifest.state.log_id, bytes.fromhex(self.manifest.state.chain)
+        log_id, log_hash = self.manifest.state.log_id, bytes.fromhex(self.manifest.state.chain)
         for part in self.manifest.log:
-            file = LogFile(self._files, part.name, self.cluster, log_id, chain)
+            file = LogFile(self._files, part.name, self.cluster, log_id, log_hash)
             yield from file.batches()
-            log_id, chain = file.log_id, file.chain
-            if (log_id, chain.hex()) != (part.log_id, part.chain):
+            log_id, log_hash = file.log_id, file.log_hash
+            if (log_id, log_hash.hex()) != (part.log_id, part.chain):
                 raise DamagedFile(self._files.directory, part.name, file.offset, f"it ends at index {log_id.index}")
 
 
@@ -97,14 +97,14 @@ class Draft:
 class LogDraft:
     """A new file with entry batches that follow the end of the backup."""
 
-    def __init__(self, files: RealFiles, cluster: int, log_id: LogId, chain: bytes) -> None:
+    def __init__(self, files: RealFiles, cluster: int, log_id: LogId, log_hash: bytes) -> None:
         self._draft = Draft(files, LOG_PART)
-        self._draft.write(encode_head(cluster, log_id, chain))
+        self._draft.write(encode_head(cluster, log_id, log_hash))
         self.log_id = log_id
-        self.chain = chain
+        self.log_hash = log_hash
 
     def write(self, batch: EntryBatch) -> None:
-        head, self.chain = encode_batch(batch, self.chain)
+        head, self.log_hash = encode_batch(batch, self.log_hash)
         self._draft.write(head + batch.data)
         self.log_id = LogId(batch.last, batch.term)
 
@@ -152,27 +152,27 @@ class Archive:
         head = reader.head
         self.expect(head.cluster, head.log_id.index)
         name = f"state-{head.log_id.index:020d}-{head.id:016x}.snap"
-        state = Part(name, draft.size, head.log_id.index, head.log_id.term, head.summary.chain.hex())
+        state = Part(name, draft.size, head.log_id.index, head.log_id.term, head.summary.log_hash.hex())
         return self._take(draft.name, name, Manifest(head.cluster, state, (), saved_ms))
 
     # -- incremental backups
 
     def begin_log(self) -> LogDraft:
         assert self.manifest is not None, "there is nothing to go on from"
-        return LogDraft(self._files, self.manifest.cluster, self.manifest.end, self.manifest.chain)
+        return LogDraft(self._files, self.manifest.cluster, self.manifest.end, self.manifest.log_hash)
 
     def take_log(self, draft: LogDraft, saved_ms: int) -> Manifest:
         """Check the log file, make it durable, and add it to the backup. Raises `DamagedFile`."""
         files, manifest = self._files, self.manifest
         assert manifest is not None
         files.sync(LOG_PART)
-        written = LogFile(files, LOG_PART, manifest.cluster, manifest.end, manifest.chain)
+        written = LogFile(files, LOG_PART, manifest.cluster, manifest.end, manifest.log_hash)
         for _ in written.batches():
             pass
-        if (written.log_id, written.chain) != (draft.log_id, draft.chain):
+        if (written.log_id, written.log_hash) != (draft.log_id, draft.log_hash):
             raise DamagedFile(files.directory, LOG_PART, written.offset, "it is not what was written")
         name = f"log-{manifest.end.index + 1:020d}-{draft.log_id.index:020d}.log"
-        part = Part(name, files.size(LOG_PART), draft.log_id.index, draft.log_id.term, draft.chain.hex())
+        part = Part(name, files.size(LOG_PART), draft.log_id.index, draft.log_id.term, draft.log_hash.hex())
         return self._take(LOG_PART, name, replace(manifest, log=(*manifest.log, part), saved_ms=saved_ms))
 
     def expect(self, cluster: int, index: int) -> None:

@@ -16,7 +16,7 @@ from coord.storage.identity import Identity
 from coord.storage.wal import SEGMENT_BYTES
 from coord.tree.commands import UnreadableLog
 from coord.tree.machine import Machine, Origin, Outcome
-from coord.tree.rebirth import NoCluster, Reborn, begin_anew
+from coord.tree.restore import NoCluster, RestoredCluster, restore_cluster
 from coord.tree.snapshots import DamagedState, Loader, freeze
 from coord.tree.watches import Watches
 
@@ -31,7 +31,7 @@ class Ending(Protocol):
 
     end: LogId
     """Term and index of the last entry."""
-    chain: bytes
+    log_hash: bytes
     """Hash of the log up to there."""
     is_final: bool
     """True if no entry can follow, because the log's writer has stopped for good."""
@@ -102,7 +102,7 @@ def bootstrap_member(
     segment_bytes: int = SEGMENT_BYTES,
     *,
     confirm: Callable[[Sequence[Dropped]], None] = _refuse_any,
-) -> Reborn:
+) -> RestoredCluster:
     """Validate the state, and write the new member's directory. Raises `StorageError`, and `BootstrapError` if there is
     no cluster state to continue.
 
@@ -110,16 +110,16 @@ def bootstrap_member(
     """
     confirm(validate(machine))
     try:
-        reborn = begin_anew(
-            machine, saved.end, saved.chain, new.configuration, new.bootstrap_ms, is_final=saved.is_final
+        restored = restore_cluster(
+            machine, saved.end, saved.log_hash, new.configuration, new.bootstrap_ms, is_final=saved.is_final
         )
     except NoCluster as error:
         raise BootstrapError(
             f"{error}: there is nothing to go on from; start new members on empty directories"
         ) from None
-    identity = Identity(new.member, reborn.cluster.id, incarnation=0, directory=new.directory)
-    bootstrap_directory(files, identity, reborn.log_id, reborn.chain, _pieces(machine), segment_bytes)
-    return reborn
+    identity = Identity(new.member, restored.cluster.id, incarnation=0, directory=new.directory)
+    bootstrap_directory(files, identity, restored.log_id, restored.log_hash, _pieces(machine), segment_bytes)
+    return restored
 
 
 def _pieces(machine: Machine) -> Iterator[bytes]:

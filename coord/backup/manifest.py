@@ -28,7 +28,7 @@ class Part:
     term: int
     """Term of that entry."""
     chain: str
-    """Hash of the whole log up to that entry, in hexadecimal."""
+    """Log hash up to that entry, in hexadecimal. The field's name is a key in the manifest's file."""
 
     @property
     def log_id(self) -> LogId:
@@ -54,7 +54,7 @@ class Manifest:
         return self.parts[-1].log_id
 
     @property
-    def chain(self) -> bytes:
+    def log_hash(self) -> bytes:
         return bytes.fromhex(self.parts[-1].chain)
 
     @property

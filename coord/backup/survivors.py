@@ -45,7 +45,7 @@ class Survivor:
             self.values = found.values
             """Data of this member alone: unmerged writes to CRDT subtrees. It is not recovered."""
             self._snapshots = files.subdirectory(SNAPSHOTS_NAME)
-            self._head, self._batches, self.end, self.chain = _joined(found, self._snapshots, directory)
+            self._head, self._batches, self.end, self.log_hash = _joined(found, self._snapshots, directory)
         except BaseException:
             self._files.close()
             raise
@@ -119,16 +119,16 @@ def _joined(
             continue
         if head.log_id.index < start.index:
             break
-        chain = history.chain_at(head.log_id)
-        if chain is None:  # it came from another member, and a crash interrupted the truncation of the log
-            return head, [], head.log_id, head.summary.chain
-        if chain != head.summary.chain:
+        log_hash = history.hash_at(head.log_id)
+        if log_hash is None:  # it came from another member, and a crash interrupted the truncation of the log
+            return head, [], head.log_id, head.summary.log_hash
+        if log_hash != head.summary.log_hash:
             raise CorruptLog(directory, f"{SNAPSHOTS_NAME}/{name}", 0, head.log_id.index, "it is of another log")
         batches = [batch for batch in found.batches if batch.first > head.log_id.index]
-        return head, batches, _end(found), history.chain
+        return head, batches, _end(found), history.log_hash
     if start.index:
         raise CorruptSnapshot(directory, start.index, damaged, None)
-    return None, found.batches, _end(found), history.chain
+    return None, found.batches, _end(found), history.log_hash
 
 
 def _end(found: Recovered) -> LogId:

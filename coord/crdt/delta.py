@@ -17,7 +17,7 @@ MAX_ADDITIONS: Final = 50_000
 MAX_BYTES: Final = 8 * 1024 * 1024
 """Maximum bytes of a delta with several writes. A command that is too long for the log would never be merged."""
 
-MAX_OPEN: Final = 1000
+MAX_UNACKNOWLEDGED: Final = 1000
 """Number of additions that a client may send without having the reply to the first of them."""
 
 MAX_CLIENTS: Final = 100_000
@@ -81,13 +81,16 @@ class Additions(msgspec.Struct, array_like=True):
     first: _Number
     """The client has the replies to all additions with lower numbers."""
 
-    open: dict[_Number, Addition]
-    """The *open* additions, whose replies the client may lack, by the number that the client gave them."""
+    unacknowledged: dict[_Number, Addition]
+    """The additions whose replies the client may lack, by the number that the client gave them."""
 
     def joined(self, newer: "Additions") -> "Additions":
         """Return the additions of both records, without those whose replies the client has."""
         first = max(self.first, newer.first)
-        return Additions(first, {number: one for number, one in (self.open | newer.open).items() if number >= first})
+        return Additions(
+            first,
+            {number: one for number, one in (self.unacknowledged | newer.unacknowledged).items() if number >= first},
+        )
 
 
 class Delta(msgspec.Struct, array_like=True):
@@ -99,16 +102,16 @@ class Delta(msgspec.Struct, array_like=True):
     """Totals by path."""
 
     additions: dict[bytes, Additions] = {}
-    """Open additions by the random id of the client's connection."""
+    """Unacknowledged additions by the random id of the client's connection."""
 
     def encode(self) -> bytes:
         return encode(self)
 
     def counted(self, client: bytes) -> Iterator[tuple[int, Addition]]:
-        """Yield the open additions of a client that the entries contain, with their numbers. In a delta that is only
-        partly transferred, an addition may have arrived before its entry."""
+        """Yield the unacknowledged additions of a client that the entries contain, with their numbers. In a delta that
+        is only partly transferred, an addition may have arrived before its entry."""
         if (additions := self.additions.get(client)) is not None:
-            for number, addition in additions.open.items():
+            for number, addition in additions.unacknowledged.items():
                 entry = self.entries.get(addition.path)
                 if entry is not None and entry.writes >= addition.writes:
                     yield number, addition
@@ -154,8 +157,9 @@ class MergedAdditions:
     def add(self, client: bytes, first: int, numbers: list[int]) -> None:
         """Remember additions of a client that has the replies to all numbers below `first`."""
         old_first, old_bits = self.table.pop(client, (0, b""))
-        # A client has at most `MAX_OPEN` additions without a reply, so it does not send older additions again.
-        first = max(old_first, first, max(numbers, default=0) - MAX_OPEN + 1)
+        # A client has at most `MAX_UNACKNOWLEDGED` additions without a reply, so it does not send older additions
+        # again.
+        first = max(old_first, first, max(numbers, default=0) - MAX_UNACKNOWLEDGED + 1)
         bits = int.from_bytes(old_bits) >> (first - old_first)
         for number in numbers:
             if number >= first:

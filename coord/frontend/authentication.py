@@ -18,7 +18,6 @@ from coord.tree import commands
 from coord.tree.acl import SUPER, Identity, digest_of
 from coord.tree.leases import MAX_IDENTITIES, MAX_SESSIONS_BYTES
 from coord.tree.machine import Machine, Outcome
-from coord.tree.outcomes import QUOTA_EXCEEDED
 from coord_protocol.errors import Code
 from coord_protocol.requests import AuthPacket, GetSASLRequest, SetSASLResponse
 
@@ -104,7 +103,7 @@ class Authentication:
             self._replies.submit(slot, addition)
 
     def _added(self, connection: Connection, slot: Slot, outcome: Outcome, body: bytes) -> None:
-        if outcome == QUOTA_EXCEEDED:
+        if outcome == Code.QUOTA_EXCEEDED:
             limits = f"MAX_IDENTITIES = {MAX_IDENTITIES}, or MAX_SESSIONS_BYTES = {MAX_SESSIONS_BYTES}"
             self._connections.close_at_limit(connection, limits)
             return

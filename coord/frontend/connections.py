@@ -22,9 +22,8 @@ from coord.tree import commands
 from coord.tree.acl import MAX_ID_LENGTH, READ, SUPER, Acl, Identity, permits
 from coord.tree.leases import MAX_SESSIONS_BYTES, Lease, grace_ms
 from coord.tree.machine import Machine, Outcome
-from coord.tree.outcomes import QUOTA_EXCEEDED
 from coord.tree.watches import Watches
-from coord_protocol.errors import MarshallingError
+from coord_protocol.errors import Code, MarshallingError
 from coord_protocol.extensions import EXTENSIONS_VERSION
 from coord_protocol.frames import LENGTH, PING_XID, frame
 from coord_protocol.requests import ConnectRequest, ConnectResponse
@@ -285,7 +284,7 @@ class Connections:
         assert connection is not None
         if connection.phase is not Phase.ATTACHING:
             return  # it has disconnected or is read-only by now; its session expires if no client attaches to it
-        if outcome == QUOTA_EXCEEDED:
+        if outcome == Code.QUOTA_EXCEEDED:
             self.close_at_limit(connection, f"MAX_SESSIONS_BYTES = {MAX_SESSIONS_BYTES}")
         elif not isinstance(outcome, Lease):
             self._refuse(connection)

@@ -18,7 +18,7 @@ from coord.frontend.writes import RequestRefused, Write
 from coord.tree import commands
 from coord.tree.leases import MAX_LEASES_BYTES, Lease
 from coord.tree.machine import Machine
-from coord.tree.outcomes import NOT_OPERATOR, QUOTA_EXCEEDED, Outcome
+from coord.tree.outcomes import Outcome
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
     MAX_LEASES_PER_REQUEST,
@@ -64,13 +64,13 @@ class LeaseWrites:
         return commands.lease_grant(connection.session, connection.epoch, request.ttl_ms, request.name, request.meta)
 
     def _granted(self, xid: int, zxid: int, outcome: Outcome) -> bytes:
-        if outcome == QUOTA_EXCEEDED:
+        if outcome == Code.QUOTA_EXCEEDED:
             text = (
                 f"the state is full, or leases take their share of limits.max_state_bytes or MAX_LEASES_BYTES ="
                 f" {MAX_LEASES_BYTES}; revoke leases (`coord lease list`), or delete znodes"
             )
             return reply_encoding.error(xid, zxid, int(Code.EXTENSION_ERROR), text)
-        if isinstance(outcome, int):  # a leader of another release may refuse a command that this release accepts
+        if type(outcome) is Code:  # a leader of another release may refuse a command that this release accepts
             return reply_encoding.error(xid, zxid, outcome)
         assert isinstance(outcome, Lease)
         cluster = self._machine.cluster
@@ -87,7 +87,7 @@ class LeaseWrites:
         return commands.lease_keep_alive(connection.session, connection.epoch, ids)
 
     def _kept_alive(self, xid: int, zxid: int, outcome: Outcome) -> bytes:
-        if isinstance(outcome, int):
+        if type(outcome) is Code:
             return reply_encoding.error(xid, zxid, outcome)
         assert isinstance(outcome, list)
         return reply_encoding.ok(xid, zxid, LeaseKeepAliveResponse(outcome).encode())
@@ -112,7 +112,7 @@ class LeaseWrites:
 
     def _end(self, connection: Connection, frame: bytes) -> bytes:
         if not connection.is_operator:
-            raise RequestRefused(NOT_OPERATOR, HOW_TO_BECOME_ONE)
+            raise RequestRefused(Code.NOT_OPERATOR, HOW_TO_BECOME_ONE)
         lease = EndLeaseRequest.decode(frame, BODY).lease_id
         return commands.end_lease(connection.session, connection.epoch, lease)
 

@@ -11,7 +11,7 @@ from typing import Final
 
 from coord.frontend.connection import Connection
 from coord.frontend.writes import RequestRefused
-from coord.tree.outcomes import NOT_OPERATOR
+from coord_protocol.errors import Code
 
 HOW_TO_BECOME_ONE: Final = (
     "run it on the server's machine as the server's user or as root, or use the credentials digest:super:PASSWORD;"
@@ -31,7 +31,7 @@ def for_operators(handler: Handler) -> Handler:
 
     def handle(connection: Connection, xid: int, frame: bytes) -> None:
         if not connection.is_operator:
-            raise RequestRefused(NOT_OPERATOR, HOW_TO_BECOME_ONE)
+            raise RequestRefused(Code.NOT_OPERATOR, HOW_TO_BECOME_ONE)
         handler(connection, xid, frame)
 
     return handle

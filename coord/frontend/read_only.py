@@ -164,7 +164,7 @@ class ReadOnly:
         self._replies.answer_in_turn(connection, xid, answer, frame)
 
     def _write(self, op: int, connection: Connection, xid: int, frame: bytes) -> None:
-        if op == OpCode.MERGED or is_crdt_write(self._machine.tree, op, frame):
+        if op == OpCode.CRDT or is_crdt_write(self._machine.tree, op, frame):
             self._write_crdt(op, connection, xid, frame)
         else:
             self._replies.refuse(connection, xid, int(Code.NOT_READ_ONLY))

@@ -50,7 +50,7 @@ class ReplicaRequests(Requests):
             OpCode.READ_SNAPSHOT: for_operators(backups.read_snapshot),
             OpCode.READ_LOG: for_operators(backups.read_log),
             OpCode.HISTORY: self.proofs.prove,
-            OpCode.MERGED: partial(write_crdt, OpCode.MERGED),
+            OpCode.CRDT: partial(write_crdt, OpCode.CRDT),
             OpCode.FRESHNESS: self.freshness.check,
         }
         self.read_only = self._new_read_only(config, self._read_crdt, write_crdt)

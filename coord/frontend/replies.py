@@ -31,7 +31,7 @@ from coord.frontend.intake import Intake
 from coord.frontend.reads import TooMuch
 from coord.replica.events import Event
 from coord.tree.machine import Machine, Outcome
-from coord.tree.outcomes import MAX_TOLD
+from coord.tree.outcomes import MAX_EVENTS_PER_STEP
 from coord.tree.watches import TooManyWatches
 from coord_protocol.errors import Code, MarshallingError, TooManyItems
 
@@ -132,7 +132,7 @@ class ReplyQueue:
             return
         if connection.phase is not _OPEN:
             return
-        if type(outcome) is int and outcome in (_SESSION_MOVED, _SESSION_EXPIRED):
+        if type(outcome) is Code and outcome in (_SESSION_MOVED, _SESSION_EXPIRED):
             self._connections.close(connection)
             return
         self._newest = slot
@@ -214,7 +214,8 @@ class ReplyQueue:
                         pass
             if connection.large_bytes > before:
                 large = connection.large_bytes - before
-                self._machine.watches.told += large // MAX_TOLD  # pause after a megabyte, as after 1,000 watch events
+                # Pause after a megabyte, as after 1,000 watch events.
+                self._machine.watches.events_since_pause += large // MAX_EVENTS_PER_STEP
                 if large > MAX_ANSWERED_BYTES or connection.large_bytes > MAX_OWED_BYTES:
                     self._cut_off(connection)
                     return

@@ -1,7 +1,7 @@
 """Encode replies and notifications.
 
 There is one function per kind of write; each takes (xid, zxid, outcome) and returns a complete frame with its length.
-An outcome that is an int is an error code. Its reply consists of a header only, except for coord's own error codes,
+An outcome of the type `Code` is an error. Its reply consists of a header only, except for coord's own error codes,
 which are followed by an explanation.
 """
 
@@ -66,19 +66,19 @@ def notification(zxid: int, event_type: int, path: str) -> bytes:
 
 def done(xid: int, zxid: int, outcome: Outcome) -> bytes:
     """Encode the reply to delete and other requests that are answered with a header only."""
-    return error(xid, zxid, outcome) if type(outcome) is int else pack_head(HEAD_BYTES, xid, zxid, 0)
+    return error(xid, zxid, outcome) if type(outcome) is Code else pack_head(HEAD_BYTES, xid, zxid, 0)
 
 
 def stat(xid: int, zxid: int, outcome: Outcome) -> bytes:
     """Encode the reply to setData and setACL."""
     if type(outcome) is Znode:
         return pack_head(_STAT_REPLY_BYTES, xid, zxid, 0) + outcome.stat_bytes()
-    assert isinstance(outcome, int)
+    assert type(outcome) is Code
     return error(xid, zxid, outcome)
 
 
 def created(xid: int, zxid: int, outcome: Outcome) -> bytes:
-    if type(outcome) is int:
+    if type(outcome) is Code:
         return error(xid, zxid, outcome)
     assert isinstance(outcome, Created)
     path = outcome.path.encode()
@@ -87,7 +87,7 @@ def created(xid: int, zxid: int, outcome: Outcome) -> bytes:
 
 def created2(xid: int, zxid: int, outcome: Outcome) -> bytes:
     """Encode the reply to create2 and createWithLease."""
-    if type(outcome) is int:
+    if type(outcome) is Code:
         return error(xid, zxid, outcome)
     assert isinstance(outcome, Created)
     path = outcome.path.encode()
@@ -96,7 +96,7 @@ def created2(xid: int, zxid: int, outcome: Outcome) -> bytes:
 
 def multi(xid: int, zxid: int, outcome: Outcome) -> bytes:
     """Encode the reply to multi. If it failed, the header has no error code; the body says which operation failed."""
-    if type(outcome) is int:
+    if type(outcome) is Code:
         return error(xid, zxid, outcome)
     if isinstance(outcome, MultiFailed):
         return ok(xid, zxid, encode_multi_failure(outcome.count, outcome.position, outcome.code))

@@ -8,7 +8,7 @@ import msgspec
 from coord.frontend.inputs import ConnectionId
 from coord.raft.types import EntryBatch, Index, MemberId
 from coord.tree.acl import Acl, Identity
-from coord.tree.outcomes import MAX_TOLD
+from coord.tree.outcomes import MAX_EVENTS_PER_STEP
 from coord.tree.watches import Watches
 from coord_protocol.frames import frame
 from coord_protocol.paths import parent_of
@@ -153,8 +153,8 @@ class Fire(Message, frozen=True):
         else:
             fire = watches.fire_created if self.change == "created" else watches.fire_deleted
             fire(self.path, parent_of(self.path), self.zxid, acl, parent_acl)
-        if watches.told > MAX_TOLD:
-            for _ in watches.tell_rest():
+        if watches.events_since_pause > MAX_EVENTS_PER_STEP:
+            for _ in watches.pause_and_deliver():
                 pass
 
 

@@ -18,7 +18,7 @@ from coord_protocol.requests import OpCode
 
 DELEGATED: Final = (
     *(OpCode.STATUS, OpCode.SNAPSHOT, OpCode.RECONFIG, OpCode.CHANGE_MEMBERS, OpCode.TRANSFER_LEADERSHIP),
-    *(OpCode.READ_SNAPSHOT, OpCode.READ_LOG, OpCode.HISTORY, OpCode.MERGED),
+    *(OpCode.READ_SNAPSHOT, OpCode.READ_LOG, OpCode.HISTORY, OpCode.CRDT),
 )
 
 _STATUS: Final = int(OpCode.STATUS)  # access to a member of an Enum takes 0.1 µs

@@ -25,7 +25,7 @@ from coord.replica.messages import (
     StateDigested,
 )
 from coord.replica.restart import StateDiverged
-from coord.replica.snapshots.disk_work import ReadChain
+from coord.replica.snapshots.disk_work import ReadLogHash
 from coord.replica.snapshots.installer import SnapshotInstaller
 from coord.tree.machine import Machine
 
@@ -113,7 +113,7 @@ class Background:
             case _:
                 raise AssertionError(f"{type(message).__name__} is not for the background tasks")
 
-    def take_work(self) -> list[ReadChain]:
+    def take_work(self) -> list[ReadLogHash]:
         work, self.log_comparison.work = self.log_comparison.work, []
         return work
 

@@ -30,8 +30,8 @@ class DiskFull(msgspec.Struct, frozen=True, gc=False):
     members: list[MemberId]
 
 
-class LevelRaised(msgspec.Struct, frozen=True, gc=False):
-    """Event: all members support this feature level, and it is in force from now on (`coord.tree.levels`)."""
+class FeatureLevelRaised(msgspec.Struct, frozen=True, gc=False):
+    """Event: all members support this feature level, and it is in force from now on (`coord.tree.feature_levels`)."""
 
     level: int
 
@@ -87,7 +87,7 @@ Event = (
     | Audited
     | ClusterKnown
     | MembersKnown
-    | LevelRaised
+    | FeatureLevelRaised
     | FrameTooLong
     | LimitReached
     | RequestFailed

@@ -52,7 +52,7 @@ from coord.replica.events import (
     ClusterKnown,
     ContentRefused,
     Event,
-    LevelRaised,
+    FeatureLevelRaised,
     MembersKnown,
     PeerRefused,
     SnapshotInstalled,
@@ -82,8 +82,8 @@ from coord.replica.messages import (
 )
 from coord.replica.restart import AddedAgain
 from coord.replica.snapshots.disk_work import (
-    ChainRead,
     ChunkRead,
+    LogHashRead,
     PiecesRead,
     ProofRead,
     SnapshotAbandoned,
@@ -98,13 +98,14 @@ from coord.tree import commands
 from coord.tree.admission import Inadmissible, admit
 from coord.tree.configuration import NOTHING_ANNOUNCED
 from coord.tree.machine import Machine, Origin
+from coord.tree.origins import CLUSTER_SENDER
 from coord.tree.snapshots import Loader, ReplicatedState
 from coord.tree.watches import Watches
 from coord.version import __version__
 from coord_protocol.policies import policy_path
 from coord_protocol.status import (
     ChangeStatus,
-    LevelStatus,
+    FeatureLevelStatus,
     MemberStatus,
     Part,
     RequestCounts,
@@ -157,7 +158,7 @@ class Replica:
         self.config = config
         self.started_at = self.now = now
         self.watches, crdt_watches = self._new_watches()
-        self.machine = Machine(self.watches, config.level)
+        self.machine = Machine(self.watches, config.feature_level)
         if stored.snapshot != BEGINNING:
             self._load(state)
             assert self.machine.applied_index == stored.snapshot.index, "the content is of another snapshot"
@@ -201,7 +202,7 @@ class Replica:
         self._must_resend = True
         self._moved_at = now
         """Time of the latest progress of the command queue: a command was applied, or all were resent."""
-        self._reported = _Reported(self.machine.levels.in_force)
+        self._reported = _Reported(self.machine.feature_levels.in_force)
 
     def _new_watches(self) -> tuple[Watches, Watches]:
         """Return the watches that the log fires, and those that CRDT subtrees fire."""
@@ -280,7 +281,7 @@ class Replica:
                 self.installation.on_received(item, self.now)
             case PiecesRead():
                 self.installation.on_pieces(item)
-            case ChainRead():
+            case LogHashRead():
                 self.background.log_comparison.on_read(item)
             case ProofRead(question, proof):
                 question.answer(proof)
@@ -476,7 +477,7 @@ class Replica:
         """Return the status as `viewer` may see it; by default, as every client may see it."""
         raft, machine = self.raft, self.machine
         viewer = viewer or Viewer(machine.znodes)
-        levels, cluster = machine.levels, machine.cluster
+        levels, cluster = machine.feature_levels, machine.cluster
         sessions, leases, znodes = machine.leases.count()
         received, sent = self.connections.count_traffic()
         subtrees, more_subtrees = self._subtree_statuses(viewer)
@@ -505,7 +506,7 @@ class Replica:
             latency=self.requests.replies.latency.statistics(),
             disk=self.log_writes.statistics(),
             version=__version__,
-            level=LevelStatus(
+            feature_level=FeatureLevelStatus(
                 in_force=levels.in_force,
                 known=levels.known,
                 waits_for=tuple(levels.behind(raft.configuration.members)) if raft.is_leader else (),
@@ -548,7 +549,7 @@ class Replica:
             client=announced.client or info.client,
             peer=info.address or announced.peer,
             part=Part.VOTER if member in configuration.voters else part,
-            level=self.machine.levels.announced.get(member),
+            feature_level=self.machine.feature_levels.announced.get(member),
             link_problem=self.config.link_problem(member),
         )
         if not isinstance(raft.role, Leader):
@@ -566,7 +567,7 @@ class Replica:
     # -- inside: snapshots
 
     def _load(self, pieces: Iterable[bytes]) -> None:
-        loader = Loader(self.config.level)
+        loader = Loader(self.config.feature_level)
         for piece in pieces:
             loader.add(piece)
         self.machine.adopt(loader.finish())
@@ -592,7 +593,7 @@ class Replica:
         self._applier.clear()
         self.machine.adopt(state)
         self.background.deltas.on_new_state()
-        self._reported.level = self.machine.levels.in_force
+        self._reported.level = self.machine.feature_levels.in_force
         taken = self.machine.origins.get(self.member)
         if taken is not None and taken.incarnation == self.command_queue.incarnation:
             self.command_queue.skip(taken.last_seq)
@@ -677,8 +678,8 @@ class Replica:
             command = commands.init_cluster(
                 cluster_id, self._entropy(SECRET_BYTES), closed_root=self.config.closed_root
             )
-            # Member 0 does not exist. With the term as incarnation, each leader that finds no cluster is a new sender.
-            proposer.accept(commands.block(0, self.raft.term, 1, [command]))
+            # With the term as incarnation, each leader that finds no cluster is a new sender.
+            proposer.accept(commands.block(CLUSTER_SENDER, self.raft.term, 1, [command]))
         for block in self._early:
             proposer.accept(block)
         self._early = []
@@ -704,9 +705,9 @@ class Replica:
         machine, last = self.machine, batch.last
         assert machine.applied_index == last, "the whole batch is applied"
         reported = self._reported
-        if machine.levels.in_force != reported.level:
-            reported.level = machine.levels.in_force
-            self._on_event(LevelRaised(reported.level))
+        if machine.feature_levels.in_force != reported.level:
+            reported.level = machine.feature_levels.in_force
+            self._on_event(FeatureLevelRaised(reported.level))
         self.snapshots.applied(len(batch.data))
         if machine.departed or machine.ended:
             self._report_ended()
@@ -724,7 +725,7 @@ class Replica:
                 self._start_proposing()
         elif not reported.is_cluster_known:
             self._report_cluster()
-        levels = machine.levels
+        levels = machine.feature_levels
         if levels.in_force < levels.known and not levels.behind(self.raft.configuration.members):
             self.background.hurry(self.now)  # the first clients of a new cluster may need the newest level
         if self.background.comparison.on_applied(last, self.now):
@@ -749,7 +750,7 @@ class Replica:
         """Send our addresses and level to each new leader. Its state may come from a snapshot without them."""
         config = self.config
         addresses = config.client_address, config.peer_address
-        self._propose_own(commands.announce(self.member, *addresses, config.directory_id, config.level))
+        self._propose_own(commands.announce(self.member, *addresses, config.directory_id, config.feature_level))
 
     def _propose_own(self, command: bytes) -> None:
         """Propose a command of this server itself."""

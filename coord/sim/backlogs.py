@@ -16,7 +16,7 @@ from coord.sim.workloads import set_data
 from coord.sim.world import CHAIN_ROOT, SET, World, children, create, ensure, ensure_policy, read
 from coord_protocol.frames import REQUEST_HEADER
 from coord_protocol.paths import MAX_PATH_LENGTH
-from coord_protocol.policies import DataType, Policy, ReadLevel, policy_path
+from coord_protocol.policies import DataType, Policy, SubtreeConsistency, policy_path
 from coord_protocol.requests import DeleteRequest, OpCode, SetDataRequest
 
 BULK_BYTES: Final = 3 << 20
@@ -77,13 +77,13 @@ async def elements(client: CheckedSession, world: World) -> None:
 
 async def policies(client: CheckedSession, world: World) -> None:
     await ensure(client, world, "/y")
-    await ensure_policy(client, world, "/y", Policy(ReadLevel.LINEARIZABLE))
+    await ensure_policy(client, world, "/y", Policy(SubtreeConsistency.LINEARIZABLE))
     count = 0
     while not world.is_stopping:
         await trio.sleep(3 * world.think_time())
         await client.connected()
         count += 1
-        text = str(Policy(world.chance.choice(list(ReadLevel)))).encode()
+        text = str(Policy(world.chance.choice(list(SubtreeConsistency)))).encode()
         await _all_of(
             [
                 client.send(OpCode.SET_DATA, SetDataRequest(policy_path("/y"), text, -1)),

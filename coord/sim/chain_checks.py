@@ -21,7 +21,7 @@ from coord.sim.trace import Trace
 from coord.sim.turns import TurnLoop
 from coord.sim.verdict import Violation
 from coord.tree.machine import Machine
-from coord.tree.outcomes import LAGS, Outcome
+from coord.tree.outcomes import READ_LEASE_REFUSED, Outcome
 from coord_protocol.errors import Code
 from coord_protocol.frames import REPLY_HEADER, REQUEST_HEADER
 from coord_protocol.multi import culprit_of, decode_multi_request, decode_multi_response
@@ -140,7 +140,9 @@ class ChainChecks:
         on_outcome, tick = chain._on_outcome, chain._relay.tick
 
         def observed_outcome(slot: Slot, zxid: int, outcome: Outcome) -> None:
-            if outcome == LAGS and chain._request_index:  # the first request of a process is always refused
+            if (
+                outcome == READ_LEASE_REFUSED and chain._request_index
+            ):  # the first request of a process is always refused
                 trace.mark("read lease refused for lag")
             on_outcome(slot, zxid, outcome)
 

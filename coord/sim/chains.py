@@ -17,13 +17,13 @@ from coord.sim.programs.program import Znodes
 from coord.sim.session import CheckedSession
 from coord.sim.world import CHAIN_ROOT, World, ensure, ensure_policy, read, sync
 from coord_protocol.errors import Code
-from coord_protocol.policies import POLICY_PATH, Policy, ReadLevel, policy_path
+from coord_protocol.policies import POLICY_PATH, Policy, SubtreeConsistency, policy_path
 from coord_protocol.requests import GetDataResponse, OpCode, SetDataRequest
 
 SUBTREES: Final = ("/w", "/e", "/p/a", "/q", "/d", "/rights", "/queues", "/groups")
 """Subtrees of other workloads. "/p/b" stays plain, so the multis of `pair` span plain znodes and chain znodes."""
 
-OTHER_POLICIES: Final = (b"", b"", str(Policy(ReadLevel.LINEARIZABLE)).encode())
+OTHER_POLICIES: Final = (b"", b"", str(Policy(SubtreeConsistency.LINEARIZABLE)).encode())
 
 
 def carry_registers_over(world: World, znodes: Znodes) -> None:

@@ -68,12 +68,12 @@ from coord.sim.moves import (
 )
 from coord.sim.operator import Operator, address_of
 from coord.sim.process import Process
-from coord.sim.server import PREVIOUS_LEVEL, Backup, Hardware, Server
+from coord.sim.server import PREVIOUS_FEATURE_LEVEL, Backup, Hardware, Server
 from coord.sim.streams import Streams
 from coord.sim.swarm import LEASE_DRIFT, Profile
 from coord.sim.trace import Trace
 from coord.storage.store import Store
-from coord.tree.levels import LEVEL
+from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
 from coord.tree.members import Members
 from coord.tree.watches import MAX_WATCH_BYTES
 
@@ -117,7 +117,10 @@ class SimulatedCluster:
         """All servers that have ever existed, including removed ones."""
         self._last_member = MemberId(0)
         for initial_member in self.initial_members:
-            server = self._build(self.initial_members, PREVIOUS_LEVEL if initial_member in profile.early else LEVEL)
+            server = self._build(
+                self.initial_members,
+                PREVIOUS_FEATURE_LEVEL if initial_member in profile.early else LATEST_FEATURE_LEVEL,
+            )
             server.image = disks.get(initial_member, server.image)
         self.hosts: dict[int, Host] = {}
         """Machines of the clients, by number."""
@@ -140,7 +143,7 @@ class SimulatedCluster:
         self._last_member = MemberId(self._last_member + 1)
         return self._last_member
 
-    def _build(self, initial_members: tuple[MemberId, ...], level: int = LEVEL) -> Server:
+    def _build(self, initial_members: tuple[MemberId, ...], level: int = LATEST_FEATURE_LEVEL) -> Server:
         server = Server(self.unused(), self._hardware, self.new_clock(), self._configure, initial_members, level)
         self.servers[server.member] = server
         return server
@@ -179,7 +182,7 @@ class SimulatedCluster:
             client_address=str(client_address_of(member)),
             peer_address=address_of(member),
             directory_id=store.directory_id,
-            level=server.level,
+            feature_level=server.level,
             read_only_mode=not profile.is_mixed,  # there, the policies switch it on
             member_change_timeout=profile.member_change_timeout,
             prune_interval=10 * profile.heartbeat,

@@ -14,7 +14,7 @@ from coord.sim.session import CheckedSession, SimulatedRequest
 from coord.sim.tally import PATH as COUNTER
 from coord.sim.workloads import set_data, watch_for_ever
 from coord.sim.world import CHAIN_ROOT, World, ensure, exists, read, sync
-from coord_protocol.extensions import CheckLevel, FreshnessRequest
+from coord_protocol.extensions import ConsistencyCheck, FreshnessRequest
 from coord_protocol.requests import AddWatchMode, GetDataRequest, GetDataResponse, OpCode
 
 PATH = "/d"
@@ -28,7 +28,7 @@ async def delegated(client: CheckedSession, world: World) -> None:
         lambda: read(client, world, PATH, watch=True),
         lambda: watch_for_ever(client, PATH, AddWatchMode.PERSISTENT),
         lambda: sync(client, world),
-        lambda: client.send(OpCode.FRESHNESS, FreshnessRequest(chance.choice(list(CheckLevel)), -1)),
+        lambda: client.send(OpCode.FRESHNESS, FreshnessRequest(chance.choice(list(ConsistencyCheck)), -1)),
         lambda: _watch_counter(client),
         lambda: exists(client, f"{CHAIN_ROOT}/0", watch=True),
     ]

@@ -53,10 +53,10 @@ from coord.sim.turns import TurnLoop
 from coord.sim.verdict import Violation
 from coord.storage.errors import DamagedDirectory
 from coord.storage.store import Store
-from coord.tree.levels import MERGES
+from coord.tree.feature_levels import CRDT_FEATURE_LEVEL
 from coord.tree.machine import Machine, OnOutcome, Origin
 from coord.tree.members import Members
-from coord.tree.outcomes import MAX_TOLD, Outcome
+from coord.tree.outcomes import MAX_EVENTS_PER_STEP, Outcome
 from coord.tree.policies import Policies
 from coord.tree.snapshots import ReplicatedState
 from coord.tree.znode import Znode
@@ -223,10 +223,10 @@ class Invariants:
 
         def observed_steps(batch: EntryBatch, origin: Origin, on_outcome: OnOutcome) -> Iterator[None]:
             self.consensus.took(raft, [batch])
-            level = machine.levels.in_force
+            level = machine.feature_levels.in_force
             yield from meter.timed(steps(batch, origin, self._observed(server, machine, on_outcome)))
-            if machine.levels.in_force != level:
-                self._on_level(server.member, machine.levels.in_force)
+            if machine.feature_levels.in_force != level:
+                self._on_level(server.member, machine.feature_levels.in_force)
             self._on_applied(server, machine, batch)
 
         def observed_adopt(state: ReplicatedState) -> None:
@@ -260,7 +260,9 @@ class Invariants:
             self.answered = max(self.answered, zxid)
             on_outcome(zxid, outcome)
             if server.world.machinery.readers and server.world.chance.random() < PAUSE_CHANCE:
-                machine.watches.told += MAX_TOLD + 1  # as after a change that many clients watch
+                machine.watches.events_since_pause += (
+                    MAX_EVENTS_PER_STEP + 1
+                )  # as after a change that many clients watch
 
         return observed
 
@@ -395,9 +397,9 @@ class Invariants:
 
     def _on_new_state(self, machine: Machine) -> None:
         """Record the newest state that any member has reached."""
-        self.members, self.znodes, self.level = machine.members, machine.znodes, machine.levels.in_force
+        self.members, self.znodes, self.level = machine.members, machine.znodes, machine.feature_levels.in_force
         policies = self.policies = machine.tree.policies
-        if self.level < MERGES and policies and (policies.types or policies.chains or policies.stale_count):
+        if self.level < CRDT_FEATURE_LEVEL and policies and (policies.types or policies.chains or policies.stale_count):
             raise Violation(
                 "a policy is refused until all members support it", f"{sorted(policies.reads)} at level {self.level}"
             )
@@ -424,7 +426,7 @@ class Invariants:
         assert server.process is not None, "all members run when the cluster is idle"
         replica = server.process.replica
         in_force, known = (
-            replica.machine.levels.in_force,
+            replica.machine.feature_levels.in_force,
             min(map(self._levels.__getitem__, replica.raft.configuration.members)),
         )
         if in_force != known:

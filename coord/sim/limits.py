@@ -28,7 +28,7 @@ REQUEST_BYTES: Final = "config.MAX_FRAME_BYTES"
 
 SCALED: Final = (
     REQUEST_BYTES,
-    "backends.crdt.deltas.MAX_OPEN_CHARACTERS",
+    "backends.crdt.deltas.MAX_UNACKNOWLEDGED_CHARACTERS",
     "backends.crdt.exchange.MAX_PART_BYTES",
     "crdt.delta.MAX_BYTES",
     "raft.types.MAX_BATCH_BYTES",
@@ -130,7 +130,7 @@ SMALLEST: Final = {
     "tree.leases.MAX_SORTED": 1,
     "tree.leases.SPARE_DEADLINES": 1,
     "tree.leases.ZNODES_NAMED": 1,
-    "tree.outcomes.MAX_TOLD": 1,
+    "tree.outcomes.MAX_EVENTS_PER_STEP": 1,
     "tree.outcomes.STEP": 1,
     "tree.outcomes.STEP_BYTES": 1,
     "tree.sizes.MAX_NOTED": 1,
@@ -146,7 +146,7 @@ SMALLEST: Final = {
     "crdt.delta.MAX_ADDITIONS": 4,
     "crdt.delta.MAX_CLIENTS": 16,
     "crdt.delta.MAX_ENTRIES": 4,
-    "crdt.delta.MAX_OPEN": 2,
+    "crdt.delta.MAX_UNACKNOWLEDGED": 2,
     "crdt.entries.MAX_SIBLINGS": 4,
     "config.MAX_WAITING_BYTES": 20_000,
     "audit.MAX_UNDECIDED_BYTES": 1,

@@ -28,7 +28,7 @@ from coord.sim.programs.program import Znodes
 from coord.sim.tally import count_in
 from coord.sim.verdict import Violation
 from coord.tree.machine import Machine
-from coord.tree.rebirth import Reborn
+from coord.tree.restore import RestoredCluster
 
 LIVES_ON = 3.0
 """Seconds for which the new cluster runs with faults of its own."""
@@ -54,7 +54,7 @@ class Beginning(NamedTuple):
 
 
 @dataclass(slots=True)
-class Rebirth:
+class Restore:
     """Creates a new cluster from the disks of the cluster that `invariants` has observed."""
 
     cluster: SimulatedCluster
@@ -75,15 +75,15 @@ class Rebirth:
         if machine.cluster is None:
             return Beginning.nothing()  # nothing was ever acknowledged
         before = {path: znode.creates for path, znode in machine.znodes.items()}
-        disks, reborn, machine = self._bootstrap(best)
-        self._check_numbers(machine, reborn, shown, before)
+        disks, restored, machine = self._bootstrap(best)
+        self._check_numbers(machine, restored, shown, before)
         kept, merged = count_in(machine.znodes), count_in(self.invariants.znodes)
         if is_complete and kept < merged:
             raise Violation("a majority of disks has all merged additions", f"the counter has {kept} of {merged}")
         for survivor in survivors:
             survivor.close()
         cluster.trace.mark("cluster made of what was left")
-        return Beginning(reborn.log_id, disks, machine.znodes)
+        return Beginning(restored.log_id, disks, machine.znodes)
 
     def _check_history(self, best: Survivor, machine: Machine, *, is_complete: bool) -> None:
         frontier, committed_at = self.invariants.frontier, self.invariants.consensus.committed_at
@@ -101,13 +101,13 @@ class Rebirth:
         if best.end.index <= frontier:
             self.invariants.check_digest(best.member, machine)
 
-    def _bootstrap(self, best: Survivor) -> tuple[dict[MemberId, DiskImage], Reborn, Machine]:
+    def _bootstrap(self, best: Survivor) -> tuple[dict[MemberId, DiskImage], RestoredCluster, Machine]:
         """Create each member's directory, as separate commands do, with random power failures. Also return the new
         state."""
         chance, segment_bytes = self.cluster.chance, self.cluster.profile.machinery.segment_bytes
         members = {MemberId(number): address_of(MemberId(number)) for number in range(1, chance.choice((1, 3, 3)) + 1)}
         disks: dict[MemberId, DiskImage] = {}
-        made: list[Reborn] = []
+        made: list[RestoredCluster] = []
         while len(disks) < len(members):
             member = MemberId(len(disks) + 1)
             image = DiskImage(chance)
@@ -123,14 +123,16 @@ class Rebirth:
             else:
                 files.settle()
                 disks[member] = image
-        if len({(reborn.log_id, reborn.chain, reborn.cluster.id) for reborn in made}) != 1:
+        if len({(restored.log_id, restored.log_hash, restored.cluster.id) for restored in made}) != 1:
             raise Violation("all members of a new cluster start with the same state", f"{made}")
         return disks, made[-1], machine
 
-    def _check_numbers(self, machine: Machine, reborn: Reborn, shown: int, before: Mapping[str, int]) -> None:
-        if reborn.log_id.index <= shown:
+    def _check_numbers(
+        self, machine: Machine, restored: RestoredCluster, shown: int, before: Mapping[str, int]
+    ) -> None:
+        if restored.log_id.index <= shown:
             raise Violation(
-                "numbers continue above all earlier ones", f"index {reborn.log_id.index}, and {shown} was shown"
+                "numbers continue above all earlier ones", f"index {restored.log_id.index}, and {shown} was shown"
             )
         for path, creates in before.items():
             znode = machine.znodes.get(path)
@@ -140,7 +142,7 @@ class Rebirth:
                 )
 
 
-def faults_of_a_second_life(cluster: SimulatedCluster) -> list[Fault]:
+def faults_after_restore(cluster: SimulatedCluster) -> list[Fault]:
     now, chance = cluster.timeline.now, cluster.chance
     kills = [chance.uniform(0.5, LIVES_ON) for _ in range(KILLS)]
     return [Kill(now + at, chance.randint(1, 3), 0.3, loses_power=True, point=None, doom=None) for at in kills]

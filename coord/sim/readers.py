@@ -256,10 +256,10 @@ class _Pipe:
 
 def fork_machine(original: Machine) -> Machine:
     """Return a copy of the state. As after a real fork, it has references to the member that the reader must remove."""
-    frozen, loader = freeze(original), Loader(original.levels.known)
+    frozen, loader = freeze(original), Loader(original.feature_levels.known)
     while (piece := frozen.next_piece(_PIECE_LIMIT, _PIECE_LIMIT)) is not None:
         loader.add(piece)
-    machine = Machine(original.watches, original.levels.known)
+    machine = Machine(original.watches, original.feature_levels.known)
     machine.adopt(loader.finish())
     machine.chain_index, machine.acl_index = original.chain_index, original.acl_index  # not in a snapshot
     machine.merging.own_writer = original.merging.own_writer

@@ -14,7 +14,7 @@ from coord.sim.session import CheckedSession, SimulatedRequest
 from coord.sim.world import CHAIN_ROOT, SESSION_GONE, World, children, create, ensure, ensure_policy, exists, read, sync
 from coord_protocol.errors import Code
 from coord_protocol.jute import Record
-from coord_protocol.policies import Policy, ReadLevel
+from coord_protocol.policies import Policy, SubtreeConsistency
 from coord_protocol.records import Stat
 from coord_protocol.requests import (
     Create2Response,
@@ -31,7 +31,7 @@ async def register(client: CheckedSession, world: World) -> None:
     await ensure(client, world, root)
     has_policy = world.has_chain or world.keys % 2 == 1
     if has_policy:
-        policy = Policy(is_chain=True) if world.has_chain else Policy(ReadLevel.LINEARIZABLE)
+        policy = Policy(is_chain=True) if world.has_chain else Policy(SubtreeConsistency.LINEARIZABLE)
         await ensure_policy(client, world, root, policy)
     user = RegisterUser(client, world)
     # At a member that was cut off, a client waits for its first write, and would not notice that reads are answered.

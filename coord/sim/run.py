@@ -34,7 +34,7 @@ from coord.sim.hosts import Host
 from coord.sim.invariants import Invariants
 from coord.sim.limits import REQUEST_BYTES, applied, value_of
 from coord.sim.moves import Move
-from coord.sim.new_cluster import LIVES_ON, Beginning, Rebirth, faults_of_a_second_life
+from coord.sim.new_cluster import LIVES_ON, Beginning, Restore, faults_after_restore
 from coord.sim.programs import following, once, rights
 from coord.sim.programs.program import Difference, Program
 from coord.sim.reader_checks import REPLACED_WITHIN, leftovers_of
@@ -52,7 +52,7 @@ from coord.sim.verdict import Crash, Violation
 from coord.sim.workloads import audit, ephemeral, pair, probe, queue, watch
 from coord.sim.world import World
 from coord.tree.commands import CannotApply
-from coord.tree.levels import LEVEL
+from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
 from coord_protocol.requests import OpCode
 
 Workload = Callable[[CheckedSession, World], Awaitable[None]]
@@ -176,7 +176,7 @@ class Simulation:
     """Number of answers that the replay of the writes has explained."""
 
     beginning: Beginning = field(default_factory=Beginning.nothing)
-    heir: "Simulation | None" = None
+    restored: "Simulation | None" = None
     """Run of the cluster that was created from the remaining disks of this one."""
 
     def __post_init__(self) -> None:
@@ -222,7 +222,7 @@ class Simulation:
 
     def _begin_anew(self) -> None:
         """Create a new cluster from some of the disks. The clients of the old cluster are gone."""
-        beginning = Rebirth(self.cluster, self.invariants).carry_out()
+        beginning = Restore(self.cluster, self.invariants).carry_out()
         if not beginning.disks:
             return
         profile = replace(
@@ -234,12 +234,12 @@ class Simulation:
             early=(),
             is_lost=False,
         )
-        faults = faults_of_a_second_life(self.cluster)
-        self.heir = Simulation(
+        faults = faults_after_restore(self.cluster)
+        self.restored = Simulation(
             profile, faults, self.chance, self.trace, Timeline(self.timeline.now), beginning=beginning
         )
-        carry_over(self.world, self.heir.world, beginning.znodes)
-        carry_registers_over(self.heir.world, beginning.znodes)
+        carry_over(self.world, self.restored.world, beginning.znodes)
+        carry_registers_over(self.restored.world, beginning.znodes)
 
     def _begin(self, number: int, name: str, workload: Workload | None = None) -> Host:
         """Start a client with one of `PROGRAMS`, or with this workload."""
@@ -274,9 +274,9 @@ class Simulation:
         ) as client:
             program = Program(client, host, self.world)
             self.scheduler.start_soon(program.report_sessions)
-            if self.invariants.level < LEVEL:
+            if self.invariants.level < LATEST_FEATURE_LEVEL:
                 await trio.sleep(LEVEL_RISES_WITHIN)
-                self.parents_may_stay |= self.invariants.level < LEVEL
+                self.parents_may_stay |= self.invariants.level < LATEST_FEATURE_LEVEL
             await self.scheduler.attempt(PROGRAMS[name], program)  # an error must not close the session first
             del self.working[host.number]
             await trio.sleep_forever()
@@ -531,8 +531,8 @@ def _play(simulation: Simulation) -> RunResult:
     failure = rule = crash = None
     try:
         trio.run(simulation.play)
-        if simulation.heir is not None:
-            trio.run(simulation.heir.play)
+        if simulation.restored is not None:
+            trio.run(simulation.restored.play)
     except Exception as error:
         # The state machine wraps each error of a command, also a checker's error.
         cause = (error.__cause__ or error) if isinstance(error, CannotApply) else error
@@ -541,7 +541,7 @@ def _play(simulation: Simulation) -> RunResult:
         else:
             crash = Crash.of(cause)
             failure = f"{crash}\n{traceback.format_exc()}"
-    end = (simulation.heir or simulation).timeline.now
+    end = (simulation.restored or simulation).timeline.now
     if failure is not None:
         trace.tell(end, f"FAILED: {failure}")
     figures = _figures(simulation)

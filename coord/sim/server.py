@@ -17,12 +17,12 @@ from coord.sim.streams import Streams
 from coord.sim.trace import Trace
 from coord.storage.errors import DiskFailed
 from coord.storage.store import Store
-from coord.tree.levels import LEVEL
+from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
 
 if TYPE_CHECKING:
     from coord.sim.invariants import Invariants
 
-PREVIOUS_LEVEL = LEVEL - 1
+PREVIOUS_FEATURE_LEVEL = LATEST_FEATURE_LEVEL - 1
 """Level of the previous release."""
 
 
@@ -75,7 +75,7 @@ class Server:
         clock: MachineClock,
         configure: Callable[["Server", Store], ReplicaConfig],
         initial_members: tuple[MemberId, ...],
-        level: int = LEVEL,
+        level: int = LATEST_FEATURE_LEVEL,
     ) -> None:
         """Create a machine. `configure` returns the configuration of a process, from its machine and its store."""
         self.member = member
@@ -168,7 +168,7 @@ class Server:
 
     def upgrade(self) -> None:
         """Install this release instead of the previous one. A running process is killed, and must be started again."""
-        self.level = LEVEL
+        self.level = LATEST_FEATURE_LEVEL
         if self.process is not None:
             self.kill(loses_power=False)
 

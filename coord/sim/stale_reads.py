@@ -11,7 +11,7 @@ from coord.sim.programs.program import EXPECTED, Program
 from coord.sim.tally import create_subtree
 from coord.sim.verdict import Violation
 from coord_protocol.errors import NoNode, NotReadOnly
-from coord_protocol.policies import Policy, ReadLevel
+from coord_protocol.policies import Policy, SubtreeConsistency
 
 PATH = "/a"
 WRITE_SHARE = 0.3
@@ -19,7 +19,7 @@ WRITE_SHARE = 0.3
 
 async def stale_reads(program: Program) -> None:
     world, client = program.world, program.client
-    await create_subtree(program, PATH, Policy(ReadLevel.ANY))
+    await create_subtree(program, PATH, Policy(SubtreeConsistency.ANY))
     newest: dict[int, int] = {}  # zxid by connection
     while not world.is_stopping:
         await trio.sleep(world.think_time())

@@ -57,7 +57,7 @@ SOLITARY_SHARE = 0.5
 """Share of the calm seeds with several members that have these faults."""
 
 UPGRADE_SHARE = 0.3
-"""Share of the other seeds, except `MERGED` and `CHAIN`, in which a cluster is upgraded to this release while other
+"""Share of the other seeds, except `CRDT` and `CHAIN`, in which a cluster is upgraded to this release while other
 faults happen."""
 
 MOVING_SHARE = 0.5
@@ -73,7 +73,7 @@ GENTLE_WINDOW = 4096
 NEVER = 1 << 40
 """Number of bytes that no run of the simulator writes."""
 
-MERGED = 1
+CRDT = 1
 CHAIN = 2
 """Remainders of the seeds, divided by 4, whose clients use CRDT or chain subtrees."""
 
@@ -82,7 +82,7 @@ LOST = 11
 
 MIXED = range(700, 800)
 """Remainders of the seeds, divided by 1000, whose clients use CRDT and chain subtrees and `reads=any` together.
-Odd seeds have the timeouts of `MERGED`, even seeds the timeouts of `CHAIN`."""
+Odd seeds have the timeouts of `CRDT`, even seeds the timeouts of `CHAIN`."""
 
 MIXED_LOST = range(700, 740)
 MIXED_UPGRADED = range(740, 770)
@@ -349,13 +349,13 @@ def _draw_without_readers(seed: int, duration: float, chance: Random) -> tuple[P
     profile, faults = _draw(seed, seed % 4, duration, chance)
     if not faults:
         return profile, _draw_solitary(profile)
-    if seed % 4 not in (MERGED, CHAIN):
+    if seed % 4 not in (CRDT, CHAIN):
         return profile, faults
     return profile, _for_subtrees(faults, chance, profile)
 
 
 def _draw_mixed(seed: int, duration: float, chance: Random) -> tuple[Profile, list[Fault]]:
-    profile, faults = _draw(seed, MERGED if seed % 2 else CHAIN, duration, chance, is_mixed=True)
+    profile, faults = _draw(seed, CRDT if seed % 2 else CHAIN, duration, chance, is_mixed=True)
     if seed % 1000 not in MIXED_UPGRADED:
         return replace(profile, is_lost=seed % 1000 in MIXED_LOST), _for_subtrees(faults, chance, profile)
     upgrades = _draw_upgrades(chance, replace(profile, duration=duration / 2))  # leaves time to use the subtrees
@@ -397,17 +397,17 @@ def draw_for_recipes(seed: int, duration: float, chance: Random) -> tuple[Profil
 def _draw(
     seed: int, kind: int, duration: float, chance: Random, *, is_mixed: bool = False
 ) -> tuple[Profile, list[Fault]]:
-    of_kind = {MERGED: ("tally", "texts", "rounds") * 2, CHAIN: ("register",) * 4}.get(kind, ())
+    of_kind = {CRDT: ("tally", "texts", "rounds") * 2, CHAIN: ("register",) * 4}.get(kind, ())
     is_calm = chance.random() < CALM_SHARE
     keeps_drift = chance.random() < 0.85 or kind == CHAIN or is_mixed  # reads of the chain depend on leases
     slowest = chance.uniform(0.9, 1.0)
     heartbeat = chance.choice((0.05, 0.1, 0.1, 0.15))
     # A minority gets the clients of CRDT subtrees when their sessions have ended. It keeps the chain's clients until
     # their sessions end, which must be after the chain has gone on without the minority.
-    timeout = {MERGED: 1.0, CHAIN: 3.0}.get(kind) or chance.choice((1.0, 2.0, 3.0))
+    timeout = {CRDT: 1.0, CHAIN: 3.0}.get(kind) or chance.choice((1.0, 2.0, 3.0))
     profile = Profile(
         seed=seed,
-        members=chance.choice((1, 3, 5, 5, 5) if kind == MERGED else (1, 3, 3, 3, 3, 3, 5)),
+        members=chance.choice((1, 3, 5, 5, 5) if kind == CRDT else (1, 3, 3, 3, 3, 3, 5)),
         duration=duration,
         weather=NetworkProfile(delay=0.001) if is_calm else _draw_weather(chance),
         machinery=Machinery(
@@ -417,7 +417,7 @@ def _draw(
             segment_bytes=chance.choice((2048, 8192, 65536)),
         ),
         heartbeat=heartbeat,
-        election_timeout=heartbeat * (4 if kind in (MERGED, CHAIN) else chance.choice((4, 6, 10))),
+        election_timeout=heartbeat * (4 if kind in (CRDT, CHAIN) else chance.choice((4, 6, 10))),
         append_bytes=chance.choice((200, 4096, 1 << 20)),
         appends_in_flight=chance.choice((1, 4, 64)),
         entries_per_turn=chance.choice((1, 20, 10_000)),
@@ -444,7 +444,7 @@ def _draw(
     if is_calm:
         return profile, []
     faults = _draw_faults(chance, profile)
-    if kind not in (MERGED, CHAIN) and chance.random() < UPGRADE_SHARE:
+    if kind not in (CRDT, CHAIN) and chance.random() < UPGRADE_SHARE:
         upgrades = _draw_upgrades(chance, profile)
         early = tuple(sorted(upgrade.member for upgrade in upgrades))
         return replace(profile, early=early, is_lost=False), sorted([*faults, *upgrades], key=lambda fault: fault.at)

@@ -11,11 +11,11 @@ from coord.raft import Persist
 from coord.replica.inputs import Persisted
 from coord.replica.snapshots.disk_work import (
     BeginSnapshot,
-    ChainRead,
     CutLog,
     EndSnapshot,
+    LogHashRead,
     ProofRead,
-    ReadChain,
+    ReadLogHash,
     ReadProof,
     SnapshotAnswer,
     SnapshotWork,
@@ -90,10 +90,10 @@ class VirtualDisk:
                 process.server.world.timeline.after(process.server.disk_delay, self._finish_cut)
                 process.reach("cut")
                 continue
-            if isinstance(item, ReadChain):
-                chain = self.store.comparable_chain_at(item.log_id)
-                if chain is not None:
-                    process.deliver(ChainRead(item.log_id, chain))
+            if isinstance(item, ReadLogHash):
+                log_hash = self.store.comparable_hash_at(item.log_id)
+                if log_hash is not None:
+                    process.deliver(LogHashRead(item.log_id, log_hash))
                 continue
             if isinstance(item, ReadProof):
                 process.deliver(ProofRead(item, self.store.prove(item)))

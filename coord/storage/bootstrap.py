@@ -19,12 +19,12 @@ def bootstrap_directory(
     files: Files,
     identity: Identity,
     log_id: LogId,
-    chain: bytes,
+    log_hash: bytes,
     pieces: Iterable[bytes],
     segment_bytes: int = SEGMENT_BYTES,
 ) -> None:
-    """Write a new data directory durably. `pieces` are those of the state at `log_id`; `chain` is the log's hash chain
-    up to there.
+    """Write a new data directory durably. `pieces` are those of the state at `log_id`; `log_hash` is the log's hash
+    chain up to there.
 
     Raises `DirectoryNotEmpty` if the directory contains files, and `DiskFailed`. The identity is written first and the
     log last. So after a crash, a server reports the incomplete directory as damaged, and does not take it for a new
@@ -36,7 +36,7 @@ def bootstrap_directory(
             raise DirectoryNotEmpty(files.directory)
         write_identity(files, identity)
         snapshots = SnapshotFiles(files.subdirectory(SNAPSHOTS_NAME), identity.cluster)
-        snapshots.begin(log_id, identity.cluster, LogSummary(chain))
+        snapshots.begin(log_id, identity.cluster, LogSummary(log_hash))
         for piece in pieces:
             snapshots.carry_out(WritePiece(piece))
         snapshots.carry_out(EndSnapshot(log_id))

@@ -28,10 +28,10 @@ from coord.raft.types import LogId
 from coord.replica.inputs import DiskRoom, Persisted
 from coord.replica.snapshots.disk_work import (
     BeginSnapshot,
-    ChainRead,
     CutLog,
+    LogHashRead,
     ProofRead,
-    ReadChain,
+    ReadLogHash,
     ReadProof,
     SnapshotAnswer,
     SnapshotWork,
@@ -80,7 +80,7 @@ class _Summary(NamedTuple):
     answer: "SimpleQueue[LogSummary]"
 
 
-_OrderedWork = _ClusterId | _Summary | CutLog | ReadChain | ReadProof
+_OrderedWork = _ClusterId | _Summary | CutLog | ReadLogHash | ReadProof
 _LogWork = Persist | _OrderedWork | None
 
 
@@ -156,7 +156,7 @@ class Disk:
             raise self._failure
         for item in items:
             match item:
-                case CutLog() | ReadChain() | ReadProof():
+                case CutLog() | ReadLogHash() | ReadProof():
                     self._give(item)
                 case BeginSnapshot(log_id):
                     summary = _Summary(log_id, SimpleQueue())
@@ -246,10 +246,10 @@ class Disk:
                 answer.put(summary)
             case CutLog(before):
                 self._store.cut_log(before)
-            case ReadChain(log_id):
-                chain = self._store.comparable_chain_at(log_id)
-                if chain is not None:
-                    self._post(ChainRead(log_id, chain))
+            case ReadLogHash(log_id):
+                log_hash = self._store.comparable_hash_at(log_id)
+                if log_hash is not None:
+                    self._post(LogHashRead(log_id, log_hash))
             case ReadProof():
                 self._post(ProofRead(item, self._store.prove(item)))
 

@@ -1,11 +1,11 @@
 """Hashes of the log: the hash chain, with its value before every entry batch, and the Merkle tree over them.
 
-Only entry batches change the chain. So two members with the same log have the same chain after every entry batch,
-whatever else they have written to disk. Truncating the log restores an earlier chain. For this, the chain and the term
-before each entry batch are kept: 32 bytes each, compared with kilobytes for the entry batch itself in Raft's log.
+Only entry batches change the log hash. So two members with the same log have the same log hash after every entry batch,
+whatever else they have written to disk. Truncating the log restores an earlier log hash. For this, the log hash and the
+term before each entry batch are kept: 32 bytes each, compared with kilobytes for the entry batch itself in Raft's log.
 
 The Merkle tree proves to clients that the log was only appended to (`coord_protocol.history`). Its leaves are derived
-from the chain, so it costs two hashes of a few bytes for each entry batch.
+from the log hash, so it costs two hashes of a few bytes for each entry batch.
 """
 
 from array import array
@@ -16,7 +16,7 @@ import msgspec
 
 from coord.raft.types import BEGINNING, Index, LogId, Term
 from coord.storage.merkle import MerkleTree
-from coord.storage.records import CHAIN_BYTES, NO_CHAIN
+from coord.storage.records import EMPTY_LOG_HASH, LOG_HASH_BYTES
 from coord_protocol.extensions import HistoryProof
 from coord_protocol.history import Batch, leaf_hash
 
@@ -24,7 +24,7 @@ from coord_protocol.history import Batch, leaf_hash
 class LogSummary(msgspec.Struct, frozen=True, gc=False):
     """Hashes of everything up to a place in the log. They are stored with a snapshot of this place."""
 
-    chain: bytes
+    log_hash: bytes
     """Hash chain, which all later hashes include."""
 
     batches: int = 0
@@ -34,14 +34,14 @@ class LogSummary(msgspec.Struct, frozen=True, gc=False):
     """What remains of the Merkle tree over these entry batches (`coord.storage.merkle`)."""
 
 
-NOTHING = LogSummary(NO_CHAIN)
+NOTHING = LogSummary(EMPTY_LOG_HASH)
 """Summary of an empty log."""
 
 
 class HashChain:
     """Sequence of the log's entry batches, represented by their hashes, from `start` on."""
 
-    __slots__ = ("_before", "_chains", "_firsts", "_terms", "_tree", "chain", "next_index", "start", "term")
+    __slots__ = ("_before", "_firsts", "_hashes", "_terms", "_tree", "log_hash", "next_index", "start", "term")
 
     def __init__(self) -> None:
         self._tree = MerkleTree(self._leaf_hash)
@@ -53,37 +53,37 @@ class HashChain:
         self.next_index = Index(start.index + 1)
         self.term = start.term
         """Term of the last entry."""
-        self.chain = summary.chain
+        self.log_hash = summary.log_hash
         """Hash of everything before `next_index`."""
         self._before = summary.batches
         """Number of entry batches that were removed."""
         self._tree.restart(summary.batches, summary.peaks)
         self._firsts = array("Q")
         self._terms = array("Q")
-        self._chains = bytearray()
-        """First index of each entry batch; term and chain before each, concatenated."""
+        self._hashes = bytearray()
+        """First index of each entry batch; term and log hash before each, concatenated."""
 
-    def append(self, first: Index, count: int, chain: bytes, term: Term) -> None:
-        """Add the entry batch that starts at `first`. `chain` includes it."""
+    def append(self, first: Index, count: int, log_hash: bytes, term: Term) -> None:
+        """Add the entry batch that starts at `first`. `log_hash` includes it."""
         assert first == self.next_index, f"entry batch {first} does not follow index {self.next_index - 1}"
         assert count > 0, "an entry batch has entries"
         self._firsts.append(first)
         self._terms.append(self.term)
-        self._chains += self.chain
+        self._hashes += self.log_hash
         self.next_index = first + count  # type: ignore[assignment]  # hot path: saves the call of the NewType
         self.term = term
-        self.chain = chain
+        self.log_hash = log_hash
 
     def truncate(self, first: Index) -> None:
         """Remove all entry batches that start at `first` or later."""
         kept = bisect_left(self._firsts, first)
         if kept < len(self._firsts):
             self.next_index = Index(self._firsts[kept])
-            self.chain = self._chain_before(kept)
+            self.log_hash = self._hash_before(kept)
             self.term = Term(self._terms[kept])
             del self._firsts[kept:]
             del self._terms[kept:]
-            del self._chains[kept * CHAIN_BYTES :]
+            del self._hashes[kept * LOG_HASH_BYTES :]
             self._tree.truncate(self._before + kept)
 
     def forget(self, before: Index) -> None:
@@ -98,12 +98,12 @@ class HashChain:
             self._before += gone
             del self._firsts[:gone]
             del self._terms[:gone]
-            del self._chains[: gone * CHAIN_BYTES]
+            del self._hashes[: gone * LOG_HASH_BYTES]
 
-    def chain_at(self, log_id: LogId) -> bytes | None:
-        """Return the chain up to this place, or None if no entry batch ends there."""
+    def hash_at(self, log_id: LogId) -> bytes | None:
+        """Return the log hash up to this place, or None if no entry batch ends there."""
         position = self._position_after(log_id)
-        return None if position is None else self._chain_before(position)
+        return None if position is None else self._hash_before(position)
 
     # -- Merkle tree
 
@@ -126,7 +126,7 @@ class HashChain:
         if position is None:
             return None
         batches = self._before + position
-        return LogSummary(self._chain_before(position), batches, self._tree.peaks(batches))
+        return LogSummary(self._hash_before(position), batches, self._tree.peaks(batches))
 
     def prove(self, committed: Index, old_size: int, zxid: int) -> HistoryProof | Index:
         """Answer a `HistoryRequest` for the log up to the committed index. If a proof needs entry batches that are
@@ -149,7 +149,7 @@ class HashChain:
         position = number - self._before
         is_last = position + 1 == len(self._firsts)
         term = self.term if is_last else self._terms[position + 1]
-        digest = sha256(self._chain_before(position + 1)).digest()
+        digest = sha256(self._hash_before(position + 1)).digest()
         return Batch(self._firsts[position], self._index_before(number + 1), term, digest)
 
     def _leaf_hash(self, number: int) -> bytes:
@@ -157,8 +157,8 @@ class HashChain:
         if following == len(self._firsts):
             return leaf_hash(*self._batch(number))
         # The same for all but the last one, in half the time: this is part of each write.
-        start = following * CHAIN_BYTES
-        digest = sha256(self._chains[start : start + CHAIN_BYTES]).digest()
+        start = following * LOG_HASH_BYTES
+        digest = sha256(self._hashes[start : start + LOG_HASH_BYTES]).digest()
         return leaf_hash(self._firsts[following - 1], self._firsts[following] - 1, self._terms[following], digest)
 
     # -- positions in the arrays
@@ -181,7 +181,7 @@ class HashChain:
             return position if log_id.term == self.term and next_index == self.next_index else None
         return position if self._firsts[position] == next_index and self._terms[position] == log_id.term else None
 
-    def _chain_before(self, position: int) -> bytes:
+    def _hash_before(self, position: int) -> bytes:
         if position == len(self._firsts):
-            return self.chain
-        return bytes(self._chains[position * CHAIN_BYTES : (position + 1) * CHAIN_BYTES])
+            return self.log_hash
+        return bytes(self._hashes[position * LOG_HASH_BYTES : (position + 1) * LOG_HASH_BYTES])

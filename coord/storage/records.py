@@ -15,19 +15,19 @@ FORMAT = 1
 
 SECTOR_BYTES = 512
 MAGIC = b"CWL1"
-CHAIN_BYTES = 16
+LOG_HASH_BYTES = 16
 SEGMENT_NAME = re.compile(r"\d{10}\.wal")
-NO_CHAIN = bytes(CHAIN_BYTES)
+EMPTY_LOG_HASH = bytes(LOG_HASH_BYTES)
 
-BATCH_HEAD = Struct(">4sIQQ16s")  # magic, check, number, length of the records, chain before the first record
+BATCH_HEAD = Struct(">4sIQQ16s")  # magic, check, number, length of the records, log hash before the first record
 BATCH_FIELDS = Struct(">QQ16s")  # BATCH_HEAD after its check
-RECORD_HEAD = Struct(">IB3xIIQQ16s")  # check, kind, length of the data, count, first, term, chain
-RECORD_FIELDS = Struct(">B3xIIQQ")  # RECORD_HEAD between check and chain
+RECORD_HEAD = Struct(">IB3xIIQQ16s")  # check, kind, length of the data, count, first, term, log hash
+RECORD_FIELDS = Struct(">B3xIIQQ")  # RECORD_HEAD between check and log hash
 CHECK = Struct(">I")
 SEGMENT_DATA = Struct(">IQQQQQ")  # format, member, sequence, term, voted_for (0: none), term of the entry before
-LOG_ID_DATA = Struct(">Q16s")  # term and chain of the entry before
+LOG_ID_DATA = Struct(">Q16s")  # term and log hash of the entry before
 VOTE_DATA = Struct(">Q")  # voted_for (0: none)
-SEED_FIELDS = Struct(">Q16s")  # sequence, chain at the segment's start
+SEED_FIELDS = Struct(">Q16s")  # sequence, log hash at the segment's start
 
 
 class RecordKind(IntEnum):
@@ -45,7 +45,7 @@ class BatchHead(msgspec.Struct, frozen=True, gc=False):
     number: int
     length: int
     """Length of the records. The batch is longer by its head and padding."""
-    chain: bytes
+    log_hash: bytes
 
     @property
     def extent(self) -> int:
@@ -59,7 +59,7 @@ class LogRecord(msgspec.Struct, frozen=True, gc=False):
     first: int
     term: int
     data: bytes
-    chain: bytes
+    log_hash: bytes
     """The hash that was stored with the record."""
 
     @property
@@ -85,16 +85,16 @@ def segment_name(sequence: int) -> str:
     return f"{sequence:010d}.wal"
 
 
-def segment_seed(sequence: int, chain: bytes) -> int:
+def segment_seed(sequence: int, log_hash: bytes) -> int:
     """Return the seed for the checksums of a segment's batch heads.
 
     It ties a head to its segment, so that bytes in a client's data are not mistaken for a batch.
     """
-    return crc32(SEED_FIELDS.pack(sequence, chain))
+    return crc32(SEED_FIELDS.pack(sequence, log_hash))
 
 
-def encode_batch_head(number: int, length: int, chain: bytes, seed: int) -> bytes:
-    fields = BATCH_FIELDS.pack(number, length, chain)
+def encode_batch_head(number: int, length: int, log_hash: bytes, seed: int) -> bytes:
+    fields = BATCH_FIELDS.pack(number, length, log_hash)
     return MAGIC + CHECK.pack(crc32(fields, seed)) + fields
 
 
@@ -102,38 +102,38 @@ def decode_batch_head(data: bytes, seed: int) -> BatchHead | None:
     """Decode a batch head. Return None if the bytes are not a batch head of this segment."""
     if len(data) < BATCH_HEAD.size:
         return None
-    magic, check, number, length, chain = BATCH_HEAD.unpack_from(data)
+    magic, check, number, length, log_hash = BATCH_HEAD.unpack_from(data)
     if magic != MAGIC or crc32(data[BATCH_HEAD.size - BATCH_FIELDS.size : BATCH_HEAD.size], seed) != check:
         return None
-    return BatchHead(number, length, chain)
+    return BatchHead(number, length, log_hash)
 
 
-def next_chain(chain: bytes, fields: bytes, data: bytes) -> bytes:
+def next_hash(log_hash: bytes, fields: bytes, data: bytes) -> bytes:
     """Return H_i = SHA-256(H_{i-1} ‖ fields ‖ data), truncated to 128 bits.
 
     SHA-256 is used because processors have instructions for it: 2.8 µs for 2 KB, compared with 4.4 µs for BLAKE2b
     (measured). 128 bits exclude accidental collisions. An attacker with write access to the disk needs about 2^64
     operations for a collision.
     """
-    digest = sha256(chain + fields)
+    digest = sha256(log_hash + fields)
     digest.update(data)
-    return digest.digest()[:CHAIN_BYTES]
+    return digest.digest()[:LOG_HASH_BYTES]
 
 
 def encode_record(
-    kind: RecordKind, data: bytes, chain: bytes, *, first: int = 0, count: int = 0, term: int = 0
+    kind: RecordKind, data: bytes, log_hash: bytes, *, first: int = 0, count: int = 0, term: int = 0
 ) -> tuple[bytes, bytes]:
-    """Return the record's head, which `data` must follow, and the chain including this record."""
+    """Return the record's head, which `data` must follow, and the log hash including this record."""
     fields = RECORD_FIELDS.pack(kind, len(data), count, first, term)
-    chain = next_chain(chain, fields, data)
-    head = fields + chain
-    return CHECK.pack(crc32(data, crc32(head))) + head, chain
+    log_hash = next_hash(log_hash, fields, data)
+    head = fields + log_hash
+    return CHECK.pack(crc32(data, crc32(head))) + head, log_hash
 
 
 def decode_records(body: bytes) -> tuple[list[LogRecord], bool]:
     """Return the records before the first damaged one, and whether all records are intact.
 
-    This does not check the hash chains, which would need the chain before the first record.
+    This does not check the hash chains, which would need the log hash before the first record.
     """
     records: list[LogRecord] = []
     view = memoryview(body)
@@ -141,47 +141,47 @@ def decode_records(body: bytes) -> tuple[list[LogRecord], bool]:
     while offset < len(body):
         if offset + RECORD_HEAD.size > len(body):
             return records, False
-        check, kind, length, count, first, term, chain = RECORD_HEAD.unpack_from(body, offset)
+        check, kind, length, count, first, term, log_hash = RECORD_HEAD.unpack_from(body, offset)
         data = offset + RECORD_HEAD.size
         end = data + length
         if end > len(body) or crc32(view[offset + CHECK.size : end]) != check:
             return records, False
-        records.append(LogRecord(kind, count, first, term, body[data:end], chain))
+        records.append(LogRecord(kind, count, first, term, body[data:end], log_hash))
         offset = end
     return records, True
 
 
-def follows(record: LogRecord, chain: bytes) -> bool:
-    """Return whether the record's hash is correct after a history that ends with `chain`."""
+def follows(record: LogRecord, log_hash: bytes) -> bool:
+    """Return whether the record's hash is correct after a history that ends with `log_hash`."""
     fields = RECORD_FIELDS.pack(record.kind, len(record.data), record.count, record.first, record.term)
-    return next_chain(chain, fields, record.data) == record.chain
+    return next_hash(log_hash, fields, record.data) == record.log_hash
 
 
 _ENTRY_BATCH = RecordKind.ENTRY_BATCH  # access to a member of an Enum is slow
 
 
-def encode_batch(batch: EntryBatch, chain: bytes) -> tuple[bytes, bytes]:
+def encode_batch(batch: EntryBatch, log_hash: bytes) -> tuple[bytes, bytes]:
     kind = RecordKind.CONFIGURATION if batch.is_configuration else _ENTRY_BATCH
-    return encode_record(kind, batch.data, chain, first=batch.first, count=batch.count, term=batch.term)
+    return encode_record(kind, batch.data, log_hash, first=batch.first, count=batch.count, term=batch.term)
 
 
-def encode_hard_state(state: HardState, chain: bytes) -> bytes:
+def encode_hard_state(state: HardState, log_hash: bytes) -> bytes:
     """Return a complete record, including its data."""
     data = VOTE_DATA.pack(state.voted_for or 0)
-    return encode_record(RecordKind.HARD_STATE, data, chain, term=state.term)[0] + data
+    return encode_record(RecordKind.HARD_STATE, data, log_hash, term=state.term)[0] + data
 
 
-def encode_cut(kind: RecordKind, first: int, term: int, chain_before: bytes, chain: bytes) -> bytes:
-    """Return a TRUNCATION or a RESTART record. The log continues at `first`, after an entry of `term`, where the chain
-    is `chain_before`."""
-    data = LOG_ID_DATA.pack(term, chain_before)
-    return encode_record(kind, data, chain, first=first)[0] + data
+def encode_cut(kind: RecordKind, first: int, term: int, hash_before: bytes, log_hash: bytes) -> bytes:
+    """Return a TRUNCATION or a RESTART record. The log continues at `first`, after an entry of `term`, where the log
+    hash is `hash_before`."""
+    data = LOG_ID_DATA.pack(term, hash_before)
+    return encode_record(kind, data, log_hash, first=first)[0] + data
 
 
-def encode_value(key: bytes, value: bytes, chain: bytes) -> bytes:
+def encode_value(key: bytes, value: bytes, log_hash: bytes) -> bytes:
     """Return a complete record, including its data."""
     data = key + value
-    return encode_record(RecordKind.VALUE, data, chain, count=len(key))[0] + data
+    return encode_record(RecordKind.VALUE, data, log_hash, count=len(key))[0] + data
 
 
 def set_value(values: dict[bytes, bytes], key: bytes, value: bytes) -> None:

@@ -34,10 +34,10 @@ from coord.storage.files import Files, ReadableFiles
 from coord.storage.history import HashChain, LogSummary
 from coord.storage.records import (
     BATCH_HEAD,
+    EMPTY_LOG_HASH,
     FORMAT,
     LOG_ID_DATA,
     MAGIC,
-    NO_CHAIN,
     SECTOR_BYTES,
     SEGMENT_DATA,
     SEGMENT_NAME,
@@ -193,15 +193,15 @@ class Recovery:
         """Continue from the first existing segment's own description, because the earlier segments were deleted."""
         found = self._found
         data = segment.read(0, BATCH_HEAD.size)
-        chain = BATCH_HEAD.unpack(data)[-1] if len(data) == BATCH_HEAD.size else NO_CHAIN
-        head = decode_batch_head(data, segment_seed(sequence, chain))
+        log_hash = BATCH_HEAD.unpack(data)[-1] if len(data) == BATCH_HEAD.size else EMPTY_LOG_HASH
+        head = decode_batch_head(data, segment_seed(sequence, log_hash))
         records = (
             [] if head is None else decode_records(segment.read(0, head.extent)[BATCH_HEAD.size :][: head.length])[0]
         )
         if head is None or not records or records[0].kind != RecordKind.SEGMENT:
             raise self._corrupt(segment.name, 0, "the first segment of the log is damaged")
         _, _, _, term, vote, term_before = SEGMENT_DATA.unpack(records[0].data)
-        found.history.restart(LogId(Index(records[0].first - 1), Term(term_before)), LogSummary(chain))
+        found.history.restart(LogId(Index(records[0].first - 1), Term(term_before)), LogSummary(log_hash))
         found.hard_state = decode_hard_state(term, vote)
         found.next_number = head.number
 
@@ -209,7 +209,7 @@ class Recovery:
         found = self._found
         segment = Segment(self._files, sequence)
         found.segments.append((sequence, found.history.next_index))
-        seed = segment_seed(sequence, found.history.chain)
+        seed = segment_seed(sequence, found.history.log_hash)
         offset = 0
         while True:
             head = self._head_at(segment, sequence, offset, seed)
@@ -230,11 +230,11 @@ class Recovery:
     def _head_at(self, segment: Segment, sequence: int, offset: int, seed: int) -> BatchHead | None:
         data = segment.read(offset, BATCH_HEAD.size)
         if offset == 0 and len(data) == BATCH_HEAD.size:
-            # The head contains the chain at the segment's start. If the head is valid with this chain, but the chain
-            # differs from ours, then we have found a wrong end for the previous segment.
-            chain = BATCH_HEAD.unpack_from(data)[-1]
-            head = decode_batch_head(data, segment_seed(sequence, chain))
-            if head is not None and chain != self._found.history.chain:
+            # The head contains the log hash at the segment's start. If the head is valid with this log hash, but the
+            # log hash differs from ours, then we have found a wrong end for the previous segment.
+            log_hash = BATCH_HEAD.unpack_from(data)[-1]
+            head = decode_batch_head(data, segment_seed(sequence, log_hash))
+            if head is not None and log_hash != self._found.history.log_hash:
                 raise self._corrupt(segment.name, 0, "the segment does not continue the one before it")
             return head
         return decode_batch_head(data, seed)
@@ -247,12 +247,12 @@ class Recovery:
         records, is_whole = decode_records(data[BATCH_HEAD.size : end])
         if not is_whole or data.count(0, end) != head.extent - end:
             return False
-        if head.number != found.next_number or head.chain != found.history.chain:
+        if head.number != found.next_number or head.log_hash != found.history.log_hash:
             raise self._corrupt(
                 segment.name, offset, f"batch {head.number} is where batch {found.next_number} should be"
             )
         for record in records:
-            if not follows(record, found.history.chain):
+            if not follows(record, found.history.log_hash):
                 raise self._corrupt(segment.name, offset, "the hash chain is broken")
             self._replay(record, segment, offset)
         found.next_number += 1
@@ -264,7 +264,7 @@ class Recovery:
             case RecordKind.ENTRY_BATCH | RecordKind.CONFIGURATION:
                 if record.first != found.history.next_index:
                     raise self._corrupt(segment.name, offset, f"the log goes on with index {record.first}")
-                found.history.append(Index(record.first), record.count, record.chain, Term(record.term))
+                found.history.append(Index(record.first), record.count, record.log_hash, Term(record.term))
                 index, term = Index(record.first), Term(record.term)
                 found.batches.append(
                     EntryBatch(index, record.count, term, record.data, record.kind == RecordKind.CONFIGURATION)
@@ -294,8 +294,8 @@ class Recovery:
             found.batches.pop()
 
     def _restart(self, record: LogRecord) -> None:
-        term, chain = LOG_ID_DATA.unpack(record.data)
-        self._found.history.restart(LogId(Index(record.first - 1), Term(term)), LogSummary(chain))
+        term, log_hash = LOG_ID_DATA.unpack(record.data)
+        self._found.history.restart(LogId(Index(record.first - 1), Term(term)), LogSummary(log_hash))
         self._found.batches.clear()
 
     def _check_segment(self, record: LogRecord, segment: Segment) -> None:

@@ -17,7 +17,7 @@ from coord.raft.types import BEGINNING, Integrity, LogId, MemberId
 from coord.storage.errors import CorruptIdentity
 from coord.storage.files import Files
 from coord.storage.identity import Identity, read_identity, write_identity
-from coord.storage.records import NO_CHAIN, SECTOR_BYTES, SEGMENT_NAME
+from coord.storage.records import EMPTY_LOG_HASH, SECTOR_BYTES, SEGMENT_NAME
 from coord.storage.recovery import Recovered, Recovery
 from coord.storage.snapshot_files import SNAPSHOT_NAME, SNAPSHOTS_NAME, SnapshotFiles
 from coord.storage.wal import Wal
@@ -49,9 +49,9 @@ def repair(files: Files, new: Identity, *, keeps: bool = True) -> LogId:
         _rename(below, SNAPSHOT_NAME, suffix)
     snapshots = SnapshotFiles(below, identity.cluster)
     newest = snapshots.newest
-    start, chain = (BEGINNING, NO_CHAIN) if newest is None else (newest.log_id, newest.summary.chain)
+    start, log_hash = (BEGINNING, EMPTY_LOG_HASH) if newest is None else (newest.log_id, newest.summary.log_hash)
     batches = []
-    if found.history.start.index <= start.index and found.history.chain_at(start) == chain:
+    if found.history.start.index <= start.index and found.history.hash_at(start) == log_hash:
         batches = [batch for batch in found.batches if batch.first > start.index]
     _rename(files, SEGMENT_NAME, suffix)
     restart_at = start if start != BEGINNING else None

@@ -34,7 +34,7 @@ MAGIC = b"CSP1"
 HEAD, STATE, END = 1, 2, 3
 PIECE_HEAD = Struct(">4sIIB3xI")  # magic, check, number, kind, length
 PIECE_FIELDS = Struct(">IB3xI")  # PIECE_HEAD after its check
-HEAD_DATA = Struct(">IQQQQ16sQ")  # format, cluster, index, term, file id, chain, entry batches; the peaks follow
+HEAD_DATA = Struct(">IQQQQ16sQ")  # format, cluster, index, term, file id, log hash, entry batches; the peaks follow
 END_DATA = Struct(">I32s")
 SEED_FIELDS = Struct(">QI")  # file id, number of the piece
 
@@ -77,14 +77,14 @@ def _seed(id_: int, number: int) -> int:
 def encode_head(head: Head) -> bytes:
     log_id, summary = head.log_id, head.summary
     fixed = HEAD_DATA.pack(
-        head.format, head.cluster, log_id.index, log_id.term, head.id, summary.chain, summary.batches
+        head.format, head.cluster, log_id.index, log_id.term, head.id, summary.log_hash, summary.batches
     )
     return fixed + summary.peaks
 
 
 def decode_head(data: bytes, size: int = 0) -> Head:
-    written_by, cluster, index, term, id_, chain, batches = HEAD_DATA.unpack_from(data)
-    summary = LogSummary(chain, batches, data[HEAD_DATA.size :])
+    written_by, cluster, index, term, id_, log_hash, batches = HEAD_DATA.unpack_from(data)
+    summary = LogSummary(log_hash, batches, data[HEAD_DATA.size :])
     return Head(LogId(Index(index), Term(term)), cluster, id_, summary, size, written_by)
 
 

@@ -239,10 +239,10 @@ class Store:
         (`HashChain.prove`)."""
         return self._wal.history.prove(question.committed, question.old_size, question.zxid)
 
-    def comparable_chain_at(self, log_id: LogId) -> bytes | None:
+    def comparable_hash_at(self, log_id: LogId) -> bytes | None:
         """Return the hash chain at a place for the comparison with other members. None also if entries are skipped:
         members that received the log from one like this have other hashes (`coord.storage.skipped`)."""
-        return None if read_skipped(self._files) else self._wal.history.chain_at(log_id)
+        return None if read_skipped(self._files) else self._wal.history.hash_at(log_id)
 
     def cut_log(self, before: Index) -> None:
         """Delete the log segments that contain only entries up to `before`, the index of the oldest kept snapshot.
@@ -330,11 +330,11 @@ def _join(wal: Wal, snapshots: SnapshotFiles, found: Recovered, directory: str) 
             found_at = None if newest is None else newest.log_id.index
             raise CorruptSnapshot(directory, start.index, snapshots.damaged, found_at)
         return
-    chain = wal.history.chain_at(newest.log_id)
-    if chain is None:
+    log_hash = wal.history.hash_at(newest.log_id)
+    if log_hash is None:
         wal.write([Persist(0, None, None, [], restart_at=newest.log_id)])
         found.batches.clear()
-    elif chain != newest.summary.chain:
+    elif log_hash != newest.summary.log_hash:
         name = f"{SNAPSHOTS_NAME}/{name_of(newest.log_id)}"
         raise CorruptLog(directory, name, 0, newest.log_id.index, "its hash chain is not that of the log")
 
@@ -344,5 +344,5 @@ def _number_batches(history: HashChain, kept: Sequence[Head]) -> None:
     if history.start == BEGINNING:
         history.hash_batches()
     else:
-        oldest = next(head for head in reversed(kept) if history.chain_at(head.log_id) == head.summary.chain)
+        oldest = next(head for head in reversed(kept) if history.hash_at(head.log_id) == head.summary.log_hash)
         history.anchor(oldest.log_id, oldest.summary)

@@ -6,10 +6,10 @@ The log is a sequence of *segments*, files named by their number (`0000000001.wa
 
     batch    starts on a sector (512 bytes) and is padded with zeros to a whole number of sectors
       0   4  magic "CWL1"
-      4   4  check     CRC-32 of the rest of this head, seeded with the segment's number and first chain
+      4   4  check     CRC-32 of the rest of this head, seeded with the segment's number and first log hash
       8   8  number    1, 2, 3, … through the whole log
      16   8  length    of the records in bytes
-     24  16  chain     H before the first record
+     24  16  log hash  H before the first record
      40      the records, one after another
 
     record
@@ -19,7 +19,7 @@ The log is a sequence of *segments*, files named by their number (`0000000001.wa
      12   4  count     )
      16   8  first     ) depends on the kind
      24   8  term      )
-     32  16  chain     H including this record
+     32  16  log hash  H including this record
      48      data
 
     kind            first                count     term   data
@@ -37,10 +37,10 @@ the log may begin with any of them: `cut` deletes the earlier ones when snapshot
 removes every entry batch that starts at `first` or later. RESTART removes all entry batches: the log continues after a
 snapshot from another member. VALUE records hold data of this member alone; each segment begins with all that are valid.
 
-*Chain.* H_i = SHA-256(H_{i-1} ‖ head without check and chain ‖ data), truncated to 128 bits; H_0 is zero. The hash of
-each record includes the entry batches before it. But only entry batches advance the chain, and TRUNCATION moves it
-back. So members with the same log have the same chain after every entry batch, and a changed byte is detected and
-reported with its index.
+*Hash chain.* H_i = SHA-256(H_{i-1} ‖ head without check and log hash ‖ data), truncated to 128 bits; H_0 is zero. The
+hash of each record includes the entry batches before it. But only entry batches advance the log hash, and TRUNCATION
+moves it back. So members with the same log have the same log hash after every entry batch, and a changed byte is
+detected and reported with its index.
 
 *One batch at a time.* A batch is written only after the previous one is durable. So a crash can damage only one batch
 (any part of it may be missing, see `files.py`), and this is always the last one. This allows recovery to distinguish a
@@ -106,7 +106,7 @@ class Position(msgspec.Struct, frozen=True, gc=False):
     """State of the log at the start of a batch. Also written to the segment, if the batch is its first one."""
 
     index: Index
-    chain: bytes
+    log_hash: bytes
     hard_state: HardState
     term: Term
     """Term of the entry before."""
@@ -194,26 +194,28 @@ class Wal:
         for persist in persists:
             if persist.hard_state is not None:
                 self._hard_state = persist.hard_state
-                parts.append(encode_hard_state(persist.hard_state, history.chain))
+                parts.append(encode_hard_state(persist.hard_state, history.log_hash))
             if persist.restart_at is not None:
                 start = persist.restart_at
                 summary = self._summary_of(start)
-                parts.append(encode_cut(RecordKind.RESTART, start.index + 1, start.term, summary.chain, history.chain))
+                parts.append(
+                    encode_cut(RecordKind.RESTART, start.index + 1, start.term, summary.log_hash, history.log_hash)
+                )
                 history.restart(start, summary)
             elif persist.truncate_from is not None:
-                before = history.chain
+                before = history.log_hash
                 history.truncate(persist.truncate_from)
                 parts.append(
-                    encode_cut(RecordKind.TRUNCATION, persist.truncate_from, history.term, history.chain, before)
+                    encode_cut(RecordKind.TRUNCATION, persist.truncate_from, history.term, history.log_hash, before)
                 )
             for batch in persist.batches:
-                head, chain = encode_batch(batch, history.chain)
-                history.append(batch.first, batch.count, chain, batch.term)
+                head, log_hash = encode_batch(batch, history.log_hash)
+                history.append(batch.first, batch.count, log_hash, batch.term)
                 parts.append(head)
                 parts.append(batch.data)
             if persist.values:
                 for key, value in persist.values.items():
-                    parts.append(encode_value(key, value, history.chain))
+                    parts.append(encode_value(key, value, history.log_hash))
                     set_value(self._values, key, value)
         self._put(parts, position)
         history.hash_batches()
@@ -231,7 +233,7 @@ class Wal:
     def mark(self) -> None:
         """Write an empty batch, which proves that everything before it was acknowledged."""
         history = self.history
-        mark = encode_record(RecordKind.MARK, b"", history.chain)[0]
+        mark = encode_record(RecordKind.MARK, b"", history.log_hash)[0]
         self._put([b"", b"", mark], self._here())
         self.sync()
 
@@ -249,7 +251,7 @@ class Wal:
 
     def _here(self) -> Position:
         history = self.history
-        return Position(history.next_index, history.chain, self._hard_state, history.term)
+        return Position(history.next_index, history.log_hash, self._hard_state, history.term)
 
     def _put(self, parts: list[bytes], position: Position) -> None:
         """Write a batch that starts at `position`, without a sync."""
@@ -261,7 +263,7 @@ class Wal:
             extent = padded(BATCH_HEAD.size + length)
             # Room for as much as the copied values take. Otherwise each small write could copy them to a new segment.
             self._roll(extent, padded(2 * len(parts[1])), position)
-        parts[0] = encode_batch_head(self._number, length, position.chain, self._seed)
+        parts[0] = encode_batch_head(self._number, length, position.log_hash, self._seed)
         end = self._offset + extent
         parts.append(bytes(extent - BATCH_HEAD.size - length))
         self._files.write(self._name, self._offset, b"".join(parts))
@@ -283,8 +285,8 @@ class Wal:
         data = SEGMENT_DATA.pack(
             FORMAT, self._member, self._sequence + 1, state.term, state.voted_for or 0, position.term
         )
-        head, _ = encode_record(RecordKind.SEGMENT, data, position.chain, first=position.index)
-        return b"".join([head, data, *(encode_value(*item, position.chain) for item in self._values.items())])
+        head, _ = encode_record(RecordKind.SEGMENT, data, position.log_hash, first=position.index)
+        return b"".join([head, data, *(encode_value(*item, position.log_hash) for item in self._values.items())])
 
     def _roll(self, needed: int, wanted: int, position: Position) -> None:
         """Create the next segment, with the usual size or `wanted` bytes, and at least as large as its first batch. On
@@ -292,7 +294,7 @@ class Wal:
         self._sequence += 1
         self._segments.append((self._sequence, position.index))
         self._name = segment_name(self._sequence)
-        self._seed = segment_seed(self._sequence, position.chain)
+        self._seed = segment_seed(self._sequence, position.log_hash)
         size = min(max(self._segment_bytes, wanted), self._files.free_bytes() // 2 // SECTOR_BYTES * SECTOR_BYTES)
         self._size = max(size, needed)
         self._files.create(self._name, self._size)

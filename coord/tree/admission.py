@@ -23,7 +23,7 @@ from coord.tree.commands import (
     OPCODE,
     CommandKind,
 )
-from coord.tree.levels import LEVEL
+from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
 from coord.tree.members import decode_change, encode_change
 from coord_protocol.errors import CoordError
 
@@ -196,11 +196,11 @@ def _made_again(kind: int, data: bytes, body: int, end: int, number: int, path_l
         case CommandKind.GIVE_UP_CHANGE:
             index, offset = commands.decode_number(data, body)
             return commands.give_up_change(index, commands.decode_text(data, offset)[0])
-        case CommandKind.RAISE_LEVEL:
-            level, members = commands.decode_raise(data, body, end)
-            if level > LEVEL:
-                raise ValueError(f"level {level}, and this release knows {LEVEL}")
-            return commands.raise_level(level, members)
+        case CommandKind.RAISE_FEATURE_LEVEL:
+            level, members = commands.decode_feature_level(data, body, end)
+            if level > LATEST_FEATURE_LEVEL:
+                raise ValueError(f"level {level}, and this release knows {LATEST_FEATURE_LEVEL}")
+            return commands.raise_feature_level(level, members)
         case CommandKind.PRUNE:
             return commands.prune(list(commands.decode_texts(data, body, end)))
         case CommandKind.LIMIT_STATE:

@@ -36,7 +36,7 @@ Body by kind; `text` and `bytes` are a u32 length followed by that many bytes, t
     INIT_CLUSTER      id u64 · secret bytes · one more byte if the root is closed
     ANNOUNCE          member u32 · directory u64 · client address text · peer address text · level u32
     GIVE_UP_CHANGE    index i64 of its CHANGE_MEMBERS · reason text
-    RAISE_LEVEL       level u32 · members that know it u32 …
+    RAISE_FEATURE_LEVEL       level u32 · members that know it u32 …
     PRUNE             path text …
     MERGE             in msgpack: a `Delta` (`coord.crdt`)
     RENEW_READ_LEASE  member u32 · last_index i64 · previous_ms i64 · duration_ms u32 (`coord.tree.chain`)
@@ -46,8 +46,8 @@ Body by kind; `text` and `bytes` are a u32 length followed by that many bytes, t
 An acl is (perms i32 · scheme text · id text) …. No bytes at all mean world:anyone:31, the ACL of nearly every znode. An
 empty list is therefore encoded as one byte, NO_ENTRIES.
 
-Decoders ignore bytes after the fields that they know, because a later release may add fields. `coord.tree.levels`
-defines from which level on a kind is applied.
+Decoders ignore bytes after the fields that they know, because a later release may add fields.
+`coord.tree.feature_levels` defines from which level on a kind is applied.
 """
 
 import struct
@@ -88,7 +88,7 @@ class CommandKind(IntEnum):
     INIT_CLUSTER = 35
     ANNOUNCE = 36
     GIVE_UP_CHANGE = 37
-    RAISE_LEVEL = 38
+    RAISE_FEATURE_LEVEL = 38
     PRUNE = 39
     MERGE = 40
     RENEW_READ_LEASE = 41
@@ -442,10 +442,10 @@ def give_up_change(index: int, reason: str) -> bytes:
     return _command(CommandKind.GIVE_UP_CHANGE, 0, 0, _NUMBER.pack(index), _text(reason))
 
 
-def raise_level(level: int, members: Sequence[int]) -> bytes:
+def raise_feature_level(level: int, members: Sequence[int]) -> bytes:
     """Return a command that activates `level`, which `members` know. It has no effect if other members exist when it is
     applied."""
-    return _command(CommandKind.RAISE_LEVEL, 0, 0, struct.pack(f"<{1 + len(members)}I", level, *members))
+    return _command(CommandKind.RAISE_FEATURE_LEVEL, 0, 0, struct.pack(f"<{1 + len(members)}I", level, *members))
 
 
 def limit_state(max_bytes: int) -> bytes:
@@ -612,7 +612,7 @@ def decode_announcement(data: bytes, offset: int) -> tuple[int, int, str, str, i
     return member, directory, client_address, peer_address, _LEVEL.unpack_from(data, offset)[0]
 
 
-def decode_raise(data: bytes, offset: int, end: int) -> tuple[int, tuple[int, ...]]:
+def decode_feature_level(data: bytes, offset: int, end: int) -> tuple[int, tuple[int, ...]]:
     """Return the level, and the members that know it."""
     level, *members = struct.unpack_from(f"<{(end - offset) // _LEVEL.size}I", data, offset)
     return level, tuple(members)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from coord.tree.levels import MERGES
+from coord.tree.feature_levels import CRDT_FEATURE_LEVEL
 from coord.tree.members import encode_members
 from coord.tree.znode import Znode
 from coord_protocol.extensions import EXTENSIONS_PATH
@@ -68,7 +68,7 @@ class StateDigest:
 
 def begin_digest(machine: "Machine") -> StateDigest:
     """Return a digest that contains everything except leases and znodes."""
-    cluster, level = machine.cluster, machine.levels.in_force
+    cluster, level = machine.cluster, machine.feature_levels.in_force
     return StateDigest(
         (
             machine.applied_index,
@@ -77,7 +77,7 @@ def begin_digest(machine: "Machine") -> StateDigest:
             encode_members(machine.members),
             level,
             [(member, taken.incarnation, taken.last_seq) for member, taken in sorted(machine.origins.items())],
-            *([machine.merging.encode(), machine.chain, machine.tree.max_bytes] if level >= MERGES else []),
+            *([machine.merging.encode(), machine.chain, machine.tree.max_bytes] if level >= CRDT_FEATURE_LEVEL else []),
         )
     )
 

@@ -47,11 +47,11 @@ from coord.tree.commands import (
     decode_bytes,
     decode_cluster,
     decode_create,
+    decode_feature_level,
     decode_lease_request,
     decode_number,
     decode_numbers,
     decode_pairs,
-    decode_raise,
     decode_set_acl,
     decode_set_data,
     decode_text,
@@ -59,24 +59,17 @@ from coord.tree.commands import (
 )
 from coord.tree.configuration import Addresses, configuration_text
 from coord.tree.digest import digest_of
+from coord.tree.feature_levels import LATEST_FEATURE_LEVEL, FeatureLevels
 from coord.tree.leases import ZNODES_NAMED, End, EndedLease, Lease, Leases, Session
-from coord.tree.levels import LEVEL, Levels
 from coord.tree.members import ClusterIdentity, Members, decode_change
 from coord.tree.merging import HandOver, Merging
 from coord.tree.multi import Multi
 from coord.tree.origins import Origin, Taken
 from coord.tree.outcomes import (
-    LAGS,
-    MAX_TOLD,
-    NO_LEASE,
-    NO_NODE,
-    NOT_OPERATOR,
-    QUOTA_EXCEEDED,
-    SESSION_EXPIRED,
-    SESSION_MOVED,
+    MAX_EVENTS_PER_STEP,
+    READ_LEASE_REFUSED,
     STEP,
     STEP_BYTES,
-    UNIMPLEMENTED,
     Created,
     MultiDone,
     MultiFailed,
@@ -88,7 +81,7 @@ from coord.tree.transactions import create, delete, set_acl, set_data
 from coord.tree.tree import CONFIG_PATH, ROOT, Tree
 from coord.tree.watches import Watches
 from coord.tree.znode import Znode
-from coord_protocol.errors import CoordError
+from coord_protocol.errors import Code, CoordError
 from coord_protocol.paths import parent_of
 
 if TYPE_CHECKING:
@@ -134,7 +127,7 @@ LEASES_SHARE = 1 / 4
 class Machine:
     """The replicated state. `watches` is notified of every change, and is not replicated."""
 
-    def __init__(self, watches: Watches, level: int = LEVEL) -> None:
+    def __init__(self, watches: Watches, level: int = LATEST_FEATURE_LEVEL) -> None:
         """`level` is the highest level that this release knows."""
         self.use_watches(watches)
         self.tree = Tree()
@@ -142,7 +135,7 @@ class Machine:
         self.leases = Leases()
         self.cluster: ClusterIdentity | None = None
         self.members = Members()
-        self.levels = Levels(level)
+        self.feature_levels = FeatureLevels(level)
         self.merging = Merging()
         self.chain = Chain()
         self.origins: dict[int, Taken] = {}
@@ -198,7 +191,7 @@ class Machine:
             CommandKind.INIT_CLUSTER: self._init_cluster,
             CommandKind.ANNOUNCE: self._announce,
             CommandKind.GIVE_UP_CHANGE: self._give_up_change,
-            CommandKind.RAISE_LEVEL: self._raise_level,
+            CommandKind.RAISE_FEATURE_LEVEL: self._raise_feature_level,
             CommandKind.PRUNE: self._prune,
             CommandKind.MERGE: self._merge,
             CommandKind.HAND_OVER: self._hand_over,
@@ -211,7 +204,7 @@ class Machine:
         self._handlers_without_session: list[HandlerWithoutSession] = [_refuse] * _KINDS
         """Handlers by kind, as the active level defines them."""
 
-        self._see_to_level()
+        self._enable_active_features()
 
     def use_watches(self, watches: Watches) -> None:
         """Fire these watches from now on."""
@@ -243,8 +236,8 @@ class Machine:
         data = batch.data
         if batch.is_configuration:
             self._configure(batch)
-            if self.watches.told > MAX_TOLD:
-                yield from self.watches.tell_rest()
+            if self.watches.events_since_pause > MAX_EVENTS_PER_STEP:
+                yield from self.watches.pause_and_deliver()
         elif data:
             version, clock_ms, self.wall_ms = _unpack_batch_head(data)
             if version != VERSION:
@@ -267,9 +260,9 @@ class Machine:
         self.cluster, self.members, self.origins = state.cluster, state.members, state.origins
         self.applied_index, self.clock_ms, self.wall_ms = state.applied_index, state.clock_ms, state.wall_ms
         self.tree.clock_ms = self.clock_ms
-        self.levels = Levels(self.levels.known)
-        self.levels.put_in_force(state.level, f"the snapshot at index {state.applied_index}")
-        self._see_to_level()
+        self.feature_levels = FeatureLevels(self.feature_levels.known)
+        self.feature_levels.put_in_force(state.level, f"the snapshot at index {state.applied_index}")
+        self._enable_active_features()
         if state.merging:
             self.merging.restore(state.merging)
             self.chain = state.chain
@@ -342,17 +335,17 @@ class Machine:
                     elif kind >= FIRST_WITHOUT_SESSION:
                         outcome = self._handlers_without_session[kind](data, body, offset, zxid)
                     elif session is None or not session.epoch:
-                        outcome = SESSION_EXPIRED
+                        outcome = Code.SESSION_EXPIRED
                     else:
-                        outcome = SESSION_MOVED
+                        outcome = Code.SESSION_MOVED
                     if kind >= _FIRST_IN_STEPS and isinstance(outcome, GeneratorType):
                         outcome = yield from outcome
                     if tree.quotas is not None:
                         tree.update_stats()
                     if is_own:
-                        if watches.told > MAX_TOLD:
+                        if watches.events_since_pause > MAX_EVENTS_PER_STEP:
                             # a client must get an event before a reply that reveals the change
-                            yield from watches.tell_rest()
+                            yield from watches.pause_and_deliver()
                         self.applied_index = zxid  # reads from within `on_outcome` see the state at this index
                         on_outcome(zxid, outcome)  # type: ignore[arg-type]  # no Steps any more
                     if tree.touches_chain:
@@ -360,9 +353,9 @@ class Machine:
                     zxid += 1
                     if offset > pause:
                         pause = offset + STEP_BYTES
-                        yield from watches.tell_rest()
-            if watches.told > MAX_TOLD:
-                yield from watches.tell_rest()
+                        yield from watches.pause_and_deliver()
+            if watches.events_since_pause > MAX_EVENTS_PER_STEP:
+                yield from watches.pause_and_deliver()
         except CoordError:
             raise
         except Exception as error:
@@ -393,7 +386,7 @@ class Machine:
             path, content, acl, mode, lease_id = data[body:middle].decode(), data[middle:end], OPEN, number, 0
         outcome = create(self.tree, self.leases, session, path, content, acl, mode, lease_id, zxid, self.wall_ms)
         if not isinstance(outcome, Created):
-            if outcome == NO_NODE and is_system_path(path):
+            if outcome == Code.NO_NODE and is_system_path(path):
                 # The missing parents of a system znode are created with it, which needs the undo of a multi.
                 multi = Multi(self.tree, self.leases, self.watches, session, zxid, self.wall_ms)
                 return multi.create_with_parents(data, body, end, number, path_length)
@@ -450,13 +443,13 @@ class Machine:
         session.epoch = zxid
         session.identities = (("ip", address),)
         session.name = decode_text(data, offset)[0]
-        return session if self.leases.add(session, self.clock_ms) else QUOTA_EXCEEDED
+        return session if self.leases.add(session, self.clock_ms) else Code.QUOTA_EXCEEDED
 
     def _attach_session(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
         session_id, offset = decode_number(data, offset)
         session = self.leases.session(session_id)
         if session is None:
-            return SESSION_EXPIRED
+            return Code.SESSION_EXPIRED
         timeout_ms, offset = decode_number(data, offset)
         address = decode_text(data, offset)[0]
         assert session.epoch < zxid, "each connection of a session has a higher epoch"
@@ -480,10 +473,10 @@ class Machine:
         identity = (scheme, decode_text(data, offset)[0])
         if identity in session.identities or self.leases.identify(session, (*session.identities, identity)):
             return None
-        return QUOTA_EXCEEDED
+        return Code.QUOTA_EXCEEDED
 
     def _name_session(self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int) -> Outcome:
-        return None if self.leases.rename(session, decode_text(data, offset)[0]) else QUOTA_EXCEEDED
+        return None if self.leases.rename(session, decode_text(data, offset)[0]) else Code.QUOTA_EXCEEDED
 
     def _close_session(self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int) -> Steps:
         return self._end(session, End.CLOSED, zxid)
@@ -497,10 +490,10 @@ class Machine:
         leases_bytes = self.leases.plain_bytes
         # Any client may grant leases, whatever the ACLs are. So leases alone must not be able to fill the state.
         if leases_bytes + lease.size > self.tree.max_bytes * LEASES_SHARE:
-            return QUOTA_EXCEEDED
+            return Code.QUOTA_EXCEEDED
         if self.tree.refuses(ROOT, leases_bytes, overhead_bytes=lease.size):
-            return QUOTA_EXCEEDED
-        return lease if self.leases.add(lease, self.clock_ms) else QUOTA_EXCEEDED
+            return Code.QUOTA_EXCEEDED
+        return lease if self.leases.add(lease, self.clock_ms) else Code.QUOTA_EXCEEDED
 
     def _lease_keep_alive(self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int) -> Outcome:
         remaining = []
@@ -515,13 +508,13 @@ class Machine:
         self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int
     ) -> Outcome | Steps:
         lease = self.leases.lease(decode_number(data, offset)[0])
-        return NO_LEASE if lease is None else self._end(lease, End.REVOKED, zxid)
+        return Code.NO_LEASE if lease is None else self._end(lease, End.REVOKED, zxid)
 
     def _end_lease(self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int) -> Outcome | Steps:
         if SUPER not in session.identities:
-            return NOT_OPERATOR
+            return Code.NOT_OPERATOR
         lease = self.leases.table.get(decode_number(data, offset)[0])
-        return NO_LEASE if lease is None else self._end(lease, End.REVOKED, zxid)
+        return Code.NO_LEASE if lease is None else self._end(lease, End.REVOKED, zxid)
 
     def _end(self, lease: Lease, how: End, zxid: int) -> Steps:
         """End a session or lease, and delete its znodes in the order of their creation, as one change."""
@@ -548,8 +541,8 @@ class Machine:
         for path in paths:
             self._remove(path, zxid)
             self._removed += 1
-            if self._removed >= STEP or self.watches.told > MAX_TOLD:
-                yield from self.watches.tell_rest()
+            if self._removed >= STEP or self.watches.events_since_pause > MAX_EVENTS_PER_STEP:
+                yield from self.watches.pause_and_deliver()
                 self._removed = 0
         return None
 
@@ -576,7 +569,7 @@ class Machine:
         self.tree.handed_over = self.merging.handed_over(self.members.membership.configuration.members)
 
     def _renew_read_lease(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
-        return None if self.chain.renew(decode_lease_request(data, offset), self.clock_ms) else LAGS
+        return None if self.chain.renew(decode_lease_request(data, offset), self.clock_ms) else READ_LEASE_REFUSED
 
     # The cluster
 
@@ -590,7 +583,7 @@ class Machine:
 
     def _announce(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
         member, directory, client_address, peer_address, level = decode_announcement(data, offset)
-        self.levels.announced[MemberId(member)] = level
+        self.feature_levels.announced[MemberId(member)] = level
         addresses = Addresses(client_address, peer_address, directory)
         announced = self.members.announced
         if announced.get(MemberId(member)) != addresses:  # otherwise watches of the configuration need not fire
@@ -607,8 +600,8 @@ class Machine:
         self.members.configured(Membership(batch.first, decode_configuration(batch.data)))
         for member in [member for member in self.origins if not self.members.knows(member)]:
             del self.origins[member]  # if the member returns with an empty directory, it counts from 1 again
-        for member in [member for member in self.levels.announced if not self.members.knows(member)]:
-            del self.levels.announced[member]
+        for member in [member for member in self.feature_levels.announced if not self.members.knows(member)]:
+            del self.feature_levels.announced[member]
         self._count_hand_overs()
         self._show_configuration(batch.first)
 
@@ -635,21 +628,21 @@ class Machine:
         self.members.give_up(index, decode_text(data, offset)[0])
         return None
 
-    # Levels
+    # Feature levels
 
-    def _raise_level(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
+    def _raise_feature_level(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
         # The leader lists the members that know the level: a member restored from a snapshot may have missed
         # announcements.
-        level, members = decode_raise(data, offset, end)
-        if level > self.levels.in_force and set(self.members.membership.configuration.members) <= set(members):
-            self.levels.put_in_force(level, f"what follows entry {zxid}")
-            self._see_to_level()
+        level, members = decode_feature_level(data, offset, end)
+        if level > self.feature_levels.in_force and set(self.members.membership.configuration.members) <= set(members):
+            self.feature_levels.put_in_force(level, f"what follows entry {zxid}")
+            self._enable_active_features()
         return None
 
-    def _see_to_level(self) -> None:
+    def _enable_active_features(self) -> None:
         """Allow the commands and modes of the active level. Changes the tables in place, because this may run in the
         middle of a block."""
-        kinds, self.tree.modes = self.levels.kinds, self.levels.modes
+        kinds, self.tree.modes = self.feature_levels.kinds, self.feature_levels.modes
         self.tree.allow_types(is_allowed=CommandKind.MERGE in kinds)
         for kind, handler in self._all_handlers.items():
             self._handlers[kind] = handler if kind in kinds else _refuse
@@ -659,4 +652,4 @@ class Machine:
 
 def _refuse(*_: object) -> Outcome:
     """Refuse a command that the active level does not allow, or that this release does not know."""
-    return UNIMPLEMENTED
+    return Code.UNIMPLEMENTED

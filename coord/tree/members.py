@@ -18,7 +18,9 @@ import msgspec
 from coord.raft.configuration import UNTOLD, Configuration, MemberInfo, Membership
 from coord.raft.types import MemberId
 from coord.tree.configuration import Addresses
-from coord.tree.outcomes import BAD_ARGUMENTS, BAD_VERSION, RECONFIG_IN_PROGRESS, Refusal
+from coord.tree.origins import CLUSTER_SENDER
+from coord.tree.outcomes import Refusal
+from coord_protocol.errors import Code
 
 MAX_MEMBERS = 255
 """Maximum number of members, including learners. A configuration of this size is still a small log entry."""
@@ -146,9 +148,8 @@ class Members:
             self.desired = None
 
     def knows(self, member: int) -> bool:
-        """Return whether commands of this member are applied: it is a current member, or 0, which means the cluster
-        itself."""
-        return not member or self.membership == UNTOLD or member in self.membership.configuration.members
+        """Return whether commands of this member are applied: it is a current member, or `CLUSTER_SENDER`."""
+        return member == CLUSTER_SENDER or self.membership == UNTOLD or member in self.membership.configuration.members
 
     def leaves_at(self, member: int) -> int:
         """Return the index of the change in progress if it removes this member; otherwise 0."""
@@ -163,18 +164,18 @@ class Members:
         is_new = member in desired.newcomers(self.membership.configuration) and member not in desired.learners_before
         return is_new or bool(self.leaves_at(member))
 
-    def ask(self, change: MembersChange, index: int) -> int | Refusal | None:
+    def ask(self, change: MembersChange, index: int) -> Code | Refusal | None:
         """Start a change. Return an error if it is refused."""
         present = self.membership.configuration
         if self.membership == UNTOLD:
-            return Refusal(RECONFIG_IN_PROGRESS, "the cluster has just started: try again in a second")
+            return Refusal(Code.RECONFIG_IN_PROGRESS, "the cluster has just started: try again in a second")
         if self.desired is not None:
-            return Refusal(RECONFIG_IN_PROGRESS, f"one change at a time, and {self.doing()}")
+            return Refusal(Code.RECONFIG_IN_PROGRESS, f"one change at a time, and {self.doing()}")
         if change.version not in (-1, self.membership.index):
-            return BAD_VERSION
+            return Code.BAD_VERSION
         refusal = _flaw(change, present)
         if refusal:
-            return Refusal(BAD_ARGUMENTS, refusal)
+            return Refusal(Code.BAD_ARGUMENTS, refusal)
         joining = {one.member: one for one in change.joining}
         gone = {member for member in present.members if change.is_whole or member in change.leaving}
         learners = {member for member in present.learners if member not in gone}
@@ -183,9 +184,9 @@ class Members:
             (learners if one.is_learner else voters).add(one.member)
             (voters if one.is_learner else learners).discard(one.member)
         if not voters:
-            return Refusal(BAD_ARGUMENTS, "this would leave no voter, and the cluster could not commit anything")
+            return Refusal(Code.BAD_ARGUMENTS, "this would leave no voter, and the cluster could not commit anything")
         if len(voters | learners) > MAX_MEMBERS:
-            return Refusal(BAD_ARGUMENTS, f"more than {MAX_MEMBERS} members")
+            return Refusal(Code.BAD_ARGUMENTS, f"more than {MAX_MEMBERS} members")
         known = {info.member: info for info in present.infos}
         infos = [_info_of(member, joining.get(member), known.get(member)) for member in sorted(voters | learners)]
         target = tuple(sorted(voters)), tuple(sorted(learners)), tuple(infos)

@@ -23,7 +23,7 @@ from msgspec.structs import replace
 from coord.crdt.delta import Delta, DeltaId, MergedAdditions, number_of
 from coord.crdt.entries import ENTRY_OF, Entry, Sum, Value
 from coord.tree.acl import Acl
-from coord.tree.outcomes import MAX_TOLD, STEP, Steps
+from coord.tree.outcomes import MAX_EVENTS_PER_STEP, STEP, Steps
 from coord.tree.tree import Tree
 from coord.tree.watches import Watches
 from coord.tree.znode import Znode, wrap32
@@ -93,9 +93,9 @@ class Merging:
                 counted = entry.without(repeated[path]) if is_repeated and isinstance(entry, Sum) else entry
                 self._merge(tree, watches if is_repeated or not is_own else None, path, counted, zxid, wall_ms)
             work += work_for(tree.znodes.get(path))
-            if work >= STEP or watches.told > MAX_TOLD:
+            if work >= STEP or watches.events_since_pause > MAX_EVENTS_PER_STEP:
                 work = 0
-                yield from watches.tell_rest()
+                yield from watches.pause_and_deliver()
         yield from self.on_merged(delta)
         return None
 

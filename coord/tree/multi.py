@@ -21,10 +21,11 @@ from coord.tree.commands import (
     decode_set_data,
 )
 from coord.tree.leases import Leases, Session
-from coord.tree.outcomes import MAX_TOLD, STEP, MultiDone, MultiFailed, Outcome, Steps
+from coord.tree.outcomes import MAX_EVENTS_PER_STEP, STEP, MultiDone, MultiFailed, Outcome, Steps
 from coord.tree.tree import Tree
 from coord.tree.watches import Watches
 from coord.tree.znode import AUTOMATIC_TTL, Znode
+from coord_protocol.errors import Code
 from coord_protocol.paths import parent_of
 
 Call = tuple[Callable[..., object], tuple[Any, ...]]
@@ -59,7 +60,7 @@ class Multi:
             body = offset + HEAD.size
             offset += length
             outcome = _OPERATIONS[kind](self, data, body, offset, number, path_length)
-            if isinstance(outcome, int):
+            if type(outcome) is Code:
                 yield from self._call_all(self._undo[::-1])
                 return MultiFailed(len(results), outcome, _count(data, start, end))
             results.append((opcode, outcome))
@@ -72,7 +73,7 @@ class Multi:
     def create_with_parents(self, data: bytes, body: int, end: int, number: int, path_length: int) -> Outcome:
         """Apply a single create, and create the missing parents of a system znode with it: all or none."""
         outcome = self._create(data, body, end, number, path_length)
-        for function, arguments in self._undo[::-1] if isinstance(outcome, int) else self._events:
+        for function, arguments in self._undo[::-1] if type(outcome) is Code else self._events:
             function(*arguments)
         return outcome
 
@@ -86,7 +87,7 @@ class Multi:
         outcome = transactions.create(
             tree, self._leases, session, path, content, acl, mode, lease_id, self._zxid, self._wall_ms
         )
-        if not isinstance(outcome, int):
+        if type(outcome) is not Code:
             assert parent is not None, "what was created has a parent"
             self._created(outcome.path, outcome.znode, parent)  # a sequential znode now has its number
         return outcome
@@ -115,7 +116,7 @@ class Multi:
         holder = self._leases.table[znode.owner] if znode is not None and znode.owner else None
         order = holder.znodes[path] if holder is not None else 0
         outcome = transactions.delete(tree, self._leases, self._session, path, version, zxid)
-        if isinstance(outcome, int):
+        if type(outcome) is Code:
             return outcome
         assert parent is not None, "what was deleted had a parent"
         assert outcome is znode, "an undo restores the znode that was deleted"
@@ -132,7 +133,7 @@ class Multi:
         tree, zxid = self._tree, self._zxid
         old = tree.znodes.get(path)
         outcome = transactions.set_data(tree, self._leases, self._session, path, content, version, zxid, self._wall_ms)
-        if isinstance(outcome, int):
+        if type(outcome) is Code:
             return outcome
         assert old is not None, "what was written existed"
         self._undo.append((tree.undo_set_data, (path, old)))
@@ -146,8 +147,8 @@ class Multi:
     def _call_all(self, calls: Sequence[Call]) -> Iterator[None]:
         for number, (function, arguments) in enumerate(calls, 1):
             function(*arguments)
-            if number % STEP == 0 or self._watches.told > MAX_TOLD:
-                yield from self._watches.tell_rest()
+            if number % STEP == 0 or self._watches.events_since_pause > MAX_EVENTS_PER_STEP:
+                yield from self._watches.pause_and_deliver()
 
 
 _OPERATIONS: Final[dict[int, Callable[[Multi, bytes, int, int, int, int], Outcome]]] = {

@@ -2,9 +2,13 @@
 once."""
 
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from coord.raft.types import MemberId
+
+CLUSTER_SENDER: Final = MemberId(0)
+"""Sender of the command that a leader proposes in the name of the whole cluster (`commands.init_cluster`). No member
+has this id."""
 
 
 class Origin(NamedTuple):

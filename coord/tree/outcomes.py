@@ -1,6 +1,6 @@
 """Outcomes of commands: the values that `Machine.apply` reports.
 
-    int           an error code, always negative: nothing changed
+    Code          the command was refused with this error: nothing changed
     None          success without a result: delete, close_session, keep_alive, add_auth …
     Znode         set_data, set_acl: the new znode
     Created       create
@@ -10,7 +10,7 @@
     MultiFailed   a multi that was refused, and why
     Refusal       a change_members that was refused, and why
 
-The codes are plain ints, not members of `Code`, so that callers can check `type(outcome) is int`.
+Test for an error with `type(outcome) is Code`.
 """
 
 from collections.abc import Generator
@@ -22,22 +22,7 @@ from coord.tree.leases import Lease
 from coord.tree.znode import Znode
 from coord_protocol.errors import Code
 
-UNIMPLEMENTED: Final = int(Code.UNIMPLEMENTED)
-BAD_ARGUMENTS: Final = int(Code.BAD_ARGUMENTS)
-NO_NODE: Final = int(Code.NO_NODE)
-NO_AUTH: Final = int(Code.NO_AUTH)
-BAD_VERSION: Final = int(Code.BAD_VERSION)
-NO_CHILDREN_FOR_EPHEMERALS: Final = int(Code.NO_CHILDREN_FOR_EPHEMERALS)
-NODE_EXISTS: Final = int(Code.NODE_EXISTS)
-NOT_EMPTY: Final = int(Code.NOT_EMPTY)
-SESSION_EXPIRED: Final = int(Code.SESSION_EXPIRED)
-INVALID_ACL: Final = int(Code.INVALID_ACL)
-RECONFIG_IN_PROGRESS: Final = int(Code.RECONFIG_IN_PROGRESS)
-SESSION_MOVED: Final = int(Code.SESSION_MOVED)
-QUOTA_EXCEEDED: Final = int(Code.QUOTA_EXCEEDED)
-NO_LEASE: Final = int(Code.NO_LEASE)
-NOT_OPERATOR: Final = int(Code.NOT_OPERATOR)
-LAGS: Final = int(Code.STALE_STATE)
+READ_LEASE_REFUSED: Final = Code.STALE_STATE
 """Outcome of a request for a read lease that is refused (`coord.tree.chain`). No client receives it."""
 
 
@@ -61,18 +46,18 @@ class MultiFailed(msgspec.Struct, frozen=True, gc=False):
     effect."""
 
     position: int
-    code: int
+    code: Code
     count: int
 
 
 class Refusal(msgspec.Struct, frozen=True, gc=False):
     """Refusal of a change of members: ZooKeeper's error code, and a reason as text."""
 
-    code: int
+    code: Code
     text: str
 
 
-Outcome = int | None | Znode | Created | Lease | list[int] | MultiDone | MultiFailed | Refusal
+Outcome = Code | None | Znode | Created | Lease | list[int] | MultiDone | MultiFailed | Refusal
 
 Steps = Generator[None, None, Outcome]
 """A long command: yields at each pause, and returns the outcome."""
@@ -84,6 +69,6 @@ STEP_BYTES: Final = 16 * 1024
 """Length in bytes of the commands between two pauses: at most 480 commands, which take one or two milliseconds. A
 typical turn of 64 clients has no pause, which saves 10 µs."""
 
-MAX_TOLD: Final = 1000
+MAX_EVENTS_PER_STEP: Final = 1000
 """Number of watch events between two pauses: also about a millisecond. One change may cause an event for each of 10,000
 clients."""

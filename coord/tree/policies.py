@@ -18,11 +18,10 @@ from itertools import chain, islice
 from math import inf
 from typing import Final, TypeVar
 
-from coord.tree.outcomes import BAD_ARGUMENTS, NO_NODE, NOT_EMPTY
 from coord.tree.znode import Znode
-from coord_protocol.errors import LocalProtocolError
+from coord_protocol.errors import Code, LocalProtocolError
 from coord_protocol.paths import MAX_DEPTH, MAX_PATH_LENGTH, parent_of
-from coord_protocol.policies import POLICY_PATH, DataType, Policy, ReadLevel, parse_policy, subtrees_containing
+from coord_protocol.policies import POLICY_PATH, DataType, Policy, SubtreeConsistency, parse_policy, subtrees_containing
 
 T = TypeVar("T")
 
@@ -56,7 +55,7 @@ class Policies:
         """Index the policies among `znodes`. `allows_types`: whether the active level has CRDT data."""
         self._znodes = znodes
         self.allows_types = allows_types
-        self.reads: dict[str, ReadLevel] = {}
+        self.reads: dict[str, SubtreeConsistency] = {}
         """Read levels by the root of their subtree."""
         self.stale_count = 0
         """Number of subtrees that servers without a quorum may read (`reads=any`)."""
@@ -83,28 +82,28 @@ class Policies:
             paths += znodes[path].children or ()
             self.changed(path, znodes[path].data)
 
-    def conflict(self, subtree: str, policy: Policy, handed_over: int) -> int:
-        """Return the error code if the subtree cannot get this policy; else 0. `handed_over`: see `Tree`."""
+    def conflict(self, subtree: str, policy: Policy, handed_over: int) -> Code | None:
+        """Return the error code if the subtree cannot get this policy; otherwise None. `handed_over`: see `Tree`."""
         root = self._znodes.get(subtree)
         old_type = self.types.get(subtree)
         if old_type not in (None, policy.type) and self.closed.get(subtree, inf) > handed_over:
-            return NOT_EMPTY  # also if it is empty here: another server may have accepted writes
+            return Code.NOT_EMPTY  # also if it is empty here: another server may have accepted writes
         if policy.type is None and not policy.is_chain:
-            if policy.reads is ReadLevel.LINEARIZABLE and self.is_crdt(parent_of(subtree)):
-                return BAD_ARGUMENTS  # CRDT data has no linearizable reads
-            return BAD_ARGUMENTS if policy.reads is ReadLevel.ANY and not self.allows_types else 0
+            if policy.reads is SubtreeConsistency.LINEARIZABLE and self.is_crdt(parent_of(subtree)):
+                return Code.BAD_ARGUMENTS  # CRDT data has no linearizable reads
+            return Code.BAD_ARGUMENTS if policy.reads is SubtreeConsistency.ANY and not self.allows_types else None
         if not self.allows_types:
-            return BAD_ARGUMENTS  # a member of an earlier release would not know how to merge it
+            return Code.BAD_ARGUMENTS  # a member of an earlier release would not know how to merge it
         if policy.is_chain:
-            return BAD_ARGUMENTS if self.is_crdt(parent_of(subtree)) or subtree in self._crdt else 0
+            return Code.BAD_ARGUMENTS if self.is_crdt(parent_of(subtree)) or subtree in self._crdt else None
         if root is None:
-            return NO_NODE
+            return Code.NO_NODE
         if old_type == policy.type:
-            return 0
+            return None
         parent = parent_of(subtree)
         if self.is_crdt(parent) or self.is_in_chain(parent) or subtree in self._linearizable:
-            return BAD_ARGUMENTS
-        return 0 if _is_empty(root) and not root.owner and not root.ttl_ms else NOT_EMPTY
+            return Code.BAD_ARGUMENTS
+        return None if _is_empty(root) and not root.owner and not root.ttl_ms else Code.NOT_EMPTY
 
     def changed(self, path: str, data: bytes | None) -> bool:
         """Update the index after a change of the znode `path`. `data` is None if it was deleted. Return whether the
@@ -136,9 +135,9 @@ class Policies:
 
     def _count(self, subtree: str, policy: Policy, change: int) -> None:
         """Add a subtree's policy to the counts (`change` is 1), or remove it (-1)."""
-        if policy.reads is ReadLevel.ANY:
+        if policy.reads is SubtreeConsistency.ANY:
             self.stale_count += change
-        elif policy.reads is ReadLevel.LINEARIZABLE or policy.is_chain or policy.type is not None:
+        elif policy.reads is SubtreeConsistency.LINEARIZABLE or policy.is_chain or policy.type is not None:
             counts = self._linearizable if policy.type is None else self._crdt
             while (subtree := parent_of(subtree)) != "/":
                 counts[subtree] += change
@@ -163,7 +162,7 @@ class Policies:
             return PlanKind.CRDT
         if not self.chains.keys().isdisjoint(subtrees):
             return PlanKind.CHAIN
-        return PlanKind.LINEARIZABLE if self.reads[subtrees[0]] is ReadLevel.LINEARIZABLE else PlanKind.PLAIN
+        return PlanKind.LINEARIZABLE if self.reads[subtrees[0]] is SubtreeConsistency.LINEARIZABLE else PlanKind.PLAIN
 
     def need_quorum(self, paths: Iterable[str]) -> bool:
         """Return whether one of these znodes has linearizable reads. The paths may be invalid, and of any length."""

@@ -34,8 +34,8 @@ from coord.crdt.entries import Value, is_value_of
 from coord.tree.acl import Acl, Identity, shared
 from coord.tree.chain import Chain
 from coord.tree.digest import begin_digest
+from coord.tree.feature_levels import CRDT_FEATURE_LEVEL, FIRST_FEATURE_LEVEL, LATEST_FEATURE_LEVEL, NewerFeatureLevel
 from coord.tree.leases import Lease, Leases
-from coord.tree.levels import FIRST, LEVEL, MERGES, NewerLevel
 from coord.tree.machine import Machine, Taken
 from coord.tree.members import ClusterIdentity, Members, decode_members, encode_members
 from coord.tree.sizes import DATA_BYTE, ZNODE, Sizes, overhead_of
@@ -100,7 +100,7 @@ class _Start(msgspec.Struct, array_like=True):
 
 
 class _Head(msgspec.Struct, array_like=True, tag=HEAD, forbid_unknown_fields=True):
-    level: Annotated[int, msgspec.Meta(ge=FIRST)]
+    level: Annotated[int, msgspec.Meta(ge=FIRST_FEATURE_LEVEL)]
     applied_index: _Int64
     clock_ms: _Count
     wall_ms: _Int64
@@ -165,7 +165,7 @@ class Frozen:
         cluster = machine.cluster
         self._head = [
             HEAD,
-            machine.levels.in_force,
+            machine.feature_levels.in_force,
             machine.applied_index,
             machine.clock_ms,
             machine.wall_ms,
@@ -175,7 +175,7 @@ class Frozen:
             len(machine.leases.table),
             self._count,
         ]
-        if machine.levels.in_force >= MERGES:
+        if machine.feature_levels.in_force >= CRDT_FEATURE_LEVEL:
             self._head += [machine.merging.encode(), machine.chain.copy(), machine.tree.max_bytes]
         copied = 0
         for lease in machine.leases.table.values():
@@ -253,7 +253,7 @@ def freeze(machine: Machine) -> Frozen:
 class ReplicatedState:
     """The whole replicated state, as `Machine.adopt` takes it."""
 
-    level: int = FIRST
+    level: int = FIRST_FEATURE_LEVEL
     applied_index: int = 0
     clock_ms: int = 0
     wall_ms: int = 0
@@ -270,7 +270,7 @@ class ReplicatedState:
 class Loader:
     """Build a state from its pieces, which must be added in their order."""
 
-    def __init__(self, known: int = LEVEL) -> None:
+    def __init__(self, known: int = LATEST_FEATURE_LEVEL) -> None:
         """`known` is the highest level that this release knows."""
         self._known = known
         self._state = ReplicatedState()
@@ -285,7 +285,7 @@ class Loader:
         """Sum of the numbers of children that the znodes claim to have."""
 
     def add(self, piece: bytes) -> None:
-        """Add the next piece. Raises `DamagedState`, and `NewerLevel` if a later release wrote it."""
+        """Add the next piece. Raises `DamagedState`, and `NewerFeatureLevel` if a later release wrote it."""
         try:
             start = _decode_start(piece)
             if (self._znode_count < 0) != (start.kind == HEAD):
@@ -293,7 +293,7 @@ class Loader:
             match start.kind:
                 case 0:
                     if (level := _decode_level(start.level)) > self._known:
-                        raise NewerLevel("a snapshot", level, self._known)
+                        raise NewerFeatureLevel("a snapshot", level, self._known)
                     self._take_head(_decode_head(piece))
                 case 1:
                     for row in _decode_leases(piece)[1]:

@@ -20,11 +20,11 @@ from collections.abc import Mapping
 from typing import Final
 
 from coord.tree.acl import ADMIN, Identity, permits
-from coord.tree.outcomes import BAD_ARGUMENTS, NO_AUTH, QUOTA_EXCEEDED
 from coord.tree.policies import is_policy_path, policy_in
 from coord.tree.quotas import LIMITS, QUOTA_PATH, STATS, is_quota_text
 from coord.tree.tree import ROOT, SYSTEM_ROOT, Tree
 from coord.tree.znode import Znode
+from coord_protocol.errors import Code
 from coord_protocol.paths import is_valid_path, parent_of
 from coord_protocol.policies import MAX_SUBTREE_DEPTH, MAX_SUBTREE_LENGTH, POLICY_PATH, Policy
 
@@ -84,27 +84,27 @@ def administers(znodes: Mapping[str, Znode], subtree: str, identities: Identitie
     return permits(znodes[subtree].acl, ADMIN, identities)
 
 
-def refusal(tree: Tree, identities: Identities, path: str, data: bytes | None) -> int:
-    """Return the error code if a session may not create, write or delete the system znode `path`; otherwise 0.
+def refusal(tree: Tree, identities: Identities, path: str, data: bytes | None) -> Code | None:
+    """Return the error code if a session may not create, write or delete the system znode `path`; otherwise None.
 
     `data` is the znode's new data; None for a delete.
     """
     subtree = subtree_of(path)
     if not administers(tree.znodes, subtree or ROOT, identities):
-        return NO_AUTH
+        return Code.NO_AUTH
     if not has_meaning(path, data):
-        return BAD_ARGUMENTS
+        return Code.BAD_ARGUMENTS
     assert subtree is not None, "a znode with a meaning belongs to a subtree"
     if subtree == ROOT:
-        return 0
+        return None
     if path not in tree.znodes:
         count = tree.descendants(POLICY_PATH if is_policy_path(path) else QUOTA_PATH)
         if count >= (MAX_SYSTEM_ZNODES if administers(tree.znodes, ROOT, identities) else MAX_SYSTEM_ZNODES // 2):
-            return QUOTA_EXCEEDED
+            return Code.QUOTA_EXCEEDED
     if is_policy_path(path):
         assert tree.policies is not None, "the parent of all policies exists"
         return tree.policies.conflict(subtree, policy_in(data) or Policy(), tree.handed_over)
-    return 0
+    return None
 
 
 def missing_parents(znodes: Mapping[str, Znode], identities: Identities, path: str) -> list[str]:

@@ -1,6 +1,6 @@
 """Single operations on the tree: check, then apply.
 
-Each function returns an error code as an int (see `outcomes`), or the result. A refused operation changes nothing. The
+Each function returns an error `Code` (see `outcomes`), or the result. A refused operation changes nothing. The
 order of the checks is part of the protocol, because it decides which of two errors a client gets; it is the same as in
 ZooKeeper. Operations are checked here, when the command is applied, so that they see all earlier changes.
 
@@ -21,23 +21,12 @@ from coord.tree import system
 from coord.tree.acl import ADMIN, CREATE, DELETE, OPEN, READ, SUPER, WRITE, Acl, fix_up, permits
 from coord.tree.commands import AUTOMATIC, CONTAINER, EPHEMERAL, NO_SPACE, SEQUENTIAL
 from coord.tree.leases import Lease, Leases, Session
-from coord.tree.outcomes import (
-    BAD_ARGUMENTS,
-    BAD_VERSION,
-    INVALID_ACL,
-    NO_AUTH,
-    NO_CHILDREN_FOR_EPHEMERALS,
-    NO_LEASE,
-    NO_NODE,
-    NODE_EXISTS,
-    NOT_EMPTY,
-    QUOTA_EXCEEDED,
-    Created,
-)
+from coord.tree.outcomes import Created
 from coord.tree.sizes import overhead_of
 from coord.tree.system import is_system_path
 from coord.tree.tree import ROOT, SYSTEM_PATHS, SYSTEM_ROOT, Tree
 from coord.tree.znode import AUTOMATIC_TTL, CONTAINER_TTL, MAX_INT32, MAX_TTL_MS, MIN_INT32, NEAR_OVERFLOW, Znode
+from coord_protocol.errors import Code
 from coord_protocol.paths import MAX_DEPTH, is_valid_path, with_sequence
 
 ANY_VERSION: Final = -1
@@ -56,7 +45,7 @@ def create(
     lease_id: int,
     zxid: int,
     wall_ms: int,
-) -> Created | int:
+) -> Created | Code:
     """Apply create, create2, createContainer, createTTL and createWithLease. A lease becomes the owner, whatever the
     mode is. For modes with a TTL, `lease_id` is the TTL in milliseconds."""
     if tree.policies is not None:
@@ -64,7 +53,7 @@ def create(
     owner = ttl_ms = renewed_ms = 0
     if mode > _LAST_PLAIN_MODE:
         if mode not in tree.modes:
-            return QUOTA_EXCEEDED if mode == NO_SPACE else BAD_ARGUMENTS
+            return Code.QUOTA_EXCEEDED if mode == NO_SPACE else Code.BAD_ARGUMENTS
         if mode == CONTAINER:
             ttl_ms = CONTAINER_TTL
         elif mode == AUTOMATIC:
@@ -73,30 +62,30 @@ def create(
             ttl_ms = lease_id
             renewed_ms = tree.clock_ms
         else:
-            return BAD_ARGUMENTS
+            return Code.BAD_ARGUMENTS
         mode &= SEQUENTIAL
         lease_id = 0
     holder: Lease | None = session if mode & EPHEMERAL else None
     if lease_id:
         holder = leases.lease(lease_id)
         if holder is None:
-            return NO_LEASE
+            return Code.NO_LEASE
     above, slash, _ = path.rpartition("/")
     is_plain = path.isascii() and path.isprintable()
     if not slash or (not is_plain and "\0" in path):
-        return BAD_ARGUMENTS
+        return Code.BAD_ARGUMENTS
     if acl is not OPEN:
         fixed = fix_up(acl, session.identities)
         if fixed is None:
-            return INVALID_ACL
+            return Code.INVALID_ACL
         acl = fixed
     znodes = tree.znodes
     parent_path = above or "/"
     parent = znodes.get(parent_path)
     if parent is None:
-        return NO_NODE
+        return Code.NO_NODE
     if parent.acl is not OPEN and not permits(parent.acl, CREATE, session.identities):
-        return NO_AUTH
+        return Code.NO_AUTH
     if mode & SEQUENTIAL:
         path = with_sequence(path, parent.creates)
         tree.note_access(path)
@@ -104,21 +93,21 @@ def create(
     # than `is_valid_path`). The exceptions: names that end like "", "." or ".."; "//name", whose parent seems to be the
     # root; and paths that are long enough to be too deep.
     if (not is_plain or above == "/" or path[-1] in "/." or len(path) > MAX_DEPTH) and not is_valid_path(path):
-        return BAD_ARGUMENTS
+        return Code.BAD_ARGUMENTS
     if path in znodes:
-        return NODE_EXISTS
+        return Code.NODE_EXISTS
     if parent.owner:
-        return NO_CHILDREN_FOR_EPHEMERALS
+        return Code.NO_CHILDREN_FOR_EPHEMERALS
     if SYSTEM_ROOT in path and is_system_path(path):
         if acl is OPEN or not system.administers(znodes, ROOT, session.identities):
             acl = parent.acl
         refusal = _system_refusal(tree, leases, session, path, data, acl)
         if refusal or holder is not None or ttl_ms:
-            return refusal or BAD_ARGUMENTS
+            return refusal or Code.BAD_ARGUMENTS
     elif tree.refuses(path, leases.plain_bytes, 1, len(data or b""), overhead_of(path, acl)):
-        return QUOTA_EXCEEDED
+        return Code.QUOTA_EXCEEDED
     elif tree.policies is not None and tree.policies.is_crdt(path):
-        return BAD_ARGUMENTS
+        return Code.BAD_ARGUMENTS
     if holder is not None:
         owner = holder.id
         leases.add_znode(holder, path)
@@ -127,40 +116,46 @@ def create(
     return Created(path, znode)
 
 
-def _system_refusal(tree: Tree, leases: Leases, session: Session, path: str, data: bytes | None, acl: Acl) -> int:
-    """Return the error code if a session may not create this system znode; otherwise 0."""
+def _system_refusal(
+    tree: Tree, leases: Leases, session: Session, path: str, data: bytes | None, acl: Acl
+) -> Code | None:
+    """Return the error code if a session may not create this system znode; otherwise None."""
     refusal = system.refusal(tree, session.identities, path, data)
     if refusal or SUPER in session.identities:  # an operator must be able to set a quota also at a limit
         return refusal
-    return QUOTA_EXCEEDED if tree.refuses(path, leases.plain_bytes, 1, len(data or b""), overhead_of(path, acl)) else 0
+    return (
+        Code.QUOTA_EXCEEDED
+        if tree.refuses(path, leases.plain_bytes, 1, len(data or b""), overhead_of(path, acl))
+        else None
+    )
 
 
-def delete(tree: Tree, leases: Leases, session: Session, path: str, version: int, zxid: int) -> Znode | int:
+def delete(tree: Tree, leases: Leases, session: Session, path: str, version: int, zxid: int) -> Znode | Code:
     """Apply delete. Return the deleted znode."""
     if tree.policies is not None:
         tree.note_access(path)
     above, slash, _ = path.rpartition("/")
     if not slash or "\0" in path or path in SYSTEM_PATHS:
-        return BAD_ARGUMENTS
+        return Code.BAD_ARGUMENTS
     znodes = tree.znodes
     parent_path = above or "/"
     parent = znodes.get(parent_path)
     if parent is None:
-        return NO_NODE
+        return Code.NO_NODE
     if parent.acl is not OPEN and not permits(parent.acl, DELETE, session.identities):
-        return NO_AUTH
+        return Code.NO_AUTH
     znode = znodes.get(path)
     if znode is None:
-        return NO_NODE
+        return Code.NO_NODE
     if ANY_VERSION != version != znode.version:
-        return BAD_VERSION
+        return Code.BAD_VERSION
     if znode.child_count:
-        return NOT_EMPTY
+        return Code.NOT_EMPTY
     if SYSTEM_ROOT in path and is_system_path(path):
         if refusal := system.refusal(tree, session.identities, path, None):
             return refusal
     elif tree.policies is not None and tree.policies.is_crdt(path):
-        return BAD_ARGUMENTS
+        return Code.BAD_ARGUMENTS
     if znode.owner:
         leases.remove_znode(leases.table[znode.owner], path)
     tree.remove(path, parent_path, parent, zxid)
@@ -169,28 +164,28 @@ def delete(tree: Tree, leases: Leases, session: Session, path: str, version: int
 
 def set_data(
     tree: Tree, leases: Leases, session: Session, path: str, data: bytes | None, version: int, zxid: int, wall_ms: int
-) -> Znode | int:
+) -> Znode | Code:
     """Apply setData."""
     if tree.policies is not None:
         tree.note_access(path)
     old = tree.znodes.get(path)
     if old is None:
-        return NO_NODE if is_valid_path(path) else BAD_ARGUMENTS
+        return Code.NO_NODE if is_valid_path(path) else Code.BAD_ARGUMENTS
     acl = old.acl
     if acl is not OPEN and not permits(acl, WRITE, session.identities):
-        return NO_AUTH
+        return Code.NO_AUTH
     growth = len(data or b"") - len(old.data or b"")
     is_system = SYSTEM_ROOT in path and is_system_path(path)
     if is_system:
         if refusal := system.refusal(tree, session.identities, path, data):
             return refusal
     elif growth > 0 and tree.refuses(path, leases.plain_bytes, data_bytes=growth):
-        return QUOTA_EXCEEDED
+        return Code.QUOTA_EXCEEDED
     elif tree.policies is not None and tree.policies.is_crdt(path):
-        return BAD_ARGUMENTS
+        return Code.BAD_ARGUMENTS
     old_version = old.version
     if version != ANY_VERSION and version != old_version:  # noqa: PLR1714  # in half the time of a chain
-        return BAD_VERSION
+        return Code.BAD_VERSION
     version = old_version + 1 if old_version != MAX_INT32 else MIN_INT32
     znode = Znode(  # in two thirds of the time of `replace`
         data,
@@ -216,28 +211,28 @@ def set_data(
     return znode
 
 
-def set_acl(tree: Tree, leases: Leases, session: Session, path: str, acl: Acl, version: int) -> Znode | int:
+def set_acl(tree: Tree, leases: Leases, session: Session, path: str, acl: Acl, version: int) -> Znode | Code:
     """Apply setACL. It changes only ACL and aversion, and no watch fires."""
     tree.note_access(path)
     znodes = tree.znodes
     old = znodes.get(path)
     if old is None and not is_valid_path(path):
-        return BAD_ARGUMENTS
+        return Code.BAD_ARGUMENTS
     fixed = fix_up(acl, session.identities)
     if fixed is None:
-        return INVALID_ACL
+        return Code.INVALID_ACL
     if old is None:
-        return NO_NODE
+        return Code.NO_NODE
     if not permits(old.acl, ADMIN, session.identities):
-        return NO_AUTH
+        return Code.NO_AUTH
     if is_system_path(path) and not system.administers(znodes, ROOT, session.identities):
-        return NO_AUTH
+        return Code.NO_AUTH
     growth = overhead_of(path, fixed) - overhead_of(path, old.acl)
     # An operator must be able to repair an ACL also at a limit.
     if SUPER not in session.identities and tree.refuses(path, leases.plain_bytes, overhead_bytes=growth):
-        return QUOTA_EXCEEDED
+        return Code.QUOTA_EXCEEDED
     if ANY_VERSION != version != old.aversion:
-        return BAD_VERSION
+        return Code.BAD_VERSION
     aversion = old.aversion + 1 if old.aversion != MAX_INT32 else MIN_INT32
     znode = replace(old, acl=fixed, aversion=aversion, body=None)
     znodes[path] = znode
@@ -245,14 +240,14 @@ def set_acl(tree: Tree, leases: Leases, session: Session, path: str, acl: Acl, v
     return znode
 
 
-def check(tree: Tree, session: Session, path: str, version: int) -> int | None:
+def check(tree: Tree, session: Session, path: str, version: int) -> Code | None:
     """Apply check, inside a multi. Return None if the znode has this version."""
     tree.note_access(path)
     znode = tree.znodes.get(path)
     if znode is None:
-        return NO_NODE if is_valid_path(path) else BAD_ARGUMENTS
+        return Code.NO_NODE if is_valid_path(path) else Code.BAD_ARGUMENTS
     if not permits(znode.acl, READ, session.identities):
-        return NO_AUTH
+        return Code.NO_AUTH
     if ANY_VERSION != version != znode.version:
-        return BAD_VERSION
+        return Code.BAD_VERSION
     return None

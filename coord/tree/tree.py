@@ -55,7 +55,7 @@ class Tree:
         """The machine's lease clock, from which TTLs are counted."""
 
         self.modes: frozenset[int] = frozenset()
-        """Modes of creates that the active level allows (`coord.tree.levels`). Set by the machine."""
+        """Modes of creates that the active level allows (`coord.tree.feature_levels`). Set by the machine."""
 
         self.expirable: OrderedDict[str, None] = OrderedDict()
         """Paths of containers and znodes with a TTL. Derived. The order is not replicated: the leader's search for

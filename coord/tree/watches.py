@@ -22,7 +22,7 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from coord.tree.acl import Acl
-from coord.tree.outcomes import MAX_TOLD
+from coord.tree.outcomes import MAX_EVENTS_PER_STEP
 from coord.tree.znode import Znode
 from coord_protocol.paths import parent_of
 from coord_protocol.records import EventType
@@ -54,7 +54,7 @@ _DELETED: Final = EventType.DELETED
 _DATA_CHANGED: Final = EventType.DATA_CHANGED
 _CHILDREN_CHANGED: Final = EventType.CHILDREN_CHANGED
 
-_NOBODY: dict[int, None] = {}
+_NO_WATCHERS: dict[int, None] = {}
 
 
 MAX_WATCH_BYTES: Final = 512 * 1024 * 1024
@@ -115,12 +115,12 @@ class Watches:
         self._tables: tuple[dict[str, dict[int, None]], ...] = ({}, {}, {}, {})
         self._data, self._child, self._persistent, self._recursive = self._tables
 
-        self.told = 0
+        self.events_since_pause = 0
         """Number of events fired since the last pause, when the machine resets it to 0."""
 
         self._waiting: deque[tuple[Iterator[int], int, str, int, Acl]] = deque()
-        """Events for more than `MAX_TOLD` connections, and those after them: the arguments of `deliver`. Not empty
-        only while `told` exceeds `MAX_TOLD`."""
+        """Events for more than `MAX_EVENTS_PER_STEP` connections, and those after them: the arguments of `deliver`. Not
+        empty only while `events_since_pause` exceeds `MAX_EVENTS_PER_STEP`."""
 
         self.connections: dict[int, _Own] = {}
         """Watches by connection. Always this same dict object; empty if there are no watches."""
@@ -181,29 +181,30 @@ class Watches:
 
     def fire_created(self, path: str, parent_path: str, zxid: int, acl: Acl, parent_acl: Acl) -> None:
         if path in self._data or path in self._persistent or self._recursive:
-            self._tell(self._take_watchers(path), _CREATED, path, zxid, acl)
+            self._emit(self._take_watchers(path), _CREATED, path, zxid, acl)
         self._fire_children_changed(parent_path, zxid, parent_acl)
 
     def fire_deleted(self, path: str, parent_path: str, zxid: int, acl: Acl, parent_acl: Acl) -> None:
-        self._tell(self._take_watchers(path) | self._take_child_watchers(path), _DELETED, path, zxid, acl)
+        self._emit(self._take_watchers(path) | self._take_child_watchers(path), _DELETED, path, zxid, acl)
         self._fire_children_changed(parent_path, zxid, parent_acl)
 
     def fire_data_changed(self, path: str, zxid: int, acl: Acl) -> None:
         if path in self._data or path in self._persistent or self._recursive:
-            self._tell(self._take_watchers(path), _DATA_CHANGED, path, zxid, acl)
+            self._emit(self._take_watchers(path), _DATA_CHANGED, path, zxid, acl)
 
-    def tell_rest(self) -> Iterator[None]:
-        """Pause, then deliver the waiting events, with pauses. Call this when `told` exceeds `MAX_TOLD`."""
+    def pause_and_deliver(self) -> Iterator[None]:
+        """Pause, then deliver the waiting events, with pauses. Call this when `events_since_pause` exceeds
+        `MAX_EVENTS_PER_STEP`."""
         yield
         while self._waiting:
             connections, event_type, path, zxid, acl = self._waiting[0]
-            some = list(islice(connections, MAX_TOLD))
+            some = list(islice(connections, MAX_EVENTS_PER_STEP))
             for connection in some:
                 self.deliver(connection, event_type, path, zxid, acl)
-            if len(some) < MAX_TOLD:
+            if len(some) < MAX_EVENTS_PER_STEP:
                 self._waiting.popleft()
             yield
-        self.told = 0  # only now: after abandoned steps, the next caller delivers the rest
+        self.events_since_pause = 0  # only now: after abandoned steps, the next caller delivers the rest
 
     def set_watches(
         self,
@@ -260,10 +261,10 @@ class Watches:
 
     def paths_of(self, connection: int) -> Iterator[str]:
         """Yield the paths that the connection watches, each once. Scans lazily."""
-        told = set[str]()
+        seen = set[str]()
         for _, path in self.connections.get(connection, {}):
-            if path not in told:
-                told.add(path)
+            if path not in seen:
+                seen.add(path)
                 yield path
 
     def add(self, table: int, connection: int, path: str) -> None:
@@ -315,15 +316,15 @@ class Watches:
         """Remove the watches of `path` from a one-shot table and return their connections."""
         watchers = self._tables[table].pop(path, None)
         if watchers is None:
-            return _NOBODY
+            return _NO_WATCHERS
         for connection in watchers:
             self._forget(table, connection, path)
         return watchers
 
-    def _tell(self, connections: dict[int, None], event_type: int, path: str, zxid: int, acl: Acl) -> None:
-        self.told += len(connections)
-        if self._waiting or len(connections) > MAX_TOLD:
-            assert self.told > MAX_TOLD, "the machine delivers waiting events only then"
+    def _emit(self, connections: dict[int, None], event_type: int, path: str, zxid: int, acl: Acl) -> None:
+        self.events_since_pause += len(connections)
+        if self._waiting or len(connections) > MAX_EVENTS_PER_STEP:
+            assert self.events_since_pause > MAX_EVENTS_PER_STEP, "the machine delivers waiting events only then"
             self._waiting.append((iter(connections), event_type, path, zxid, acl))
             return
         for connection in connections:
@@ -364,7 +365,7 @@ class Watches:
 
     def _fire_children_changed(self, path: str, zxid: int, acl: Acl) -> None:
         if path in self._child or path in self._persistent:
-            self._tell(self._take_child_watchers(path), _CHILDREN_CHANGED, path, zxid, acl)
+            self._emit(self._take_child_watchers(path), _CHILDREN_CHANGED, path, zxid, acl)
 
 
 def _size_of(path: str) -> int:

@@ -15,9 +15,9 @@ from msgspec.structs import replace
 from coord.backup.bootstrap import machine_without_clients
 from coord.backup.errors import BootstrapError
 from coord.raft.types import Index, LogId, Term
-from coord.storage.records import CHAIN_BYTES
+from coord.storage.records import LOG_HASH_BYTES
+from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
 from coord.tree.leases import Lease
-from coord.tree.levels import LEVEL
 from coord.tree.machine import Machine
 from coord.tree.members import ClusterIdentity
 from coord.tree.sizes import Sizes
@@ -39,7 +39,7 @@ class Arrived:
     """Position and hash of a virtual log that ends with the imported state."""
 
     end: LogId
-    chain: bytes
+    log_hash: bytes
     is_final: bool = True
 
 
@@ -51,7 +51,9 @@ def arrive(tree: OldTree, zxid: int, fingerprint: bytes) -> tuple[Machine, Arriv
     if zxid >> MAX_ZXID_BITS:
         raise BootstrapError(f"zxid {zxid:#x} is of an epoch that no ensemble comes to: are these ZooKeeper's files?")
     state = ReplicatedState(
-        LEVEL, applied_index=zxid, cluster=ClusterIdentity(1, _derived("secret", fingerprint)[:SECRET_BYTES])
+        LATEST_FEATURE_LEVEL,
+        applied_index=zxid,
+        cluster=ClusterIdentity(1, _derived("secret", fingerprint)[:SECRET_BYTES]),
     )
     own = state.tree.znodes
     state.tree.znodes = {}
@@ -75,7 +77,7 @@ def arrive(tree: OldTree, zxid: int, fingerprint: bytes) -> tuple[Machine, Arriv
     state.tree.sizes = Sizes.of(znodes)
     machine = machine_without_clients()
     machine.adopt(state)
-    return machine, Arrived(LogId(Index(zxid), Term(0)), _derived("chain", fingerprint)[:CHAIN_BYTES])
+    return machine, Arrived(LogId(Index(zxid), Term(0)), _derived("chain", fingerprint)[:LOG_HASH_BYTES])
 
 
 def _znode(path: str, old: OldZnode, paths: dict[str, str], owner: int) -> Znode:

@@ -13,7 +13,7 @@ from coord.replica.snapshots.disk_work import BeginSnapshot, EndSnapshot, Snapsh
 from coord.storage import RealFiles, Store
 from coord.storage.files import StoppedFiles
 from coord.storage.history import LogSummary
-from coord.storage.records import NO_CHAIN, encode_batch
+from coord.storage.records import EMPTY_LOG_HASH, encode_batch
 from coord.storage.snapshot_format import END, END_DATA, HEAD, STATE, Head, encode_head, encode_piece
 from coord.tree import commands
 from coord.tree.machine import Machine, OnOutcome, Origin
@@ -64,11 +64,11 @@ class History:
     def log_id(self, index: int) -> LogId:
         return LogId(Index(index), self.batches[index - 1].term) if index else BEGINNING
 
-    def chain(self, index: int) -> bytes:
-        chain = NO_CHAIN
+    def log_hash(self, index: int) -> bytes:
+        log_hash = EMPTY_LOG_HASH
         for run in self.batches[:index]:
-            chain = encode_batch(run, chain)[1]
-        return chain
+            log_hash = encode_batch(run, log_hash)[1]
+        return log_hash
 
     def machine(self, index: int) -> Machine:
         """The state at this index."""
@@ -103,7 +103,7 @@ class History:
     def snapshot_file(self, index: int, cluster: int = CLUSTER) -> bytes:
         """A snapshot file, as a server writes it."""
         place, id_ = self.log_id(index), 4711
-        data = encode_head(Head(place, cluster, id_, LogSummary(self.chain(index))))
+        data = encode_head(Head(place, cluster, id_, LogSummary(self.log_hash(index))))
         content = encode_piece(id_, 0, HEAD, data)
         pieces = self.pieces(index)
         for number, piece in enumerate(pieces, 1):

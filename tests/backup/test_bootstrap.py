@@ -14,7 +14,7 @@ from coord.storage import RealFiles, Store
 from coord.storage.errors import DirectoryNotEmpty
 from coord.storage.files import StoppedFiles
 from coord.tree.machine import Machine
-from coord.tree.rebirth import INDEX_JUMP, Reborn
+from coord.tree.restore import INDEX_JUMP, RestoredCluster
 from coord.tree.snapshots import Loader
 from coord.tree.watches import Watches
 from coord.tree.znode import NEAR_OVERFLOW
@@ -40,7 +40,7 @@ def backup(history: History, tmp_path_factory: pytest.TempPathFactory) -> Path:
     return directory
 
 
-def restored(backup: Path, directory: Path, new: NewMember | None = None) -> Reborn:
+def restore_backup(backup: Path, directory: Path, new: NewMember | None = None) -> RestoredCluster:
     saved = opened(backup)
     machine = load(saved)
     return bootstrap_member(machine, saved, new or new_member(), RealFiles(str(directory)))
@@ -61,7 +61,7 @@ def started(directory: Path, member: int = 1) -> tuple[Stored, Machine, int]:
 def test_restored_state_lacks_only_sessions_and_members_of_old_cluster(
     history: History, backup: Path, tmp_path: Path
 ) -> None:
-    reborn = restored(backup, tmp_path / "new")
+    restored = restore_backup(backup, tmp_path / "new")
 
     stored, machine, cluster = started(tmp_path / "new")
     check_invariants(machine)
@@ -77,20 +77,20 @@ def test_restored_state_lacks_only_sessions_and_members_of_old_cluster(
         )
         assert after.creates > before.creates
     assert not machine.leases.table
-    assert reborn.ended == 3
+    assert restored.ended == 3
     assert machine.members.membership.configuration == new_member().configuration
     assert (machine.members.announced, machine.origins, machine.members.desired) == ({}, {}, None)
-    assert machine.cluster == reborn.cluster
-    assert CLUSTER != cluster == reborn.cluster.id
-    assert reborn.cluster.secret != SECRET
-    assert len(reborn.cluster.secret) == len(SECRET)
-    assert stored.snapshot == stored.start == reborn.log_id
+    assert machine.cluster == restored.cluster
+    assert CLUSTER != cluster == restored.cluster.id
+    assert restored.cluster.secret != SECRET
+    assert len(restored.cluster.secret) == len(SECRET)
+    assert stored.snapshot == stored.start == restored.log_id
     assert stored.batches == []
-    assert stored.hard_state.term == reborn.log_id.term > history.batches[-1].term
+    assert stored.hard_state.term == restored.log_id.term > history.batches[-1].term
 
 
 def test_all_members_start_with_same_state(backup: Path, tmp_path: Path) -> None:
-    made = [restored(backup, tmp_path / str(member), new_member(member)) for member in MEMBERS]
+    made = [restore_backup(backup, tmp_path / str(member), new_member(member)) for member in MEMBERS]
 
     states = [started(tmp_path / str(member), member)[1].digest() for member in MEMBERS]
     assert made[0] == made[1] == made[2]
@@ -102,36 +102,36 @@ def test_members_made_from_other_input_form_another_cluster(history: History, ba
     history.save(tmp_path / "older", 20, history.last - 1)
 
     made = [
-        restored(backup, tmp_path / "1"),
-        restored(backup, tmp_path / "2", new_member(2, bootstrap_ms=BOOTSTRAP_MS + 1)),
-        restored(backup, tmp_path / "3", new_member(2, size=2)),
-        restored(tmp_path / "older", tmp_path / "4", new_member(2)),
+        restore_backup(backup, tmp_path / "1"),
+        restore_backup(backup, tmp_path / "2", new_member(2, bootstrap_ms=BOOTSTRAP_MS + 1)),
+        restore_backup(backup, tmp_path / "3", new_member(2, size=2)),
+        restore_backup(tmp_path / "older", tmp_path / "4", new_member(2)),
     ]
 
     assert len({one.cluster.id for one in made}) == 4
     assert len({one.cluster.secret for one in made}) == 4
-    assert len({one.chain for one in made}) == 4
+    assert len({one.log_hash for one in made}) == 4
 
 
 def test_numbers_continue_above_those_of_earlier_restored_cluster(
     history: History, backup: Path, tmp_path: Path
 ) -> None:
     """The same backup is restored twice; the first new cluster ran for an hour, and wrote as fast as possible."""
-    first = restored(backup, tmp_path / "1")
-    second = restored(backup, tmp_path / "2", new_member(bootstrap_ms=BOOTSTRAP_MS + 3_600_000))
-    behind = restored(backup, tmp_path / "3", new_member(bootstrap_ms=0))
+    first = restore_backup(backup, tmp_path / "1")
+    second = restore_backup(backup, tmp_path / "2", new_member(bootstrap_ms=BOOTSTRAP_MS + 3_600_000))
+    behind = restore_backup(backup, tmp_path / "3", new_member(bootstrap_ms=0))
 
     assert second.log_id.index > first.log_id.index + 3600 * 1_000_000
     assert behind.log_id.index > history.last + INDEX_JUMP, "the clock may be wrong"
 
 
 def test_restored_cluster_can_be_recovered_again(backup: Path, tmp_path: Path) -> None:
-    first = restored(backup, tmp_path / "1")
+    first = restore_backup(backup, tmp_path / "1")
 
     survivor = Survivor(StoppedFiles(str(tmp_path / "1")))
     machine = load(survivor)
     survivor.close()
-    assert (survivor.cluster, survivor.end, survivor.chain) == (first.cluster.id, first.log_id, first.chain)
+    assert (survivor.cluster, survivor.end, survivor.log_hash) == (first.cluster.id, first.log_id, first.log_hash)
     assert machine.digest() == started(tmp_path / "1")[1].digest()
 
     later = new_member(2, bootstrap_ms=BOOTSTRAP_MS + 1000)
@@ -150,23 +150,23 @@ def test_sequence_numbers_double_and_warn_before_overflow(backup: Path, tmp_path
         saved = opened(backup)
         machine = load(saved)
         machine.znodes["/q"] = replace(machine.znodes["/q"], creates=creates)
-        reborn = bootstrap_member(machine, saved, new_member(), RealFiles(str(tmp_path / str(creates))))
+        restored = bootstrap_member(machine, saved, new_member(), RealFiles(str(tmp_path / str(creates))))
         assert abs(machine.znodes["/q"].creates - expected) <= 1
-        assert reborn.near_overflow == (["/q"] if creates == NEAR_OVERFLOW else [])
+        assert restored.near_overflow == (["/q"] if creates == NEAR_OVERFLOW else [])
 
 
 def test_restore_refuses_non_empty_directory(backup: Path, tmp_path: Path) -> None:
     (tmp_path / "letters.txt").write_text("mine")
 
     with pytest.raises(DirectoryNotEmpty):
-        restored(backup, tmp_path)
+        restore_backup(backup, tmp_path)
 
     assert {file.name for file in tmp_path.iterdir()} <= {"letters.txt", "lock"}
 
 
 def test_cluster_without_any_entry_cannot_be_restored(tmp_path: Path) -> None:
     class Nothing:
-        cluster, end, chain, size, is_final = 0, LogId(0, 0), bytes(16), 0, False  # type: ignore[arg-type]
+        cluster, end, log_hash, size, is_final = 0, LogId(0, 0), bytes(16), 0, False  # type: ignore[arg-type]
 
         def pieces(self) -> list[bytes]:
             return []

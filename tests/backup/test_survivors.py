@@ -39,7 +39,7 @@ def test_survivor_has_all_entries_and_stays_unchanged(
     survivor.close()
 
     assert machine.digest() == history.machine(44).digest()
-    assert (survivor.end, survivor.chain) == (history.log_id(44), history.chain(44))
+    assert (survivor.end, survivor.log_hash) == (history.log_id(44), history.log_hash(44))
     assert contents(directory) == before
 
 

@@ -22,7 +22,7 @@ from coord.frontend import reply_encoding
 from coord.frontend.connection import BODY
 from coord.local.ports import LOOPBACK
 from coord.storage.files import RealFiles
-from coord.storage.records import NO_CHAIN, RecordKind, encode_record
+from coord.storage.records import EMPTY_LOG_HASH, RecordKind, encode_record
 from coord.storage.wal import MIN_ZEROS_BYTES
 from coord.tree.leases import Lease, Leases
 from coord.tree.transactions import set_data
@@ -156,7 +156,9 @@ class TreeServer(BareServer):
     def _answer_and_sync(self, count: int, batches: list[bytes]) -> None:
         if batches:  # each one, even if it is empty, commits those before it
             self._committed, self._uncommitted = self._uncommitted + b"".join(batches[:-1]), batches[-1]
-            records = [encode_record(RecordKind.ENTRY_BATCH, data, NO_CHAIN)[0] + data for data in batches if data]
+            records = [
+                encode_record(RecordKind.ENTRY_BATCH, data, EMPTY_LOG_HASH)[0] + data for data in batches if data
+            ]
             super()._answer_and_sync(count, records)
 
     def _answer(self, count: int) -> None:

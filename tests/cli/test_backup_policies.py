@@ -11,7 +11,7 @@ from coord import embedded
 from coord.local.blocking import Cluster
 from coord_client import connect
 from coord_client.crdt import send
-from coord_protocol.extensions import MergedRequest
+from coord_protocol.extensions import CrdtRequest
 from tests.cli.commands import Shell, until
 
 pytestmark = pytest.mark.e2e
@@ -34,7 +34,7 @@ def add_five(servers: str, number: int) -> int:
 
     async def add() -> int:
         async with connect(servers, read_only=True, connect_timeout=30) as client:
-            response = await send(client.session, MergedRequest("/visits", b"+5", bytes(12), number, 1, None))
+            response = await send(client.session, CrdtRequest("/visits", b"+5", bytes(12), number, 1, None))
         return int(response.data or 0)
 
     return trio.run(add)

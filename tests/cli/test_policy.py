@@ -120,7 +120,7 @@ def test_bench_reads_through_a_policy_and_removes_it(coord_address: str, policy:
     assert "coord-bench" not in shell.ask("policy", "list").text
 
 
-def test_one_read_has_its_own_level(coord_address: str) -> None:
+def test_one_read_has_its_own_consistency(coord_address: str) -> None:
     shell = Shell(coord_address)
     shell.ask("create", "/level-test", "text")
     found = json.loads(shell.ask("get", "/level-test", "--reads", "linearizable", "--max-age", "5", "--json").text)

@@ -13,7 +13,7 @@ from coord.local.cluster import running
 from coord.local.embedded import embedded
 from coord.local.ports import free_ports
 from coord_protocol.address import Address
-from coord_protocol.status import LevelStatus, MemberStatus, Part, ReaderState, Role
+from coord_protocol.status import FeatureLevelStatus, MemberStatus, Part, ReaderState, Role
 from tests import statuses
 from tests.cli.commands import Shell
 from tests.cli.processes import coord
@@ -28,7 +28,7 @@ def answer(
     leader: int | None = 1,
     term: int = 2,
     applied: int = 90,
-    level: LevelStatus = statuses.LEADER.level,
+    level: FeatureLevelStatus = statuses.LEADER.feature_level,
 ) -> StatusAnswer:
     status = replace(
         statuses.LEADER,
@@ -38,7 +38,7 @@ def answer(
         term=term,
         commit_index=95,
         applied_index=applied,
-        level=level,
+        feature_level=level,
         members={
             each: MemberStatus(client=client, peer="", part=Part.VOTER) for each, client in CLIENT_ADDRESSES.items()
         },
@@ -65,8 +65,8 @@ def test_table_lists_members_in_order_with_lag() -> None:
 
 def test_unfinished_upgrade_is_reported() -> None:
     """Only the leader reports it, because only the leader knows the levels of all members."""
-    leader = answer(1, role=Role.LEADER, level=LevelStatus(in_force=1, known=3, waits_for=(2,)))
-    follower = answer(2, level=LevelStatus(in_force=1, known=2))
+    leader = answer(1, role=Role.LEADER, level=FeatureLevelStatus(in_force=1, known=3, waits_for=(2,)))
+    follower = answer(2, level=FeatureLevelStatus(in_force=1, known=2))
 
     assert [row[4] for row in rows_of([leader, follower])] == ["3", "2"]
     assert unfinished_upgrade([follower, leader]) == "level 1 is in force; 3 waits for member 2 to run this release"

@@ -67,7 +67,7 @@ async def test_body_does_not_begin_if_its_grant_has_ended_during_a_pause(
         await trio.sleep(1.5)
 
 
-async def merged_client(world: SimulatedWorld, type_: str) -> Client:
+async def crdt_client(world: SimulatedWorld, type_: str) -> Client:
     client = await slow_client(world)
     await client.create("/m")
     await client.create(policy_path("/m"), f"kind=crdt type={type_}".encode(), make_parents=True)
@@ -83,7 +83,7 @@ async def lose_reply(world: SimulatedWorld, client: Client, away: float) -> None
 
 
 async def test_addition_is_sent_again_in_the_next_session(world: SimulatedWorld, nursery: trio.Nursery) -> None:
-    client = await merged_client(world, "counter")
+    client = await crdt_client(world, "counter")
     nursery.start_soon(lose_reply, world, client, 5.0)
 
     assert await client.counter("/m").add(1) == 1
@@ -91,7 +91,7 @@ async def test_addition_is_sent_again_in_the_next_session(world: SimulatedWorld,
 
 async def test_text_is_not_written_twice(world: SimulatedWorld, nursery: trio.Nursery) -> None:
     """Another client may have replaced it in between."""
-    client = await merged_client(world, "register")
+    client = await crdt_client(world, "register")
     nursery.start_soon(lose_reply, world, client, 0.1)
 
     with pytest.raises(ConnectionLost) as caught:
@@ -154,7 +154,7 @@ async def test_body_is_cancelled_if_the_call_stack_does_not_show_how_it_was_ente
 
 @pytest.mark.parametrize("write", ["add", "put", "create", "consume"])
 async def test_close_after_a_lost_reply_is_not_definite(world: SimulatedWorld, write: str) -> None:
-    client = await merged_client(world, "counter")
+    client = await crdt_client(world, "counter")
     queue = LockingQueue(client, "/jobs")
     await queue.put(b"")
     taking = queue.take()

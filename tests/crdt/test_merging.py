@@ -10,7 +10,7 @@ from coord.crdt.delta import MAX_CLIENTS, Addition, Additions, Delta, DeltaId, M
 from coord.crdt.entries import ENTRY_OF, Entry, Write
 from coord.tree import commands
 from coord.tree.commands import CommandKind
-from coord.tree.levels import LEVEL
+from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
 from coord_protocol.policies import POLICY_PATH, DataType
 from tests.tree.world import HERE, World
 
@@ -45,8 +45,8 @@ def histories(draw: st.DrawFn) -> tuple[DataType, list[Delta]]:
 
 def world_of(type_: DataType) -> World:
     world = World()
-    world.do(commands.announce(HERE.member, "", "", 5, LEVEL))
-    world.do(commands.raise_level(LEVEL, [HERE.member]))
+    world.do(commands.announce(HERE.member, "", "", 5, LATEST_FEATURE_LEVEL))
+    world.do(commands.raise_feature_level(LATEST_FEATURE_LEVEL, [HERE.member]))
     client = world.session()
     client.create("/m")
     client.create(POLICY_PATH)

@@ -122,7 +122,7 @@ async def test_restored_cluster_has_backup_state_and_higher_numbers(tmp_path: Pa
         await old.kill(1)
         manifest = read_manifest(StoppedFiles(str(backup)))
         log = recover(StoppedFiles(str(tmp_path / "old" / "member-1")), MemberId(1)).history
-        assert log.chain_at(manifest.end) == manifest.chain, "what was saved is what the members' logs have"
+        assert log.hash_at(manifest.end) == manifest.log_hash, "what was saved is what the members' logs have"
     assert (first["saved"], second["saved"]) == ("all", "new")
     assert first["zxid"] < second["zxid"]
     assert len({document["cluster"] for document in documents}) == 1

@@ -48,7 +48,7 @@ IDENTITIES: Final = (
     ("ann", PASSWORD),
     (f"ann:{PASSWORD}", ""),
 )
-SUBTREES: Final = {"/plain": ["reads=session"], "/chain": ["kind=chain"], "/merged": ["kind=crdt", "type=set"]}
+SUBTREES: Final = {"/plain": ["reads=session"], "/chain": ["kind=chain"], "/crdt": ["kind=crdt", "type=set"]}
 MODES: Final = {OpCode.CREATE_CONTAINER: CreateMode.CONTAINER, OpCode.CREATE_TTL: CreateMode.PERSISTENT_WITH_TTL}
 
 WITH_ACL: Final = [opcode for opcode, record in REQUESTS.items() if "acl" in get_annotations(record)]

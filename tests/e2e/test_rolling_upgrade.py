@@ -14,7 +14,7 @@ import trio
 
 from coord.local.cluster import LocalCluster
 from coord.local.ports import free_ports
-from coord.tree.levels import LEVEL
+from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
 from coord_client import Client, connect
 from coord_protocol.errors import CoordError
 from tests.e2e.clusters import PATIENCE, until
@@ -23,11 +23,11 @@ pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120)]
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 
-NEXT_LEVEL: Final = LEVEL + 1
+NEXT_LEVEL: Final = LATEST_FEATURE_LEVEL + 1
 NEXT_RELEASE: Final = f"""
-from coord.tree import levels
-levels.LEVEL = {NEXT_LEVEL}
-levels.LEVELS[levels.LEVEL] = levels.Level("for tests")
+from coord.tree import feature_levels
+feature_levels.LATEST_FEATURE_LEVEL = {NEXT_LEVEL}
+feature_levels.FEATURE_LEVELS[feature_levels.LATEST_FEATURE_LEVEL] = feature_levels.FeatureLevel("for tests")
 """
 """Python runs this code at its start, as `sitecustomize`. It makes this tree a release that knows one more level."""
 
@@ -128,7 +128,7 @@ async def levels_in_force(cluster: LocalCluster) -> set[int]:
     levels = set()
     for member in cluster.members:
         async with connect(cluster.address(member)) as client:
-            levels.add((await client.status()).level.in_force)
+            levels.add((await client.status()).feature_level.in_force)
     return levels
 
 
@@ -167,18 +167,22 @@ async def upgrade_one_by_one(
 
 @pytest.mark.ci
 async def test_upgrade_to_next_level(tmp_path: Path) -> None:
-    await upgrade_one_by_one(tmp_path / "data", {}, next_release(tmp_path / "next"), (LEVEL, NEXT_LEVEL))
+    await upgrade_one_by_one(tmp_path / "data", {}, next_release(tmp_path / "next"), (LATEST_FEATURE_LEVEL, NEXT_LEVEL))
 
 
 @pytest.mark.needs("git")
 @pytest.mark.slow
 async def test_upgrade_from_earlier_commit(tmp_path: Path) -> None:
     earlier = unpacked(commit_before(), tmp_path / "earlier")
-    command = [sys.executable, "-c", "from coord.tree.levels import LEVEL; print(LEVEL)"]
+    command = [
+        sys.executable,
+        "-c",
+        "from coord.tree.feature_levels import LATEST_FEATURE_LEVEL; print(LATEST_FEATURE_LEVEL)",
+    ]
     level = int(subprocess.run(command, env={**os.environ, **earlier}, capture_output=True, check=True).stdout)
-    if level > LEVEL:
+    if level > LATEST_FEATURE_LEVEL:
         pytest.skip("the levels of that commit were never released, and were merged")
-    await upgrade_one_by_one(tmp_path / "data", earlier, {}, (level, LEVEL))
+    await upgrade_one_by_one(tmp_path / "data", earlier, {}, (level, LATEST_FEATURE_LEVEL))
 
 
 @pytest.mark.ci
@@ -198,4 +202,4 @@ async def test_release_with_lower_level_refuses_log(tmp_path: Path) -> None:
     assert done.returncode == 1
     assert "Traceback" not in text
     assert f"is of level {NEXT_LEVEL}, and this release, coord " in text
-    assert f"knows levels up to {LEVEL}: start the release that the other members run" in text
+    assert f"knows levels up to {LATEST_FEATURE_LEVEL}: start the release that the other members run" in text

@@ -17,7 +17,7 @@ from coord.raft.types import EntryBatch, Index, MemberId, Term
 from coord.tree import commands
 from coord.tree.admission import Inadmissible, admit
 from coord.tree.commands import CommandKind
-from coord.tree.levels import LEVEL
+from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
 from coord.tree.machine import Machine, Origin
 from coord.tree.members import Joining, MembersChange, encode_change
 from coord.tree.watches import Watches
@@ -31,7 +31,7 @@ MAX_SECONDS: Final = 0.5
 """Processor time allowed for one command, in seconds. Most take milliseconds; quadratic behaviour would take
 minutes."""
 
-OF_NO_CLIENT: Final = (CommandKind.CHECK, CommandKind.ANNOUNCE, CommandKind.RAISE_LEVEL)
+OF_NO_CLIENT: Final = (CommandKind.CHECK, CommandKind.ANNOUNCE, CommandKind.RAISE_FEATURE_LEVEL)
 """Commands that do not result from a client's request, except within a multi. Any other command that a server makes
 must be admitted: a refused block would make all clients of its member wait for ever."""
 
@@ -154,9 +154,9 @@ def made(hostile: Hostile, session: int, lease: int) -> bytes:
         lambda: commands.create_session(number(), text()),
         lambda: commands.attach_session(pick([session, number()]), number(), text()),
         lambda: commands.keep_alive([(number(), number())] * pick([0, 1, 10_000])),
-        lambda: commands.announce(MEMBER, text(), text(), 5, pick([1, LEVEL, 2**32 - 1])),
+        lambda: commands.announce(MEMBER, text(), text(), 5, pick([1, LATEST_FEATURE_LEVEL, 2**32 - 1])),
         lambda: commands.give_up_change(number(), text()),
-        lambda: commands.raise_level(pick([0, 1, LEVEL, LEVEL + 1]), [1]),
+        lambda: commands.raise_feature_level(pick([0, 1, LATEST_FEATURE_LEVEL, LATEST_FEATURE_LEVEL + 1]), [1]),
         lambda: commands.limit_state(number()),
         lambda: commands.prune([path()] * pick([0, 1, 50])),
         lambda: commands.change_members(

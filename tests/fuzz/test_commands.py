@@ -62,7 +62,7 @@ def with_path_length(command: bytes, length: int) -> bytes:
     "command",
     [
         pytest.param(HEAD.pack(77, HEAD.size, 9, 9, 0, 0), id="unknown kind"),
-        pytest.param(commands.raise_level(99, [1, 2, 3]), id="level of no release"),
+        pytest.param(commands.raise_feature_level(99, [1, 2, 3]), id="level of no release"),
         pytest.param(commands.init_cluster(1, b"secret"), id="secret of the cluster"),
         pytest.param(commands.announce(2, "a:1"), id="announcement of another member"),
         pytest.param(HEAD.pack(2, HEAD.size + 1, 9, 9, -1, 1) + b"\xff", id="path that is no text"),

@@ -14,7 +14,7 @@ from coord.tree.commands import CommandKind
 from coord.tree.leases import Leases
 from coord.tree.policies import Policies
 from coord.tree.tree import Tree
-from coord_protocol.policies import ReadLevel
+from coord_protocol.policies import SubtreeConsistency
 from coord_protocol.requests import AddWatchMode, AddWatchRequest, OpCode
 from tests.fuzz.costs.growth import EXEMPTIONS, check_random_costs, find_growth, probes_for
 from tests.fuzz.costs.probes import PROBES
@@ -69,7 +69,9 @@ def test_no_cost_grows_with_random_states(seed: int) -> None:
 
 def _scan_policies(policies: Policies, subtree: str, *_: object) -> object:
     below = f"{subtree}/"
-    return any(level is ReadLevel.LINEARIZABLE and path.startswith(below) for path, level in policies.reads.items())
+    return any(
+        reads is SubtreeConsistency.LINEARIZABLE and path.startswith(below) for path, reads in policies.reads.items()
+    )
 
 
 def _copy_siblings(tree: Tree, path: str, parent_path: str, *_: object) -> Sized:

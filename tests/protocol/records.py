@@ -5,6 +5,7 @@ from typing import Final
 from coord_protocol.extensions import (
     ChangeMembersRequest,
     ChildrenPageRequest,
+    CrdtRequest,
     CreateWithLeaseRequest,
     EndLeaseRequest,
     FreshnessRequest,
@@ -14,7 +15,6 @@ from coord_protocol.extensions import (
     LeaseKeepAliveRequest,
     LeaseListRequest,
     LeaseRevokeRequest,
-    MergedRequest,
     NameSessionRequest,
     ReadLogRequest,
     ReadSnapshotRequest,
@@ -103,7 +103,7 @@ REQUESTS: Final[dict[OpCode, type[Record]]] = {
     OpCode.READ_SNAPSHOT: ReadSnapshotRequest,
     OpCode.READ_LOG: ReadLogRequest,
     OpCode.HISTORY: HistoryRequest,
-    OpCode.MERGED: MergedRequest,
+    OpCode.CRDT: CrdtRequest,
     OpCode.FRESHNESS: FreshnessRequest,
     OpCode.CHILDREN_PAGE: ChildrenPageRequest,
 }

@@ -36,7 +36,7 @@ from tests.protocol.strategies import ALL_RECORDS, records_of
 OPTIONAL_LAST = {
     "LeaseInfoRequest": "omits_znodes",
     "LeaseListRequest": "omits_znodes",
-    "MergedRequest": "type",
+    "CrdtRequest": "type",
     "ConnectRequest": "read_only",
     "ConnectResponse": "read_only",
     "ChangeMembersRequest": "needs_hand_over",

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from coord_protocol.errors import MarshallingError
 from coord_protocol.status import (
     EventKind,
-    LevelStatus,
+    FeatureLevelStatus,
     OperatorSocketAddress,
     Role,
     ServerEvent,
@@ -23,7 +23,7 @@ from tests import statuses
 
 STATUS = replace(
     statuses.LEADER,
-    level=LevelStatus(in_force=1, known=2, waits_for=(2, 3)),
+    feature_level=FeatureLevelStatus(in_force=1, known=2, waits_for=(2, 3)),
     events=(ServerEvent(id=1, at_ms=5, what=EventKind.ELECTION, text="member 1 leads term 7", why=""),),
     readers=(statuses.READER,),
     operator_socket=OperatorSocketAddress(path="/proc/1/fd/7", name="/tmp/coord-1/operators"),

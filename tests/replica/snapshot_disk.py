@@ -9,14 +9,14 @@ from coord.raft.types import BEGINNING, Index, LogId
 from coord.replica.snapshots.disk_work import (
     BeginReceive,
     BeginSnapshot,
-    ChainRead,
     ChunkRead,
     CutLog,
     EndSnapshot,
+    LogHashRead,
     PiecesRead,
     ProofRead,
-    ReadChain,
     ReadChunk,
+    ReadLogHash,
     ReadPieces,
     ReadProof,
     SnapshotAnswer,
@@ -40,7 +40,7 @@ class SnapshotDisk:
         self.cut: list[int] = []
         """Indexes at which the log was cut."""
         self.reads: list[ReadChunk] = []
-        self.chain = bytes(16)
+        self.log_hash = bytes(16)
         """Hash of the log, the same at all positions."""
         self.deleted = Index(0)
         """Answer to requests for proofs: the index up to which the log is deleted."""
@@ -90,8 +90,8 @@ class SnapshotDisk:
             case CutLog(before):
                 self.cut.append(before)
                 return []
-            case ReadChain(place):
-                return [ChainRead(place, self.chain)]
+            case ReadLogHash(place):
+                return [LogHashRead(place, self.log_hash)]
             case ReadProof():
                 return [ProofRead(item, self.deleted)]
 

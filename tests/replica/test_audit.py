@@ -11,7 +11,7 @@ from coord.frontend.requests import LONG_MULTI_BYTES
 from coord.replica.events import Audited
 from coord.server.logs.audit_records import Fields, record_of_request
 from coord.tree.acl import OPEN
-from coord_protocol.extensions import ChangeMembersRequest, JoiningMember, MergedRequest
+from coord_protocol.extensions import ChangeMembersRequest, CrdtRequest, JoiningMember
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.policies import POLICY_PATH
 from coord_protocol.records import ACL
@@ -60,7 +60,7 @@ def test_new_request_is_audited_or_listed_here() -> None:
 @pytest.mark.parametrize("body", [b"", bytes(64), b"\xff" * 64, b"\0\0\0\1\xff" + bytes(64)], ids=len)
 def test_request_with_any_body_has_one_record(body: bytes) -> None:
     world = World(audit=True)
-    for op in AUDITED.keys() - {OpCode.MERGED}:
+    for op in AUDITED.keys() - {OpCode.CRDT}:
         for client in joined(world, 1), operator(world):
             client.request(OpCode(op), body)
             world.settle()
@@ -124,8 +124,8 @@ def test_writes_outside_of_the_log_are_recorded(policy: bytes) -> None:
     assert take_lines(world)[-1] == f"create {POLICY_PATH}/p ok"
 
     client.ask(OpCode.SET_DATA, SetDataRequest("/p/x", b"+1", -1))
-    client.ask(OpCode.MERGED, MergedRequest("/p", None, None, 0, 0, None))
-    client.ask(OpCode.MERGED, MergedRequest("/p", b"+1", None, 0, 0, None))
+    client.ask(OpCode.CRDT, CrdtRequest("/p", None, None, 0, 0, None))
+    client.ask(OpCode.CRDT, CrdtRequest("/p", b"+1", None, 0, 0, None))
     client.request(OpCode.SET_DATA, SetDataRequest("/p", b"+1", -1))
     client.leave()
     world.settle()

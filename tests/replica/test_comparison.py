@@ -87,7 +87,7 @@ def test_member_with_another_log_is_found(world: World, is_leader: bool) -> None
     world.pass_time(3.0, step=0.1)
     leader = world.leader.member
     victim = leader if is_leader else MemberId(leader % 3 + 1)
-    world.disks[victim].chain = bytes([1]) * 16
+    world.disks[victim].log_hash = bytes([1]) * 16
 
     with pytest.raises(StateDiverged, match="the data of this member differs from that of the others at index"):
         world.pass_time(3.0, step=0.1)

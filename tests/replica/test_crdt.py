@@ -3,20 +3,20 @@
 import pytest
 
 from coord.backends.crdt.exchange import INTERVAL
-from coord.crdt.delta import MAX_OPEN, Changes, DeltaId, Part
+from coord.crdt.delta import MAX_UNACKNOWLEDGED, Changes, DeltaId, Part
 from coord.crdt.entries import Sum, Text
 from coord.raft.types import MemberId
 from coord.replica.inputs import FromPeer
 from coord.replica.messages import Deltas
 from coord.tree.acl import OPEN, WRITE
-from coord.tree.levels import LEVEL, MERGES
+from coord.tree.feature_levels import CRDT_FEATURE_LEVEL, LATEST_FEATURE_LEVEL
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
     EXTENSIONS_VERSION,
     ChangeMembersRequest,
+    CrdtRequest,
+    CrdtResponse,
     ExtensionFailure,
-    MergedRequest,
-    MergedResponse,
 )
 from coord_protocol.jute import Record
 from coord_protocol.multi import encode_multi_request
@@ -148,11 +148,11 @@ def test_addition_that_is_sent_again_counts_once() -> None:
     """The client did not get the reply of the server that it lost, and asks another one."""
     world = crdt_world("counter")
     alone, other = cut_off(world)
-    again = MergedRequest("/m", b"+5", b"client 1", 1, 1, None)
-    assert alone.call(OpCode.MERGED, again, MergedResponse).data == b"5"
-    assert alone.call(OpCode.MERGED, again, MergedResponse).data == b"5"
-    assert other.call(OpCode.MERGED, again, MergedResponse).data == b"5"
-    assert other.call(OpCode.MERGED, MergedRequest("/m", b"+1", b"client 2", 1, 1, None), MergedResponse).data == b"6"
+    again = CrdtRequest("/m", b"+5", b"client 1", 1, 1, None)
+    assert alone.call(OpCode.CRDT, again, CrdtResponse).data == b"5"
+    assert alone.call(OpCode.CRDT, again, CrdtResponse).data == b"5"
+    assert other.call(OpCode.CRDT, again, CrdtResponse).data == b"5"
+    assert other.call(OpCode.CRDT, CrdtRequest("/m", b"+1", b"client 2", 1, 1, None), CrdtResponse).data == b"6"
     reconnected(world)
     assert agreed(world) == {b"6"}
 
@@ -216,17 +216,15 @@ def test_register_keeps_texts_written_at_the_same_time() -> None:
 def test_register_keeps_what_the_writer_has_not_seen() -> None:
     client = joined(crdt_world("register", 1), 1)
     assert write(client, b"old") == Code.OK
-    seen = client.call(OpCode.MERGED, MergedRequest("/m", None, None, 0, 0, None), MergedResponse).seen
+    seen = client.call(OpCode.CRDT, CrdtRequest("/m", None, None, 0, 0, None), CrdtResponse).seen
     assert write(client, b"new") == Code.OK
-    assert (
-        client.call(OpCode.MERGED, MergedRequest("/m", b"mine", None, 0, 0, seen), MergedResponse).data == b"mine\nnew"
-    )
+    assert client.call(OpCode.CRDT, CrdtRequest("/m", b"mine", None, 0, 0, seen), CrdtResponse).data == b"mine\nnew"
 
 
 def test_addition_to_a_register_is_refused() -> None:
     client = joined(crdt_world("register", 1), 1, EXTENSIONS_VERSION)
     assert write(client, b"green") == Code.OK
-    assert "is not a counter" in refusal(client, OpCode.MERGED, MergedRequest("/m", b"+1", b"client 1", 1, 1, None))
+    assert "is not a counter" in refusal(client, OpCode.CRDT, CrdtRequest("/m", b"+1", b"client 1", 1, 1, None))
     assert read(client) == b"green"
 
 
@@ -321,7 +319,7 @@ def test_size_does_not_depend_on_the_number_of_writes(writes: int) -> None:
 
 @pytest.mark.parametrize("text", [b"kind=crdt type=counter", b"kind=chain"])
 def test_previous_release_prevents_crdt_and_chain_subtrees(text: bytes) -> None:
-    world = World(3, levels={1: LEVEL, 2: LEVEL, 3: MERGES - 1})
+    world = World(3, levels={1: LATEST_FEATURE_LEVEL, 2: LATEST_FEATURE_LEVEL, 3: CRDT_FEATURE_LEVEL - 1})
     client = joined(world, 1)
     policy = f"{POLICY_PATH}/m"
     for path in ("/m", POLICY_PATH, policy):
@@ -358,11 +356,11 @@ def test_addition_that_is_sent_again_is_confirmed_in_a_closed_subtree() -> None:
     """The client did not get the reply. An error would mean that the addition does not count."""
     world = crdt_world("counter", 1)
     client = joined(world, 1, EXTENSIONS_VERSION)
-    again = MergedRequest("/m", b"+5", b"client 1", 1, 1, None)
-    assert client.call(OpCode.MERGED, again, MergedResponse).data == b"5"
+    again = CrdtRequest("/m", b"+5", b"client 1", 1, 1, None)
+    assert client.call(OpCode.CRDT, again, CrdtResponse).data == b"5"
     assert write(client, b"kind=crdt type=counter writes=off", f"{POLICY_PATH}/m") == Code.OK
-    assert client.call(OpCode.MERGED, again, MergedResponse).data == b"5"
-    assert "accepts no writes" in refusal(client, OpCode.MERGED, MergedRequest("/m", b"+5", b"client 1", 2, 1, None))
+    assert client.call(OpCode.CRDT, again, CrdtResponse).data == b"5"
+    assert "accepts no writes" in refusal(client, OpCode.CRDT, CrdtRequest("/m", b"+5", b"client 1", 2, 1, None))
 
 
 def test_closed_subtree_can_be_opened_again() -> None:
@@ -403,10 +401,10 @@ def test_a_client_cannot_make_the_replicated_state_grow_with_its_additions() -> 
     world = crdt_world("counter", size=1)
     client = joined(world, 1)
     for first in (20_000, 10_000, 1):
-        for number in range(first, first + MAX_OPEN):
-            client.request(OpCode.MERGED, MergedRequest("/m", b"+1", b"id", number, first, None))
+        for number in range(first, first + MAX_UNACKNOWLEDGED):
+            client.request(OpCode.CRDT, CrdtRequest("/m", b"+1", b"id", number, first, None))
         world.settle()
-    assert len(world.leader.machine.merging.additions.table[b"id"][1]) <= MAX_OPEN // 8
+    assert len(world.leader.machine.merging.additions.table[b"id"][1]) <= MAX_UNACKNOWLEDGED // 8
 
 
 def test_reports_of_an_ended_process_do_not_count() -> None:
@@ -434,23 +432,23 @@ def test_reply_to_a_write_needs_the_permission_to_read() -> None:
     for path, data in ((POLICY_PATH, b""), (f"{POLICY_PATH}/m", b"kind=crdt type=register")):
         assert owner.ask(OpCode.CREATE, CreateRequest(path, data, OPEN, 0))[0] == Code.OK
     assert write(owner, b"secret") == Code.OK
-    unseen = MergedRequest("/m", b"text", None, 0, 0, b"{}")
-    assert other.ask(OpCode.MERGED, unseen)[0] == Code.NO_AUTH
+    unseen = CrdtRequest("/m", b"text", None, 0, 0, b"{}")
+    assert other.ask(OpCode.CRDT, unseen)[0] == Code.NO_AUTH
     assert write(other, b"text") == Code.OK
-    assert owner.ask(OpCode.MERGED, unseen)[0] == Code.OK
+    assert owner.ask(OpCode.CRDT, unseen)[0] == Code.OK
 
 
 def test_number_of_an_addition_cannot_be_used_for_another_znode() -> None:
     client = joined(crdt_world("counter", size=1), 1)
-    assert client.ask(OpCode.MERGED, MergedRequest("/m/a", b"+1", b"id", 1, 1, None))[0] == Code.OK
-    assert client.ask(OpCode.MERGED, MergedRequest("/m/b", b"+1", b"id", 1, 1, None))[0] == Code.BAD_ARGUMENTS
+    assert client.ask(OpCode.CRDT, CrdtRequest("/m/a", b"+1", b"id", 1, 1, None))[0] == Code.OK
+    assert client.ask(OpCode.CRDT, CrdtRequest("/m/b", b"+1", b"id", 1, 1, None))[0] == Code.BAD_ARGUMENTS
 
 
 def test_an_addition_writes_little_to_the_disk() -> None:
     client = joined(crdt_world("counter", size=1), 1)
     path = "/m/" + "x" * 4000
     for number in range(1, 101):
-        client.request(OpCode.MERGED, MergedRequest(path, b"+1", b"id", number, 1, None), number)
+        client.request(OpCode.CRDT, CrdtRequest(path, b"+1", b"id", number, 1, None), number)
     client.world.settle()
     codes = [client.take()[2] for _ in range(100)]
     assert codes == [Code.OK] * 65 + [Code.BAD_ARGUMENTS] * 35

@@ -22,7 +22,7 @@ from coord.tree.outcomes import STEP
 from coord.tree.snapshots import Loader, freeze
 from coord.tree.watches import Watches
 from coord_protocol.errors import Code
-from coord_protocol.extensions import MergedRequest, MergedResponse
+from coord_protocol.extensions import CrdtRequest, CrdtResponse
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.policies import POLICY_PATH, DataType
 from coord_protocol.requests import (
@@ -54,7 +54,7 @@ def delete_policy(client: Client) -> int:
 
 def add(client: Client, number: int, first: int = 1, path: str = "/m") -> bytes | None:
     """Add 100 as the SDK does, and return the value in the reply."""
-    return client.call(OpCode.MERGED, MergedRequest(path, b"+100", b"client", number, first, None), MergedResponse).data
+    return client.call(OpCode.CRDT, CrdtRequest(path, b"+100", b"client", number, first, None), CrdtResponse).data
 
 
 def minority_of(world: World) -> list[Client]:
@@ -227,7 +227,7 @@ def test_register_contains_its_texts_in_the_tree_and_after_its_policy() -> None:
     world = crdt_world("register", 1)
     client = joined(world, 1)
     for text in (b"red", b"green"):
-        assert client.ask(OpCode.MERGED, MergedRequest("/m", text, None, 0, 0, b"{}"))[0] == Code.OK
+        assert client.ask(OpCode.CRDT, CrdtRequest("/m", text, None, 0, 0, b"{}"))[0] == Code.OK
     assert (
         create(client, "/m/child", b"blue") == write(client, b"kind=crdt type=register writes=off", POLICY) == Code.OK
     )
@@ -246,7 +246,7 @@ def test_register_contains_its_texts_in_the_tree_and_after_its_policy() -> None:
 
 def test_unwritten_counter_reads_as_zero() -> None:
     client = joined(crdt_world("counter", 1), 1)
-    assert client.call(OpCode.MERGED, MergedRequest("/m/a", None, None, 0, 0, None), MergedResponse).data == b"0"
+    assert client.call(OpCode.CRDT, CrdtRequest("/m/a", None, None, 0, 0, None), CrdtResponse).data == b"0"
     assert names(client) == []
 
 
@@ -296,8 +296,8 @@ def test_limit_of_the_state_counts_unmerged_writes() -> None:
 def test_siblings_of_a_register_are_limited(length: int, accepted: int) -> None:
     """A write that claims to have seen no other text adds its text to the register."""
     client = joined(crdt_world("register", 1), 1)
-    sibling = MergedRequest("/m", b"x" * length, None, 0, 0, b"{}")
-    codes = [client.ask(OpCode.MERGED, sibling)[0] for _ in range(accepted + 1)]
+    sibling = CrdtRequest("/m", b"x" * length, None, 0, 0, b"{}")
+    codes = [client.ask(OpCode.CRDT, sibling)[0] for _ in range(accepted + 1)]
     assert codes == [Code.OK] * accepted + [Code.BAD_ARGUMENTS]
     assert write(client, b"replaces all") == Code.OK
 

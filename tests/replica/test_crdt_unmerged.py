@@ -12,7 +12,7 @@ from coord.replica.inputs import FromPeer, Persisted
 from coord.replica.messages import Deltas
 from coord.tree.acl import OPEN, READ
 from coord_protocol.errors import Code
-from coord_protocol.extensions import ChangeMembersRequest, ChildrenPage, ChildrenPageRequest, MergedRequest
+from coord_protocol.extensions import ChangeMembersRequest, ChildrenPage, ChildrenPageRequest, CrdtRequest
 from coord_protocol.records import ACL
 from coord_protocol.requests import GetChildrenRequest, OpCode, SetACLRequest
 from tests.chain.world import create, intercept
@@ -104,7 +104,7 @@ def test_open_additions_of_a_delta_are_limited(monkeypatch: pytest.MonkeyPatch) 
     world.cut_off.add(client.member)
 
     def add(number: int, first: int) -> int:
-        return client.ask(OpCode.MERGED, MergedRequest("/m", b"+1", b"client", number, first, None))[0]
+        return client.ask(OpCode.CRDT, CrdtRequest("/m", b"+1", b"client", number, first, None))[0]
 
     assert add(0, first=0) == Code.OK
     world.pass_time(0.05)  # the first delta is proposed
@@ -118,13 +118,13 @@ def test_read_of_the_sdk_does_not_wait_for_other_writes_to_the_disk() -> None:
     intercept(world, lambda member, item: None if member == client.member and isinstance(item, Persisted) else item)
     create(joined(world, world.leader.member), "/plain")
 
-    assert client.ask(OpCode.MERGED, MergedRequest("/m", None, None, 0, 0, None))[0] == Code.OK
+    assert client.ask(OpCode.CRDT, CrdtRequest("/m", None, None, 0, 0, None))[0] == Code.OK
 
 
 def test_seen_texts_that_are_not_utf8_are_refused() -> None:
     client = joined(crdt_world("register", 1), 1)
 
-    code, _ = client.ask(OpCode.MERGED, MergedRequest("/m", b"text", None, 0, 0, b'{"\xff": 1}'))
+    code, _ = client.ask(OpCode.CRDT, CrdtRequest("/m", b"text", None, 0, 0, b'{"\xff": 1}'))
 
     assert code == Code.MARSHALLING_ERROR
 

@@ -5,7 +5,7 @@ import pytest
 from coord.raft.types import MemberId
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
-    CheckLevel,
+    ConsistencyCheck,
     ExtensionFailure,
     Freshness,
     FreshnessRequest,
@@ -44,8 +44,8 @@ def follower_of(world: World) -> MemberId:
     return next(member for member in world.replicas if member != world.leader.member)
 
 
-def check(client: Client, level: CheckLevel = CheckLevel.ANY, max_age_ms: int = -1) -> Freshness:
-    return client.call(OpCode.FRESHNESS, FreshnessRequest(level, max_age_ms), Freshness)
+def check(client: Client, consistency: ConsistencyCheck = ConsistencyCheck.ANY, max_age_ms: int = -1) -> Freshness:
+    return client.call(OpCode.FRESHNESS, FreshnessRequest(consistency, max_age_ms), Freshness)
 
 
 def test_age_is_the_time_since_the_last_message_of_the_leader(world: World) -> None:
@@ -57,7 +57,7 @@ def test_age_is_the_time_since_the_last_message_of_the_leader(world: World) -> N
     world.cut_off.update(world.replicas)
     world.pass_time(0.3)
     assert 300 <= check(client).age_ms <= 400
-    code, body = client.ask(OpCode.FRESHNESS, FreshnessRequest(CheckLevel.ANY, 200))
+    code, body = client.ask(OpCode.FRESHNESS, FreshnessRequest(ConsistencyCheck.ANY, 200))
     assert code == Code.STALE_STATE
     assert f"the state of server {follower} is 3" in ExtensionFailure.decode(body).text
     assert check(client, max_age_ms=1000).member == follower
@@ -81,8 +81,10 @@ def test_age_of_a_leader_counts_from_the_last_answer_of_a_majority(world: World)
 
 def test_only_the_leader_accepts_the_level_leader(world: World) -> None:
     leader = world.leader.member
-    assert check(connected(world, leader), CheckLevel.LEADER).member == leader
-    code, body = connected(world, follower_of(world)).ask(OpCode.FRESHNESS, FreshnessRequest(CheckLevel.LEADER, -1))
+    assert check(connected(world, leader), ConsistencyCheck.LEADER).member == leader
+    code, body = connected(world, follower_of(world)).ask(
+        OpCode.FRESHNESS, FreshnessRequest(ConsistencyCheck.LEADER, -1)
+    )
     assert code == Code.NOT_LEADER
     failure = ExtensionFailure.decode(body)
     assert failure.leader_hint == f"host{leader}:2181"
@@ -98,7 +100,7 @@ def test_linearizable_read_waits_for_what_the_server_lacks(world: World) -> None
     reader, writer = connected(world, follower), connected(world, world.leader.member)
     world.cut_off.add(follower)
     assert writer.ask(OpCode.SET_DATA, SetDataRequest("/a", b"new", -1))[0] == 0
-    reader.request(OpCode.FRESHNESS, FreshnessRequest(CheckLevel.LINEARIZABLE, -1), 1)
+    reader.request(OpCode.FRESHNESS, FreshnessRequest(ConsistencyCheck.LINEARIZABLE, -1), 1)
     reader.request(OpCode.GET_DATA, GetDataRequest("/a", False), 2)
     world.settle()
     assert not reader.frames

@@ -22,7 +22,7 @@ FOR_ALL: Final = {
     OpCode.CREATE_WITH_LEASE,
     OpCode.NAME_SESSION,
     OpCode.HISTORY,
-    OpCode.MERGED,
+    OpCode.CRDT,
     OpCode.FRESHNESS,
     OpCode.CHILDREN_PAGE,
 }

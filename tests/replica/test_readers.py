@@ -274,7 +274,7 @@ def test_proxy_ends_with_its_connection(end: str) -> None:
     assert client.id not in world.leader.connections.table
 
 
-def test_merged_change_reaches_only_permitted_watchers_without_its_acl_in_the_stream() -> None:
+def test_crdt_change_reaches_only_permitted_watchers_without_its_acl_in_the_stream() -> None:
     world = World()
     reader, stranger, direct = parts(world)
     friend = world.client(address="10.9.9.9")
@@ -562,7 +562,7 @@ def test_reads_behind_a_large_audited_write_are_answered() -> None:
 
 
 @pytest.mark.parametrize("has_expired", [False, True], ids=["moved", "expired"])
-def test_late_merged_write_of_a_departed_session_is_refused(has_expired: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_late_crdt_write_of_a_departed_session_is_refused(has_expired: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     world = World()
     old, to_member = world.client(), world.readers[MemberId(1)].link
     welcome = old.connect()

@@ -21,7 +21,7 @@ from coord.replica.events import Event
 from coord.replica.inputs import FromPeer, Input, Persisted
 from coord.replica.messages import PeerMessage
 from coord.replica.replica import Replica
-from coord.tree.levels import LEVEL
+from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
 from coord.tree.tree import MAX_STATE_BYTES
 from coord.tree.watches import MAX_WATCH_BYTES
 from coord_protocol.frames import REPLY_HEADER, REQUEST_HEADER, FrameSplitter, frame
@@ -203,12 +203,12 @@ class World:
             snapshot_piece_pause=snapshot_piece_pause,
         )
         for member in voters:
-            self._start(member, voters, levels.get(member, LEVEL))
+            self._start(member, voters, levels.get(member, LATEST_FEATURE_LEVEL))
         self.run_until_led()
 
     def join(self, member: int) -> None:
         """Start a server with an empty directory that will become a member."""
-        self._start(MemberId(member), (), LEVEL)
+        self._start(MemberId(member), (), LATEST_FEATURE_LEVEL)
 
     def _start(self, member: MemberId, voters: tuple[MemberId, ...], level: int) -> None:
         self.directories += 1
@@ -218,7 +218,7 @@ class World:
             client_address=f"host{member}:2181",
             peer_address=f"host{member}:2281",
             directory_id=self.directories,
-            level=level,
+            feature_level=level,
         )
         jitter = partial(float, member / 10)
         self.disks[member] = SnapshotDisk(member)

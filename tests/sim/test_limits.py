@@ -35,7 +35,7 @@ NOT_DRAWN = {
         "storage.identity.MAX_IDENTITY_BYTES",
         "storage.merkle.KEPT_LEAVES",
         "storage.merkle.KEPT_LEVEL",
-        "storage.records.CHAIN_BYTES",
+        "storage.records.LOG_HASH_BYTES",
         "storage.records.SECTOR_BYTES",
         "storage.wal.OTHER_RECORDS_BYTES",
         "transport.codec.SNAPSHOT_CHUNK",

@@ -10,7 +10,7 @@ from coord.sim.faults import READER_POINTS, CrashReader, Fault, HangReader, LagR
 from coord.sim.moves import Move
 from coord.sim.reader_checks import REPLACED_WITHIN
 from coord.sim.run import run_seed
-from coord.sim.swarm import CHAIN, MERGED, draw, has_readers
+from coord.sim.swarm import CHAIN, CRDT, draw, has_readers
 from tests.sim.scenarios import READERS, READERS_OF_FOLLOWERS, Scenario
 from tests.sim.test_seeds import assert_all_well
 
@@ -24,7 +24,7 @@ def test_seeds_with_readers_include_all_other_kinds() -> None:
 
     assert len(runs) == 200
     assert {profile.machinery.readers for profile in profiles} == {1, 2, 3}
-    assert {profile.seed % 4 for profile in profiles} > {MERGED, CHAIN}
+    assert {profile.seed % 4 for profile in profiles} > {CRDT, CHAIN}
     for kind in ("audit", "is_mixed", "is_lost", "early", "lease_reads"):
         assert {bool(getattr(profile, kind)) for profile in profiles} == {False, True}, kind
     assert any(isinstance(fault, Move) for _, faults in runs for fault in faults)

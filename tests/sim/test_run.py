@@ -75,8 +75,8 @@ def test_level_rises_when_last_member_is_upgraded() -> None:
     upgraded, incomplete = UPGRADE.run(0), Scenario(UPGRADE.profile, UPGRADE.faults[:-1]).run(0)
 
     assert (upgraded.failure, incomplete.failure) == (None, None)
-    assert "LevelRaised" not in incomplete.reached
-    assert upgraded.reached["LevelRaised"] == upgraded.profile.members
+    assert "FeatureLevelRaised" not in incomplete.reached
+    assert upgraded.reached["FeatureLevelRaised"] == upgraded.profile.members
 
 
 MOVES_AND_WHAT_COMES_OF_THEM: list[tuple[list[Fault], str]] = [

@@ -8,7 +8,7 @@ from coord.sim.run import RunResult, run_seed
 from coord.sim.swarm import RECIPES
 
 SEEDS = range(11, 27)
-"""Each kind of seed is among these: plain, merged, chain, with a lost cluster, and with readers."""
+"""Each kind of seed is among these: plain, CRDT, chain, with a lost cluster, and with readers."""
 
 MANY_SEEDS = range(100, 200)
 
@@ -63,7 +63,7 @@ def test_seeds_reach_all_rare_situations() -> None:
     assert reached.keys() >= {
         "snapshot damaged", "change given up", "voter added", "member replaced", "member refused", "data restored",
         "member removed", "Outage", "MembersChanged", "writes lost", "QuorumLost", "Truncated", "TransferStarted",
-        "Upgrade", "LevelRaised", "cluster made of what was left", "watches set again", "session expired",
+        "Upgrade", "FeatureLevelRaised", "cluster made of what was left", "watches set again", "session expired",
         "client left a silent server", "read-only server left",
         "volume rolled back", "link stays cut", "crash after a partition", "crash after a policy",
         "append passed on", "relay failed", "dirty read", "chain read without a lease", "read lease expired",

@@ -452,7 +452,7 @@ def test_log_is_cut_in_order_with_writes() -> None:
     assert [each.first for each in found.batches] == [4, 5, 6]
 
 
-def test_snapshot_gets_chain_before_log_restarts() -> None:
+def test_snapshot_gets_log_hash_before_log_restarts() -> None:
     """Another member's snapshot is installed while our own begins, and both reach the log in one group of writes."""
     at = place(9)
     other = SnapshotFiles(SimulatedFiles(), 0)

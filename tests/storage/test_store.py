@@ -347,8 +347,8 @@ def test_log_with_skipped_entries_is_not_compared() -> None:
     place = LogId(Index(1), Term(1))
     summary = store.summary_at(place)
     assert summary is not None
-    assert store.comparable_chain_at(place) == summary.chain
+    assert store.comparable_hash_at(place) == summary.log_hash
 
     write_skipped(files, [1])
 
-    assert store.comparable_chain_at(place) is None
+    assert store.comparable_hash_at(place) is None

@@ -156,7 +156,7 @@ def test_large_entry_batch_gets_large_segment() -> None:
     assert found_in(files).batches == runs(*persists)
 
 
-def test_members_with_same_log_have_same_chain() -> None:
+def test_members_with_same_log_have_same_hash() -> None:
     """Only entry batches affect the chain, not batches, segments, votes and truncations."""
     one = SimulatedFiles()
     write_log(one, append(run(1), run(2)), append(run(3, b"end", term=2)))
@@ -164,17 +164,17 @@ def test_members_with_same_log_have_same_chain() -> None:
     write_log(other, vote(1, 1), append(run(1)), append(run(2, b"lost"), run(3)), segment_bytes=1024)
     write_log(other, vote(2, 2), truncate(2, run(2)), append(run(3, b"end", term=2)), segment_bytes=1024)
 
-    assert found_in(one).history.chain == found_in(other).history.chain
+    assert found_in(one).history.log_hash == found_in(other).history.log_hash
 
 
-def test_chain_depends_on_every_field() -> None:
-    chains = set()
+def test_log_hash_depends_on_every_field() -> None:
+    hashes = set()
     for last in (run(2), run(2, b"y"), run(2, term=2), run(2, count=2)):
         files = SimulatedFiles()
         write_log(files, append(run(1)), append(last))
-        chains.add(found_in(files).history.chain)
+        hashes.add(found_in(files).history.log_hash)
 
-    assert len(chains) == 4
+    assert len(hashes) == 4
 
 
 def test_new_segment_of_killed_process_is_durable() -> None:

@@ -278,7 +278,7 @@ class Model:
         self.state.vertices[path] = vertex
         self.state.vertices[parent_path].creates += 1
         self.state.vertices[parent_path].pzxid = self.zxid
-        self._tell(EventType.CREATED, path, ("data", "persistent"))
+        self._emit(EventType.CREATED, path, ("data", "persistent"))
         self._tell_children(parent_path)
 
     def _delete(self, session: Lease, path: str, version: int) -> Result:
@@ -308,8 +308,8 @@ class Model:
             owner.znodes.remove(path)
         parent_path = path.rpartition("/")[0] or "/"
         self.state.vertices[parent_path].pzxid = self.zxid
-        told = self._tell(EventType.DELETED, path, ("data", "persistent"))
-        self._tell(EventType.DELETED, path, ("child",), but=told)
+        notified = self._emit(EventType.DELETED, path, ("data", "persistent"))
+        self._emit(EventType.DELETED, path, ("child",), but=notified)
         self._tell_children(parent_path)
 
     def _set_data(self, session: Lease, path: str, data: bytes | None, version: int) -> Result:
@@ -329,7 +329,7 @@ class Model:
             return Code.BAD_VERSION
         vertex.data, vertex.mzxid, vertex.mtime, vertex.renewed = data, self.zxid, self.wall, self.clock
         vertex.version += 1
-        self._tell(EventType.DATA_CHANGED, path, ("data", "persistent"))
+        self._emit(EventType.DATA_CHANGED, path, ("data", "persistent"))
         return ("znode", self.stat(path))
 
     # Quotas
@@ -449,10 +449,10 @@ class Model:
 
     # Watches
 
-    def _tell(self, event: EventType, path: str, kinds: tuple[str, ...], but: list[int] | None = None) -> list[int]:
+    def _emit(self, event: EventType, path: str, kinds: tuple[str, ...], but: list[int] | None = None) -> list[int]:
         """Send an event to the connections that watch `path` with one of `kinds` or recursively. Remove their one-shot
         watches."""
-        told: list[int] = []
+        notified: list[int] = []
         for watch in list(self.state.watches):
             kind, connection, watched = watch
             if kind == "recursive":
@@ -464,13 +464,13 @@ class Model:
                 continue
             if kind in ("data", "child"):
                 self.state.watches.remove(watch)
-            if connection not in told and connection not in (but or ()):
-                told.append(connection)
+            if connection not in notified and connection not in (but or ()):
+                notified.append(connection)
                 self.state.events.append((connection, event, path, self.zxid))
-        return told
+        return notified
 
     def _tell_children(self, path: str) -> None:
-        self._tell(EventType.CHILDREN_CHANGED, path, ("child", "persistent"))
+        self._emit(EventType.CHILDREN_CHANGED, path, ("child", "persistent"))
 
 
 def is_path(path: str) -> bool:

@@ -103,7 +103,7 @@ HEAD_OF_SESSION_3_EPOCH_5 = "0300000000000000 0500000000000000"
             f"24 37000000 {bytes(24).hex()} 02000000 0700000000000000 01000000 63 01000000 70 03000000",
         ),
         (
-            commands.raise_level(3, [1, 2]),
+            commands.raise_feature_level(3, [1, 2]),
             f"26 29000000 {bytes(24).hex()} 03000000 01000000 02000000",
         ),
         (
@@ -114,7 +114,7 @@ HEAD_OF_SESSION_3_EPOCH_5 = "0300000000000000 0500000000000000"
     ],
 )
 def test_encoding_on_disk_does_not_change(command: bytes, expected: str) -> None:
-    """Commands in the log are versioned. If one of these encodings must change, see `coord.tree.levels`."""
+    """Commands in the log are versioned. If one of these encodings must change, see `coord.tree.feature_levels`."""
     assert command == bytes.fromhex(expected)
 
 
@@ -141,7 +141,7 @@ def test_kinds_keep_their_numbers() -> None:
         "INIT_CLUSTER": 35,
         "ANNOUNCE": 36,
         "GIVE_UP_CHANGE": 37,
-        "RAISE_LEVEL": 38,
+        "RAISE_FEATURE_LEVEL": 38,
         "PRUNE": 39,
         "MERGE": 40,
         "RENEW_READ_LEASE": 41,

@@ -122,7 +122,7 @@ STORE_NOTHING = {
 @pytest.fixture
 def world() -> World:
     world = World()
-    world.raise_level()
+    world.raise_feature_level()
     return world
 
 

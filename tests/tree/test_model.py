@@ -43,8 +43,8 @@ class Member:
 def as_result(outcome: Outcome) -> Any:
     """Return an outcome in the format of the model."""
     match outcome:
-        case int():
-            return Code(outcome)
+        case Code():
+            return outcome
         case None:
             return ("done",)
         case Znode():
@@ -56,7 +56,7 @@ def as_result(outcome: Outcome) -> Any:
         case list():
             return ("left", outcome)
         case MultiFailed(position, code, count):
-            return ("failed", position, Code(code), count)
+            return ("failed", position, code, count)
         case MultiDone(results):
             return ("multi", [as_result(result) for _, result in results])
 
@@ -140,11 +140,11 @@ def test_resent_blocks_are_applied_once(total: int, schedule: list[tuple[int, in
     Each command must be applied once, in the order of its member, and member 1 must get each of its outcomes once.
     """
     machine = Machine(Watches(lambda *event: None))
-    told: list[str] = []
+    reported: list[str] = []
 
     def hear(zxid: int, outcome: Outcome) -> None:
         if isinstance(outcome, Created):
-            told.append(outcome.path)
+            reported.append(outcome.path)
 
     def send(member: int, first_seq: int, count: int) -> None:
         batch = [create(member, seq) for seq in range(first_seq, first_seq + count)]
@@ -166,4 +166,4 @@ def test_resent_blocks_are_applied_once(total: int, schedule: list[tuple[int, in
     for member in (1, 2):
         mine = [path.split("-")[1] for path in created if path.startswith(f"/{member}")]
         assert mine == [str(seq) for seq in range(1, total + 1)]
-    assert told == [path for path in created if path.startswith("/1")]
+    assert reported == [path for path in created if path.startswith("/1")]

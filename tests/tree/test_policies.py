@@ -81,7 +81,7 @@ def test_snapshot_contains_policies(world: World, client: Client) -> None:
     assert needs_quorum(restored, "/config")
 
 
-def test_merged_data_has_no_linearizable_reads(world: World, client: Client) -> None:
+def test_crdt_data_has_no_linearizable_reads(world: World, client: Client) -> None:
     """Such a policy would have no effect: other members may have accepted writes that no majority knows."""
     world.machine.tree.allow_types(is_allowed=True)
     policy = f"{POLICY_PATH}/config"

@@ -8,7 +8,7 @@ import pytest
 from coord.tree import commands
 from coord.tree import watches as tree_watches
 from coord.tree.acl import OPEN, Acl
-from coord.tree.outcomes import MAX_TOLD
+from coord.tree.outcomes import MAX_EVENTS_PER_STEP
 from coord.tree.watches import RESERVED_WATCH_BYTES, WATCH_BYTES, TooManyWatches, WatchCount, Watches
 from coord_protocol.records import EventType
 from coord_protocol.requests import WatcherType
@@ -71,7 +71,7 @@ def test_delete_fires_data_child_and_parent_watches(world: World, client: Client
     ]
     client.create("/a")
     client.delete("/a")
-    assert world.take_events() == [], "all of them were used up, told or not"
+    assert world.take_events() == [], "all of them were used up, notified or not"
 
 
 def test_set_acl_fires_no_watch(world: World, client: Client) -> None:
@@ -272,8 +272,8 @@ def test_watches_end_with_their_connection(world: World, client: Client) -> None
 def test_watches_of_closed_connection_are_removed_in_steps(monkeypatch: pytest.MonkeyPatch) -> None:
     """Watches of a closed connection stop firing at once. Their memory is freed later."""
     monkeypatch.setattr(tree_watches, "MAX_DROPPED", 10)
-    told: list[int] = []
-    watches = Watches(lambda connection, *_: told.append(connection), max_bytes=60 * 2 * WATCH_BYTES)
+    notified: list[int] = []
+    watches = Watches(lambda connection, *_: notified.append(connection), max_bytes=60 * 2 * WATCH_BYTES)
     for number in range(45):
         watches.add_data(ME, f"/{number}")
         watches.add_child(ME, f"/{number}")
@@ -284,7 +284,7 @@ def test_watches_of_closed_connection_are_removed_in_steps(monkeypatch: pytest.M
     watches.drop(ME)
     for number in range(5):
         watches.fire_data_changed(f"/{number}", 1, OPEN)
-    assert told == [YOU]
+    assert notified == [YOU]
 
     calls = 0
     while watches.dropped:
@@ -324,10 +324,10 @@ def test_each_connection_adds_only_its_reserve_to_the_limit() -> None:
 
 def test_connection_can_close_during_delivery(client: Client) -> None:
     """The server closes a slow connection when its buffer is full, which may happen while an event is delivered."""
-    told: list[int] = []
+    notified: list[int] = []
 
     def deliver(connection: int, event_type: int, path: str, zxid: int, acl: Acl) -> None:
-        told.append(connection)
+        notified.append(connection)
         for other in (ME, YOU):
             watches.drop(other)
 
@@ -341,7 +341,7 @@ def test_connection_can_close_during_delivery(client: Client) -> None:
 
     watches.fire_deleted("/a", "/", 5, OPEN, OPEN)
 
-    assert told == [ME, YOU]
+    assert notified == [ME, YOU]
 
 
 @pytest.mark.parametrize(
@@ -355,8 +355,8 @@ def test_connection_can_close_during_delivery(client: Client) -> None:
 )
 def test_watches_are_checked_and_removed_by_type(watcher_type: WatcherType, add: str) -> None:
     """Removing a watch that does not exist returns False. `ANY` matches every type."""
-    told: list[EventType] = []
-    watches = Watches(lambda connection, event_type, path, zxid, acl: told.append(EventType(event_type)))
+    notified: list[EventType] = []
+    watches = Watches(lambda connection, event_type, path, zxid, acl: notified.append(EventType(event_type)))
     getattr(watches, add)(ME, "/a")
     others = set(WatcherType) - {watcher_type, WatcherType.ANY}
 
@@ -370,7 +370,7 @@ def test_watches_are_checked_and_removed_by_type(watcher_type: WatcherType, add:
 
     watches.fire_created("/a", "/", 1, OPEN, OPEN)
     watches.fire_deleted("/a", "/", 1, OPEN, OPEN)
-    assert told == []
+    assert notified == []
     assert not watches.connections
 
 
@@ -459,11 +459,11 @@ def test_event_for_many_connections_is_sent_in_steps(world: World, client: Clien
     told_at_reply: list[int] = []
     run = batch_of(world.machine.applied_index + 1, 1, world.clock_ms, 0, [commands.block(*HERE, 2, [create])])
 
-    told = [0]
+    notified = [0]
     for _ in world.machine.steps(run, HERE, lambda zxid, outcome: told_at_reply.append(len(world.events))):
-        told.append(len(world.events))
+        notified.append(len(world.events))
 
-    assert max(after - before for before, after in pairwise(told)) <= MAX_TOLD
+    assert max(after - before for before, after in pairwise(notified)) <= MAX_EVENTS_PER_STEP
     assert told_at_reply == [2 * len(connections)]
     assert world.take_events() == [
         *((connection, CREATED, "/a") for connection in connections),
@@ -475,15 +475,15 @@ def test_events_are_delivered_after_an_abandoned_delivery() -> None:
     """A snapshot that is installed meanwhile ends the steps of a large delivery. Later events must not wait for it."""
     events: list[tuple[int, str]] = []
     watches = Watches(lambda connection, event_type, path, zxid, acl: events.append((connection, path)))
-    for connection in range(MAX_TOLD + 1):
+    for connection in range(MAX_EVENTS_PER_STEP + 1):
         watches.add_data(connection, "/many")
     watches.add_data(YOU, "/one")
     watches.fire_data_changed("/many", 1, OPEN)
-    next(watches.tell_rest())  # and no further
+    next(watches.pause_and_deliver())  # and no further
 
     watches.fire_data_changed("/one", 2, OPEN)
-    if watches.told > MAX_TOLD:  # as the machine does before it replies
-        for _ in watches.tell_rest():
+    if watches.events_since_pause > MAX_EVENTS_PER_STEP:  # as the machine does before it replies
+        for _ in watches.pause_and_deliver():
             pass
 
     assert events[-1] == (YOU, "/one")

@@ -11,7 +11,7 @@ from coord.cli.recovery.bootstrap import Plan
 from coord.storage import RealFiles
 from coord.tree.acl import OPEN
 from coord.tree.machine import Machine
-from coord.tree.rebirth import Reborn
+from coord.tree.restore import RestoredCluster
 from coord.tree.znode import CONTAINER_TTL
 from coord.zookeeper_import.arrival import arrive
 from coord.zookeeper_import.old_tree import CONTAINER, OldTree, OldZnode, owner_for
@@ -32,7 +32,9 @@ def tree_with(znodes: dict[str, OldZnode], sessions: dict[int, int] | None = Non
     return tree
 
 
-def new_cluster(tree: OldTree, zxid: int, directory: Path, fingerprint: bytes = FINGERPRINT) -> tuple[Machine, Reborn]:
+def new_cluster(
+    tree: OldTree, zxid: int, directory: Path, fingerprint: bytes = FINGERPRINT
+) -> tuple[Machine, RestoredCluster]:
     machine, arrived = arrive(tree, zxid, fingerprint)
     return machine, bootstrap_member(machine, arrived, new_member(), RealFiles(str(directory)))
 
@@ -40,9 +42,9 @@ def new_cluster(tree: OldTree, zxid: int, directory: Path, fingerprint: bytes = 
 @pytest.mark.parametrize("epoch", [0, 3000, 1 << 20, 1 << 28])
 def test_zxids_continue_above_highest_epoch(tmp_path: Path, epoch: int) -> None:
     zxid = epoch << 32 | 77
-    machine, reborn = new_cluster(tree_with({"/a": old(zxid=zxid)}), zxid, tmp_path / "new")
+    machine, restored = new_cluster(tree_with({"/a": old(zxid=zxid)}), zxid, tmp_path / "new")
 
-    assert reborn.log_id.index > zxid + (1 << 39)
+    assert restored.log_id.index > zxid + (1 << 39)
     assert machine.znodes["/a"].czxid == zxid
     check_invariants(machine)
 
@@ -72,16 +74,16 @@ def test_only_sessions_and_their_znodes_end(tmp_path: Path) -> None:
         "/c": old(owner=CONTAINER),
         "/t": old(owner=owner_for(1000)),
     }
-    machine, reborn = new_cluster(tree_with(znodes, {negative: 30_000}), 9, tmp_path / "new")
+    machine, restored = new_cluster(tree_with(znodes, {negative: 30_000}), 9, tmp_path / "new")
 
-    assert reborn.ended == 2
+    assert restored.ended == 2
     assert not {"/p/mine", "/p/left"} & machine.znodes.keys()
     assert {"/c": CONTAINER_TTL, "/t": 1000}.items() <= {
         path: one.ttl_ms for path, one in machine.znodes.items()
     }.items()
     assert list(machine.tree.expirable) == ["/c", "/t"]
     assert "/zookeeper/config" in machine.znodes
-    assert (machine.znodes["/p"].creates, machine.znodes["/p"].pzxid) == (5, reborn.log_id.index - 1)
+    assert (machine.znodes["/p"].creates, machine.znodes["/p"].pzxid) == (5, restored.log_id.index - 1)
     check_invariants(machine)
 
 

@@ -341,8 +341,8 @@ class Client:
     def get_acl(self, path: str) -> tuple[tuple[ACL, ...], Stat]:
         """Return ACL and `Stat` of a znode. Raises `NoNode`, `NoAuth`."""
 
-    def reads(self, level: ReadConsistency = "session", *, max_age: float | None = None) -> _Reads:
-        """Return reads of a level: `answer = client.reads("linearizable").get(path)`; see `coord_client.reads`.
+    def reads(self, consistency: ReadConsistency = "session", *, max_age: float | None = None) -> _Reads:
+        """Return reads of a consistency: `client.reads("linearizable").get(path)`; see `coord_client.reads`.
 
         `max_age`: highest accepted age of the server's state, in seconds. Requires a coord server."""
 
@@ -654,7 +654,7 @@ class _Mailbox(Generic[T]):
     def __next__(self) -> T: ...
 
 class _Reads:
-    """Reads of one level. `Client.reads` returns it."""
+    """Reads of one consistency. `Client.reads` returns it."""
 
     def get(self, path: str) -> Answer[Znode]:
         """Data and `Stat`. Raises `NoNode`, `StaleState`, `NotLeader`."""

@@ -19,7 +19,7 @@ from coord.replica.messages import ChainReport, PeerMessage, RelayedAppend
 from coord.tree import commands
 from coord.tree.chain import MAX_DURATION_MS, LeaseRequest
 from coord.tree.machine import Machine, Outcome
-from coord.tree.outcomes import LAGS
+from coord.tree.outcomes import READ_LEASE_REFUSED
 from coord_protocol.status import ChainStatus
 
 LEASE_DURATION: Final = 2
@@ -148,7 +148,7 @@ class ChainMember:
             assert self._raft.member in self._machine.chain.leases, "the log has granted the lease"
             # This member counts from its request. The log counts from a later time, so it ends the lease later.
             self.reads.lease_until = slot.received_at + self._duration
-        elif outcome == LAGS:
+        elif outcome == READ_LEASE_REFUSED:
             self._renew_at = -inf  # the next request shows whether this member has caught up
 
     def status(self, now: float) -> ChainStatus | None:

@@ -31,7 +31,7 @@ from coord.tree.outcomes import Outcome
 from coord.tree.sizes import Size, overhead_of
 from coord.tree.znode import Znode
 from coord_protocol.errors import Code, MarshallingError
-from coord_protocol.extensions import ChildrenPage, MergedRequest, MergedResponse
+from coord_protocol.extensions import ChildrenPage, CrdtRequest, CrdtResponse
 from coord_protocol.paths import is_valid_path, parent_of
 from coord_protocol.policies import DataType, type_mismatch
 from coord_protocol.requests import ANY_VERSION, CreateRequest, OpCode, SetACLRequest, SetDataRequest
@@ -204,8 +204,8 @@ class CrdtBackend:
     # Requests
 
     def _serve(self, connection: Connection, op: int, frame: bytes) -> _Reply:
-        if op == OpCode.MERGED:
-            return self._serve_sdk(connection, MergedRequest.decode(frame, BODY))
+        if op == OpCode.CRDT:
+            return self._serve_sdk(connection, CrdtRequest.decode(frame, BODY))
         if op == OpCode.SET_DATA:
             return self._set_data(connection, SetDataRequest.decode(frame, BODY))
         if op in _CREATES:
@@ -235,7 +235,7 @@ class CrdtBackend:
         znode = self._accept(path, request.data or _FIRST_WRITE.get(self._type(path), b""))
         return partial(_encode, encode, Created(path, znode))
 
-    def _serve_sdk(self, connection: Connection, request: MergedRequest) -> _Reply:
+    def _serve_sdk(self, connection: Connection, request: CrdtRequest) -> _Reply:
         """Serve the request of our SDK. A write creates the znode if it does not exist. Its reply contains data of
         other clients, so it needs the permission to read, too."""
         path, type_, view = request.path, self._type(request.path, request.type), self._store.view
@@ -262,9 +262,7 @@ class CrdtBackend:
             value = Value(value.data or b"0")
         elif not view.exists(path):
             raise _Refused(Code.NO_NODE)
-        return partial(
-            reply_encoding.ok, body=MergedResponse(value.data, _encode_seen(Texts.of(value).seen())).encode()
-        )
+        return partial(reply_encoding.ok, body=CrdtResponse(value.data, _encode_seen(Texts.of(value).seen())).encode())
 
     # Rules
 

@@ -15,7 +15,7 @@ from coord.crdt.delta import (
     MAX_ADDITIONS,
     MAX_BYTES,
     MAX_ENTRIES,
-    MAX_OPEN,
+    MAX_UNACKNOWLEDGED,
     VERSION_BITS,
     Addition,
     Additions,
@@ -28,13 +28,14 @@ from coord.crdt.delta import (
 from coord.crdt.entries import ENTRY_OF, Entry, Unsupported, Write
 from coord.raft.log import COMMITTED, Log
 from coord.tree.machine import Machine
-from coord.tree.outcomes import MAX_TOLD, STEP
+from coord.tree.outcomes import MAX_EVENTS_PER_STEP, STEP
 from coord.tree.watches import Watches
 from coord_protocol.paths import parent_of
 from coord_protocol.policies import DataType, subtrees_containing
 
-MAX_OPEN_CHARACTERS: Final = 256 * 1024
-"""Limit for the total path length of one client's open additions. Each addition stores the whole list again."""
+MAX_UNACKNOWLEDGED_CHARACTERS: Final = 256 * 1024
+"""Limit for the total path length of one client's unacknowledged additions. Each addition stores the whole list
+again."""
 
 MAX_REBUILT: Final = 200
 """Number of small entries that one turn adds to a new view: about 5 ms of work."""
@@ -79,7 +80,7 @@ class UnmergedDelta:
     position: int = 0
     """Position of the latest change."""
     positions: dict[_Name, int] = field(default_factory=dict)
-    """Position of the latest change of each entry, and of each open addition."""
+    """Position of the latest change of each entry, and of each unacknowledged addition."""
     counts: Counter[str] = field(default_factory=Counter)
     """Number of entries in each subtree that can have a policy."""
     _history: list[tuple[int, _Name]] = field(default_factory=list)
@@ -98,9 +99,13 @@ class UnmergedDelta:
             new = old.joined(additions)
             if new != old:
                 delta.additions[client] = news.additions[client] = new
-                for number in old.open.keys() - new.open.keys():
+                for number in old.unacknowledged.keys() - new.unacknowledged.keys():
                     del self.positions[client, number]
-                names += [(one.version, (client, number)) for number, one in new.open.items() if number not in old.open]
+                names += [
+                    (one.version, (client, number))
+                    for number, one in new.unacknowledged.items()
+                    if number not in old.unacknowledged
+                ]
         for path, (version, entry) in changes.entries.items():
             if version > self.versions.get(path, 0):
                 if path not in delta.entries:
@@ -110,7 +115,7 @@ class UnmergedDelta:
                 names.append((version, path))
                 news.additions.update({client: delta.additions[client] for client in self._early.pop(path, ())})
         for client, additions in news.additions.items():
-            for one in additions.open.values():
+            for one in additions.unacknowledged.values():
                 if one.version > self.versions.get(one.path, 0):
                     self._early.setdefault(one.path, set()).add(client)
         self._append([name for _, name in sorted(names, key=itemgetter(0))])
@@ -146,8 +151,10 @@ class UnmergedDelta:
             else:
                 client, number = name
                 known = self.delta.additions[client]
-                changes.additions.setdefault(client, Additions(known.first, {})).open[number] = known.open[number]
-                size += len(known.open[number].path)
+                changes.additions.setdefault(client, Additions(known.first, {})).unacknowledged[number] = (
+                    known.unacknowledged[number]
+                )
+                size += len(known.unacknowledged[number].path)
         return Part(after, self.position, changes)
 
 
@@ -220,7 +227,7 @@ class DeltaStore:
         for id_, one in list(self.unmerged.items()):
             for client in list(one.delta.additions):
                 self._find_repeated(client)
-                yield 1 + len(one.delta.additions[client].open) // STEP
+                yield 1 + len(one.delta.additions[client].unacknowledged) // STEP
             for path in list(one.delta.entries):
                 if id_ not in self.unmerged:
                     break
@@ -243,7 +250,7 @@ class DeltaStore:
             return True
         return any(
             number < delta.additions[client].first
-            or (number in delta.additions[client].open and number in dict(delta.counted(client)))
+            or (number in delta.additions[client].unacknowledged and number in dict(delta.counted(client)))
             for delta in (one.delta for one in self.unmerged.values())
             if client in delta.additions
         )
@@ -266,8 +273,8 @@ class DeltaStore:
         additions = {}
         if addition is not None:
             client, number, first = addition
-            if not 0 <= first <= number < min(first + MAX_OPEN, 1 << 62):
-                raise Unsupported(f"a client may have up to {MAX_OPEN} additions without a reply")
+            if not 0 <= first <= number < min(first + MAX_UNACKNOWLEDGED, 1 << 62):
+                raise Unsupported(f"a client may have up to {MAX_UNACKNOWLEDGED} additions without a reply")
             additions[client] = Additions(first, {number: Addition(path, int(data), entry.writes, version)})
         return Changes(self.own, {path: (version, entry)}, additions)
 
@@ -275,7 +282,7 @@ class DeltaStore:
         """Make a change from `prepare`. Raises `Unsupported` if the own delta would get too long."""
         assert changes.id == self.own, "a delta does not change after it was proposed"
         own = self.unmerged.get(self.own) or UnmergedDelta(Delta(self.own))
-        delta, open_count = own.delta, len(own.positions) - len(own.delta.entries)
+        delta, addition_count = own.delta, len(own.positions) - len(own.delta.entries)
         growth = 0
         for path, (version, entry) in changes.entries.items():
             assert version == own.version + 1, "no other write was accepted since `prepare`"
@@ -284,11 +291,14 @@ class DeltaStore:
         for client, additions in changes.additions.items():
             old = delta.additions.get(client)
             new = additions if old is None else old.joined(additions)
-            if sum(len(one.path) for one in new.open.values()) > MAX_OPEN_CHARACTERS:
+            if sum(len(one.path) for one in new.unacknowledged.values()) > MAX_UNACKNOWLEDGED_CHARACTERS:
                 raise Unsupported(
-                    f"{len(new.open)} additions of this client to long paths have no reply: wait for them"
+                    f"{len(new.unacknowledged)} additions of this client to long paths have no reply: wait for them"
                 )
-            if len(new.open) > (0 if old is None else len(old.open)) and open_count >= MAX_ADDITIONS:
+            if (
+                len(new.unacknowledged) > (0 if old is None else len(old.unacknowledged))
+                and addition_count >= MAX_ADDITIONS
+            ):
                 raise Unsupported(f"the log has not merged the last {MAX_ADDITIONS} additions yet: try again later")
             growth += len(encode((client, new))) - (0 if old is None else len(encode((client, old))))
         if self._own_bytes and self._own_bytes + growth > MAX_BYTES:
@@ -369,8 +379,8 @@ class DeltaStore:
         return bool(paths)
 
     def _finish_firing(self) -> None:
-        if self._watches.told > MAX_TOLD:
-            for _ in self._watches.tell_rest():
+        if self._watches.events_since_pause > MAX_EVENTS_PER_STEP:
+            for _ in self._watches.pause_and_deliver():
                 pass
 
     def _on_merged(self, merged: Delta) -> Iterator[None]:

@@ -161,7 +161,9 @@ class Exchange:
                 part = unmerged.part(after, MAX_PART_CHANGES - count, MAX_PART_BYTES - size)
                 assert after == part.after < part.last, "a part continues at the position that the member has read"
                 parts.append(part)
-                count += len(part.changes.entries) + sum(len(one.open) for one in part.changes.additions.values())
+                count += len(part.changes.entries) + sum(
+                    len(one.unacknowledged) for one in part.changes.additions.values()
+                )
                 size += len(encode(part))
                 if part.last < unmerged.position or count >= MAX_PART_CHANGES or size >= MAX_PART_BYTES:
                     peer.unfinished = part

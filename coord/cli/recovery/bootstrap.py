@@ -85,13 +85,13 @@ class Plan:
             dropped.extend(invalid)
 
         with Console(stderr=True).status("writing and checking the new directory"):
-            reborn = bootstrap_member(machine, saved, self.new, RealFiles(str(self.data)), confirm=confirm)
+            restored = bootstrap_member(machine, saved, self.new, RealFiles(str(self.data)), confirm=confirm)
             with closing(Survivor(StoppedFiles(str(self.data)))) as written:
                 state = load(written)
         assert state.digest() == machine.digest(), "a server finds what was written"
         for warning in (*(f"dropped at {one}" for one in dropped), *_size_warnings(machine)):
             click.echo(f"Warning: {warning}", err=True)
-        for path in reborn.near_overflow:
+        for path in restored.near_overflow:
             click.echo(
                 f"Warning: half of the {MAX_INT32:,} sequence numbers below {path} are used up: have programs use"
                 " another parent in good time",
@@ -99,22 +99,22 @@ class Plan:
             )
         bootstrap_time = datetime.fromtimestamp(self.new.bootstrap_ms / 1000, UTC).isoformat(timespec="milliseconds")
         document = {
-            "cluster": f"{reborn.cluster.id:016x}",
+            "cluster": f"{restored.cluster.id:016x}",
             "member": self.new.member,
-            "zxid": reborn.log_id.index,
+            "zxid": restored.log_id.index,
             "znodes": len(machine.znodes),
-            "ended": reborn.ended,
+            "ended": restored.ended,
             "bootstrap_time": bootstrap_time,
-            "near_overflow": reborn.near_overflow,
+            "near_overflow": restored.near_overflow,
             "dropped": [one._asdict() for one in dropped],
         }
         if self.as_json:
             click.echo(json.dumps(document))
             return
         click.echo(
-            f"member {self.new.member} of the new cluster {reborn.cluster.id:016x} is in {self.data}:"
+            f"member {self.new.member} of the new cluster {restored.cluster.id:016x} is in {self.data}:"
             f" {len(machine.znodes):,} znodes,\n"
-            f"{reborn.ended:,} sessions and leases ended, zxids go on from {reborn.log_id.index:#x}"
+            f"{restored.ended:,} sessions and leases ended, zxids go on from {restored.log_id.index:#x}"
         )
         self._tell_others([*again, *(["--drop-invalid"] if self.drops_invalid else [])], bootstrap_time)
 

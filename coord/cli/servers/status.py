@@ -167,8 +167,8 @@ def print_subtrees(statuses: Sequence[ServerStatus]) -> None:
 def unfinished_upgrade(answers: Iterable[StatusAnswer]) -> str:
     """Message that names the members that block the leader's newest feature level; empty if the upgrade is finished."""
     for answer in answers:
-        if answer.status is not None and answer.status.level.waits_for:
-            level = answer.status.level
+        if answer.status is not None and answer.status.feature_level.waits_for:
+            level = answer.status.feature_level
             return (
                 f"level {level.in_force} is in force; {level.known} waits for"
                 f" {'member' if len(level.waits_for) == 1 else 'members'} {', '.join(map(str, level.waits_for))}"
@@ -200,7 +200,7 @@ def _cells(answer: StatusAnswer, committed: int) -> list[RenderableType]:
     role = Text(status.role, style="bold cyan" if status.role is Role.LEADER else "")
     progress = (status.term, status.commit_index, status.applied_index, committed - status.applied_index)
     counts = (status.sessions, status.leases, status.connections)
-    return [role, status.version, *map(str, (status.level.known, *progress, *counts))]
+    return [role, status.version, *map(str, (status.feature_level.known, *progress, *counts))]
 
 
 def _document(answer: StatusAnswer) -> dict[str, Any]:

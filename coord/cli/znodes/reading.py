@@ -23,7 +23,7 @@ BYTES_A_LINE: Final = 16
 @path_argument
 @json_option
 @click.option(
-    "--reads", "level", type=click.Choice(get_args(ReadConsistency)),
+    "--reads", "consistency", type=click.Choice(get_args(ReadConsistency)),
     help="Which state to read: any = what the server has, also without a quorum; linearizable = with all writes"
     " committed before; leader = only the leader answers. By default session: never an older state than before.",
 )  # fmt: skip
@@ -35,7 +35,7 @@ def get(
     *,
     path: str,
     as_json: bool,
-    level: ReadConsistency | None,
+    consistency: ReadConsistency | None,
     max_age: float | None,
     at_least: int | None,
 ) -> None:
@@ -51,9 +51,9 @@ def get(
     async def read(client: Client) -> tuple[Znode, dict[str, object]]:
         if at_least is not None:
             await client.sync(at_least=at_least)
-        if level is None and max_age is None:
+        if consistency is None and max_age is None:
             return await client.get(path), {}
-        answer = await client.reads(level or "session", max_age=max_age).get(path)
+        answer = await client.reads(consistency or "session", max_age=max_age).get(path)
         return answer.value, {"zxid": answer.zxid, "age_ms": answer.age_ms, "server": answer.server}
 
     async def read_or_zero(client: Client) -> tuple[bytes, dict[str, object]]:
@@ -65,8 +65,8 @@ def get(
             return b"0", {"stat": None}
         return data or (b"0" if await _is_counter(client, path) else b""), {"stat": stat_document(stat), **source}
 
-    is_default = level is None and max_age is None and at_least is None
-    data, details = cluster.run(read_or_zero, read_only=level == "any", reads=path if is_default else None)
+    is_default = consistency is None and max_age is None and at_least is None
+    data, details = cluster.run(read_or_zero, read_only=consistency == "any", reads=path if is_default else None)
     if as_json:
         click.echo(json.dumps({"path": path, **data_document(data), **details}))
     elif sys.stdout.isatty() or cluster.session is not None:

@@ -11,7 +11,7 @@ from coord.raft import Index, MemberId, Raft
 from coord.raft.types import BEGINNING, LogId
 from coord.replica.integrity.digests import decide
 from coord.replica.messages import CompareLog, LogHashed, PeerMessage
-from coord.replica.snapshots.disk_work import ChainRead, ReadChain
+from coord.replica.snapshots.disk_work import LogHashRead, ReadLogHash
 from coord.tree.machine import Machine
 
 INTERVAL: Final = 1.0
@@ -31,7 +31,7 @@ class LogComparison:
         self.hashed = Index(0)
         """Index for which this member has sent a hash."""
         self._messages: list[tuple[MemberId, PeerMessage]] = []
-        self.work: list[ReadChain] = []
+        self.work: list[ReadLogHash] = []
         """For the disk."""
 
     def tick(self, now: float) -> list[tuple[MemberId, PeerMessage]]:
@@ -54,11 +54,11 @@ class LogComparison:
 
     def on_request(self, log_id: LogId) -> None:
         """Handle the leader's request. It replaces an earlier one that the disk has not got yet."""
-        self.work = [ReadChain(log_id)]
+        self.work = [ReadLogHash(log_id)]
 
-    def on_read(self, read: ChainRead) -> None:
+    def on_read(self, read: LogHashRead) -> None:
         """Handle the disk's answer."""
-        answer = LogHashed(read.log_id.index, read.chain)
+        answer = LogHashed(read.log_id.index, read.log_hash)
         self.hashed = answer.index
         if self._raft.is_leader:
             self.on_hash(self._raft.member, answer)

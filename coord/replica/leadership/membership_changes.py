@@ -195,7 +195,7 @@ class MembershipChanges:
             if newcomer is None:
                 newcomer = self._newcomers[member] = _Newcomer(now, committed)
             newcomer.tick(role.progress[member], committed, now, self._raft.config.election_timeout)
-        levels = self._machine.levels
+        levels = self._machine.feature_levels
         return all(
             self._newcomers[member].is_ready and levels.announced.get(member, 0) >= levels.in_force
             for member in newcomers
@@ -207,7 +207,7 @@ class MembershipChanges:
         assert self._given_up < desired.index, "changes are made one after another"
         for member, newcomer in self._newcomers.items():
             lent_at = self._snapshots.lent_at.get(member, float("-inf"))
-            shortcoming = self._machine.levels.shortcoming(member)
+            shortcoming = self._machine.feature_levels.shortcoming(member)
             still = now - max(newcomer.moved_at, lent_at) >= self._patience
             if shortcoming or still or now - newcomer.since >= ALL_PATIENCE * self._patience:
                 self._given_up = desired.index

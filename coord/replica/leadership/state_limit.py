@@ -24,7 +24,7 @@ class StateLimit:
         limit = self._machine.tree.max_bytes
         if limit == self._max_bytes:
             self._replacing = None
-        elif limit != self._replacing and CommandKind.LIMIT_STATE in self._machine.levels.kinds:
+        elif limit != self._replacing and CommandKind.LIMIT_STATE in self._machine.feature_levels.kinds:
             self._replacing = limit
             return commands.limit_state(self._max_bytes)
         return None

@@ -1,4 +1,4 @@
-"""Raise the feature level (`coord.tree.levels`) when all members support it.
+"""Raise the feature level (`coord.tree.feature_levels`) when all members support it.
 
 Members announce their level to every new leader. The level that a member supports can only fall with a restart, after
 which the member announces itself again.
@@ -20,7 +20,7 @@ class Upgrades:
 
     def tick(self) -> bytes | None:
         """Return the command that raises the level when all members support a higher one. Called in each turn."""
-        levels = self._machine.levels
+        levels = self._machine.feature_levels
         if levels.in_force >= levels.known:
             return None
         members = self._raft.configuration.members
@@ -29,5 +29,5 @@ class Upgrades:
             self._asked = None
         elif asked != self._asked:
             self._asked = asked
-            return commands.raise_level(*asked)
+            return commands.raise_feature_level(*asked)
         return None

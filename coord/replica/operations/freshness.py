@@ -1,4 +1,4 @@
-"""Levels for single reads: the client first sends a request that checks this server, and then the read.
+"""Consistency of single reads: the client first sends a request that checks this server, and then the read.
 
 The replies have the same order, so the state that the read shows is at least as new as the one that was checked.
 """
@@ -15,7 +15,7 @@ from coord.raft.lease import NEVER
 from coord.raft.types import MemberId
 from coord.tree.machine import Machine
 from coord_protocol.errors import Code
-from coord_protocol.extensions import CheckLevel, Freshness, FreshnessRequest
+from coord_protocol.extensions import ConsistencyCheck, Freshness, FreshnessRequest
 
 
 class FreshnessRequests:
@@ -36,9 +36,9 @@ class FreshnessRequests:
 
     def check(self, connection: Connection, xid: int, frame: bytes) -> None:
         request = FreshnessRequest.decode(frame, BODY)
-        if request.level == CheckLevel.LEADER:
+        if request.check == ConsistencyCheck.LEADER:
             check_leader(self._raft, self._machine)
-        if request.level != CheckLevel.LINEARIZABLE:
+        if request.check != ConsistencyCheck.LINEARIZABLE:
             self._replies.answer_in_turn(connection, xid, self._answer, frame)
         elif connection.is_open:
             slot = self._replies.expect(connection, xid)

@@ -18,10 +18,10 @@ from coord.raft import MemberId, Raft
 from coord.replica.operations.freshness import check_leader
 from coord.replica.operations.reconfig import change_of
 from coord.tree import commands
-from coord.tree.levels import MERGES
+from coord.tree.feature_levels import CRDT_FEATURE_LEVEL
 from coord.tree.machine import Machine
 from coord.tree.members import Joining, MembersChange, encode_change
-from coord.tree.outcomes import BAD_ARGUMENTS, BAD_VERSION, NO_AUTH, Outcome, Refusal
+from coord.tree.outcomes import Outcome, Refusal
 from coord.tree.tree import CONFIG_PATH
 from coord_protocol.errors import Code
 from coord_protocol.extensions import ChangeMembersRequest, TransferLeadershipRequest
@@ -51,7 +51,7 @@ class MemberRequests:
         def asked(slot: Slot, zxid: int, outcome: Outcome) -> None:
             if isinstance(outcome, Refusal):
                 self._replies.fail(slot, _CHANGE_REFUSED, outcome.text)
-            elif isinstance(outcome, int):
+            elif type(outcome) is Code:
                 self._replies.fail(slot, outcome)
             else:
                 self._replies.succeed(slot)
@@ -88,14 +88,14 @@ class MemberRequests:
         if not connection.is_operator:
             # ZooKeeper checks the version first, and one of kazoo's tests relies on it.
             is_old = change.version not in (-1, self._machine.members.membership.index)
-            raise RequestRefused(BAD_VERSION if is_old else NO_AUTH)
+            raise RequestRefused(Code.BAD_VERSION if is_old else Code.NO_AUTH)
         self._ask(connection, xid, change, self._when_asked(change))
 
     def _when_asked(self, change: MembersChange) -> Asked:
         def asked(slot: Slot, zxid: int, outcome: Outcome) -> None:
             members = self._machine.members.membership.configuration.members
             leaving = tuple(member for member in change.leaving if member in members)
-            is_flawed = isinstance(outcome, Refusal) and outcome.code == BAD_ARGUMENTS
+            is_flawed = isinstance(outcome, Refusal) and outcome.code == Code.BAD_ARGUMENTS
             if is_flawed and leaving != change.leaving:
                 # ZooKeeper accepts the removal of a server that is no longer a member, so that scripts can be repeated.
                 rest = replace(change, leaving=leaving)
@@ -109,8 +109,8 @@ class MemberRequests:
                 self._waiting.append(slot)
                 self.tick()
             else:
-                assert isinstance(outcome, int | Refusal)
-                self._replies.fail(slot, outcome if isinstance(outcome, int) else outcome.code)
+                assert isinstance(outcome, Code | Refusal)
+                self._replies.fail(slot, outcome if type(outcome) is Code else outcome.code)
 
         return asked
 
@@ -128,7 +128,7 @@ class MemberRequests:
     # -- both
 
     def _with_hand_over(self, change: MembersChange) -> MembersChange:
-        return replace(change, needs_hand_over=self._machine.levels.in_force >= MERGES)
+        return replace(change, needs_hand_over=self._machine.feature_levels.in_force >= CRDT_FEATURE_LEVEL)
 
     def _ask(
         self, connection: Connection, xid: int, change: MembersChange, asked: Callable[[Slot, int, Outcome], None]

@@ -13,7 +13,7 @@ order in which it was requested. Answers come back as inputs.
   WriteReceived      SnapshotReceived, one for each
   ReadPieces         PiecesRead: pieces of state of a received snapshot, to be loaded
   CutLog             none; deletes log segments that are older than all snapshots
-  ReadChain          ChainRead: the log's hash chain at a position; no answer if the log does not have it
+  ReadLogHash        LogHashRead: the log's hash chain at a position; no answer if the log does not have it
   ReadProof          ProofRead: proofs about the history of the log, for a client
 
 A file is identified by the place (log index and term) of its snapshot and by `id`, a random number chosen by the member
@@ -89,7 +89,7 @@ class CutLog(msgspec.Struct, frozen=True, gc=False):
     before: Index
 
 
-class ReadChain(msgspec.Struct, frozen=True, gc=False):
+class ReadLogHash(msgspec.Struct, frozen=True, gc=False):
     log_id: LogId
 
 
@@ -112,14 +112,14 @@ SnapshotWork = (
     | WriteReceived
     | ReadPieces
     | CutLog
-    | ReadChain
+    | ReadLogHash
     | ReadProof
 )
 
 
-class ChainRead(msgspec.Struct, frozen=True, gc=False):
+class LogHashRead(msgspec.Struct, frozen=True, gc=False):
     log_id: LogId
-    chain: bytes
+    log_hash: bytes
 
 
 class ProofRead(msgspec.Struct, frozen=True, gc=False):
@@ -198,6 +198,6 @@ SnapshotAnswer = (
     | ChunkRead
     | SnapshotReceived
     | PiecesRead
-    | ChainRead
+    | LogHashRead
     | ProofRead
 )

@@ -38,7 +38,7 @@ REFUSAL_PAUSE = 10.0  # seconds; a whole file was transferred in vain, and the n
 class SnapshotInstaller:
     def __init__(self, config: ReplicaConfig, raft: Raft, on_event: Callable[[Event], None]) -> None:
         self._on_event = on_event
-        self._level = config.level
+        self._level = config.feature_level
         self._chunk_bytes = config.snapshot_piece_bytes
         self._patience = config.resend_after
         self._raft = raft

@@ -13,7 +13,7 @@ from coord.replica.events import Audited
 from coord.tree.acl import is_admissible, without_passwords
 from coord.tree.leases import EndedLease
 from coord_protocol.errors import Code, MarshallingError
-from coord_protocol.extensions import ChangeMembersRequest, LeaseGrantResponse, MergedRequest
+from coord_protocol.extensions import ChangeMembersRequest, CrdtRequest, LeaseGrantResponse
 from coord_protocol.frames import LENGTH, REPLY_HEADER
 from coord_protocol.jute import Record
 from coord_protocol.multi import culprit_of, decode_multi_request, decode_multi_response
@@ -33,7 +33,7 @@ _COPIED: Final = ("path", "ttl_ms", "name", "joining", "leaving", "new_members")
 """Fields of requests that are recorded as they are."""
 
 _OPERATIONS: Final = {int(op): "create" if op.name.startswith("CREATE") else op.name.lower() for op in OpCode}
-_OPERATIONS[OpCode.MERGED] = "crdt_write"
+_OPERATIONS[OpCode.CRDT] = "crdt_write"
 _RESULTS: Final = {int(code): code.name.lower() for code in Code}
 _MODES: Final = {int(mode): mode.name.lower() for mode in CreateMode}
 _LETTERS: Final = {int(Permission[name]): name[0].lower() for name in ("CREATE", "DELETE", "READ", "WRITE", "ADMIN")}
@@ -59,7 +59,7 @@ def record_of_request(event: Audited) -> Fields | None:
         if record is None:
             return fields | _multi(event.request, success)
         request = record.decode(event.request, BODY)
-        if isinstance(request, MergedRequest) and request.data is None:
+        if isinstance(request, CrdtRequest) and request.data is None:
             return None
         fields |= _arguments(request)
     if success and fields["operation"] == "create":

@@ -15,9 +15,9 @@ from coord.raft.ready import (
     Voted,
 )
 from coord.raft.types import Integrity
-from coord.replica.events import ContentRefused, DiskFull, Event, LevelRaised, SnapshotInstalled, SnapshotTaken
+from coord.replica.events import ContentRefused, DiskFull, Event, FeatureLevelRaised, SnapshotInstalled, SnapshotTaken
 from coord.tree.alerts import Alert, RunningOut, SoftQuotaPassed, WritesRefused
-from coord.tree.levels import LEVELS
+from coord.tree.feature_levels import FEATURE_LEVELS
 
 log = logging.getLogger("coord.server")
 
@@ -53,8 +53,8 @@ def tell(event: Event) -> None:
             )
         case SoftQuotaPassed() | WritesRefused() | RunningOut():
             _tell_alert(event)
-        case LevelRaised(level):
-            log.info("all members know level %d, which is in force now: %s", level, LEVELS[level].text)
+        case FeatureLevelRaised(level):
+            log.info("all members know level %d, which is in force now: %s", level, FEATURE_LEVELS[level].text)
         case SnapshotTaken(index, size):
             log.info("snapshot saved at index %d, %d bytes", index, size)
         case SnapshotInstalled(index, before):

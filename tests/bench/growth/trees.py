@@ -10,10 +10,10 @@ from coord.raft.types import BEGINNING, MemberId
 from coord.storage.bootstrap import bootstrap_directory
 from coord.storage.files import RealFiles
 from coord.storage.identity import Identity
-from coord.storage.records import CHAIN_BYTES
+from coord.storage.records import LOG_HASH_BYTES
 from coord.tree.acl import OPEN
 from coord.tree.members import ClusterIdentity
-from coord.tree.rebirth import begin_anew
+from coord.tree.restore import restore_cluster
 from coord.tree.snapshots import freeze
 from coord.tree.tree import Tree
 from coord.tree.znode import Znode
@@ -21,7 +21,7 @@ from coord_protocol.paths import parent_of
 from tests.bench.ensembles import Layout
 from tests.bench.snapshot_servers import ROOT, SIBLINGS, VALUE, data_of, path_of
 
-_NO_CHAIN: Final = bytes(CHAIN_BYTES)
+_EMPTY_LOG_HASH: Final = bytes(LOG_HASH_BYTES)
 
 
 def write_directories(layout: Layout, znodes: int) -> None:
@@ -32,12 +32,14 @@ def write_directories(layout: Layout, znodes: int) -> None:
     _fill(machine.tree, znodes, now_ms)
     members = {MemberId(member): f"{LOOPBACK}:{port}" for member, port in enumerate(layout.peer_ports, 1)}
     configuration = NewMember(MemberId(1), members, now_ms, 1).configuration
-    reborn = begin_anew(machine, BEGINNING, _NO_CHAIN, configuration, now_ms, is_final=True)
+    restored = restore_cluster(machine, BEGINNING, _EMPTY_LOG_HASH, configuration, now_ms, is_final=True)
     frozen = freeze(machine)
     pieces = list(iter(lambda: frozen.next_piece(PIECE_ZNODES, PIECE_BYTES), None))
     for member in members:
-        identity = Identity(member, reborn.cluster.id, incarnation=0, directory=member)
-        bootstrap_directory(RealFiles(str(data_of(layout, member - 1))), identity, reborn.log_id, reborn.chain, pieces)
+        identity = Identity(member, restored.cluster.id, incarnation=0, directory=member)
+        bootstrap_directory(
+            RealFiles(str(data_of(layout, member - 1))), identity, restored.log_id, restored.log_hash, pieces
+        )
 
 
 def _fill(tree: Tree, znodes: int, now_ms: int) -> None:

@@ -15,8 +15,8 @@ from coord.replica.leadership.expiry import MAX_LOOKED_AT, Expiry
 from coord.tree import commands
 from coord.tree.chain import LeaseRequest
 from coord.tree.commands import CommandKind
+from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
 from coord.tree.leases import Lease
-from coord.tree.levels import LEVEL
 from coord.tree.outcomes import MultiFailed
 from coord.tree.quotas import LIMITS, QUOTA_PATH, STATS
 from coord_protocol import extensions, requests
@@ -281,7 +281,7 @@ PROBES: Final[dict[str, Probe]] = {
     "getEphemerals": _asks((OpCode.GET_EPHEMERALS, requests.GetEphemeralsRequest("/"))),
     "multiRead": _asks((OpCode.MULTI_READ, encode_multi_request([_GET_DATA, *[_GET_CHILDREN] * 5]))),
     "sync": _asks((OpCode.SYNC, requests.SyncRequest(PARENT))),
-    "freshness": _asks((OpCode.FRESHNESS, extensions.FreshnessRequest(extensions.CheckLevel.LINEARIZABLE, -1))),
+    "freshness": _asks((OpCode.FRESHNESS, extensions.FreshnessRequest(extensions.ConsistencyCheck.LINEARIZABLE, -1))),
     "addWatch": _asks(
         (OpCode.ADD_WATCH, requests.AddWatchRequest(_WATCHED, 1)),
         (OpCode.CHECK_WATCHES, requests.CheckWatchesRequest(_WATCHED, WatcherType.ANY)),
@@ -313,16 +313,18 @@ PROBES: Final[dict[str, Probe]] = {
     "transferLeadership": _operator_asks(
         (OpCode.TRANSFER_LEADERSHIP, extensions.TransferLeadershipRequest(0)), code=Code.CHANGE_REFUSED
     ),
-    "CRDT counter": _asks((OpCode.MERGED, extensions.MergedRequest(f"{COUNTERS}/own", b"+1", b"", 0, 0, b""))),
+    "CRDT counter": _asks((OpCode.CRDT, extensions.CrdtRequest(f"{COUNTERS}/own", b"+1", b"", 0, 0, b""))),
     "CRDT set": _add_element,
     "chain write": _asks((OpCode.SET_DATA, SetDataRequest(CHAIN, b"", -1))),
     "chain read": _asks((OpCode.GET_DATA, requests.GetDataRequest(CHAIN, False))),
     "sessions": _life_of_sessions,
     "keepAlive": _applies(lambda scene: commands.keep_alive([scene.own.ids])),
     "initCluster": _applies(lambda scene: commands.init_cluster(1, b"secret")),
-    "announce": _applies(lambda scene: commands.announce(1, f"host:{next(scene.numbers)}", "host1:2281", 1, LEVEL)),
+    "announce": _applies(
+        lambda scene: commands.announce(1, f"host:{next(scene.numbers)}", "host1:2281", 1, LATEST_FEATURE_LEVEL)
+    ),
     "giveUpChange": _applies(lambda scene: commands.give_up_change(1, "reason")),
-    "raiseLevel": _applies(lambda scene: commands.raise_level(LEVEL, [1])),
+    "raiseLevel": _applies(lambda scene: commands.raise_feature_level(LATEST_FEATURE_LEVEL, [1])),
     "limitState": _applies(lambda scene: commands.limit_state(scene.machine.tree.max_bytes)),
     "merge": _applies(_merge),
     "life of a CRDT policy": _life_of_crdt_policy,

@@ -12,7 +12,7 @@ from coord.tree import commands
 from coord.tree.acl import MAX_ID_LENGTH
 from coord.tree.commands import CommandKind
 from coord.tree.leases import Lease
-from coord.tree.outcomes import QUOTA_EXCEEDED
+from coord_protocol.errors import Code
 from coord_protocol.frames import MAX_FRAME_BYTES
 from coord_protocol.policies import POLICY_PATH
 from coord_protocol.records import MAX_ACL_ENTRIES, OPEN_ACL_UNSAFE
@@ -136,7 +136,7 @@ def nested_quotas(scene: Scene, size: int) -> None:
     scene.apply(command for path in ancestors(NESTED)[:size] for command in scene.other.create_quota(path))
 
 
-def merged_elements(scene: Scene, size: int) -> None:
+def crdt_elements(scene: Scene, size: int) -> None:
     entries = {f"{SET}/{number}": Element(1) for number in range(size)}
     scene.apply([commands.plain(CommandKind.MERGE, Delta(DeltaId(2, 1, 1), {**entries}).encode())])
 
@@ -152,7 +152,7 @@ def _fill(scene: Scene, items: Iterable[list[bytes]]) -> None:
     while some := [command for item in islice(remaining, 500) for command in item]:
         refusals = [outcome for outcome in scene.attempt(some) if isinstance(outcome, int)]
         if refusals:
-            assert refusals[0] == QUOTA_EXCEEDED, f"refused with {refusals[0]}"
+            assert refusals[0] == Code.QUOTA_EXCEEDED, f"refused with {refusals[0]}"
             return
 
 
@@ -203,6 +203,6 @@ STATES: Final[dict[str, State]] = {
     **{f"policies {text.decode()}": partial(policies, [text]) for text in _TEXTS},
     "policies below the client's subtree": policies_below_own,
     "nested quotas": nested_quotas,
-    "elements of a CRDT set": merged_elements,
+    "elements of a CRDT set": crdt_elements,
     "chain znodes": chain_znodes,
 }

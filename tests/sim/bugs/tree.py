@@ -11,11 +11,12 @@ from coord.frontend.connections import Connections
 from coord.tree import commands, machine, multi, transactions
 from coord.tree.machine import Machine
 from coord.tree.multi import Multi
-from coord.tree.outcomes import NO_NODE, NODE_EXISTS, Created
+from coord.tree.outcomes import Created
 from coord.tree.transactions import create, set_data
 from coord.tree.tree import Tree
 from coord.tree.watches import Watches
 from coord.tree.znode import Znode
+from coord_protocol.errors import Code
 from coord_protocol.jute import encode_texts
 from coord_protocol.requests import WatcherType
 from tests.sim import scenarios
@@ -39,7 +40,7 @@ def failed_multi_leaves_traces(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.REGISTERS, "a replay of the writes explains every answer")
 def deletion_has_no_effect(patch: pytest.MonkeyPatch) -> None:
     """It is acknowledged, and the znode stays."""
-    patch.setattr(machine, "delete", lambda tree, leases, session, path, *rest: tree.znodes.get(path, NO_NODE))
+    patch.setattr(machine, "delete", lambda tree, leases, session, path, *rest: tree.znodes.get(path, Code.NO_NODE))
 
 
 @bug(scenarios.REGISTERS, "one value per zxid")
@@ -188,7 +189,7 @@ def create_succeeds_if_the_znode_exists(patch: pytest.MonkeyPatch) -> None:
 
     def create_anyway(tree: Tree, leases: Any, session: Any, path: str, *rest: Any) -> Any:
         outcome = create(tree, leases, session, path, *rest)
-        return Created(path, tree.znodes[path]) if outcome == NODE_EXISTS else outcome
+        return Created(path, tree.znodes[path]) if outcome == Code.NODE_EXISTS else outcome
 
     patch.setattr(machine, "create", create_anyway)
 

@@ -4,8 +4,8 @@ import pytest
 
 from coord.backup.survivors import Survivor
 from coord.raft.types import Index
-from coord.sim import new_cluster as sim_rebirth
-from coord.tree import rebirth
+from coord.sim import new_cluster
+from coord.tree import restore
 from coord.tree.machine import Machine
 from tests.sim import scenarios
 from tests.sim.bugs.registry import Stop, bug
@@ -14,30 +14,30 @@ from tests.sim.bugs.registry import Stop, bug
 @bug(scenarios.LOST_CLUSTER, "a majority of disks has all that was acknowledged", is_slow=True)
 def oldest_disk_is_taken(patch: pytest.MonkeyPatch) -> None:
     """The new cluster starts from the oldest of the remaining disks."""
-    patch.setattr(sim_rebirth, "most_up_to_date", lambda some: min(some, key=lambda one: (one.end.term, one.end.index)))
+    patch.setattr(new_cluster, "most_up_to_date", lambda some: min(some, key=lambda one: (one.end.term, one.end.index)))
 
 
 @bug(scenarios.LOST_CLUSTER, "numbers continue above all earlier ones", is_slow=True)
 def new_cluster_numbers_on_from_what_was_saved(patch: pytest.MonkeyPatch) -> None:
     """Entries that were acknowledged after the snapshot had the same indexes."""
-    patch.setattr(rebirth, "first_index", lambda saved, bootstrap_ms: Index(saved + 1))
+    patch.setattr(restore, "first_index", lambda saved, bootstrap_ms: Index(saved + 1))
 
 
 @bug(scenarios.LOST_CLUSTER, "numbers continue above all earlier ones", is_slow=True)
 def new_cluster_gives_sequence_numbers_again(patch: pytest.MonkeyPatch) -> None:
     """Sequential znodes of the new cluster get names that clients of the old one have seen."""
-    patch.setattr(rebirth, "raised", lambda creates: creates)
+    patch.setattr(restore, "raised", lambda creates: creates)
 
 
 @bug(scenarios.LOST_CLUSTER, "all members of a new cluster start with the same state")
 def each_new_member_makes_a_cluster_of_its_own(patch: pytest.MonkeyPatch) -> None:
     """The new members do not accept each other."""
-    derived, made = rebirth._derived, iter(range(1 << 20))
+    derived, made = restore._derived, iter(range(1 << 20))
 
     def differently(what: str, seed: bytes) -> bytes:
         return derived(what, seed + str(next(made)).encode())
 
-    patch.setattr(rebirth, "_derived", differently)
+    patch.setattr(restore, "_derived", differently)
 
 
 @bug(scenarios.LOST_CLUSTER, Stop("AssertionError", "all that was saved is applied"))
@@ -52,9 +52,9 @@ def new_directory_forgets_its_cluster(patch: pytest.MonkeyPatch) -> None:
 
     def begin(machine: Machine, *rest: object, is_final: bool) -> object:
         before = machine.cluster
-        reborn = begin_anew(machine, *rest, is_final=is_final)  # type: ignore[arg-type]
+        restored = restore_cluster(machine, *rest, is_final=is_final)  # type: ignore[arg-type]
         machine.cluster = before
-        return reborn
+        return restored
 
-    begin_anew = rebirth.begin_anew
-    patch.setattr("coord.backup.bootstrap.begin_anew", begin)
+    restore_cluster = restore.restore_cluster
+    patch.setattr("coord.backup.bootstrap.restore_cluster", begin)

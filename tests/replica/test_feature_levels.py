@@ -3,13 +3,13 @@
 import pytest
 
 from coord.raft.types import MemberId
-from coord.replica.events import LevelRaised
-from coord.tree.levels import LEVEL, NewerLevel
+from coord.replica.events import FeatureLevelRaised
+from coord.tree.feature_levels import LATEST_FEATURE_LEVEL, NewerFeatureLevel
 from coord_protocol.errors import Code
 from coord_protocol.extensions import ChangeMembersRequest, JoiningMember
 from coord_protocol.records import OPEN_ACL_UNSAFE
 from coord_protocol.requests import CreateMode, CreateRequest, OpCode, ReconfigRequest
-from coord_protocol.status import LevelStatus
+from coord_protocol.status import FeatureLevelStatus
 from tests.replica.test_members import address_of, failure, has_settled, operator, parts
 from tests.replica.world import Client, World
 
@@ -27,7 +27,7 @@ def lead(world: World, member: MemberId) -> None:
 
 
 def in_force(world: World) -> set[int]:
-    return {replica.machine.levels.in_force for replica in world.replicas.values()}
+    return {replica.machine.feature_levels.in_force for replica in world.replicas.values()}
 
 
 def fill(client: Client) -> None:
@@ -42,7 +42,7 @@ def test_level_rises_when_all_members_know_it(size: int, next_level: int) -> Non
     world.pass_time(0.3)
 
     assert in_force(world) == {next_level}
-    assert world.events.count(LevelRaised(next_level)) == size
+    assert world.events.count(FeatureLevelRaised(next_level)) == size
 
 
 def test_member_of_previous_release_prevents_higher_level(next_level: int) -> None:
@@ -50,24 +50,24 @@ def test_member_of_previous_release_prevents_higher_level(next_level: int) -> No
     world = World(3, levels={1: next_level, 2: next_level})
     for leader in (TWO, THREE, ONE):
         lead(world, leader)
-        assert in_force(world) == {LEVEL}
+        assert in_force(world) == {LATEST_FEATURE_LEVEL}
 
     status = world.leader.status()
-    assert status.level == LevelStatus(in_force=LEVEL, known=next_level, waits_for=(3,))
-    levels = {member: known.level for member, known in status.members.items()}
-    assert levels == {1: next_level, 2: next_level, 3: LEVEL}
+    assert status.feature_level == FeatureLevelStatus(in_force=LATEST_FEATURE_LEVEL, known=next_level, waits_for=(3,))
+    levels = {member: known.feature_level for member, known in status.members.items()}
+    assert levels == {1: next_level, 2: next_level, 3: LATEST_FEATURE_LEVEL}
 
 
 def test_members_announce_themselves_to_every_new_leader(next_level: int) -> None:
     """The new leader's state may come from a snapshot, which does not contain the members' levels."""
     world = World(3, levels={1: next_level, 2: next_level})
     lead(world, ONE)
-    heir = world.replicas[TWO]
-    heir.machine.levels.announced.clear()
+    new_leader = world.replicas[TWO]
+    new_leader.machine.feature_levels.announced.clear()
 
     lead(world, TWO)
 
-    assert heir.machine.levels.announced == {1: next_level, 2: next_level, 3: LEVEL}
+    assert new_leader.machine.feature_levels.announced == {1: next_level, 2: next_level, 3: LATEST_FEATURE_LEVEL}
 
 
 @pytest.mark.parametrize("leader", [ONE, THREE])
@@ -86,20 +86,21 @@ def test_mixed_cluster_refuses_new_command(leader: MemberId, next_level: int) ->
 def test_member_of_previous_release_cannot_be_added(log_bytes: int, stops_at: str) -> None:
     """The member announces itself when it hears from the leader, and then stops at the first entry of a higher
     level."""
-    world = World(3, snapshot_log_bytes=log_bytes, levels=dict.fromkeys((1, 2, 3), LEVEL + 1))
+    world = World(3, snapshot_log_bytes=log_bytes, levels=dict.fromkeys((1, 2, 3), LATEST_FEATURE_LEVEL + 1))
     lead(world, ONE)
     client = operator(world)
     fill(client)
     world.join(4)
     client.request(OpCode.CHANGE_MEMBERS, ChangeMembersRequest([JoiningMember(4, address_of(4), False)], [], -1, True))
 
-    with pytest.raises(NewerLevel, match=f"^{stops_at}"):
+    with pytest.raises(NewerFeatureLevel, match=f"^{stops_at}"):
         world.pass_time(2.0)
     del world.replicas[MemberId(4)]
     world.pass_time(1.0)
 
     assert parts(world) == ([1, 2, 3], [])
     assert failure(world) == (
-        f"member 4 runs a release that knows levels up to {LEVEL}, and the cluster is at level {LEVEL + 1}:"
+        f"member 4 runs a release that knows levels up to {LATEST_FEATURE_LEVEL},"
+        f" and the cluster is at level {LATEST_FEATURE_LEVEL + 1}:"
         " start the release there that the other members run, and add it again"
     )

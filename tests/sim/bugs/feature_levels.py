@@ -7,7 +7,7 @@ import pytest
 
 from coord.replica.leadership.upgrades import Upgrades
 from coord.replica.replica import Replica
-from coord.tree.levels import Levels
+from coord.tree.feature_levels import FeatureLevels
 from tests.sim import scenarios
 from tests.sim.bugs.registry import bug
 from tests.sim.bugs.snapshots import forget_when_adopting
@@ -16,24 +16,24 @@ from tests.sim.bugs.snapshots import forget_when_adopting
 @bug(scenarios.UPGRADE, "a level is active only if all members support it")
 def level_rises_before_all_members_know_it(patch: pytest.MonkeyPatch) -> None:
     """Members of the earlier release cannot apply the log any more."""
-    patch.setattr(Levels, "highest_for", lambda self, members: self.known)
+    patch.setattr(FeatureLevels, "highest_for", lambda self, members: self.known)
 
 
 @bug(scenarios.UPGRADE, "a level is active only if all members support it")
 def level_rises_when_a_majority_knows_it(patch: pytest.MonkeyPatch) -> None:
     """The other members cannot apply the log any more."""
 
-    def highest_for_most(self: Levels, members: Any) -> int:
+    def highest_for_most(self: FeatureLevels, members: Any) -> int:
         known = sorted((self.announced.get(member, 1) for member in members), reverse=True)
         return known[len(known) // 2]
 
-    patch.setattr(Levels, "highest_for", highest_for_most)
+    patch.setattr(FeatureLevels, "highest_for", highest_for_most)
 
 
 @bug(scenarios.RESTARTS_FROM_SNAPSHOTS, "equal state at equal index")
 def snapshot_has_no_level(patch: pytest.MonkeyPatch) -> None:
     """A member that starts from a snapshot refuses commands that the others apply."""
-    forget_when_adopting(patch, lambda machine: machine.levels.put_in_force(1, ""))
+    forget_when_adopting(patch, lambda machine: machine.feature_levels.put_in_force(1, ""))
 
 
 @bug(scenarios.UPGRADE_WITH_SNAPSHOTS, "a level that all members support becomes active", is_slow=True)

@@ -1,4 +1,5 @@
-"""Levels: a new feature waits until all members know its level, and the previous release stops at that level."""
+"""Feature levels: a new feature waits until all members know its level, and the previous release stops at that
+level."""
 
 import struct
 
@@ -9,7 +10,13 @@ from coord.raft.configuration import Configuration, encode_configuration
 from coord.raft.types import EntryBatch, Index, MemberId, Term
 from coord.tree import commands
 from coord.tree.commands import CommandKind
-from coord.tree.levels import FIRST, LEVEL, LEVELS, Levels, NewerLevel
+from coord.tree.feature_levels import (
+    FEATURE_LEVELS,
+    FIRST_FEATURE_LEVEL,
+    LATEST_FEATURE_LEVEL,
+    FeatureLevels,
+    NewerFeatureLevel,
+)
 from coord.tree.machine import Machine
 from coord.tree.members import Joining, MembersChange, encode_change
 from coord.tree.outcomes import Created, MultiFailed
@@ -21,7 +28,7 @@ from tests.tree.world import CONTAINER, HERE, Client, World, creating
 ONE, TWO, THREE = MemberId(1), MemberId(2), MemberId(3)
 
 
-def world(known: int = LEVEL) -> World:
+def world(known: int = LATEST_FEATURE_LEVEL) -> World:
     """Return a world with members 1 and 2, which have not announced a level yet."""
     made = World()
     made.machine = Machine(made.watches, known)
@@ -49,7 +56,7 @@ def pieces_of(machine: Machine) -> list[bytes]:
 
 def test_each_command_belongs_to_one_level() -> None:
     """A new command needs a new level: members of the previous release refuse it."""
-    assert sorted(kind for level in LEVELS.values() for kind in level.kinds) == sorted(CommandKind)
+    assert sorted(kind for level in FEATURE_LEVELS.values() for kind in level.kinds) == sorted(CommandKind)
 
 
 def test_command_waits_for_its_level(next_level: int) -> None:
@@ -59,7 +66,7 @@ def test_command_waits_for_its_level(next_level: int) -> None:
     assert here.do(adding_member_3(client)) == Code.UNIMPLEMENTED
     assert here.machine.members.desired is None
 
-    here.do(commands.raise_level(next_level, [1, 2]))
+    here.do(commands.raise_feature_level(next_level, [1, 2]))
     assert here.do(adding_member_3(client)) is None
     assert here.machine.members.desired is not None
 
@@ -71,7 +78,7 @@ def test_mode_waits_for_its_level(next_level: int) -> None:
     assert client.create("/locks", mode=CONTAINER) == Code.BAD_ARGUMENTS
     assert client.multi(creating("/locks", mode=CONTAINER)) == MultiFailed(0, Code.BAD_ARGUMENTS, 1)
 
-    here.do(commands.raise_level(next_level, [1, 2]))
+    here.do(commands.raise_feature_level(next_level, [1, 2]))
     assert isinstance(client.create("/locks", mode=CONTAINER), Created)
 
 
@@ -80,7 +87,9 @@ def test_level_can_rise_within_block(next_level: int) -> None:
     here = world(next_level)
     client = here.session()
 
-    outcomes = here.apply(adding_member_3(client), commands.raise_level(next_level, [1, 2]), adding_member_3(client))
+    outcomes = here.apply(
+        adding_member_3(client), commands.raise_feature_level(next_level, [1, 2]), adding_member_3(client)
+    )
 
     assert outcomes == [Code.UNIMPLEMENTED, None, None]
 
@@ -90,28 +99,28 @@ def test_level_needs_all_current_members(next_level: int) -> None:
     here = world(next_level)
     configure(here, ONE, TWO, THREE)
 
-    here.do(commands.raise_level(next_level, [1, 2]))
-    assert here.machine.levels.in_force == FIRST
+    here.do(commands.raise_feature_level(next_level, [1, 2]))
+    assert here.machine.feature_levels.in_force == FIRST_FEATURE_LEVEL
 
-    here.do(commands.raise_level(next_level, [1, 2, 3]))
-    assert here.machine.levels.in_force == next_level
+    here.do(commands.raise_feature_level(next_level, [1, 2, 3]))
+    assert here.machine.feature_levels.in_force == next_level
 
 
 def test_level_never_decreases(next_level: int) -> None:
     here = world(next_level)
-    here.do(commands.raise_level(next_level, [1, 2]))
+    here.do(commands.raise_feature_level(next_level, [1, 2]))
 
-    here.do(commands.raise_level(LEVEL, [1, 2]))
+    here.do(commands.raise_feature_level(LATEST_FEATURE_LEVEL, [1, 2]))
 
-    assert here.machine.levels.in_force == next_level
+    assert here.machine.feature_levels.in_force == next_level
 
 
 def test_announcements_limit_highest_level() -> None:
-    levels = Levels(known=5)
+    levels = FeatureLevels(known=5)
     levels.announced |= {ONE: 4, TWO: 3}
 
     assert levels.highest_for([ONE, TWO]) == 3
-    assert levels.highest_for([ONE, TWO, THREE]) == FIRST
+    assert levels.highest_for([ONE, TWO, THREE]) == FIRST_FEATURE_LEVEL
     assert levels.behind([ONE, TWO, THREE]) == [ONE, TWO, THREE]
     assert levels.behind([]) == []
 
@@ -123,7 +132,7 @@ def test_unknown_fields_of_command_are_ignored() -> None:
 
     here.do(struct.pack("<BI", kind, length + 3) + whole[5:] + b"new")
 
-    assert here.machine.levels.announced == {TWO: 2}
+    assert here.machine.feature_levels.announced == {TWO: 2}
     assert here.machine.members.announced[TWO] == ("b:1", "b:2", 7)
 
 
@@ -133,18 +142,18 @@ def test_level_of_removed_member_is_forgotten() -> None:
 
     configure(here, ONE)
 
-    assert here.machine.levels.announced == {}
+    assert here.machine.feature_levels.announced == {}
 
 
 def test_digest_covers_active_level_but_not_announced(next_level: int) -> None:
     """Snapshots do not contain the announced levels."""
     worlds = world(next_level), world(next_level)
     worlds[0].do(commands.announce(1, "a:1", level=next_level))
-    worlds[1].do(commands.announce(1, "a:1", level=LEVEL))
+    worlds[1].do(commands.announce(1, "a:1", level=LATEST_FEATURE_LEVEL))
     assert worlds[0].machine.digest() == worlds[1].machine.digest()
 
-    worlds[0].do(commands.raise_level(next_level, [1, 2]))
-    worlds[1].do(commands.raise_level(next_level, []))
+    worlds[0].do(commands.raise_feature_level(next_level, [1, 2]))
+    worlds[1].do(commands.raise_feature_level(next_level, []))
     assert worlds[0].machine.digest() != worlds[1].machine.digest()
 
 
@@ -152,8 +161,8 @@ def test_snapshot_contains_active_level(next_level: int) -> None:
     """So a member of the previous release can read it until the level is raised."""
     here = world(next_level)
     client = here.session()
-    assert msgspec.msgpack.decode(pieces_of(here.machine)[0])[1] == FIRST
-    here.do(commands.raise_level(next_level, [1, 2]))
+    assert msgspec.msgpack.decode(pieces_of(here.machine)[0])[1] == FIRST_FEATURE_LEVEL
+    here.do(commands.raise_feature_level(next_level, [1, 2]))
     loader = Loader(next_level)
     for piece in pieces_of(here.machine):
         loader.add(piece)
@@ -170,7 +179,7 @@ def test_snapshot_contains_active_level(next_level: int) -> None:
 
 def test_previous_release_has_same_state_below_new_level(next_level: int) -> None:
     """It does not know the new commands and modes, and the next release refuses them."""
-    worlds = world(LEVEL), world(next_level)
+    worlds = world(LATEST_FEATURE_LEVEL), world(next_level)
     for one in worlds:
         client = one.session()
         unknown = bytes([200]) + commands.lease_keep_alive(client.session, client.epoch, [])[1:]
@@ -185,16 +194,20 @@ def test_previous_release_stops_at_new_level(next_level: int) -> None:
     early = world()
 
     with pytest.raises(
-        NewerLevel, match=rf"entry 2 is of level {LEVEL + 1}.*coord {__version__}.*up to {LEVEL}: start the release"
+        NewerFeatureLevel,
+        match=rf"entry 2 is of level {LATEST_FEATURE_LEVEL + 1}.*coord {__version__}.*"
+        rf"up to {LATEST_FEATURE_LEVEL}: start the release",
     ):
-        early.do(commands.raise_level(next_level, [1, 2]))
+        early.do(commands.raise_feature_level(next_level, [1, 2]))
 
 
 def test_previous_release_refuses_newer_snapshot(next_level: int) -> None:
     here = world(next_level)
-    here.do(commands.raise_level(next_level, [1, 2]))
+    here.do(commands.raise_feature_level(next_level, [1, 2]))
 
     with pytest.raises(
-        NewerLevel, match=rf"a snapshot is of level {LEVEL + 1}, and this release, .*, knows levels up to {LEVEL}"
+        NewerFeatureLevel,
+        match=rf"a snapshot is of level {LATEST_FEATURE_LEVEL + 1}, and this release, .*,"
+        rf" knows levels up to {LATEST_FEATURE_LEVEL}",
     ):
         Loader().add(pieces_of(here.machine)[0])

@@ -1,4 +1,4 @@
-"""Levels of single reads with three servers."""
+"""Consistency of single reads with three servers."""
 
 from pathlib import Path
 
@@ -12,7 +12,7 @@ from coord_protocol.errors import LocalProtocolError, NoNode, StaleState
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120), pytest.mark.ci]
 
 
-async def test_read_levels(tmp_path: Path) -> None:
+async def test_read_consistency(tmp_path: Path) -> None:
     async with running(tmp_path, 3, ("--read-only-mode",)) as cluster:
         leader = await cluster.leader()
         follower = next(member for member in cluster.members if member != leader)
@@ -29,7 +29,7 @@ async def test_read_levels(tmp_path: Path) -> None:
             found = await client.reads("leader").get("/a")  # the follower names the leader, and the client goes there
             assert found.server == leader
             assert (await client.reads().get("/a")).server == leader
-            with pytest.raises(LocalProtocolError, match="'strict' is not a read level"):
+            with pytest.raises(LocalProtocolError, match="'strict' is not a read consistency"):
                 client.reads("strict")  # type: ignore[arg-type]
 
         cluster.network.isolate(follower)

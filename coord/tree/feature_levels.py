@@ -1,20 +1,20 @@
-"""Levels: allow members of two releases to run together, and define the log entry from which on a new feature is
-active.
+"""Feature levels: allow members of two releases to run together, and define the log entry from which on a new feature
+is active.
 
 All members must apply the log with the same result. So a feature of a new release stays inactive until every member
 runs that release, and then starts at a defined log entry:
 
     announced   each member tells every new leader the highest level that its release knows (ANNOUNCE)
-    raised      when all members know a higher level than the active one, the leader activates it (RAISE_LEVEL)
+    raised      when all members know a higher level than the active one, the leader activates it (RAISE_FEATURE_LEVEL)
     active      from that entry on, permanently, on every member; all later snapshots contain the level
 
 Below its level, a command is refused by every member: by those that know it, because its level is not active, and by
 those of the previous release, because they do not know it. So the previous release can read every log and snapshot as
-long as one member runs it. After the level is raised, it refuses them (`NewerLevel`).
+long as one member runs it. After the level is raised, it refuses them (`NewerFeatureLevel`).
 
 Version numbers, and when to increase them:
 
-    level       `LEVELS`, in this module. Add a level if a release applies entries differently, has a new command, or
+    level       `FEATURE_LEVELS`. Add a level if a release applies entries differently, has a new command, or
                 writes snapshots in another format. The old behaviour must stay in the code as long as its level may be
                 active in some cluster, which is one release. Never change the level of an earlier release.
     snapshots   The number in their head is the active level, which defines their format. Members send snapshots to each
@@ -40,7 +40,7 @@ from coord.version import __version__
 
 
 @dataclass(frozen=True, slots=True)
-class Level:
+class FeatureLevel:
     """Features that a level adds."""
 
     text: str
@@ -53,8 +53,8 @@ class Level:
     """Modes of creates that are invalid below this level."""
 
 
-LEVELS: Final[dict[int, Level]] = {
-    1: Level(
+FEATURE_LEVELS: Final[dict[int, FeatureLevel]] = {
+    1: FeatureLevel(
         "the first release",
         frozenset(
             {
@@ -64,27 +64,29 @@ LEVELS: Final[dict[int, Level]] = {
         ),
         frozenset(range(max(TTL_MODES) + 1)),
     ),
-    2: Level(
+    2: FeatureLevel(
         "CRDT and chain subtrees, and the limit of the state",
         frozenset({CommandKind.MERGE, CommandKind.RENEW_READ_LEASE, CommandKind.LIMIT_STATE, CommandKind.HAND_OVER}),
         frozenset({AUTOMATIC}),
     ),
 }
 
-MERGES: Final = 2
+CRDT_FEATURE_LEVEL: Final = 2
 """First level with CRDT and chain subtrees. Snapshots then contain the state of `coord.tree.merging`, the chain,
 and the limit of the state."""
 
-FIRST: Final = 1
-"""Level of a new log, and of members that have not announced theirs."""
+FIRST_FEATURE_LEVEL: Final = 1
+"""Feature level of a new log, and of members that have not announced theirs."""
 
-LEVEL: Final = max(LEVELS)
+LATEST_FEATURE_LEVEL: Final = max(FEATURE_LEVELS)
 """The highest level that this release knows."""
 
-assert list(LEVELS) == list(range(FIRST, LEVEL + 1)), "levels are numbered without gaps"
+assert list(FEATURE_LEVELS) == list(range(FIRST_FEATURE_LEVEL, LATEST_FEATURE_LEVEL + 1)), (
+    "levels are numbered without gaps"
+)
 
 
-class NewerLevel(UnreadableLog):
+class NewerFeatureLevel(UnreadableLog):
     """The cluster's level is higher than this release knows. The server must stop."""
 
     def __init__(self, where: str, level: int, known: int) -> None:
@@ -94,15 +96,15 @@ class NewerLevel(UnreadableLog):
         )
 
 
-class Levels:
+class FeatureLevels:
     """The active level, the features that it allows, and the highest level that each member knows."""
 
     __slots__ = ("announced", "in_force", "kinds", "known", "modes")
 
-    def __init__(self, known: int = LEVEL) -> None:
+    def __init__(self, known: int = LATEST_FEATURE_LEVEL) -> None:
         """`known` is the highest level that this release knows."""
         self.known = known
-        self.in_force = FIRST
+        self.in_force = FIRST_FEATURE_LEVEL
         """The active level. Replicated."""
 
         self.kinds: frozenset[int] = frozenset()
@@ -115,26 +117,26 @@ class Levels:
         """Highest level that each member knows, as far as announced. Not replicated: snapshots do not contain it. A
         leader has the levels of all members, because every member announces itself to each new leader."""
 
-        self.put_in_force(FIRST, "a new log")
+        self.put_in_force(FIRST_FEATURE_LEVEL, "a new log")
 
     def put_in_force(self, level: int, where: str) -> None:
-        """Activate a level. `where` describes its source for the error message. Raises `NewerLevel`."""
+        """Activate a level. `where` describes its source for the error message. Raises `NewerFeatureLevel`."""
         if level > self.known:
-            raise NewerLevel(where, level, self.known)
+            raise NewerFeatureLevel(where, level, self.known)
         self.in_force = level
-        active = [features for number, features in LEVELS.items() if number <= level]
+        active = [features for number, features in FEATURE_LEVELS.items() if number <= level]
         self.kinds = frozenset().union(*[features.kinds for features in active])
         self.modes = frozenset().union(*[features.modes for features in active])
 
     def highest_for(self, members: Iterable[MemberId]) -> int:
         """Return the highest level that all of these members know."""
-        return min([self.announced.get(member, FIRST) for member in members], default=FIRST)
+        return min([self.announced.get(member, FIRST_FEATURE_LEVEL) for member in members], default=FIRST_FEATURE_LEVEL)
 
     def behind(self, members: Iterable[MemberId]) -> list[MemberId]:
         """Return the members that prevent the highest level of this release from being active; none if it is active."""
         if self.in_force >= self.known:
             return []
-        return [member for member in members if self.announced.get(member, FIRST) < self.known]
+        return [member for member in members if self.announced.get(member, FIRST_FEATURE_LEVEL) < self.known]
 
     def shortcoming(self, member: MemberId) -> str:
         """Return why a member cannot take part in this cluster, or "" if it can or has not announced its level yet."""

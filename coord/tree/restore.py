@@ -24,7 +24,7 @@ from msgspec.structs import replace
 from coord.raft.configuration import Configuration, encode_configuration
 from coord.raft.types import MAX_NUMBER, EntryBatch, Index, LogId, MemberId, Term
 from coord.tree import commands
-from coord.tree.chain import Chain
+from coord.tree.log_hash import Chain
 from coord.tree.machine import Machine, Origin, Outcome
 from coord.tree.members import ClusterIdentity, Members
 from coord.tree.znode import MAX_INT32, NEAR_OVERFLOW
@@ -48,11 +48,11 @@ class NoCluster(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class Reborn:
+class RestoredCluster:
     """Start of the new cluster's log."""
 
     log_id: LogId
-    chain: bytes
+    log_hash: bytes
     """Checksum chain of the log up to `log_id`."""
     cluster: ClusterIdentity
     ended: int
@@ -61,10 +61,10 @@ class Reborn:
     """Paths of znodes that will run out of sequence numbers."""
 
 
-def begin_anew(
-    machine: Machine, end: LogId, chain: bytes, configuration: Configuration, bootstrap_ms: int, *, is_final: bool
-) -> Reborn:
-    """Change the state of `machine`, whose log ends at `end` with `chain`, to that of a new cluster. Raises
+def restore_cluster(
+    machine: Machine, end: LogId, log_hash: bytes, configuration: Configuration, bootstrap_ms: int, *, is_final: bool
+) -> RestoredCluster:
+    """Change the state of `machine`, whose log ends at `end` with `log_hash`, to that of a new cluster. Raises
     `NoCluster`.
 
     `is_final`: the old cluster has stopped permanently and has no entries after `end`, so sequence numbers are not
@@ -75,7 +75,7 @@ def begin_anew(
     if machine.cluster is None:
         raise NoCluster("the cluster has no data: nothing was ever written to it")
     encoded = encode_configuration(configuration)
-    seed = msgspec.msgpack.encode((bootstrap_ms, end.index, end.term, chain, encoded, machine.cluster.secret))
+    seed = msgspec.msgpack.encode((bootstrap_ms, end.index, end.term, log_hash, encoded, machine.cluster.secret))
     machine.cluster = ClusterIdentity(
         int.from_bytes(_derived("id", seed)[:8], "big") >> 1 | 1,
         _derived("secret", seed)[: len(machine.cluster.secret)],
@@ -96,7 +96,9 @@ def begin_anew(
     assert machine.applied_index == last, "both entries are applied"
     assert machine.members.membership.index == last, "the cluster has its new members"
     assert not machine.leases.table, "all leases of the old cluster have ended"
-    return Reborn(LogId(last, term), _derived("chain", seed)[: len(chain)], machine.cluster, ended, near_overflow)
+    return RestoredCluster(
+        LogId(last, term), _derived("chain", seed)[: len(log_hash)], machine.cluster, ended, near_overflow
+    )
 
 
 def first_index(saved: int, bootstrap_ms: int) -> Index:
