@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from coord.local.cluster import LOG_LINES_TOLD, LocalCluster, running
+from coord.local.cluster import LOG_TAIL_LINES, LocalCluster, running
 from coord.local.loop_thread import LoopThread
 
 
@@ -118,6 +118,6 @@ class Cluster:
         """Path of the member's log file."""
         return self._cluster.log(member)
 
-    def log_tail(self, member: int, lines: int = LOG_LINES_TOLD) -> str:
+    def log_tail(self, member: int, lines: int = LOG_TAIL_LINES) -> str:
         """The last lines of the member's log."""
         return self._cluster.log_tail(member, lines)

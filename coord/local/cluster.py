@@ -32,11 +32,11 @@ from coord_protocol.errors import OperationTimeout
 NOT_INHERITED: Final = dict.fromkeys({*VARIABLES, "NOTIFY_SOCKET"} - {"COORD_SUPER_DIGEST"}, "")
 """Variables that are meant for another server, or for client commands, as COORD_TLS_CA is."""
 
-START_PATIENCE: Final = 30.0  # seconds until the first session; a start takes one, more on a busy machine
-LEADER_PATIENCE: Final = 20.0  # seconds; an election takes less than one, more on a busy machine
-LEADER_PAUSE: Final = 0.02
+START_TIMEOUT: Final = 30.0  # seconds until the first session; a start takes one, more on a busy machine
+LEADER_TIMEOUT: Final = 20.0  # seconds; an election takes less than one, more on a busy machine
+LEADER_POLL_INTERVAL: Final = 0.02
 PROBE_TIMEOUT: Final = 1.0  # seconds per attempt; so short that the client's pauses between its own attempts stay short
-LOG_LINES_TOLD: Final = 10  # lines of a server's log that are shown when it ended
+LOG_TAIL_LINES: Final = 10  # lines of a server's log that are shown when it ended
 
 
 class MemberEnded(Exception):
@@ -44,7 +44,7 @@ class MemberEnded(Exception):
 
 
 class NoLeader(Exception):
-    """No leader with a majority of followers after LEADER_PATIENCE."""
+    """No leader with a majority of followers after LEADER_TIMEOUT."""
 
 
 @asynccontextmanager
@@ -171,7 +171,7 @@ class LocalCluster:
     async def wait_serving(self, member: int) -> None:
         """Wait until the member accepts sessions, which implies that there is a leader. Raises `MemberEnded`."""
         process = self.processes[member]
-        with trio.move_on_after(START_PATIENCE):
+        with trio.move_on_after(START_TIMEOUT):
             while process.poll() is None:
                 try:
                     async with connect(self.address(member), connect_timeout=PROBE_TIMEOUT):
@@ -191,21 +191,21 @@ class LocalCluster:
 
         A member that has just been isolated or paused may be reported for up to two election timeouts.
         """
-        with trio.move_on_after(LEADER_PATIENCE):
+        with trio.move_on_after(LEADER_TIMEOUT):
             while True:
                 terms: dict[int, int] = {}  # of members that know a leader, and so serve
                 leaders: dict[int, int] = {}  # by term
                 for member in self.processes.keys() - self._paused:
-                    said = await self._ask(member)
-                    if said:
-                        term = terms[member] = int(said["zk_coord_term"])
-                        if said["zk_server_state"] in {"leader", "standalone"}:
+                    values = await self._monitor(member)
+                    if values:
+                        term = terms[member] = int(values["zk_coord_term"])
+                        if values["zk_server_state"] in {"leader", "standalone"}:
                             leaders[term] = member
                 for term, leader in leaders.items():
                     if 2 * list(terms.values()).count(term) > len(self.members):
                         return leader
-                await trio.sleep(LEADER_PAUSE)
-        raise NoLeader(f"no member is followed by a majority of {len(self.members)} after {LEADER_PATIENCE:g} s")
+                await trio.sleep(LEADER_POLL_INTERVAL)
+        raise NoLeader(f"no member is followed by a majority of {len(self.members)} after {LEADER_TIMEOUT:g} s")
 
     async def kill(self, member: int) -> None:
         """Kill a member, as a crash would. Data that its disk has acknowledged is kept."""
@@ -231,7 +231,7 @@ class LocalCluster:
         """Path of the member's log file."""
         return self.directory / f"member-{member}.log"
 
-    def log_tail(self, member: int, lines: int = LOG_LINES_TOLD) -> str:
+    def log_tail(self, member: int, lines: int = LOG_TAIL_LINES) -> str:
         """The last lines of the member's log; empty if it logs elsewhere or was never started."""
         log = self.log(member)
         return "\n".join(log.read_text(errors="replace").splitlines()[-lines:]) if log.exists() else ""
@@ -240,7 +240,7 @@ class LocalCluster:
         self._paused.discard(member)
         return self.processes.pop(member)
 
-    async def _ask(self, member: int) -> dict[str, str]:
+    async def _monitor(self, member: int) -> dict[str, str]:
         """Its answer to `mntr`; empty if it knows no leader, or does not answer."""
         try:
             return await trio.to_thread.run_sync(monitor, self.address(member))
@@ -249,7 +249,7 @@ class LocalCluster:
 
     def exit_report(self, member: int) -> str:
         code = self.processes[member].poll()
-        end = f"does not serve after {START_PATIENCE:g} s" if code is None else f"ended with exit code {code}"
+        end = f"does not serve after {START_TIMEOUT:g} s" if code is None else f"ended with exit code {code}"
         return f"member {member} {end}\n{self.log_tail(member)}".rstrip()
 
     def program(self, member: int) -> list[str]:
@@ -259,11 +259,11 @@ class LocalCluster:
     def _command(self, member: int) -> list[str]:
         initial_members = [other for other in self.members if other not in self._joined]
         if member in initial_members:
-            way_in = ("--members", ",".join(f"{other}={self.peer_address(other)}" for other in initial_members))
+            membership = ("--members", ",".join(f"{other}={self.peer_address(other)}" for other in initial_members))
         else:
-            way_in = ("--join", self.peer_address(next(iter(self.processes), initial_members[0])))
+            membership = ("--join", self.peer_address(next(iter(self.processes), initial_members[0])))
         return [
-            *(*self.program(member), "--id", str(member), *way_in),
+            *(*self.program(member), "--id", str(member), *membership),
             *("--data", str(self.directory / f"member-{member}")),
             *("--client", self.address(member), "--peer", f"{LOOPBACK}:{self._peer_ports[member]}"),
             *self._options,

@@ -110,8 +110,8 @@ class Embedding(AbstractContextManager[EmbeddedServer], AbstractAsyncContextMana
         self._settings = settings
         self._in_memory = in_memory
         thread: LoopThread[EmbeddedServer] = LoopThread(self._serve, "coord")
-        self._plain: Final = _while_it_runs(thread)
-        self._async: Final = _while_it_runs_beside(thread)
+        self._plain: Final = _sync_scope(thread)
+        self._async: Final = _async_scope(thread)
 
     async def _serve(self, thread: LoopThread[EmbeddedServer]) -> None:
         data = None if self._in_memory else self._settings.data
@@ -139,8 +139,8 @@ class Embedding(AbstractContextManager[EmbeddedServer], AbstractAsyncContextMana
 
 
 @contextmanager
-def _while_it_runs(thread: LoopThread[EmbeddedServer]) -> Iterator[EmbeddedServer]:
-    with _telling(thread):
+def _sync_scope(thread: LoopThread[EmbeddedServer]) -> Iterator[EmbeddedServer]:
+    with _reporting_failure(thread):
         thread.start()
         try:
             yield thread.started.result()
@@ -150,7 +150,7 @@ def _while_it_runs(thread: LoopThread[EmbeddedServer]) -> Iterator[EmbeddedServe
 
 
 @asynccontextmanager
-async def _while_it_runs_beside(thread: LoopThread[EmbeddedServer]) -> AsyncIterator[EmbeddedServer]:
+async def _async_scope(thread: LoopThread[EmbeddedServer]) -> AsyncIterator[EmbeddedServer]:
     call_soon = _caller_of_this_loop()
     started, ended = anyio.Event(), anyio.Event()
     body = anyio.CancelScope()
@@ -161,7 +161,7 @@ async def _while_it_runs_beside(thread: LoopThread[EmbeddedServer]) -> AsyncIter
 
     thread.started.add_done_callback(lambda _: call_soon(started.set))
     thread.ended.add_done_callback(lambda _: call_soon(end))
-    with _telling(thread):
+    with _reporting_failure(thread):
         thread.start()
         try:
             await started.wait()
@@ -175,7 +175,7 @@ async def _while_it_runs_beside(thread: LoopThread[EmbeddedServer]) -> AsyncIter
 
 
 @contextmanager
-def _telling(thread: LoopThread[EmbeddedServer]) -> Iterator[None]:
+def _reporting_failure(thread: LoopThread[EmbeddedServer]) -> Iterator[None]:
     """Report at the end of the scope if the server has ended by itself."""
     try:
         yield

@@ -34,9 +34,9 @@ class LoopThread(Generic[T]):
     def start(self) -> None:
         self._thread.start()
 
-    async def offer(self, thing: T) -> None:
+    async def offer(self, result: T) -> None:
         """Called by `main` when its result is ready. Sleeps until it is cancelled to end."""
-        self.started.set_result(thing)
+        self.started.set_result(result)
         await trio.sleep_forever()
 
     def run(self, function: Callable[..., Awaitable[R]], *arguments: object) -> R:

@@ -10,7 +10,7 @@ Each member is reached through a forwarder, which copies bytes in both direction
 connects from the hello that comes first (`coord.transport.handshake`). During a partition it holds the data back:
 nothing arrives, no connection is reset, and new connections get no answer. This is like a pulled cable, and unlike a
 process that dies. After `heal`, the held data is delivered, as TCP would retransmit it; connections that were attempted
-meanwhile are closed, so that members connect again. A partition can be one-way.
+meanwhile are closed, so that members connect again. A partition can be one-direction.
 
 Only members are cut off from each other. Clients still reach all members; members of a minority turn them away.
 """
@@ -37,9 +37,9 @@ class Network:
         """`nursery`: runs the forwarders."""
         self._nursery = nursery
         self._addresses: dict[int, str] = {}
-        self._ways: defaultdict[tuple[int, int], _Way] = defaultdict(_Way)
+        self._directions: defaultdict[tuple[int, int], _Direction] = defaultdict(_Direction)
         """Directions by sender and receiver."""
-        self._seconds = 0.0
+        self._delay = 0.0
         """Delay of each direction."""
 
     async def add(self, member: int, peer_port: int) -> None:
@@ -69,20 +69,20 @@ class Network:
 
     def heal(self) -> None:
         """Remove all partitions."""
-        for way in self._ways.values():
-            way.open()
+        for direction in self._directions.values():
+            direction.open()
 
     def delay(self, seconds: float) -> None:
         """Delay all data between members by `seconds` in each direction. 0 ends the delay.
 
         The order and the throughput remain. Data that is already on its way keeps its delay.
         """
-        self._seconds = seconds
+        self._delay = seconds
 
     def _cut(self, senders: Collection[int], receivers: Collection[int]) -> None:
         for sender in senders:
             for receiver in receivers:
-                self._ways[sender, receiver].cut()
+                self._directions[sender, receiver].cut()
 
     async def _forward(self, receiver: int, port: int, dialler: trio.SocketStream) -> None:
         """Forward one connection until both ends have closed it or it is broken."""
@@ -93,7 +93,7 @@ class Network:
                 if not piece:
                     return
                 beginning += piece
-            there, back = self._ways[sender, receiver], self._ways[receiver, sender]
+            there, back = self._directions[sender, receiver], self._directions[receiver, sender]
             if not (there.is_passable and back.is_passable):  # connecting needs packets in both directions
                 await there.passable()
                 await back.passable()
@@ -108,7 +108,7 @@ class Network:
                     pumps.start_soon(self._pump, acceptor, dialler, back)
 
     async def _pump(
-        self, source: trio.SocketStream, sink: trio.SocketStream, way: "_Way", beginning: bytes = b""
+        self, source: trio.SocketStream, sink: trio.SocketStream, direction: "_Direction", beginning: bytes = b""
     ) -> None:
         """Copy `beginning` and then everything from `source`, including its end, to `sink` while the direction is
         open."""
@@ -117,9 +117,9 @@ class Network:
         async def receive() -> None:
             piece = beginning or await _receive(source)
             while piece:
-                await send.send((trio.current_time() + self._seconds, piece))
+                await send.send((trio.current_time() + self._delay, piece))
                 piece = await _receive(source)
-            await send.send((trio.current_time() + self._seconds, b""))
+            await send.send((trio.current_time() + self._delay, b""))
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(receive)
@@ -127,7 +127,7 @@ class Network:
             with suppress(trio.BrokenResourceError):
                 async for arrives_at, piece in arriving:
                     await trio.sleep_until(arrives_at)
-                    await way.passable()
+                    await direction.passable()
                     if not piece:
                         await sink.send_eof()
                         break
@@ -152,7 +152,7 @@ async def open_network(peer_ports: Mapping[int, int]) -> AsyncIterator[Network]:
         raise
 
 
-class _Way:
+class _Direction:
     """One direction between two members, open or cut."""
 
     def __init__(self) -> None:

@@ -12,7 +12,7 @@ from typing import Final
 
 import trio
 
-STOP_PATIENCE: Final = 5.0  # seconds for a clean stop; a leader takes up to one second to transfer leadership
+STOP_TIMEOUT: Final = 5.0  # seconds for a clean stop; a leader takes up to one second to transfer leadership
 
 
 async def open_process(
@@ -41,14 +41,14 @@ async def lines_of(stream: trio.abc.ReceiveStream) -> AsyncIterator[str]:
 
 
 async def end(processes: Iterable[trio.Process]) -> None:
-    """Stop processes with SIGTERM, and after STOP_PATIENCE with SIGKILL; also those suspended by SIGSTOP. Leaves none
+    """Stop processes with SIGTERM, and after STOP_TIMEOUT with SIGKILL; also those suspended by SIGSTOP. Leaves none
     running."""
     alive = [process for process in processes if process.poll() is None]
     with trio.CancelScope(shield=True):
         for process in alive:
             process.send_signal(signal.SIGTERM)
             process.send_signal(signal.SIGCONT)
-        with trio.move_on_after(STOP_PATIENCE):
+        with trio.move_on_after(STOP_TIMEOUT):
             for process in alive:
                 await process.wait()
         for process in alive:

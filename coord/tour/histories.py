@@ -18,7 +18,7 @@ from coord_client import Client, connect
 
 LINK_DELAY: Final = 0.1  # seconds; long enough to read while a write is on its way through the chain
 PAUSE: Final = 0.01  # seconds between two reads of a client that waits for a value
-PATIENCE: Final = 20.0  # seconds for each example; all take less than one
+EXAMPLE_TIMEOUT: Final = 20.0  # seconds for each example; all take less than one
 
 
 async def replay(cluster: LocalCluster) -> AsyncIterator[tuple[str, list[str]]]:
@@ -36,7 +36,7 @@ async def replay(cluster: LocalCluster) -> AsyncIterator[tuple[str, list[str]]]:
             "Concurrent increments": partial(concurrent_increments, a, b),
             "A dirty read waits for the chain": partial(dirty_read, cluster, clients),
         }.items():
-            with trio.fail_after(PATIENCE):
+            with trio.fail_after(EXAMPLE_TIMEOUT):
                 steps = await play()
             yield title, steps
 

@@ -20,8 +20,8 @@ from coord_protocol.errors import CoordError
 
 REQUEST_TIMEOUT: Final = 1.0  # seconds; a request without a reply until then has failed
 PAUSE: Final = 0.01  # seconds between requests, so that clients do not measure how they wait for each other
-CONNECT_PATIENCE: Final = 20.0  # seconds; a server without a leader accepts read-only clients after a few
-CONVERGENCE_PATIENCE: Final = 20.0  # seconds after which writes that are still missing count as lost
+CONNECT_TIMEOUT: Final = 20.0  # seconds; a server without a leader accepts read-only clients after a few
+CONVERGENCE_TIMEOUT: Final = 20.0  # seconds after which writes that are still missing count as lost
 
 
 class Plan(NamedTuple):
@@ -31,7 +31,7 @@ class Plan(NamedTuple):
     """Delays of each link in seconds."""
     seconds: float
     """Duration of each measurement."""
-    has_no_leader: bool
+    includes_no_leader: bool
     """Whether to measure also without a leader."""
 
 
@@ -114,7 +114,7 @@ class Tour:
             yield await self._measure(delay, {other: "healthy"})
             network.isolate(alone)
             yield await self._measure(delay, {alone: "minority", other: "majority"})
-            if self._plan.has_no_leader:
+            if self._plan.includes_no_leader:
                 network.partition(*([member] for member in members))
                 yield await self._measure(delay, {other: "no leader"})
 
@@ -126,7 +126,7 @@ class Tour:
         async with AsyncExitStack() as stack:
             clients = {
                 member: await stack.enter_async_context(
-                    connect(self._cluster.address(member), read_only=True, connect_timeout=CONNECT_PATIENCE)
+                    connect(self._cluster.address(member), read_only=True, connect_timeout=CONNECT_TIMEOUT)
                 )
                 for member in self._cluster.members
             }
@@ -172,7 +172,7 @@ class Tour:
                         missing[path] = count - await choice.read(client, path)
                     await trio.sleep(PAUSE)
 
-        with trio.move_on_after(CONVERGENCE_PATIENCE):
+        with trio.move_on_after(CONVERGENCE_TIMEOUT):
             async with trio.open_nursery() as nursery:
                 for path, count in self._acknowledged[choice].items():
                     nursery.start_soon(wait, path, count)

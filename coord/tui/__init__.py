@@ -3,7 +3,7 @@
     poll      queries all members once a second, each in its own long-lived session
     reading   reads the znodes that contain the names of holders
     ending    closes a session or revokes a lease
-    claims    turns the list of sessions and leases into locks, elections, semaphores and groups
+    holdings  turns the list of sessions and leases into locks, elections, semaphores and groups
     events    merges the events that the members report
     history   turns consecutive samples into rates and lock hand-overs, and returns the model
     model     the data to show, as plain dataclasses

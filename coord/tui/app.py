@@ -41,7 +41,7 @@ class App:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(self._poll, cluster)
                     nursery.start_soon(self._read_keys, cluster, nursery)
-                    nursery.start_soon(self._heed_signals)
+                    nursery.start_soon(self._handle_signals)
                     while not self.screen.is_done:
                         frame = view(self._shown, self.screen, ScreenSize(*self._terminal.size))
                         self._terminal.draw(frame)
@@ -54,16 +54,16 @@ class App:
         await cluster.settle()
         while True:
             next_round = trio.current_time() + self._interval
-            self._newest = self._history.observe(await cluster.sample(self._looked_at()))
+            self._newest = self._history.observe(await cluster.sample(self._opened_znodes()))
             if not self.screen.is_paused:
                 self._shown = self._newest
             self._is_new.set()
             await trio.sleep_until(next_round)
 
-    def _looked_at(self) -> set[str]:
-        """Return the znodes of the claim whose details are shown."""
-        claim = opened(self._newest.claims, self.screen)
-        return set() if claim is None else {contender.znode for contender in claim.contenders}
+    def _opened_znodes(self) -> set[str]:
+        """Return the znodes of the holding whose details are shown."""
+        holding = opened(self._newest.holdings, self.screen)
+        return set() if holding is None else {contender.znode for contender in holding.contenders}
 
     async def _read_keys(self, cluster: ClusterPoller, nursery: trio.Nursery) -> None:
         while (keys := await self._terminal.pressed()) is not None:
@@ -82,14 +82,14 @@ class App:
         self.screen = replace(self.screen, notice=outcome)
         self._is_new.set()
 
-    async def _heed_signals(self) -> None:
+    async def _handle_signals(self) -> None:
         with trio.open_signal_receiver(*SIGNALS) as signals:
             async for number in signals:
                 match number:
                     case signal.SIGWINCH:
-                        self._terminal.forget()
+                        self._terminal.invalidate()
                     case signal.SIGTSTP:
-                        self._terminal.give_back()
+                        self._terminal.restore()
                         os.kill(os.getpid(), signal.SIGSTOP)  # stop, as Ctrl-Z does by default; SIGCONT continues below
                         continue
                     case signal.SIGCONT:
@@ -104,7 +104,7 @@ class App:
         self._is_new.set()
 
 
-async def look_once(servers: Servers, interval: float) -> tuple[ClusterView, list[str]]:
+async def sample_once(servers: Servers, interval: float) -> tuple[ClusterView, list[str]]:
     """Take two samples, `interval` seconds apart, to know rates. Also return why some servers did not answer."""
     history = SampleHistory()
     async with following(servers) as cluster:

@@ -1,9 +1,9 @@
-"""Details of one claim: its holders, their fencing tokens and times, and its queue."""
+"""Details of one holding: its holders, their fencing tokens and times, and its queue."""
 
 from typing import Final
 
-from coord.tui.claims import WITH_QUEUE, Holding, HoldingKind, QueuedZnode
 from coord.tui.frame import DOT, SELECTED, Line, shortened
+from coord.tui.holdings import WITH_QUEUE, Holding, HoldingKind, QueuedZnode
 from coord.tui.layout import NARROW, Column, heading, row, ruled, visible, widths_of
 from coord.tui.model import ClusterView
 from coord.tui.screen import Screen, contender_position, opened
@@ -18,23 +18,23 @@ _HOLDS: Final = {HoldingKind.ELECTION: "leads", HoldingKind.GROUP: "is in"}
 
 def details(model: ClusterView, screen: Screen, width: int, room: int | None) -> list[Line]:
     """Return at most `room` lines of the details, with the contenders around the selected one."""
-    claim = opened(model.claims, screen)
-    if claim is None:
-        id_ = screen.looks_at
+    holding = opened(model.holdings, screen)
+    if holding is None:
+        id_ = screen.opened_id
         what = f"session or lease {int(id_[1:]):#x}" if id_.startswith("#") else id_
         gone: list[Line] = [[(printable(what), TITLE)], [], [("  not held any more", TROUBLE)]]
         return gone[:room]
-    contenders = claim.contenders
-    holding = len(claim.holders)
-    selected = contender_position(claim, screen)
+    contenders = holding.contenders
+    holder_count = len(holding.holders)
+    selected = contender_position(holding, screen)
     shown = visible(len(contenders), selected, room)
     order = {contenders[position].znode: position for position in shown}
 
     def place(contender: QueuedZnode, _: int) -> str:
         position = order[contender.znode]
-        return _HOLDS.get(claim.kind, "holds") if position < holding else f"{position - holding + 1}."
+        return _HOLDS.get(holding.kind, "holds") if position < holder_count else f"{position - holder_count + 1}."
 
-    znode_rank = 1 if claim.kind is HoldingKind.GROUP else 7  # members often have their address in this name
+    znode_rank = 1 if holding.kind is HoldingKind.GROUP else 7  # members often have their address in this name
     columns: list[Column[QueuedZnode]] = [
         Column("", lambda each, _: SELECTED if order[each.znode] == selected else "", 1),
         Column("", place, 5),
@@ -49,26 +49,26 @@ def details(model: ClusterView, screen: Screen, width: int, room: int | None) ->
         Column("znode", lambda each, _: each.basename, 14, share=3, rank=znode_rank, is_path=True),
     ]
     placed = widths_of(columns, width)
-    lines: list[Line] = [_title(claim, width), heading(placed)]
-    lines += [row(placed, contenders[position], "bold" if position < holding else "") for position in shown]
+    lines: list[Line] = [_title(holding, width), heading(placed)]
+    lines += [row(placed, contenders[position], "bold" if position < holder_count else "") for position in shown]
     return (lines + _about(model, contenders[selected]))[:room]
 
 
-def _title(claim: Holding, width: int) -> Line:
-    holding = count(len(claim.holders))
+def _title(holding: Holding, width: int) -> Line:
+    holder_count = count(len(holding.holders))
     facts = []
-    if claim.kind is HoldingKind.SEMAPHORE:
-        facts.append(f"{holding} of {count(claim.permits)} held" if claim.permits else f"{holding} held")
-    if claim.kind is HoldingKind.GROUP:
-        facts.append(f"{holding} present")
-    if claim.kind in WITH_QUEUE:
-        facts.append(f"{count(len(claim.waiting))} waiting")
-    if claim.kind is HoldingKind.LOCK and len(claim.holders) > 1:
+    if holding.kind is HoldingKind.SEMAPHORE:
+        facts.append(f"{holder_count} of {count(holding.permits)} held" if holding.permits else f"{holder_count} held")
+    if holding.kind is HoldingKind.GROUP:
+        facts.append(f"{holder_count} present")
+    if holding.kind in WITH_QUEUE:
+        facts.append(f"{count(len(holding.waiting))} waiting")
+    if holding.kind is HoldingKind.LOCK and len(holding.holders) > 1:
         facts.append("shared")
     text = "".join(f" {DOT} {fact}" for fact in facts)
-    room = max(width - len(claim.kind) - len(text) - 3, MIN_TITLE_PATH)
-    what = shortened(claim.path or claim.holders[0].name, room, is_path=True)
-    return ruled(f"{claim.kind} {what}", TITLE, text, width)
+    room = max(width - len(holding.kind) - len(text) - 3, MIN_TITLE_PATH)
+    what = shortened(holding.path or holding.holders[0].name, room, is_path=True)
+    return ruled(f"{holding.kind} {what}", TITLE, text, width)
 
 
 def _about(model: ClusterView, contender: QueuedZnode) -> list[Line]:

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 from itertools import chain
 from typing import Final
 
-from coord.tui.claims import Holding, HoldingKind, QueuedZnode
+from coord.tui.holdings import Holding, HoldingKind, QueuedZnode
 from coord.tui.model import OWN_NAME, ClusterEvent
 from coord_protocol.status import EventKind, ServerEvent
 
@@ -22,12 +22,12 @@ HAND_OVERS_AT_ONCE: Final = 20  # of locks, between two samples; more would be u
 
 class Events:
     def __init__(self) -> None:
-        self._told: dict[tuple[str, str], list[ClusterEvent]] = {}
+        self._known: dict[tuple[str, str], list[ClusterEvent]] = {}
         """Known events, by (what, text)."""
 
     def add(self, event: ClusterEvent) -> None:
         """Add an event, or merge it with the same event from another member."""
-        known = self._told.setdefault((event.what, event.text), [])
+        known = self._known.setdefault((event.what, event.text), [])
         for position, other in enumerate(known):
             # A term has only one leader, so all reports of its election are the same event, however late they are.
             if event.what == EventKind.ELECTION or abs(other.at_ms - event.at_ms) <= SAME_WITHIN_MS:
@@ -44,13 +44,13 @@ class Events:
 
     def newest(self) -> list[ClusterEvent]:
         """Return at most `KEPT` lock events and as many others, oldest first. Older ones are dropped."""
-        events = sorted(chain.from_iterable(self._told.values()))
+        events = sorted(chain.from_iterable(self._known.values()))
         if len(events) > KEPT:
             of_locks = [event for event in events if event.what == LOCK][-KEPT:]
             events = sorted(of_locks + [event for event in events if event.what != LOCK][-KEPT:])
-            self._told = {}
+            self._known = {}
             for event in events:
-                self._told.setdefault((event.what, event.text), []).append(event)
+                self._known.setdefault((event.what, event.text), []).append(event)
         return events
 
 
@@ -65,7 +65,7 @@ def hand_overs(before: Iterable[Holding], now: Sequence[Holding], wall_ms: int) 
     ]
     if not moved:
         return []
-    alive = {contender.lease.lease_id for claim in now for contender in claim.contenders}
+    alive = {contender.lease.lease_id for holding in now for contender in holding.contenders}
     return [
         ClusterEvent(
             wall_ms,
@@ -77,5 +77,9 @@ def hand_overs(before: Iterable[Holding], now: Sequence[Holding], wall_ms: int) 
     ]
 
 
-def _first_holders(claims: Iterable[Holding]) -> dict[str, QueuedZnode]:
-    return {claim.path: claim.holders[0] for claim in claims if claim.kind in (HoldingKind.LOCK, HoldingKind.ELECTION)}
+def _first_holders(holdings: Iterable[Holding]) -> dict[str, QueuedZnode]:
+    return {
+        holding.path: holding.holders[0]
+        for holding in holdings
+        if holding.kind in (HoldingKind.LOCK, HoldingKind.ELECTION)
+    }

@@ -22,7 +22,7 @@ CUT: Final = "…"
 DOT: Final = "·"
 FAILS: Final = "✗"
 LEADS_MARK: Final = "★"
-LEVELS: Final = "▁▂▃▄▅▆▇█"
+SPARK_BARS: Final = "▁▂▃▄▅▆▇█"
 """Levels of a sparkline, from lowest to highest."""
 RULE: Final = "─"
 SELECTED: Final = "▶"
@@ -122,6 +122,6 @@ def sparkline(values: Sequence[float | None], width: int) -> str:
     """
     newest = values[max(0, len(values) - width) :]
     highest = max((value for value in newest if value is not None), default=0.0)
-    scale = (len(LEVELS) - 1) / highest if highest > 0 else 0.0
-    cells = [" " if value is None else LEVELS[round(max(value, 0.0) * scale)] for value in newest]
+    scale = (len(SPARK_BARS) - 1) / highest if highest > 0 else 0.0
+    cells = [" " if value is None else SPARK_BARS[round(max(value, 0.0) * scale)] for value in newest]
     return "".join(cells).rjust(width)

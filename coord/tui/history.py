@@ -9,8 +9,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from coord.tui.claims import Holding, claims_of
 from coord.tui.events import Events, hand_overs
+from coord.tui.holdings import Holding, holdings_of
 from coord.tui.model import ClusterView, MemberView, Sample, ServerAnswer
 from coord_protocol.status import ReaderState, Role, ServerStatus
 
@@ -74,12 +74,12 @@ class SampleHistory:
         self._requests: deque[float | None] = deque(maxlen=KEPT)
         self._latency_ms: deque[float | None] = deque(maxlen=KEPT)
         self._events = Events()
-        self._claims: Sequence[Holding] = ()
+        self._holdings: Sequence[Holding] = ()
         self._wall_ms = 0
 
     def observe(self, sample: Sample) -> ClusterView:
         """Add a sample and return the new model. Samples must be in chronological order."""
-        statuses = [answer.status for answer in sample.answers if answer.status is not None and not answer.excuse]
+        statuses = [answer.status for answer in sample.answers if answer.status is not None and not answer.why_silent]
         self._wall_ms = max([self._wall_ms, *(status.wall_ms for status in statuses)])
         self._add_rates(sample.answers)
         has_unfiltered = not all(status.is_filtered for status in statuses)
@@ -88,18 +88,18 @@ class SampleHistory:
             omits_leases = has_unfiltered and status.is_filtered
             self._events.add_reports(event for event in status.events if not (omits_leases and event.lease))
         if sample.leases is not None:
-            claims = claims_of(sample.leases, {path: detail.data for path, detail in sample.details.items()})
-            for event in () if sample.is_cut_short else hand_overs(self._claims, claims, self._wall_ms):
+            holdings = holdings_of(sample.leases, {path: detail.data for path, detail in sample.details.items()})
+            for event in () if sample.is_cut_short else hand_overs(self._holdings, holdings, self._wall_ms):
                 self._events.add(event)
-            self._claims = claims
+            self._holdings = holdings
         model = ClusterView(
             at=sample.at,
             wall_ms=self._wall_ms,
             leader=_leader_of(statuses),
             members=self._members(sample),
             watches=sum(status.watches for status in statuses),
-            claims=self._claims,
-            are_claims_old=sample.leases is None,
+            holdings=self._holdings,
+            are_holdings_old=sample.leases is None,
             why_incomplete=_why_incomplete(sample),
             requests=tuple(self._requests),
             latency_ms=tuple(self._latency_ms),
@@ -124,7 +124,7 @@ class SampleHistory:
         rates: list[float] = []
         writes, write_ms = 0, 0.0
         for answer in answers:
-            status = None if answer.excuse else answer.status
+            status = None if answer.why_silent else answer.status
             rate, more_writes, more_ms = self._rates.setdefault(answer.address, Rates()).add(status)
             if rate is not None:
                 rates.append(rate)
@@ -140,12 +140,12 @@ class SampleHistory:
         numbers = _numbers_of(answers)
         round_trips = _round_trips(answers)
         members: dict[int | str, MemberView] = {}
-        for answer in sorted(answers, key=lambda answer: bool(answer.excuse)):
+        for answer in sorted(answers, key=lambda answer: bool(answer.why_silent)):
             number = numbers.get(answer.address)
             if (number or answer.address) not in members:
                 members[number or answer.address] = self._member(answer, number, committed, round_trips, sample.at)
-        for stranger in _strangers(answers) - members.keys():
-            members[stranger] = MemberView(stranger, "", NEVER_SEEN)
+        for unseen in _unseen_members(answers) - members.keys():
+            members[unseen] = MemberView(unseen, "", NEVER_SEEN)
         return sorted(members.values(), key=lambda member: (member.number or 1 << 32, member.address))
 
     def _member(
@@ -157,8 +157,8 @@ class SampleHistory:
         at: float,
     ) -> MemberView:
         status = answer.status
-        if status is None or answer.excuse:
-            return MemberView(number, answer.address, answer.excuse, at - answer.since)
+        if status is None or answer.why_silent:
+            return MemberView(number, answer.address, answer.why_silent, at - answer.since)
         return MemberView(
             number,
             answer.address,
@@ -175,8 +175,8 @@ def _freshest(answers: Sequence[ServerAnswer]) -> ServerStatus | None:
 
     If no server answers, return the newest one of the last known statuses, or None.
     """
-    said = [(not answer.excuse, answer.status) for answer in answers if answer.status is not None]
-    _, status = max(said, key=lambda one: (one[0], one[1].term, one[1].applied_index), default=(False, None))
+    statuses = [(not answer.why_silent, answer.status) for answer in answers if answer.status is not None]
+    _, status = max(statuses, key=lambda one: (one[0], one[1].term, one[1].applied_index), default=(False, None))
     return status
 
 
@@ -199,7 +199,7 @@ def _numbers_of(answers: Sequence[ServerAnswer]) -> dict[str, int]:
     return numbers | {answer.address: answer.status.member for answer in answers if answer.status is not None}
 
 
-def _strangers(answers: Sequence[ServerAnswer]) -> set[int]:
+def _unseen_members(answers: Sequence[ServerAnswer]) -> set[int]:
     """Return the members whose client address is not known yet."""
     return {
         member
@@ -212,7 +212,7 @@ def _strangers(answers: Sequence[ServerAnswer]) -> set[int]:
 
 def _round_trips(answers: Sequence[ServerAnswer]) -> dict[int, float | None]:
     """Return the round-trip times to the other members, as measured by the newest leader."""
-    leaders = [a.status for a in answers if a.status is not None and not a.excuse and a.status.role is Role.LEADER]
+    leaders = [a.status for a in answers if a.status is not None and not a.why_silent and a.status.role is Role.LEADER]
     newest = max(leaders, key=lambda status: status.term, default=None)
     if newest is None:
         return {}

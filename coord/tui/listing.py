@@ -1,12 +1,12 @@
-"""List of all claims: recipes with their queues, znodes, and leases. Only the visible lines are rendered."""
+"""List of all holdings: recipes with their queues, znodes, and leases. Only the visible lines are rendered."""
 
 from collections.abc import Sequence
 from typing import Final
 
 from rich.cells import cell_len
 
-from coord.tui.claims import Holding, HoldingKind
 from coord.tui.frame import CUT, DOT, RULE, SELECTED, Line
+from coord.tui.holdings import Holding, HoldingKind
 from coord.tui.layout import NARROW, Column, heading, row, ruled, visible, widths_of
 from coord.tui.model import ClusterView
 from coord.tui.screen import Screen, Sort, position_of, rows_of
@@ -22,50 +22,54 @@ def listing(model: ClusterView, screen: Screen, rows: Sequence[Holding], width: 
     shown = [rows[each] for each in visible(len(rows), position, room)]
     selected = rows[position] if rows and room is not None else None  # no height: no keyboard
     if room is None:
-        shown = [line for claim in shown for line in _with_members(claim)]
+        shown = [line for holding in shown for line in _with_members(holding)]
     placed = widths_of(_columns(shown, selected, width), width)
     lines = [
         _list_heading(model, screen, len(rows), width),
         heading(placed),
-        *(row(placed, claim, "bold" if claim is selected else "") for claim in shown),
+        *(row(placed, holding, "bold" if holding is selected else "") for holding in shown),
     ]
     if not rows and model.members:
         lines.append([("  nothing is held" if not screen.filter else "  nothing matches the filter", LABEL)])
     return lines[:room]
 
 
-def _with_members(claim: Holding) -> list[Holding]:
-    """Return the claim and, for a group, a row for each member."""
-    members = claim.holders if claim.kind is HoldingKind.GROUP else ()
-    return [claim, *(Holding(member.znode, HoldingKind.ZNODE, (member,)) for member in members)]
+def _with_members(holding: Holding) -> list[Holding]:
+    """Return the holding and, for a group, a row for each member."""
+    members = holding.holders if holding.kind is HoldingKind.GROUP else ()
+    return [holding, *(Holding(member.znode, HoldingKind.ZNODE, (member,)) for member in members)]
 
 
 def _columns(shown: Sequence[Holding], selected: Holding | None, width: int) -> list[Column[Holding]]:
     """Return the columns. Long names of holders displace the bar."""
-    longest = max((cell_len(_holder(claim)) for claim in shown), default=0)
+    longest = max((cell_len(_holder(holding)) for holding in shown), default=0)
     for_holder = max(min(longest, (width - 20) * 2 // 5), 10)  # up to 10 cells of 40, and 24 of 80
-    kind: Column[Holding] = Column("kind", lambda claim, _: claim.kind, 9)
+    kind: Column[Holding] = Column("kind", lambda holding, _: holding.kind, 9)
     waiting: Column[Holding] = Column("waiting", _waiting, 8, share=3, rank=1)
     if width <= NARROW:
-        kind = Column("kind", lambda claim, _: _ABBREVIATIONS.get(claim.kind, claim.kind), 5)
-        waiting = Column("wait", lambda claim, _: str(len(claim.waiting) or ""), 4, rank=1, to_right=True)
+        kind = Column("kind", lambda holding, _: _ABBREVIATIONS.get(holding.kind, holding.kind), 5)
+        waiting = Column("wait", lambda holding, _: str(len(holding.waiting) or ""), 4, rank=1, to_right=True)
     return [
-        Column("", lambda claim, _: [(SELECTED if claim is selected else " ", "bold")], 1),
+        Column("", lambda holding, _: [(SELECTED if holding is selected else " ", "bold")], 1),
         kind,
-        Column("path", lambda claim, _: claim.path or RULE, 20 if width >= 80 else 12, share=4, most=64, is_path=True),
-        Column("holder", lambda claim, _: _holder(claim), for_holder, share=2, most=max(for_holder, 32), is_path=True),
-        Column("", lambda claim, cells: remaining_bar(claim.first_to_expire, cells), 6, share=1, most=16, rank=3),
-        Column("left", lambda claim, _: _left(claim), 7, rank=2, to_right=True),
+        Column(
+            "path", lambda holding, _: holding.path or RULE, 20 if width >= 80 else 12, share=4, most=64, is_path=True
+        ),
+        Column(
+            "holder", lambda holding, _: _holder(holding), for_holder, share=2, most=max(for_holder, 32), is_path=True
+        ),
+        Column("", lambda holding, cells: remaining_bar(holding.first_to_expire, cells), 6, share=1, most=16, rank=3),
+        Column("left", lambda holding, _: _left(holding), 7, rank=2, to_right=True),
         waiting,
     ]
 
 
 def _list_heading(model: ClusterView, screen: Screen, matching: int, width: int) -> Line:
-    what = "LAST KNOWN" if model.are_claims_old else "HELD"
+    what = "LAST KNOWN" if model.are_holdings_old else "HELD"
     if model.why_incomplete:
         what += f" (incomplete: {model.why_incomplete})"
-    style = TROUBLE if model.are_claims_old or model.why_incomplete else TITLE
-    listed = len(rows_of(model.claims, Screen(shows_idle=screen.shows_idle))) if screen.filter else matching
+    style = TROUBLE if model.are_holdings_old or model.why_incomplete else TITLE
+    listed = len(rows_of(model.holdings, Screen(shows_idle=screen.shows_idle))) if screen.filter else matching
     number = count(matching) if matching == listed else f"{count(matching)} of {count(listed)}"
     order = "the longest queue first" if screen.sort is Sort.WAITING else f"by {screen.sort}"
     text = f" {number} {DOT} {order}"
@@ -74,22 +78,22 @@ def _list_heading(model: ClusterView, screen: Screen, matching: int, width: int)
     return ruled(what, style, text, width)
 
 
-def _holder(claim: Holding) -> str:
-    name = claim.holders[0].name
-    return name if len(claim.holders) == 1 else f"{name} +{len(claim.holders) - 1}"
+def _holder(holding: Holding) -> str:
+    name = holding.holders[0].name
+    return name if len(holding.holders) == 1 else f"{name} +{len(holding.holders) - 1}"
 
 
-def _left(claim: Holding) -> str:
+def _left(holding: Holding) -> str:
     """Return the remaining time. A "!" marks less than a fifth of the TTL, because colours may not be visible."""
-    lease = claim.first_to_expire
+    lease = holding.first_to_expire
     return ("!" if lease.remaining_ms * 5 < lease.ttl_ms else "") + duration(lease.remaining_ms / 1000)
 
 
-def _waiting(claim: Holding, cells: int) -> str:
-    if not claim.waiting:
+def _waiting(holding: Holding, cells: int) -> str:
+    if not holding.waiting:
         return ""
-    text = f"{len(claim.waiting)}:"
-    for contender in claim.waiting:
+    text = f"{len(holding.waiting)}:"
+    for contender in holding.waiting:
         if len(text) >= cells:
             break
         text += f" {printable(contender.name)}"

@@ -15,30 +15,34 @@ def members(model: ClusterView, width: int, height: int | None) -> list[Line]:
         Column("member", lambda each, _: "?" if each.number is None else str(each.number), 6),
         Column("role", lambda each, cells: [(fitted(_state(each), cells), _style(each))], 16),
         Column("address", lambda each, _: each.address, 15, share=1, most=24, rank=4),
-        Column("term", _told(lambda status, _: status.term), 4, rank=1, to_right=True),
-        Column("commit", _told(lambda status, _: status.commit_index), 7, rank=3, to_right=True),
-        Column("applied", _told(lambda status, _: status.applied_index), 7, rank=5, to_right=True),
-        Column("lag", _told(lambda _, member: member.lag), 4, to_right=True),
-        Column("rtt", _told(lambda _, member: milliseconds(member.round_trip_ms)), 7, rank=7, to_right=True),
-        Column("write p50", _told(lambda status, _: milliseconds(status.latency.p50_ms)), 9, rank=9, to_right=True),
-        Column("write p99", _told(lambda status, _: milliseconds(status.latency.p99_ms)), 9, rank=2, to_right=True),
-        Column("disk p50", _told(lambda status, _: milliseconds(status.disk.p50_ms)), 8, rank=11, to_right=True),
-        Column("disk p99", _told(lambda status, _: milliseconds(status.disk.p99_ms)), 8, rank=8, to_right=True),
-        Column("conns", _told(lambda status, _: status.connections), 5, rank=6, to_right=True),
-        Column("watches", _told(lambda status, _: status.watches), 7, rank=10, to_right=True),
+        Column("term", _status_cell(lambda status, _: status.term), 4, rank=1, to_right=True),
+        Column("commit", _status_cell(lambda status, _: status.commit_index), 7, rank=3, to_right=True),
+        Column("applied", _status_cell(lambda status, _: status.applied_index), 7, rank=5, to_right=True),
+        Column("lag", _status_cell(lambda _, member: member.lag), 4, to_right=True),
+        Column("rtt", _status_cell(lambda _, member: milliseconds(member.round_trip_ms)), 7, rank=7, to_right=True),
+        Column(
+            "write p50", _status_cell(lambda status, _: milliseconds(status.latency.p50_ms)), 9, rank=9, to_right=True
+        ),
+        Column(
+            "write p99", _status_cell(lambda status, _: milliseconds(status.latency.p99_ms)), 9, rank=2, to_right=True
+        ),
+        Column("disk p50", _status_cell(lambda status, _: milliseconds(status.disk.p50_ms)), 8, rank=11, to_right=True),
+        Column("disk p99", _status_cell(lambda status, _: milliseconds(status.disk.p99_ms)), 8, rank=8, to_right=True),
+        Column("conns", _status_cell(lambda status, _: status.connections), 5, rank=6, to_right=True),
+        Column("watches", _status_cell(lambda status, _: status.watches), 7, rank=10, to_right=True),
         Column("requests/s", _requests, 10, share=2, most=40, rank=12),
     ]
     placed = widths_of(columns, width)
     most = len(model.members) if height is None else max(height // 4, 3)
     lines = [heading(placed)]
-    lines += [row(placed, member, "dim" if member.excuse else "") for member in model.members[:most]]
+    lines += [row(placed, member, "dim" if member.why_silent else "") for member in model.members[:most]]
     if len(model.members) > most:
         lines[-1] = [(f"  … and {len(model.members) - most + 1} more members", LABEL)]
     return lines
 
 
 def _mark(member: MemberView, model: ClusterView) -> Line:
-    if member.excuse:
+    if member.why_silent:
         return [(FAILS, TROUBLE)]
     return [(LEADS_MARK, LEADS)] if member.number == model.leader else [(" ", "")]
 
@@ -46,7 +50,7 @@ def _mark(member: MemberView, model: ClusterView) -> Line:
 def _state(member: MemberView) -> str:
     if member.status is not None:
         return member.status.role
-    return f"{member.excuse} {duration(member.silent)}" if member.silent else member.excuse
+    return f"{member.why_silent} {duration(member.silent_seconds)}" if member.silent_seconds else member.why_silent
 
 
 def _style(member: MemberView) -> str:
@@ -55,13 +59,13 @@ def _style(member: MemberView) -> str:
     return LEADS if member.status.role is Role.LEADER else ""
 
 
-def _told(value: Callable[[ServerStatus, MemberView], object]) -> Callable[[MemberView, int], str]:
+def _status_cell(value: Callable[[ServerStatus, MemberView], object]) -> Callable[[MemberView, int], str]:
     """Return the function of a column that is empty for members that do not answer."""
     return lambda member, _: "" if member.status is None else str(value(member.status, member))
 
 
 def _requests(member: MemberView, cells: int) -> Line:
-    if member.excuse or not member.requests:
+    if member.why_silent or not member.requests:
         return [(" " * cells, "")]
     number = rate(member.requests[-1])
     return [(f"{number:<6} "[:7], ""), (sparkline(member.requests, cells - 7), "cyan")]

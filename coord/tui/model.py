@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from coord.tui.claims import Holding
+from coord.tui.holdings import Holding
 from coord_protocol.extensions import LeaseInfo
 from coord_protocol.status import ServerStatus
 
@@ -22,9 +22,9 @@ class ServerAnswer:
 
     address: str
     status: ServerStatus | None = None
-    """Newest status that the server has sent. It is outdated if there is an excuse."""
+    """Newest status that the server has sent. It is outdated if there is a `why_silent`."""
 
-    excuse: str = ""
+    why_silent: str = ""
     """Reason why the server does not answer now; empty if it does."""
 
     since: float = 0.0
@@ -58,7 +58,7 @@ class Sample:
     """All sessions and leases; None if no server could return them."""
 
     details: Mapping[str, Detail] = field(default_factory=dict)
-    """Details by znode, for `paths_to_read` and for the claim that the user has opened."""
+    """Details by znode, for `paths_to_read` and for the holding that the user has opened."""
 
     is_cut_short: bool = False
     """Whether `leases` lacks leases or znodes, because reading all of them would have taken too long."""
@@ -86,8 +86,8 @@ class MemberView:
     """Member id; None for a server that has never answered and that no other member knows."""
 
     address: str
-    excuse: str = ""
-    silent: float = 0.0
+    why_silent: str = ""
+    silent_seconds: float = 0.0
     """Seconds since the server stopped answering; 0 if it answers."""
 
     status: ServerStatus | None = None
@@ -124,14 +124,14 @@ class ClusterView:
     ephemerals: int = 0
     znodes: int = 0
     watches: int = 0
-    claims: Sequence[Holding] = ()
+    holdings: Sequence[Holding] = ()
     """In no particular order."""
 
-    are_claims_old: bool = False
-    """No server could return the claims; these are the last known ones."""
+    are_holdings_old: bool = False
+    """No server could return the holdings; these are the last known ones."""
 
     why_incomplete: str = ""
-    """Reason why claims or contenders are missing; "" if the list is complete."""
+    """Reason why holdings or contenders are missing; "" if the list is complete."""
 
     requests: Series = ()
     """Requests per second of all members together."""
@@ -146,9 +146,9 @@ class ClusterView:
 
     @property
     def answering(self) -> int:
-        return sum(not member.excuse for member in self.members)
+        return sum(not member.why_silent for member in self.members)
 
     @property
-    def silent(self) -> float:
+    def silent_seconds(self) -> float:
         """Seconds since the last server stopped answering; 0 if any server answers."""
-        return 0.0 if self.answering else min((member.silent for member in self.members), default=0.0)
+        return 0.0 if self.answering else min((member.silent_seconds for member in self.members), default=0.0)

@@ -3,8 +3,8 @@
 Opening and closing a session costs log entries, so each session is opened only once. If its server dies, the client
 reconnects by itself, for as long as it takes. Members that are not in the given list are found through those that are.
 
-A server that does not answer within `PATIENCE` is marked as late. The query stays open, but later samples do not wait
-for it. The server is queried again after it has answered.
+A server that does not answer within `ANSWER_TIMEOUT` is marked as late. The query stays open, but later samples do not
+wait for it. The server is queried again after it has answered.
 """
 
 from collections.abc import AsyncIterator, Collection, Iterable
@@ -24,12 +24,12 @@ from coord_protocol.errors import CoordError, ExtensionUnavailable, NotOperator
 from coord_protocol.extensions import LeaseInfo
 from coord_protocol.status import Role
 
-PATIENCE: Final = 0.5  # seconds; a healthy server answers in a few milliseconds
+ANSWER_TIMEOUT: Final = 0.5  # seconds; a healthy server answers in a few milliseconds
 SESSION_TIMEOUT: Final = 6.0  # seconds; the client leaves a frozen server after two thirds of this
 RETRY_TIMEOUT: Final = 0.5  # seconds per query, to get a connection
 CONNECT_TIMEOUT: Final = 2.0
-PAUSE: Final = 0.5  # seconds between attempts to open a session
-FAREWELL_TIMEOUT: Final = 0.5  # seconds to close the sessions
+RECONNECT_DELAY: Final = 0.5  # seconds between attempts to open a session
+CLOSE_TIMEOUT: Final = 0.5  # seconds to close the sessions
 
 NO_ANSWER: Final = "no answer"
 NO_LEADER: Final = "no leader"
@@ -59,7 +59,7 @@ class ServerPoller:
         self.address = address
         self.client: Client | None = None
         """Client of the open session, or None."""
-        self.answer = ServerAnswer(str(address), excuse=NO_ANSWER, since=trio.current_time())
+        self.answer = ServerAnswer(str(address), why_silent=NO_ANSWER, since=trio.current_time())
         self.problem = ""
         """Full reason why the server did not answer last time."""
         self.is_settled = False
@@ -75,7 +75,7 @@ class ServerPoller:
 
     @property
     def is_answering(self) -> bool:
-        return not self.answer.excuse
+        return not self.answer.why_silent
 
     def stop(self) -> None:
         """Let `run` close the session and return. If `run` is cancelled instead, the session must expire."""
@@ -98,7 +98,7 @@ class ServerPoller:
                 await self._fail(error)
             self.client, self.is_operator = None, False
             if not self._is_stopped:
-                await trio.sleep(PAUSE)
+                await trio.sleep(RECONNECT_DELAY)
 
     async def ask(self) -> None:
         """Query the server. Does not wait for a server that is late, or that did not answer last time."""
@@ -108,24 +108,24 @@ class ServerPoller:
         self._asked.set()
         if self.is_settled and not self.is_answering:
             return
-        with trio.move_on_after(PATIENCE):
+        with trio.move_on_after(ANSWER_TIMEOUT):
             await self._done.wait()
             return
         if self.is_settled:
             self.is_late = True
-            self._excuse(LATE)
+            self._mark_silent(LATE)
 
     async def _answer_with_best_rights(self, client: Client) -> None:
         async def answer(best: Client) -> None:
             self.client, self.is_operator = best, best is not client
-            await self._answer_questions(best, may_ask_for_rights=best is client)
+            await self._answer_queries(best, may_ask_for_rights=best is client)
 
         try:
             await as_operator(client, answer)
         except NotOperator:
-            await self._answer_questions(client, may_ask_for_rights=False)
+            await self._answer_queries(client, may_ask_for_rights=False)
 
-    async def _answer_questions(self, client: Client, *, may_ask_for_rights: bool) -> None:
+    async def _answer_queries(self, client: Client, *, may_ask_for_rights: bool) -> None:
         """Answer queries until stopped. With `may_ask_for_rights`, raise `NotOperator` if ACLs hide something."""
         while not self._is_stopped:
             try:
@@ -136,7 +136,7 @@ class ServerPoller:
                 self.problem = ""
             except ExtensionUnavailable as error:
                 self.problem = f"{self.address}: {error}"
-                self._excuse(NOT_COORD)
+                self._mark_silent(NOT_COORD)
             except CoordError as error:
                 if self.is_operator or isinstance(error, NotOperator):
                     raise
@@ -150,14 +150,14 @@ class ServerPoller:
 
     async def _fail(self, error: CoordError) -> None:
         self.problem = str(error)
-        self._excuse(NO_LEADER if await self._servers.is_up(self.address) else NO_ANSWER)
+        self._mark_silent(NO_LEADER if await self._servers.is_up(self.address) else NO_ANSWER)
         self.is_settled = True
 
-    def _excuse(self, excuse: str) -> None:
+    def _mark_silent(self, why_silent: str) -> None:
         """Record why the server does not answer. Keeps the time of the first failure, and the last status."""
         old = self.answer
-        since = old.since if old.excuse else trio.current_time()
-        self.answer = ServerAnswer(old.address, old.status, excuse, since)
+        since = old.since if old.why_silent else trio.current_time()
+        self.answer = ServerAnswer(old.address, old.status, why_silent, since)
 
 
 @asynccontextmanager
@@ -171,7 +171,7 @@ async def following(servers: Servers) -> AsyncIterator["ClusterPoller"]:
         yield cluster
         for source in cluster.sources:
             source.stop()
-        nursery.cancel_scope.deadline = trio.current_time() + FAREWELL_TIMEOUT
+        nursery.cancel_scope.deadline = trio.current_time() + CLOSE_TIMEOUT
 
 
 class ClusterPoller:
@@ -188,26 +188,26 @@ class ClusterPoller:
 
     async def settle(self) -> None:
         """Wait until each given server, and each member found through them, has answered or failed to."""
-        with trio.move_on_after(CONNECT_TIMEOUT + 2 * PATIENCE):
+        with trio.move_on_after(CONNECT_TIMEOUT + 2 * ANSWER_TIMEOUT):
             while True:
                 while not all(source.is_settled for source in self.sources):
                     await trio.sleep(0.01)
-                if not self._learn():
+                if not self._add_new_members():
                     return
 
-    async def sample(self, looked_at: Collection[str]) -> Sample:
-        """Query all servers once. `looked_at`: znodes whose details are needed."""
+    async def sample(self, opened_znodes: Collection[str]) -> Sample:
+        """Query all servers once. `opened_znodes`: znodes whose details are needed."""
         async with trio.open_nursery() as asking:
             for source in self.sources:
                 asking.start_soon(source.ask)
         if all(source.is_settled for source in self.sources):
-            self._learn()
+            self._add_new_members()
         leases, is_cut_short = None, False
         for client in self.clients:
-            leases, is_cut_short = await _leases_within_patience(client)
+            leases, is_cut_short = await _read_leases_in_time(client)
             if leases is not None:
-                with trio.move_on_after(PATIENCE):
-                    await self._reader.update(client, leases, looked_at)
+                with trio.move_on_after(ANSWER_TIMEOUT):
+                    await self._reader.update(client, leases, opened_znodes)
                 break
         if any(lease.is_filtered for lease in leases or ()):
             for source in self.sources:
@@ -229,7 +229,7 @@ class ClusterPoller:
         self.sources.append(source)
         self._nursery.start_soon(source.run)
 
-    def _learn(self) -> bool:
+    def _add_new_members(self) -> bool:
         """Add members that other members report. Return whether there were any."""
         statuses = [source.answer.status for source in self.sources if source.answer.status is not None]
         new = members_to_ask(statuses, [source.address for source in self.sources])
@@ -249,13 +249,13 @@ class ClusterPoller:
         return sorted((source for source in self.sources if source.is_answering), key=freshness, reverse=True)
 
 
-async def _leases_within_patience(client: Client) -> tuple[list[LeaseInfo] | None, bool]:
+async def _read_leases_in_time(client: Client) -> tuple[list[LeaseInfo] | None, bool]:
     """Return the sessions and leases that the server returns in time, or None, and whether some pages are missing.
 
     Sessions come first, and long lists of znodes last, so that one client's flood displaces as little as possible.
     """
     leases: list[LeaseInfo] = []
-    with trio.move_on_after(PATIENCE), suppress(CoordError):
+    with trio.move_on_after(ANSWER_TIMEOUT), suppress(CoordError):
         for kind in ("session", "lease"):
             await read_leases(client.session, kind, leases, with_znodes=True)
         for lease in sorted(leases, key=lambda lease: lease.older_znodes):

@@ -3,8 +3,8 @@
 Text from clients is indented and has its own lines, so that it can neither displace nor imitate the id.
 """
 
-from coord.tui.claims import QueuedZnode
 from coord.tui.frame import CUT, Line, shortened
+from coord.tui.holdings import QueuedZnode
 from coord.tui.model import ClusterView
 from coord.tui.words import LABEL, TROUBLE, count
 
@@ -12,7 +12,7 @@ from coord.tui.words import LABEL, TROUBLE, count
 def question(model: ClusterView, target: QueuedZnode, width: int, room: int) -> list[Line]:
     """Return at most `room` lines. They list the znodes that the target has in `model`, which may be newer."""
     lease = target.lease
-    leases = (each.lease for claim in model.claims for each in claim.contenders)
+    leases = (each.lease for holding in model.holdings for each in holding.contenders)
     current = next((each for each in leases if each.lease_id == lease.lease_id), None)
     verb = "close" if lease.kind == "session" else "revoke"
     lines: list[Line] = [

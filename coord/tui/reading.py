@@ -9,7 +9,7 @@ from typing import Final
 
 import trio
 
-from coord.tui.claims import paths_to_read
+from coord.tui.holdings import paths_to_read
 from coord.tui.model import Detail
 from coord_client import Client
 from coord_protocol.errors import CoordError, NoAuth
@@ -29,9 +29,12 @@ class DetailReader:
     def details(self) -> dict[str, Detail]:
         return {path: detail for (path, _), detail in self._known.items() if detail is not None}
 
-    async def update(self, client: Client, leases: Sequence[LeaseInfo], looked_at: Collection[str]) -> None:
-        """Read missing details, first those of `looked_at`, and drop unused ones. A cancelled call keeps its reads."""
-        wanted = {znode: lease.lease_id for lease in leases for znode in lease.znodes if znode in looked_at}
+    async def update(self, client: Client, leases: Sequence[LeaseInfo], opened_znodes: Collection[str]) -> None:
+        """Read missing details, first those of `opened_znodes`, and drop unused ones.
+
+        If the call is cancelled, the details that it has read so far are kept.
+        """
+        wanted = {znode: lease.lease_id for lease in leases for znode in lease.znodes if znode in opened_znodes}
         wanted |= paths_to_read(leases)
         self._known = {key: self._known[key] for key in wanted.items() if key in self._known}
         missing = [key for key in wanted.items() if key not in self._known][:MAX_ZNODES_PER_SAMPLE]

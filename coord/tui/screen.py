@@ -6,7 +6,7 @@ from datetime import UTC, tzinfo
 from enum import StrEnum
 from typing import Any, Final
 
-from coord.tui.claims import WITH_QUEUE, Holding, HoldingKind, QueuedZnode
+from coord.tui.holdings import WITH_QUEUE, Holding, HoldingKind, QueuedZnode
 from coord.tui.model import ClusterView
 
 PAGE: Final = 10  # lines
@@ -32,10 +32,10 @@ class Sort(StrEnum):
 
 
 _ORDERS: Final[Mapping[Sort, Callable[[Holding], Any]]] = {
-    Sort.REMAINING: lambda claim: (claim.first_to_expire.remaining_ms, claim.id),
-    Sort.HOLDER: lambda claim: (claim.holders[0].name, claim.id),
-    Sort.PATH: lambda claim: (not claim.path, claim.id),
-    Sort.WAITING: lambda claim: (-len(claim.waiting), claim.kind not in WITH_QUEUE, not claim.path, claim.id),
+    Sort.REMAINING: lambda holding: (holding.first_to_expire.remaining_ms, holding.id),
+    Sort.HOLDER: lambda holding: (holding.holders[0].name, holding.id),
+    Sort.PATH: lambda holding: (not holding.path, holding.id),
+    Sort.WAITING: lambda holding: (-len(holding.waiting), holding.kind not in WITH_QUEUE, not holding.path, holding.id),
 }
 
 
@@ -55,7 +55,7 @@ class Question:
 class Screen:
     sort: Sort = Sort.WAITING
     filter: str = ""
-    """Show only claims whose path or holder's name contains this text."""
+    """Show only holdings whose path or holder's name contains this text."""
 
     is_typing: bool = False
     """Keys are added to the filter."""
@@ -66,8 +66,8 @@ class Screen:
     selected: str = ""
     """`Holding.id` of the selected line. If it is not in the list (any more), the first line is selected."""
 
-    looks_at: str = ""
-    """`Holding.id` of the claim whose details are shown; empty if the list is shown."""
+    opened_id: str = ""
+    """`Holding.id` of the holding whose details are shown; empty if the list is shown."""
 
     contender: str = ""
     """Znode of the selected line of the details. If it is not there (any more), the first line is selected."""
@@ -85,37 +85,37 @@ class Screen:
     """Time zone for times of day."""
 
 
-def rows_of(claims: Sequence[Holding], screen: Screen) -> list[Holding]:
-    """Return the claims that the list shows, in order."""
+def rows_of(holdings: Sequence[Holding], screen: Screen) -> list[Holding]:
+    """Return the holdings that the list shows, in order."""
     wanted = screen.filter
     rows = [
-        claim
-        for claim in claims
-        if (screen.shows_idle or claim.kind is not HoldingKind.SESSION)
-        and (not wanted or wanted in claim.path or _has_holder(claim, wanted))
+        holding
+        for holding in holdings
+        if (screen.shows_idle or holding.kind is not HoldingKind.SESSION)
+        and (not wanted or wanted in holding.path or _has_holder(holding, wanted))
     ]
     rows.sort(key=_ORDERS[screen.sort])
     return rows
 
 
-def _has_holder(claim: Holding, wanted: str) -> bool:
-    is_group = claim.kind is HoldingKind.GROUP
-    return any(wanted in each.name or (is_group and wanted in each.znode) for each in claim.holders)
+def _has_holder(holding: Holding, wanted: str) -> bool:
+    is_group = holding.kind is HoldingKind.GROUP
+    return any(wanted in each.name or (is_group and wanted in each.znode) for each in holding.holders)
 
 
-def opened(claims: Sequence[Holding], screen: Screen) -> Holding | None:
-    """Return the claim whose details are shown, or None if the list is shown or the claim has ended."""
-    return next((claim for claim in claims if claim.id == screen.looks_at), None)
+def opened(holdings: Sequence[Holding], screen: Screen) -> Holding | None:
+    """Return the holding whose details are shown, or None if the list is shown or the holding has ended."""
+    return next((holding for holding in holdings if holding.id == screen.opened_id), None)
 
 
-def contender_position(claim: Holding, screen: Screen) -> int:
+def contender_position(holding: Holding, screen: Screen) -> int:
     """Return the position of the selected line of the details, or 0 if that contender has left."""
-    return next((position for position, each in enumerate(claim.contenders) if each.znode == screen.contender), 0)
+    return next((position for position, each in enumerate(holding.contenders) if each.znode == screen.contender), 0)
 
 
 def position_of(rows: Sequence[Holding], screen: Screen) -> int:
     """Return the position of the selected line, or 0 if it is not in the list."""
-    return next((position for position, claim in enumerate(rows) if claim.id == screen.selected), 0)
+    return next((position for position, holding in enumerate(rows) if holding.id == screen.selected), 0)
 
 
 def press(screen: Screen, key: str, model: ClusterView) -> Screen:
@@ -131,8 +131,8 @@ def press(screen: Screen, key: str, model: ClusterView) -> Screen:
             return replace(screen, is_done=True)
         case "esc" if screen.shows_help:
             return replace(screen, shows_help=False)
-        case "esc" | "left" | "h" if screen.looks_at:
-            return replace(screen, looks_at="")
+        case "esc" | "left" | "h" if screen.opened_id:
+            return replace(screen, opened_id="")
         case "esc":
             return replace(screen, filter="")
         case "?":
@@ -141,11 +141,11 @@ def press(screen: Screen, key: str, model: ClusterView) -> Screen:
             return replace(screen, is_paused=not screen.is_paused)
     if screen.shows_help:
         return screen
-    return _press_in_details(screen, key, model) if screen.looks_at else _press_in_list(screen, key, model)
+    return _press_in_details(screen, key, model) if screen.opened_id else _press_in_list(screen, key, model)
 
 
 def _press_in_list(screen: Screen, key: str, model: ClusterView) -> Screen:
-    rows = rows_of(model.claims, screen)
+    rows = rows_of(model.holdings, screen)
     position = position_of(rows, screen)
     match key:
         case "s":
@@ -159,7 +159,7 @@ def _press_in_list(screen: Screen, key: str, model: ClusterView) -> Screen:
         case "enter" | "right" | "l" | "x" if rows:
             chosen = rows[position].id
             notice = "select one holder, then press x" if key == "x" else ""
-            return replace(screen, selected=chosen, looks_at=chosen, contender="", notice=notice)
+            return replace(screen, selected=chosen, opened_id=chosen, contender="", notice=notice)
         case _ if rows and key in _STEPS:
             return replace(screen, selected=rows[_moved(position, key, len(rows))].id)
         case _:
@@ -167,10 +167,10 @@ def _press_in_list(screen: Screen, key: str, model: ClusterView) -> Screen:
 
 
 def _press_in_details(screen: Screen, key: str, model: ClusterView) -> Screen:
-    claim = opened(model.claims, screen)
-    if claim is None:
+    holding = opened(model.holdings, screen)
+    if holding is None:
         return screen
-    contenders, position = claim.contenders, contender_position(claim, screen)
+    contenders, position = holding.contenders, contender_position(holding, screen)
     if key in _STEPS:
         return replace(screen, contender=contenders[_moved(position, key, len(contenders))].znode)
     return _ask(screen, contenders[position], model) if key == "x" else screen

@@ -42,7 +42,7 @@ class Terminal:
         try:
             yield
         finally:
-            self.give_back()
+            self.restore()
 
     def take(self) -> None:
         """Set up the terminal. Can be called again if another program may have changed its settings."""
@@ -51,9 +51,9 @@ class Terminal:
         tty.setcbreak(self._keyboard)
         self._console.set_alt_screen(True)
         self._console.show_cursor(False)
-        self.forget()
+        self.invalidate()
 
-    def give_back(self) -> None:
+    def restore(self) -> None:
         """Restore the terminal. Never raises, even if the terminal is gone."""
         settings, self._settings = self._settings, None
         if settings is not None:
@@ -69,7 +69,7 @@ class Terminal:
         width, height = os.get_terminal_size(self._keyboard)
         return width, height
 
-    def forget(self) -> None:
+    def invalidate(self) -> None:
         """Write the next frame completely, because the contents of the screen are unknown."""
         self._drawn = []
 
@@ -89,8 +89,8 @@ class Terminal:
 
     async def pressed(self) -> list[str] | None:
         """Wait for keys, and return their names (see `coord.tui.keys`), or None if the terminal is gone."""
-        patience = ESCAPE_DELAY if self._keys.is_waiting else float("inf")
-        with trio.move_on_after(patience) as waiting:
+        timeout = ESCAPE_DELAY if self._keys.is_waiting else float("inf")
+        with trio.move_on_after(timeout) as waiting:
             await trio.lowlevel.wait_readable(self._keyboard)
         if waiting.cancelled_caught:
             return self._keys.flush()

@@ -1,6 +1,6 @@
 """The whole screen, as a pure function of the model, the user's choices and the size.
 
-From top to bottom: cluster, members, readers, subtrees with a policy, list of claims (or the details of one claim),
+From top to bottom: cluster, members, readers, subtrees with a policy, list of holdings (or the details of one holding),
 events, keys. No information is shown by colour alone, and no styles differ only in red and green.
 """
 
@@ -55,13 +55,13 @@ def view(model: ClusterView, screen: Screen, size: ScreenSize) -> Frame:
         top += subtrees(statuses, width, height)
     if height is not None:
         del top[max(height - len(footer) - HEADINGS - FEWEST_ROWS, 1) :]
-    rows = rows_of(model.claims, screen)
-    wanted = len(details(model, screen, width, height)) if screen.looks_at else len(rows) + HEADINGS
+    rows = rows_of(model.holdings, screen)
+    wanted = len(details(model, screen, width, height)) if screen.opened_id else len(rows) + HEADINGS
     room = None if height is None else height - len(top) - len(footer)
     for_events = _room_for_events(room, wanted, len(model.events))
     if room is not None:
         room = max(room - for_events - (1 if for_events else 0), 0)
-    middle = details(model, screen, width, room) if screen.looks_at else listing(model, screen, rows, width, room)
+    middle = details(model, screen, width, room) if screen.opened_id else listing(model, screen, rows, width, room)
     if room is not None:
         middle += [[]] * (room - len(middle))
     return Frame([*top, *middle, *_events(model, screen.zone, for_events, width), *footer], width, height)
@@ -101,9 +101,9 @@ def _totals(model: ClusterView, width: int) -> list[Line]:
         counts += [(" " if not counts else "  ", ""), (f"{label} ", LABEL), (count(number), "")]
     version: Line = [(f"version {model.version}", LABEL)] if model.version and width >= 80 else []
     left_half = width // 2
-    pace = _pace("requests/s", rate(model.requests[-1] if model.requests else None), model.requests, left_half)
+    pace = _metric("requests/s", rate(model.requests[-1] if model.requests else None), model.requests, left_half)
     newest = next((value for value in reversed(model.latency_ms) if value is not None), None)
-    writes = _pace("write", milliseconds(newest), model.latency_ms, width - left_half)
+    writes = _metric("write", milliseconds(newest), model.latency_ms, width - left_half)
     return [joined(counts, version, width), [*pace, *writes]]
 
 
@@ -111,7 +111,7 @@ def _leadership(model: ClusterView, *, is_short: bool) -> Line:
     if not model.members:
         return [("asking for the cluster", LABEL)]
     if not model.answering:
-        silent = duration(model.silent)
+        silent = duration(model.silent_seconds)
         text = f"no answer {silent}" if is_short else f"no server answers for {silent}; retrying"
         return [(f"{FAILS} {text}", TROUBLE)]
     total = len(model.members)
@@ -124,7 +124,7 @@ def _leadership(model: ClusterView, *, is_short: bool) -> Line:
     return [(f"{LEADS_MARK} member {model.leader} leads", LEADS), (f" term {model.term}", ""), (here, here_style)]
 
 
-def _pace(label: str, value: str, series: Series, width: int) -> Line:
+def _metric(label: str, value: str, series: Series, width: int) -> Line:
     """Return a label, a number and its sparkline, in exactly `width` cells."""
     text = f" {label} "
     line = sparkline(series, max(width - len(text) - 10, 0))
@@ -185,7 +185,7 @@ def _footer(screen: Screen, width: int) -> Line:
         ]
     line: list[tuple[str, str]] = []
     room = width + 1  # the last blank need not fit
-    for entry in _HELP_KEYS if screen.shows_help else _DETAILS_KEYS if screen.looks_at else _LIST_KEYS:
+    for entry in _HELP_KEYS if screen.shows_help else _DETAILS_KEYS if screen.opened_id else _LIST_KEYS:
         key, what = entry.split(" ", 1)
         room -= len(entry) + 2
         if room >= 0:

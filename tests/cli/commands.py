@@ -15,7 +15,7 @@ from click.testing import CliRunner
 from coord.cli import main
 from tests.platform.processes import PROC
 
-PATIENCE = 60.0  # seconds; reached only by a failing test
+TEST_TIMEOUT = 60.0  # seconds; reached only by a failing test
 
 
 @dataclass(frozen=True)
@@ -55,7 +55,7 @@ class Shell:
             [sys.executable, "-m", "coord", *arguments],
             input=stdin,
             capture_output=True,
-            timeout=PATIENCE,
+            timeout=TEST_TIMEOUT,
             env=self.environment | environment,
             check=False,
         )
@@ -112,12 +112,12 @@ class Terminal:
 
     def wait(self) -> int:
         """Wait for the command's end and return its exit code."""
-        return self._process.wait(PATIENCE)
+        return self._process.wait(TEST_TIMEOUT)
 
 
 def until(condition: Callable[[], bool]) -> None:
     """Wait until `condition` is true."""
-    end = time.monotonic() + PATIENCE
+    end = time.monotonic() + TEST_TIMEOUT
     while not condition():
         assert time.monotonic() < end, "it does not happen"
         time.sleep(0.01)

@@ -14,7 +14,7 @@ import trio
 from coord.local.processes import lines_of
 from tests.platform.processes import PROC
 
-PATIENCE = 60.0  # seconds; reached only by a failing test
+TEST_TIMEOUT = 60.0  # seconds; reached only by a failing test
 MARK = "COORD_TEST_MARK"
 
 
@@ -27,7 +27,7 @@ class Command:
         self._mark = f"{MARK}={mark}".encode()
 
     async def until_printed(self, text: str) -> None:
-        with trio.fail_after(PATIENCE):
+        with trio.fail_after(TEST_TIMEOUT):
             while not any(text in line for line in self.printed):
                 assert self.process.poll() is None, "\n".join(["it has ended:", *self.printed])
                 await trio.sleep(0.02)
@@ -38,7 +38,7 @@ class Command:
         return await self.wait()
 
     async def wait(self) -> int:
-        with trio.fail_after(PATIENCE):
+        with trio.fail_after(TEST_TIMEOUT):
             return await self.process.wait()
 
     def processes_left(self) -> list[int]:
@@ -77,7 +77,7 @@ async def coord(*arguments: str, directory: Path) -> AsyncIterator[Command]:
             with trio.CancelScope(shield=True):
                 if process.poll() is None:
                     process.send_signal(signal.SIGINT)
-                    with trio.move_on_after(PATIENCE):
+                    with trio.move_on_after(TEST_TIMEOUT):
                         await process.wait()
                 process.kill()
                 await process.wait()

@@ -18,7 +18,7 @@ PROGRAM: Final = """\
 #!/bin/sh
 if [ -n "$_COORD_COMPLETE" ]; then
     exec "{python}" -c "import coord.cli.common.znode_paths as paths, coord.cli
-paths.PATIENCE = 60.0
+paths.COMPLETION_TIMEOUT = 60.0
 coord.cli.main(prog_name='coord')" "$@"
 fi
 printf '%s\\n' "$@" > called.part

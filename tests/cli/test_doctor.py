@@ -88,7 +88,7 @@ def test_bad_configuration_is_reported_with_remedy(
 
     (finding,) = [each for each in findings if each.verdict > Verdict.OK]
     assert (finding.check, finding.verdict) == (check, verdict)
-    assert words in finding.says
+    assert words in finding.message
     assert finding.remedy
 
 
@@ -102,7 +102,7 @@ def test_certificate_for_clients_is_checked(tmp_path: Path, days: int, verdict: 
     *_, found = configuration(tmp_path, f"[tls]\ncert = '{papers.cert}'\nkey = '{papers.key}'")
 
     assert (found.check, found.verdict) == ("tls", verdict)
-    assert words in found.says
+    assert words in found.message
 
 
 def test_certificate_for_members_is_checked(tmp_path: Path) -> None:
@@ -114,7 +114,7 @@ def test_certificate_for_members_is_checked(tmp_path: Path) -> None:
     )
 
     assert (found.check, found.verdict) == ("peer_tls", Verdict.BAD)
-    assert "other members refuse it" in found.says
+    assert "other members refuse it" in found.message
 
 
 @pytest.mark.needs("openssl")
@@ -137,7 +137,7 @@ def test_certificate_for_members_must_work_in_both_directions(
     *_, found = configuration(tmp_path, f"[peer_tls]\nca = '{ca}'\ncert = '{cert}'\nkey = '{key}'")
 
     assert (found.check, found.verdict) == ("peer_tls", verdict)
-    assert words in found.says
+    assert words in found.message
 
 
 def test_invalid_private_key_is_reported(tmp_path: Path) -> None:
@@ -146,14 +146,14 @@ def test_invalid_private_key_is_reported(tmp_path: Path) -> None:
     *_, found = configuration(tmp_path, f"[tls]\ncert = '{papers.cert}'\nkey = '{papers.cert}'")
 
     assert found.verdict is Verdict.BAD
-    assert "expected a private key in PEM" in found.says
+    assert "expected a private key in PEM" in found.message
 
 
 def test_data_directory_is_measured_and_left_unchanged(tmp_path: Path) -> None:
     findings = list(check_data(tmp_path / "not" / "there"))
 
     assert [finding.check for finding in findings] == ["data", "file system", "disk space", "disk"]
-    assert "syncs of 4 KiB" in findings[-1].says
+    assert "syncs of 4 KiB" in findings[-1].message
     assert list(tmp_path.iterdir()) == []
 
 
@@ -182,7 +182,7 @@ def probe(member: int, *, skew: float = 0.0, **changes: Any) -> Probe:
     return Probe(
         Address(f"m{member}", 1),
         is_listening=True,
-        words={"zk_open_file_descriptor_count": "20", "zk_max_file_descriptor_count": "1024"},
+        mntr={"zk_open_file_descriptor_count": "20", "zk_max_file_descriptor_count": "1024"},
         round_trip=0.001,
         skew=skew,
         status=replace(status, **changes),
@@ -233,7 +233,7 @@ def test_member_unreachable_for_leader_is_bad() -> None:
 
 def test_server_short_of_file_descriptors_is_bad() -> None:
     full = probe(1)
-    full.words["zk_open_file_descriptor_count"] = "1000"
+    full.mntr["zk_open_file_descriptor_count"] = "1000"
 
     assert verdicts(list(check_servers([full])))["open files of m1:1"] is Verdict.BAD
 
@@ -284,7 +284,9 @@ def test_doctor_prints_the_commands_that_close_the_root_and_the_system_znodes() 
         for finding in acl_findings(f"{server.address}/app"):  # it ignores the chroot
             assert shell.ask(*shlex.split(finding["remedy"].partition(": coord ")[2])).code == 0
 
-        assert [each["says"] for each in acl_findings(server.address)] == ["the root and the system znodes are closed"]
+        assert [each["message"] for each in acl_findings(server.address)] == [
+            "the root and the system znodes are closed"
+        ]
         for path in "/app", f"{POLICY_PATH}/app", "/zookeeper/quota/app":
             with pytest.raises(NoAuth):
                 client.create(path)
@@ -303,8 +305,8 @@ def test_doctor_reads_hidden_acls_as_an_operator() -> None:
 
     found = {finding["check"]: finding for finding in told.document["findings"]}
     assert found[f"server {server.address}"]["verdict"] == found["leader"]["verdict"] == "ok"
-    assert found["ACL of /"]["says"].startswith("/ is open to all (world:anyone:cdw)")
-    assert found["ACL of a system znode"]["says"].startswith("/zookeeper/quota is open to all")
+    assert found["ACL of /"]["message"].startswith("/ is open to all (world:anyone:cdw)")
+    assert found["ACL of a system znode"]["message"].startswith("/zookeeper/quota is open to all")
 
 
 @pytest.mark.ci
@@ -319,9 +321,9 @@ def test_doctor_names_open_children_of_a_closed_root() -> None:
         found, skipped = acl_findings(server.address)
 
     assert (found["verdict"], skipped["verdict"]) == ("warn", "unknown")
-    assert "all clients can change /open0000, /open0001, " in found["says"]
-    assert found["says"].endswith("/open0009 and 989 more")
-    assert "2 children of the root after the first 1,000" in skipped["says"]
+    assert "all clients can change /open0000, /open0001, " in found["message"]
+    assert found["message"].endswith("/open0009 and 989 more")
+    assert "2 children of the root after the first 1,000" in skipped["message"]
 
 
 @pytest.mark.parametrize(("used", "verdict"), [(800, Verdict.OK), (801, Verdict.WARN), (990, Verdict.BAD)])
@@ -351,7 +353,7 @@ def test_doctor_names_checks_impossible_with_zookeeper(zookeeper_address: str) -
     found = {finding["check"]: finding for finding in told.document["findings"]}
     assert found[f"server {zookeeper_address}"]["verdict"] == "ok"
     assert found["members"]["verdict"] == "unknown"
-    assert "plain ZooKeeper" in found["members"]["says"]
+    assert "plain ZooKeeper" in found["members"]["message"]
 
 
 @pytest.mark.e2e

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from coord import Cluster
-from tests.cli.commands import PATIENCE, Shell, is_alive, numbers_in, until
+from tests.cli.commands import TEST_TIMEOUT, Shell, is_alive, numbers_in, until
 from tests.cli.holders import Holder, holding, violations
 from tests.conftest import SERVER_KINDS
 
@@ -60,7 +60,7 @@ def test_sigterm_stops_command_and_resigns(shell: Shell, tmp_path: Path) -> None
     with two_candidates(shell, tmp_path) as (first, second):
         first.process.terminate()
 
-        assert first.process.wait(PATIENCE) == 0
+        assert first.process.wait(TEST_TIMEOUT) == 0
         assert not is_alive(first.worker)
         assert_succession(first, second, tmp_path)
         assert len(shell.ask("ls", "/e").lines) == 1
@@ -71,7 +71,7 @@ def test_waiting_candidate_leaves_on_sigterm(shell: Shell, tmp_path: Path) -> No
     with two_candidates(shell, tmp_path) as (_, second):
         second.process.terminate()
 
-        assert second.process.wait(PATIENCE) == 0
+        assert second.process.wait(TEST_TIMEOUT) == 0
         assert second.started == []
         assert len(shell.ask("ls", "/e").lines) == 1
 
@@ -84,7 +84,7 @@ def test_ended_command_is_restarted_by_same_leader(shell: Shell, tmp_path: Path)
         until(lambda: len(numbers_in(tmp_path / "tokens")) >= 3)
         process.terminate()
 
-        _, log = process.communicate(timeout=PATIENCE)
+        _, log = process.communicate(timeout=TEST_TIMEOUT)
 
     assert process.returncode == 0
     assert len(set(numbers_in(tmp_path / "tokens"))) == 1, "it leads all the time"
@@ -113,5 +113,5 @@ def test_isolated_leader_stops_command_and_becomes_candidate_again(coord_cluster
 
         second.process.send_signal(signal.SIGTERM)
         first.wait_started(2)
-        assert second.process.wait(PATIENCE) == 0
+        assert second.process.wait(TEST_TIMEOUT) == 0
         assert violations(witness) == []

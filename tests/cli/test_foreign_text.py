@@ -12,7 +12,7 @@ from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.tables import plain_table
 from coord_client.sync import connect
 from coord_protocol.errors import ConnectionLost, NoNode
-from tests.cli.commands import ON_A_TERMINAL, PATIENCE, Shell
+from tests.cli.commands import ON_A_TERMINAL, TEST_TIMEOUT, Shell
 
 # U+202E reverses the direction of text. Servers refuse control characters in znode names, but not in data, nor in names
 # of sessions and leases; and a server can be hostile itself.
@@ -39,7 +39,7 @@ def test_name_is_exact_in_pipe_and_escaped_on_terminal(coord_address: str) -> No
         commands = ["ls", "ls|-l", "tree", f"create|/{NAME}/x", f"get|/{NAME}/y", "session|list"]
         on_terminal = subprocess.run(
             [sys.executable, "-c", ON_A_TERMINAL, sys.executable, "-c", COMMANDS, *commands],
-            env=shell.environment, input=b"", capture_output=True, timeout=PATIENCE, check=True,
+            env=shell.environment, input=b"", capture_output=True, timeout=TEST_TIMEOUT, check=True,
         ).stdout.decode()  # fmt: skip
 
     assert shell.ask("ls").lines == [NAME]

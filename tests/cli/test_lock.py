@@ -10,7 +10,7 @@ import pytest
 
 from coord.local.ports import free_ports
 from coord_client.sync import connect
-from tests.cli.commands import PATIENCE, Shell, is_alive, numbers_in, until
+from tests.cli.commands import TEST_TIMEOUT, Shell, is_alive, numbers_in, until
 from tests.cli.holders import holding
 from tests.conftest import SERVER_KINDS
 
@@ -35,7 +35,7 @@ def test_commands_run_one_at_a_time_with_growing_tokens(shell: Shell, tmp_path: 
     script = f'cd {tmp_path}; set -C; : > witness || exit 9; echo "$COORD_LOCK_TOKEN" >> tokens; sleep 0.05; rm witness'
     processes = [shell.start("lock", "/l", "--", "sh", "-c", script) for _ in range(5)]
 
-    assert [process.wait(PATIENCE) for process in processes] == [0] * 5
+    assert [process.wait(TEST_TIMEOUT) for process in processes] == [0] * 5
 
     tokens = numbers_in(tmp_path / "tokens")
     assert len(set(tokens)) == 5
@@ -57,7 +57,7 @@ def test_shared_holders_run_together_and_writer_alone(shell: Shell, tmp_path: Pa
 
     (tmp_path / "go").touch()
 
-    assert [process.wait(PATIENCE) for process in (*both, writer, late)] == [0] * 4
+    assert [process.wait(TEST_TIMEOUT) for process in (*both, writer, late)] == [0] * 4
     assert (tmp_path / "order").read_text().split() == ["writer", "late"]
 
 
@@ -128,7 +128,7 @@ def test_signals_are_passed_to_command(coord_shell: Shell, tmp_path: Path) -> No
 
         process.terminate()
 
-        assert process.wait(PATIENCE) == 5
+        assert process.wait(TEST_TIMEOUT) == 5
 
 
 @pytest.mark.ci
@@ -140,7 +140,7 @@ def test_sigterm_while_waiting_leaves_queue(coord_shell: Shell, tmp_path: Path) 
 
             second.terminate()
 
-            assert second.wait(PATIENCE) == 128 + signal.SIGTERM
+            assert second.wait(TEST_TIMEOUT) == 128 + signal.SIGTERM
         assert len(coord_shell.ask("ls", "/l").lines) == 1
 
 
@@ -160,7 +160,7 @@ def test_command_that_ignores_sigterm_is_killed_with_children(coord_shell: Shell
 
         coord_shell.ask("rm", f"/l/{znode}")
 
-        _, errors = holder.process.communicate(timeout=PATIENCE)
+        _, errors = holder.process.communicate(timeout=TEST_TIMEOUT)
         assert holder.process.returncode == 75
         assert b"another client changed its znode" in errors
         assert not is_alive(holder.worker)
@@ -234,4 +234,4 @@ def test_once_waits_for_the_end_of_a_run(coord_shell: Shell) -> None:
         process = coord_shell.start("once", "/job", "--every", "0.1", "--wait", "--", "sh", "-c", "exit 7")
         until(lambda: len(client.get_children("/job/lock")) == 2)
 
-    assert process.wait(PATIENCE) == 7
+    assert process.wait(TEST_TIMEOUT) == 7

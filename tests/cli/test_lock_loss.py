@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from coord import Cluster
-from tests.cli.commands import PATIENCE, Shell, children_of, is_alive, until
+from tests.cli.commands import TEST_TIMEOUT, Shell, children_of, is_alive, until
 from tests.cli.holders import Holder, holding, violations
 
 pytestmark = pytest.mark.e2e
@@ -58,7 +58,7 @@ def test_guard_stops_command_when_coord_lock_is_frozen(shell: Shell, tmp_path: P
 
         assert_no_overlap(first, second, tmp_path)
         first.process.send_signal(signal.SIGCONT)
-        _, errors = first.process.communicate(timeout=PATIENCE)
+        _, errors = first.process.communicate(timeout=TEST_TIMEOUT)
         assert first.process.returncode == 75
         assert b"session could not be confirmed in time" in errors
 
@@ -82,7 +82,7 @@ def test_command_is_killed_with_its_guard(shell: Shell, tmp_path: Path) -> None:
         os.kill(guard, signal.SIGKILL)
 
         assert_no_overlap(first, second, tmp_path)
-        assert first.process.wait(PATIENCE) == 75
+        assert first.process.wait(TEST_TIMEOUT) == 75
 
 
 @pytest.mark.needs_linux("prctl")
@@ -114,7 +114,7 @@ def test_coord_lock_kills_command_when_guard_is_frozen(shell: Shell, tmp_path: P
         shell.coord("rm", f"/l/{znode}")
 
         first.wait_stopped()
-        assert first.process.wait(PATIENCE) == 75
+        assert first.process.wait(TEST_TIMEOUT) == 75
 
 
 @pytest.mark.ci
@@ -136,7 +136,7 @@ def test_command_is_stopped_when_its_server_freezes(coord_cluster: Cluster, tmp_
         cluster.pause(cut_off)
         assert_no_overlap(first, second, witness)
         cluster.resume(cut_off)
-        assert first.process.wait(PATIENCE) == 75
+        assert first.process.wait(TEST_TIMEOUT) == 75
 
 
 @pytest.mark.ci
@@ -149,4 +149,4 @@ def test_lock_survives_election_of_servers(coord_cluster: Cluster, tmp_path: Pat
         cluster.leader()
         first.process.terminate()
 
-        assert first.process.wait(PATIENCE) == 128 + signal.SIGTERM
+        assert first.process.wait(TEST_TIMEOUT) == 128 + signal.SIGTERM

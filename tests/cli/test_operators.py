@@ -161,7 +161,7 @@ def test_user_without_operator_rights_is_told_what_is_hidden_or_refused(
         quota = shell.ask("quota", "set", "/mine", "--max-znodes=5")
 
     assert finding["verdict"] == "unknown"
-    assert finding["says"].endswith("may not read them: /, /zookeeper, /zookeeper/quota")
+    assert finding["message"].endswith("may not read them: /, /zookeeper, /zookeeper/quota")
     assert "0x" in sessions.text, "ACLs hide the name of a session, not the session"
     assert "ACLs hide some paths or names" in sessions.stderr
     assert "operator rights if the system znodes are closed" in quota.stderr

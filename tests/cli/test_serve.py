@@ -15,7 +15,7 @@ from coord.local.ports import free_ports
 from coord.server.configuration.environment import VARIABLES
 from coord.server.configuration.loading import load_settings
 from coord.tree.acl import digest_of
-from tests.cli.commands import PATIENCE, until
+from tests.cli.commands import TEST_TIMEOUT, until
 from tests.conftest import serving
 
 SECRETS = {"peer_secret", "super_digest"}
@@ -70,7 +70,7 @@ def test_passwords_are_read_only_at_the_start(tmp_path: Path) -> None:
         admin = KazooClient(address, auth_data=[("digest", "super:old")])
         try:
             for client in bob, admin:
-                client.start(timeout=PATIENCE)
+                client.start(timeout=TEST_TIMEOUT)
             bob.create("/bob", b"his", acl=[make_acl("sasl", "bob", all=True)])
             assert bob.get("/bob")[0] == admin.get("/bob")[0] == b"his"
         finally:

@@ -74,7 +74,7 @@ def test_unfinished_upgrade_is_reported() -> None:
 
 
 def test_table_lists_silent_member_known_from_others() -> None:
-    rows = rows_of([answer(1), StatusAnswer(Address("b", 1)), StatusAnswer(Address("x", 9), excuse="no leader")])
+    rows = rows_of([answer(1), StatusAnswer(Address("b", 1)), StatusAnswer(Address("x", 9), why_no_status="no leader")])
 
     assert rows[1:] == [["2", "b:1", "no", "answer"], ["?", "x:9", "no", "leader"]]
 

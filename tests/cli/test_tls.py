@@ -18,7 +18,7 @@ from coord.server.configuration.settings import Settings, TlsSettings
 from coord_client.sync import connect
 from coord_protocol.address import Address
 from tests.certificates import Authority, Papers
-from tests.cli.commands import PATIENCE, Shell
+from tests.cli.commands import TEST_TIMEOUT, Shell
 
 pytestmark = pytest.mark.e2e
 
@@ -101,7 +101,7 @@ def test_every_command_opens_its_sessions_with_tls(
     with (
         serving(tmp_path) as secured,
         connect(
-            secured.shell.servers, session_timeout=PATIENCE, tls=secured.authority.client_context(secured.papers)
+            secured.shell.servers, session_timeout=TEST_TIMEOUT, tls=secured.authority.client_context(secured.papers)
         ) as observer,
     ):
         for name, command in commands_of(main):
@@ -133,7 +133,7 @@ def test_only_cluster_options_open_connections() -> None:
 
 
 def test_completion_uses_tls_variables(secured: Secured, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(znode_paths, "PATIENCE", PATIENCE)
+    monkeypatch.setattr(znode_paths, "COMPLETION_TIMEOUT", TEST_TIMEOUT)
     ca, both = str(secured.authority.pem), str(secured.papers.both)
 
     ended = secured.shell.ask("get", "/zoo", _COORD_COMPLETE="fish", COORD_TLS_CA=ca, COORD_TLS_CERT=both)

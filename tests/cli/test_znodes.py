@@ -15,7 +15,7 @@ import trio
 from coord.local.cluster import running
 from coord.local.embedded import embedded
 from coord.local.ports import free_ports
-from tests.cli.commands import PATIENCE, Shell
+from tests.cli.commands import TEST_TIMEOUT, Shell
 from tests.conftest import SERVER_KINDS
 
 pytestmark = pytest.mark.e2e
@@ -275,7 +275,7 @@ def test_watch_prints_changes_until_interrupted(shell: Shell, watching: subproce
         ("DELETED", "/w/child"),
     ]
     watching.send_signal(signal.SIGINT)
-    assert watching.wait(PATIENCE) == 130
+    assert watching.wait(TEST_TIMEOUT) == 130
 
 
 @pytest.mark.ci
@@ -296,7 +296,7 @@ async def test_watch_reports_gap_after_reconnect(tmp_path: Path) -> None:
             shell.coord("create", "/w")
             event = await trio.to_thread.run_sync(process.stdout.readline)
             assert event.split()[1:] == [b"CREATED", b"/w"]
-            assert process.wait(PATIENCE) == 0
+            assert process.wait(TEST_TIMEOUT) == 0
 
 
 def test_missing_path_gets_suggestion(shell: Shell) -> None:

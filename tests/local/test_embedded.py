@@ -209,10 +209,10 @@ def test_cancelled_scope_stops_server(backend: str, seconds: float) -> None:
     """Cancelled during the start, or later."""
 
     async def main() -> None:
-        with anyio.move_on_after(seconds) as patience:
+        with anyio.move_on_after(seconds) as deadline:
             async with coord.embedded():
                 await anyio.sleep(60)
-        assert patience.cancelled_caught
+        assert deadline.cancelled_caught
 
     anyio.run(main, backend=backend)
     assert what_is_open()[1] == set()

@@ -12,7 +12,7 @@ from coord.raft.types import Index, MemberId
 from coord.transport.handshake import SPOKEN, LinkHello
 from coord_protocol.address import Address
 
-PATIENCE = 10.0  # seconds; reached only by a failing test
+TEST_TIMEOUT = 10.0  # seconds; reached only by a failing test
 HELLO = LinkHello(SPOKEN, 0, MemberId(1), MemberId(2), 1, 5, Index(0)).encode()
 SILENCE = 0.05  # seconds; data that is not held back arrives much faster
 
@@ -51,7 +51,7 @@ async def stage() -> AsyncIterator[Stage]:
     async with trio.open_nursery() as nursery:
         (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
         nursery.start_soon(trio.serve_listeners, take, [listener])
-        with trio.fail_after(PATIENCE):
+        with trio.fail_after(TEST_TIMEOUT):
             # The other ports are unused.
             async with open_network({1: 1, 2: listener.socket.getsockname()[1], 3: 3}) as network:
                 stage = Stage(network, accepted)

@@ -7,7 +7,7 @@ import sys
 import pytest
 import trio
 
-from coord.local.processes import STOP_PATIENCE, end, open_process
+from coord.local.processes import STOP_TIMEOUT, end, open_process
 
 pytestmark = pytest.mark.e2e
 
@@ -28,14 +28,14 @@ async def test_suspended_process_ends_at_once() -> None:
     process = await started(SLEEPER)
     process.send_signal(signal.SIGSTOP)
 
-    with trio.fail_after(STOP_PATIENCE):
+    with trio.fail_after(STOP_TIMEOUT):
         await end([process])
 
     assert process.poll() == -signal.SIGTERM
 
 
 async def test_process_that_ignores_sigterm_is_killed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("coord.local.processes.STOP_PATIENCE", 0.1)
+    monkeypatch.setattr("coord.local.processes.STOP_TIMEOUT", 0.1)
     process = await started(DEAF)
 
     await end([process])

@@ -154,11 +154,11 @@ def samples(count: int = 12) -> list[Sample]:
 
 
 def model(
-    *, leases: Sequence[LeaseInfo] | None = None, lost: Mapping[int, str] | None = None, looks_at: str = ""
+    *, leases: Sequence[LeaseInfo] | None = None, lost: Mapping[int, str] | None = None, opened_id: str = ""
 ) -> ClusterView:
     """Return the model after twelve seconds.
 
-    `lost`: members that have not answered since the fifth second, with their excuse.
+    `lost`: members that have not answered since the fifth second, with their `why_silent`.
     """
     history = SampleHistory()
     seen = ClusterView(0.0, 0)
@@ -172,9 +172,9 @@ def model(
         details = {
             znode: Detail(48_000 + number, NOON_MS - 60_000 * number, name.encode(), len(name))
             for number, (znode, name) in enumerate((key, each.name) for each in LEASES for key in each.znodes)
-            if looks_at and znode.startswith(looks_at)
+            if opened_id and znode.startswith(opened_id)
         }
-        everybody_is_lost = all(answer.excuse for answer in answers)
+        everybody_is_lost = all(answer.why_silent for answer in answers)
         held = None if everybody_is_lost else LEASES if leases is None else leases
         seen = history.observe(Sample(sample.at, answers, held, details))
     return seen

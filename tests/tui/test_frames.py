@@ -40,7 +40,7 @@ def test_list(size: ScreenSize, name: str) -> None:
 
 @pytest.mark.parametrize(("size", "name"), [(SMALL, "lock-small"), (USUAL, "lock-usual"), (WIDE, "lock-wide")])
 def test_one_lock(size: ScreenSize, name: str) -> None:
-    check(view(model(looks_at="/pool/leader"), Screen(looks_at="/pool/leader"), size), name)
+    check(view(model(opened_id="/pool/leader"), Screen(opened_id="/pool/leader"), size), name)
 
 
 @pytest.mark.parametrize(
@@ -50,8 +50,8 @@ def test_one_lock(size: ScreenSize, name: str) -> None:
         (Screen(filter="pool", is_typing=True, sort=Sort.REMAINING), "filter"),
         (Screen(filter="nothing of the kind"), "no-match"),
         (Screen(is_paused=True, shows_idle=True, selected="#42"), "paused-with-idle"),
-        (Screen(looks_at="/gone"), "lock-gone"),
-        (Screen(looks_at="#48"), "lease"),
+        (Screen(opened_id="/gone"), "lock-gone"),
+        (Screen(opened_id="#48"), "lease"),
     ],
 )
 def test_screen_after_keys(screen: Screen, name: str) -> None:
@@ -133,7 +133,7 @@ def test_selected_line_is_always_visible() -> None:
     "draw",
     [
         lambda size, seen: view(seen, Screen(), size),
-        lambda size, seen: view(seen, Screen(looks_at="/pool/leader"), size),
+        lambda size, seen: view(seen, Screen(opened_id="/pool/leader"), size),
         lambda size, seen: view(seen, Screen(shows_help=True), size),
         lambda size, seen: view(seen, after("x"), size),
         lambda size, seen: view(seen, Screen(notice="long " * 100), size),
@@ -141,7 +141,7 @@ def test_selected_line_is_always_visible() -> None:
 )
 def test_frame_fills_its_size_exactly(size: ScreenSize, draw: Callable[[ScreenSize, ClusterView], Frame]) -> None:
     """One more cell would scroll the screen; one less would leave a part of the previous frame."""
-    frame = draw(size, model(looks_at="/pool/leader"))
+    frame = draw(size, model(opened_id="/pool/leader"))
 
     assert len(frame.lines) == size.height
     assert {sum(cell_len(text) for text, _ in line) for line in frame.lines} == {size.width}

@@ -48,7 +48,7 @@ def test_restarted_server_has_no_rate_at_first() -> None:
 
 
 def test_returned_server_has_no_rate_at_first() -> None:
-    away = replace(answer(1, 0.0, received=100), excuse="no answer", since=1.0)
+    away = replace(answer(1, 0.0, received=100), why_silent="no answer", since=1.0)
 
     model = seen([answer(1, 0.0, received=100)], [away], [answer(1, 2.0, received=500)])
 
@@ -86,12 +86,12 @@ def test_no_leader_if_newest_term_has_none() -> None:
 
 def test_dead_leader_is_not_shown_as_leader() -> None:
     """Its last status says that it is the leader, but the answering members know better."""
-    dead = replace(answer(2), excuse="no answer", since=0.0)
+    dead = replace(answer(2), why_silent="no answer", since=0.0)
 
     model = seen([answer(1, leader=None, term=7), dead])
 
     assert model.leader is None
-    assert [(member.number, member.excuse) for member in model.members] == [(1, ""), (2, "no answer")]
+    assert [(member.number, member.why_silent) for member in model.members] == [(1, ""), (2, "no answer")]
 
 
 def test_member_with_two_addresses_is_shown_once() -> None:
@@ -109,32 +109,35 @@ def test_member_that_never_started_is_listed() -> None:
 
     model = seen([ServerAnswer(ADDRESSES[1], said), answer(2)])
 
-    assert [(member.number, member.excuse) for member in model.members][2] == (3, NEVER_SEEN)
+    assert [(member.number, member.why_silent) for member in model.members][2] == (3, NEVER_SEEN)
 
 
 def test_silence_counts_from_last_answering_member() -> None:
     history = SampleHistory()
     history.observe(Sample(0.0, [answer(1), answer(2)], []))
-    dead = [replace(answer(1), excuse="no answer", since=3.0), replace(answer(2), excuse="no answer", since=5.0)]
+    dead = [
+        replace(answer(1), why_silent="no answer", since=3.0),
+        replace(answer(2), why_silent="no answer", since=5.0),
+    ]
 
     model = history.observe(Sample(9.0, dead, None))
 
     assert model.answering == 0
-    assert model.silent == 4.0, "since the last of them fell silent"
+    assert model.silent_seconds == 4.0, "since the last of them fell silent"
     assert model.sessions == 9, "what was heard last stays"
 
 
-# Claims.
+# Holdings.
 
 
-def test_last_claims_are_kept_without_answers() -> None:
+def test_last_holdings_are_kept_without_answers() -> None:
     history = SampleHistory()
     history.observe(Sample(0.0, [answer(1)], LEASES))
 
     model = history.observe(Sample(1.0, [answer(1)], None))
 
-    assert model.claims
-    assert model.are_claims_old
+    assert model.holdings
+    assert model.are_holdings_old
 
 
 # Events.
@@ -179,7 +182,7 @@ def test_repeated_event_is_shown_again() -> None:
 
 def test_events_remain_after_their_member_has_died() -> None:
     told = [event(0, EventKind.ELECTION, "member 2 leads term 7")]
-    dead = replace(answer(2), excuse="no answer", since=1.0)
+    dead = replace(answer(2), why_silent="no answer", since=1.0)
 
     assert seen([answer(2, events=told)], [dead]).events
 

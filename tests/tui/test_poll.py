@@ -13,10 +13,10 @@ from coord.local.cluster import LocalCluster, running
 from coord.tui import poll
 from coord.tui.history import SampleHistory
 from coord.tui.model import Sample, ServerAnswer
-from coord.tui.poll import LATE, NO_ANSWER, NO_LEADER, NOT_COORD, PATIENCE, ClusterPoller, following
+from coord.tui.poll import ANSWER_TIMEOUT, LATE, NO_ANSWER, NO_LEADER, NOT_COORD, ClusterPoller, following
 from coord_client import Create, connect
 from coord_protocol.address import Address
-from tests.e2e.clusters import PATIENCE as TEST_PATIENCE
+from tests.e2e.clusters import PATIENCE as TEST_TIMEOUT
 from tests.e2e.clusters import paused
 
 pytestmark = [pytest.mark.e2e, pytest.mark.ci]
@@ -29,12 +29,12 @@ async def asking(hosts: str) -> AsyncIterator[ClusterPoller]:
         yield cluster
 
 
-async def until_excused(cluster: ClusterPoller, address: str, excuse: str) -> Sample:
-    """Return the first sample in which the server has this excuse ("" if it answers)."""
-    with trio.fail_after(TEST_PATIENCE):
+async def until_silent(cluster: ClusterPoller, address: str, why_silent: str) -> Sample:
+    """Return the first sample in which the server has this `why_silent` ("" if it answers)."""
+    with trio.fail_after(TEST_TIMEOUT):
         while True:
             sample = await cluster.sample(())
-            if answer_of(sample, address).excuse == excuse:
+            if answer_of(sample, address).why_silent == why_silent:
                 return sample
             await trio.sleep(0.05)
 
@@ -54,7 +54,7 @@ async def test_members_are_found_through_one_member(tmp_path: Path) -> None:
             sample = await cluster.sample(())
 
             assert sorted(answer.address for answer in sample.answers) == sorted(servers.servers.split(","))
-            assert all(not answer.excuse and answer.status for answer in sample.answers)
+            assert all(not answer.why_silent and answer.status for answer in sample.answers)
             assert [lease.name for lease in sample.leases or ()] == ["coord top"] * 3
         assert await sessions_of(servers) == [], "sessions end with the scope, and need not expire"
 
@@ -65,10 +65,10 @@ async def test_list_that_takes_too_long_is_shown_in_part(coord_address: str, mon
         await flood.multi([Create(f"/{number}", ephemeral=True) for number in range(4000)])
         async with asking(coord_address) as cluster:
             monkeypatch.setattr(pages, "MAX_PAGE_ITEMS", 1)
-            monkeypatch.setattr(poll, "PATIENCE", 0.2)
+            monkeypatch.setattr(poll, "ANSWER_TIMEOUT", 0.2)
             model = SampleHistory().observe(await cluster.sample(()))
 
-    assert "/lock" in [claim.path for claim in model.claims]
+    assert "/lock" in [holding.path for holding in model.holdings]
     assert "coord session list" in model.why_incomplete
 
 
@@ -94,16 +94,16 @@ async def test_samples_open_no_sessions(tmp_path: Path) -> None:
 async def test_dead_member_is_reported_and_found_again(tmp_path: Path) -> None:
     async with running(tmp_path) as servers, asking(servers.servers) as cluster:
         await servers.kill(3)
-        sample = await until_excused(cluster, servers.address(3), NO_ANSWER)
+        sample = await until_silent(cluster, servers.address(3), NO_ANSWER)
         assert sample.leases is not None, "the others still say who holds what"
         assert answer_of(sample, servers.address(3)).status is not None, "what it said last is kept"
 
         begun = trio.current_time()
         await cluster.sample(())
-        assert trio.current_time() - begun < PATIENCE, "samples do not wait for a dead server"
+        assert trio.current_time() - begun < ANSWER_TIMEOUT, "samples do not wait for a dead server"
 
         await servers.start(3)
-        await until_excused(cluster, servers.address(3), "")
+        await until_silent(cluster, servers.address(3), "")
 
 
 async def test_frozen_member_delays_one_sample_at_most(tmp_path: Path) -> None:
@@ -111,11 +111,11 @@ async def test_frozen_member_delays_one_sample_at_most(tmp_path: Path) -> None:
         leader = await servers.leader()
         frozen = next(member for member in servers.members if member != leader)
         with paused(servers, frozen):
-            await until_excused(cluster, servers.address(frozen), LATE)
+            await until_silent(cluster, servers.address(frozen), LATE)
             begun = trio.current_time()
             await cluster.sample(())
-            assert trio.current_time() - begun < PATIENCE
-        await until_excused(cluster, servers.address(frozen), "")
+            assert trio.current_time() - begun < ANSWER_TIMEOUT
+        await until_silent(cluster, servers.address(frozen), "")
 
 
 async def test_server_without_quorum_is_reported_as_no_leader(tmp_path: Path) -> None:
@@ -123,7 +123,7 @@ async def test_server_without_quorum_is_reported_as_no_leader(tmp_path: Path) ->
         await servers.kill(1)
         await servers.kill(2)
 
-        sample = await until_excused(cluster, servers.address(3), NO_LEADER)
+        sample = await until_silent(cluster, servers.address(3), NO_LEADER)
 
         assert sample.leases is None
 
@@ -139,11 +139,11 @@ async def test_details_contain_token_and_data(tmp_path: Path) -> None:
 
 
 async def test_unreachable_server_is_reported_quickly() -> None:
-    with trio.fail_after(TEST_PATIENCE):
+    with trio.fail_after(TEST_TIMEOUT):
         async with asking("127.0.0.1:1") as cluster:
             sample = await cluster.sample(())
 
-    assert [answer.excuse for answer in sample.answers] == [NO_ANSWER]
+    assert [answer.why_silent for answer in sample.answers] == [NO_ANSWER]
     assert "127.0.0.1:1" in cluster.problems[0]
 
 
@@ -152,5 +152,5 @@ async def test_plain_zookeeper_is_reported(zookeeper_address: str) -> None:
     async with asking(zookeeper_address) as cluster:
         sample = await cluster.sample(())
 
-    assert [answer.excuse for answer in sample.answers] == [NOT_COORD]
+    assert [answer.why_silent for answer in sample.answers] == [NOT_COORD]
     assert "plain ZooKeeper" in cluster.problems[0]

@@ -11,8 +11,8 @@ from kazoo.client import KazooClient
 from kazoo.security import make_digest_acl
 
 from coord.tui import reading
-from coord.tui.claims import Holding
 from coord.tui.history import SampleHistory
+from coord.tui.holdings import Holding
 from coord.tui.model import ClusterView, Sample
 from coord.tui.reading import MAX_DATA_BYTES, DetailReader
 from coord.tui.screen import Screen
@@ -39,16 +39,18 @@ async def observed(client: Client, reader: DetailReader | None = None) -> Cluste
 
 
 def summary(model: ClusterView) -> dict[str, str]:
-    return {each.path: " ".join([each.kind, *(one.name for one in each.holders)]) for each in model.claims if each.path}
+    return {
+        each.path: " ".join([each.kind, *(one.name for one in each.holders)]) for each in model.holdings if each.path
+    }
 
 
 async def until_znodes(client: Client, number: int) -> Holding:
-    """Wait for this number of ephemeral znodes, and return the only claim that has any."""
+    """Wait for this number of ephemeral znodes, and return the only holding that has any."""
     with trio.fail_after(PATIENCE):
         while sum(len(lease.znodes) for lease in await client.leases()) != number:
             await trio.sleep(0.02)
-    (claim,) = [claim for claim in (await observed(client)).claims if claim.path]
-    return claim
+    (holding,) = [holding for holding in (await observed(client)).holdings if holding.path]
+    return holding
 
 
 async def test_recipes_of_coord(coord_address: str) -> None:
@@ -93,11 +95,11 @@ async def test_first_in_the_queue_of_a_semaphore_waits(coord_address: str, kazoo
     kazoo.Semaphore("/s", "first", max_leases=1).acquire()
     async with connect(coord_address, name="second") as client, trio.open_nursery() as nursery:
         nursery.start_soon(Semaphore(client, "/s", 1).__aenter__)
-        claim = await until_znodes(client, 2)
+        holding = await until_znodes(client, 2)
         nursery.cancel_scope.cancel()
 
-    assert (claim.path, claim.permits, len(claim.holders)) == ("/s", 1, 1)
-    assert [each.name for each in claim.contenders] == ["first", "second"]
+    assert (holding.path, holding.permits, len(holding.holders)) == ("/s", 1, 1)
+    assert [each.name for each in holding.contenders] == ["first", "second"]
 
 
 @asynccontextmanager
@@ -122,14 +124,14 @@ async def curator(servers: str, kind: str) -> AsyncIterator[None]:
 async def test_recipes_of_curator(coord_address: str, recipe: str, kind: str, znodes: int) -> None:
     async with connect(coord_address) as client, curator(coord_address, recipe):
         with trio.fail_after(PATIENCE):
-            while not any(each.kind == kind and not each.waiting for each in (await observed(client)).claims):
+            while not any(each.kind == kind and not each.waiting for each in (await observed(client)).holdings):
                 await trio.sleep(0.1)
         async with curator(coord_address, recipe):
-            claim = await until_znodes(client, znodes)
+            holding = await until_znodes(client, znodes)
 
-    assert (claim.path, claim.kind, len(claim.holders), len(claim.waiting)) == ("/c", kind, 1, 1)
-    assert claim.holders[0].lease.lease_id < claim.waiting[0].lease.lease_id
-    assert claim.holders[0].identifier
+    assert (holding.path, holding.kind, len(holding.holders), len(holding.waiting)) == ("/c", kind, 1, 1)
+    assert holding.holders[0].lease.lease_id < holding.waiting[0].lease.lease_id
+    assert holding.holders[0].identifier
 
 
 async def test_long_binary_and_forbidden_data_is_no_name(coord_address: str, kazoo: KazooClient) -> None:

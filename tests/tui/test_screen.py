@@ -4,13 +4,13 @@ from functools import reduce
 
 import pytest
 
-from coord.tui.claims import Holding
+from coord.tui.holdings import Holding
 from coord.tui.model import ClusterView
 from coord.tui.screen import Screen, Sort, press, rows_of
 from tests.tui.scene import LEASES, model
 
 MODEL = model()
-CLAIMS = MODEL.claims
+HOLDINGS = MODEL.holdings
 
 
 def after(*keys: str, start: Screen = Screen(), seen: ClusterView = MODEL) -> Screen:  # noqa: B008  (it is frozen)
@@ -18,11 +18,11 @@ def after(*keys: str, start: Screen = Screen(), seen: ClusterView = MODEL) -> Sc
 
 
 def paths(screen: Screen) -> list[str]:
-    return [claim.path or claim.holders[0].name for claim in rows_of(CLAIMS, screen)]
+    return [holding.path or holding.holders[0].name for holding in rows_of(HOLDINGS, screen)]
 
 
 def selected(screen: Screen) -> Holding:
-    return next(claim for claim in CLAIMS if claim.id == screen.selected)
+    return next(holding for holding in HOLDINGS if holding.id == screen.selected)
 
 
 def test_default_order_is_longest_queue_first() -> None:
@@ -48,14 +48,14 @@ def test_first_row_of_each_order(sort: Sort, first: str) -> None:
 
 
 def test_selection_stops_at_both_ends() -> None:
-    rows = rows_of(CLAIMS, Screen())
+    rows = rows_of(HOLDINGS, Screen())
 
     assert selected(after("up", "k", "page-up")) is rows[0]
     assert selected(after("end", "down", "j")) is rows[-1]
     assert selected(after("down", "j", "up")) is rows[1]
 
 
-def test_selection_keeps_its_claim_after_sorting() -> None:
+def test_selection_keeps_its_holding_after_sorting() -> None:
     chosen = after("down", "down")
 
     assert after("s", start=chosen).selected == chosen.selected
@@ -86,8 +86,8 @@ def test_q_is_a_letter_in_the_filter() -> None:
 def test_enter_shows_details_and_escape_returns() -> None:
     looking = after("down", "enter")
 
-    assert looking.looks_at == looking.selected == "/billing/invoice-run"
-    assert after("esc", start=looking).looks_at == ""
+    assert looking.opened_id == looking.selected == "/billing/invoice-run"
+    assert after("esc", start=looking).opened_id == ""
     assert after("s", start=looking) == looking, "there is nothing to sort"
 
 

@@ -69,7 +69,7 @@ def test_second_take_keeps_original_settings(window: Window) -> None:
     window.terminal.take()
     window.terminal.take()
 
-    window.terminal.give_back()
+    window.terminal.restore()
 
     assert window.settings() == before
 
@@ -87,7 +87,7 @@ def test_all_lines_are_written_after_forget(window: Window) -> None:
     window.terminal.draw(lines("first", "second"))
     window.written()
 
-    window.terminal.forget()
+    window.terminal.invalidate()
     window.terminal.draw(lines("first", "second"))
 
     assert "first" in window.written()

@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 
 import trio
 
-PATIENCE = 30.0  # seconds; only a failing test waits that long
+TEST_TIMEOUT = 30.0  # seconds; only a failing test waits that long
 PROMPT = "the shell is back>"
 
 
@@ -41,13 +41,13 @@ class Terminal:
     async def until(self, condition: Callable[[str], bool]) -> str:
         """Wait until the condition is true, and return that screen."""
         screen = ""
-        with trio.move_on_after(PATIENCE):
+        with trio.move_on_after(TEST_TIMEOUT):
             while True:
                 screen = await self.screen()
                 if condition(screen):
                     return screen
                 await trio.sleep(0.05)
-        raise AssertionError(f"waited {PATIENCE:g} s in vain; the screen is\n{screen}")
+        raise AssertionError(f"waited {TEST_TIMEOUT:g} s in vain; the screen is\n{screen}")
 
     async def until_shown(self, *texts: str) -> str:
         return await self.until(lambda screen: all(text in screen for text in texts))

@@ -43,8 +43,8 @@ RECEIVE_BYTES = 2 * 1024 * 1024  # at least one whole reply, which may be one me
 GREETING_BYTES = 4096
 SECOND_NS = 1_000_000_000
 RECONNECT_NS = 10_000_000  # no pause would hammer a dead port; a longer one would count as the servers' downtime
-PATIENCE_NS = 10 * SECOND_NS  # to connect and shake hands, when no server is being killed
-IMPATIENCE_NS = 1 * SECOND_NS  # the same when servers are killed: then try the next server
+CONNECT_TIMEOUT_NS = 10 * SECOND_NS  # to connect and shake hands, when no server is being killed
+FAILOVER_TIMEOUT_NS = 1 * SECOND_NS  # the same when servers are killed: then try the next server
 DRAIN_NS = 5 * SECOND_NS  # for the last replies after the measurement
 SESSION_TIMEOUT_MS = 30_000
 CONNECTS_AT_ONCE = 64  # below the backlog of any listening socket
@@ -164,7 +164,7 @@ class Load:
         self._sessions = [
             LoadSession(number, workload.requests(number), number % len(addresses)) for number in range(sessions)
         ]
-        self._per = workload.requests_per_operation
+        self._requests_per_operation = workload.requests_per_operation
         self._is_single = outstanding == 1 and workload.requests_per_operation == 1
         self._buffer = memoryview(bytearray(RECEIVE_BYTES))
         """Receive buffer shared by all sessions: allocating one for each recv would cost more than the recv."""
@@ -180,7 +180,7 @@ class Load:
     @property
     def issued(self) -> list[int]:
         """Number of operations started, by session."""
-        return [session.next_xid // self._per for session in self._sessions]
+        return [session.next_xid // self._requests_per_operation for session in self._sessions]
 
     def run(
         self,
@@ -228,7 +228,7 @@ class Load:
         while any(session.batches for session in self._sessions) and time.perf_counter_ns() < drained:
             self._turn(drained)
         measured.unanswered = sum(count for session in self._sessions for count, _ in session.batches)
-        self._say_goodbye()
+        self._close_sessions()
         return measured
 
     def _turn_until(self, deadline: int) -> None:
@@ -331,7 +331,7 @@ class Load:
                 self._measured.errors[code] += 1
         session.rest = bytes(data[offset:size]) if offset < size else b""
         session.zxid = zxid
-        done = awaited // self._per - session.awaited_xid // self._per
+        done = awaited // self._requests_per_operation - session.awaited_xid // self._requests_per_operation
         session.awaited_xid = awaited
         if done:
             self._count(session, done, failed, now)
@@ -363,7 +363,7 @@ class Load:
         """Start `count` operations."""
         parts: list[bytes] = []
         xid = session.next_xid
-        for before, after in islice(session.requests, count * self._per):
+        for before, after in islice(session.requests, count * self._requests_per_operation):
             parts += (before, pack_xid(xid), after)
             xid += 1
         session.next_xid = xid
@@ -419,7 +419,7 @@ class Load:
         session.connection.setblocking(False)
         send_without_delay(session.connection)
         session.state = SessionState.CONNECTING
-        session.deadline = now + (IMPATIENCE_NS if self._survives_loss else PATIENCE_NS)
+        session.deadline = now + (FAILOVER_TIMEOUT_NS if self._survives_loss else CONNECT_TIMEOUT_NS)
         self._starting += 1
         self._by_file[session.connection.fileno()] = session
         self._poller.register(session.connection, READ | WRITE)
@@ -499,7 +499,9 @@ class Load:
         self._measured.lost += lost
         session.batches.clear()
         session.rest = session.unsent = b""
-        session.next_xid = session.awaited_xid = -(-session.next_xid // self._per) * self._per
+        session.next_xid = session.awaited_xid = (
+            -(-session.next_xid // self._requests_per_operation) * self._requests_per_operation
+        )
         session.target = (session.target + 1) % len(self._addresses)
         session.state = SessionState.WAITING
         session.deadline = time.perf_counter_ns() + RECONNECT_NS
@@ -510,7 +512,7 @@ class Load:
         if session.state is SessionState.READY:
             return (
                 f"session {session.number} lost its connection to {address} after"
-                f" {session.awaited_xid // self._per} operations: {why}."
+                f" {session.awaited_xid // self._requests_per_operation} operations: {why}."
                 " See the server's log; with --survive-loss sessions connect again"
             )
         if session.state is SessionState.GREETING:
@@ -520,16 +522,16 @@ class Load:
             )
         return f"cannot connect to {address}: {why}. Is a server listening there? See --servers"
 
-    def _say_goodbye(self) -> None:
+    def _close_sessions(self) -> None:
         """Close the sessions, so that the servers need not wait for them to expire. Best effort."""
-        goodbye = frame(REQUEST_HEADER.pack(0, OpCode.CLOSE_SESSION))
+        request = frame(REQUEST_HEADER.pack(0, OpCode.CLOSE_SESSION))
         waiting = []
         for session in self._sessions:
             if session.state is SessionState.READY and session.connection is not None:
                 try:
                     session.connection.setblocking(True)
                     session.connection.settimeout(1.0)
-                    session.connection.sendall(goodbye)
+                    session.connection.sendall(request)
                     waiting.append(session.connection)
                 except OSError:
                     continue  # the session will expire

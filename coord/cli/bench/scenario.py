@@ -29,7 +29,7 @@ from coord_protocol.policies import POLICY_PATH, Policy, policy_path
 from coord_protocol.requests import AuthPacket, DeleteRequest, OpCode
 
 SPARE_FILES = 64  # file descriptors for everything but sessions
-PATIENCE = 30.0  # seconds without any reply
+REPLY_TIMEOUT = 30.0  # seconds without any reply
 WINDOW = 500  # requests sent before their replies are awaited
 
 
@@ -83,13 +83,13 @@ def run_scenario(
     with (
         temporary_znodes(addresses, access, [root], b""),
         temporary_policy(addresses, access, root, scenario.policy),
-        temporary_znodes(addresses, access, children, value) as grown,
+        temporary_znodes(addresses, access, children, value) as created,
     ):
         try:
             return load.run(warmup, duration, meter, actions)
         finally:
             if is_creating:
-                grown.extend(
+                created.extend(
                     child_path(root, session, number)
                     for session, issued in enumerate(load.issued)
                     for number in range(issued)
@@ -110,10 +110,10 @@ def _allow_files(needed: int) -> None:
 class ZnodeFixture:
     """Creates and deletes many znodes over its own connection and session."""
 
-    def __init__(self, address: Address, patience: float, access: Access) -> None:
+    def __init__(self, address: Address, timeout: float, access: Access) -> None:
         """Open a session. Raises OSError if that fails."""
         self._connection = Connection(Hello(SESSION_TIMEOUT_MS / 1000), time.monotonic())
-        self._socket = open_socket(address, patience, access.tls)
+        self._socket = open_socket(address, timeout, access.tls)
         try:
             self._socket.sendall(self._connection.take_bytes())
             while self._connection.phase is Phase.HANDSHAKE:
@@ -170,17 +170,17 @@ def temporary_znodes(
 
     Yields a list to which the caller adds the paths of znodes that were created meanwhile; they are deleted first.
     """
-    grown: list[str] = []
+    created: list[str] = []
 
     def cleanup() -> None:
         with znode_fixture(addresses, access=access) as last:
-            last.delete(grown)
+            last.delete(created)
             last.delete(reversed(paths))
 
     with znode_fixture(addresses, access=access) as first:  # not kept open: its session would expire during a long load
         first.create(paths, data)
     try:
-        yield grown
+        yield created
     except BaseException:
         with suppress(LoadError):  # the original error is more important
             cleanup()
@@ -202,10 +202,10 @@ def temporary_policy(addresses: Sequence[Address], access: Access, root: str, po
 
 @contextmanager
 def znode_fixture(
-    addresses: Sequence[Address], patience: float = PATIENCE, access: Access = ANONYMOUS
+    addresses: Sequence[Address], timeout: float = REPLY_TIMEOUT, access: Access = ANONYMOUS
 ) -> Iterator[ZnodeFixture]:
     """Connect to the first server that answers. Raises `LoadError` with all addresses if none does."""
-    found = _find(addresses, patience, access)
+    found = _find(addresses, timeout, access)
     try:
         yield found
     except OSError as error:
@@ -214,11 +214,11 @@ def znode_fixture(
         found.close()
 
 
-def _find(addresses: Sequence[Address], patience: float, access: Access) -> ZnodeFixture:
+def _find(addresses: Sequence[Address], timeout: float, access: Access) -> ZnodeFixture:
     failures = []
     for address in addresses:
         try:
-            return ZnodeFixture(address, patience, access)
+            return ZnodeFixture(address, timeout, access)
         except OSError as error:
             failures.append(f"{address}: {error}")
     raise LoadError(f"no server answers ({'; '.join(failures)}). Are they up, and have they a quorum?")

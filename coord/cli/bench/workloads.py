@@ -142,12 +142,12 @@ def build(mix: str, root: str, keys: int, data: bytes) -> Workload:
     sets = [template(OpCode.SET_DATA, SetDataRequest(path, data, -1).encode()) for path in paths]
     gets = [template(OpCode.GET_DATA, GetDataRequest(path, False).encode()) for path in paths]
     syncs = [template(OpCode.SYNC, SyncRequest(path).encode()) for path in paths]
-    dice = random.Random(mix)  # the same requests in every run
-    drawn = [dice.randrange(keys) for _ in range(ROTATION)]
+    rng = random.Random(mix)  # the same requests in every run
+    drawn = [rng.randrange(keys) for _ in range(ROTATION)]
     if mix == "sync+get":
         return Rotation(mix, [(syncs[key], gets[key]) for key in drawn], is_writing=False)
     reads = {"set": 0, "get": 100}.get(mix)
     if reads is None:
         reads = int(mix.partition("/")[0])
-    operations = [[gets[key] if dice.random() * 100 < reads else sets[key]] for key in drawn]
+    operations = [[gets[key] if rng.random() * 100 < reads else sets[key]] for key in drawn]
     return Rotation(mix, operations, is_writing=reads == 0)

@@ -44,7 +44,7 @@ if TYPE_CHECKING:
 DEFAULT_SERVERS: Final = "127.0.0.1:2181"
 LOCAL_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
 DEFAULT_TIMEOUT: Final = 5.0  # seconds; longer than an election takes, short enough for interactive use
-RUOK_PATIENCE: Final = 0.5  # seconds; a running server answers in a few milliseconds
+RUOK_TIMEOUT: Final = 0.5  # seconds; a running server answers in a few milliseconds
 
 T = TypeVar("T")
 
@@ -176,15 +176,15 @@ class ClusterOptions:
 
     async def is_up(self, address: Address) -> bool:
         """Return whether a server runs. Without a leader it accepts no sessions, but answers four-letter words."""
-        question = (str(address), "ruok", RUOK_PATIENCE, self.tls)
+        question = (str(address), "ruok", RUOK_TIMEOUT, self.tls)
         try:
             return await anyio.to_thread.run_sync(ask, *question, abandon_on_cancel=True) == "imok"
         except OSError:
             return False
 
-    async def monitor(self, address: Address, patience: float) -> dict[str, str]:
+    async def monitor(self, address: Address, timeout: float) -> dict[str, str]:
         """Return a server's values of `mntr`. Raises `OSError` if it accepts no connection."""
-        return await anyio.to_thread.run_sync(monitor, str(address), patience, self.tls, abandon_on_cancel=True)
+        return await anyio.to_thread.run_sync(monitor, str(address), timeout, self.tls, abandon_on_cancel=True)
 
     def run(
         self,

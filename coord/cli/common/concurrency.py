@@ -10,7 +10,7 @@ from coord.cli.common.exit_codes import first_leaf
 
 T = TypeVar("T")
 
-AT_A_TIME: Final = 256  # enough to fill large packets, without flooding a server
+MAX_CONCURRENT: Final = 256  # enough to fill large packets, without flooding a server
 
 
 async def for_each(items: Iterable[T], work: Callable[[T], Awaitable[None]]) -> None:
@@ -24,7 +24,7 @@ async def for_each(items: Iterable[T], work: Callable[[T], Awaitable[None]]) -> 
 
     try:
         async with trio.open_nursery() as nursery:
-            for item in islice(waiting, AT_A_TIME):  # a task for each of a million items would take gigabytes
+            for item in islice(waiting, MAX_CONCURRENT):  # a task for each of a million items would take gigabytes
                 nursery.start_soon(work_through, item)
     except ExceptionGroup as group:
         raise first_leaf(group) from None

@@ -8,12 +8,14 @@ import trio
 
 
 @asynccontextmanager
-async def on_signals(numbers: Iterable[signal.Signals], act: Callable[[signal.Signals], None]) -> AsyncIterator[None]:
-    """Within this scope, pass these signals to `act` instead of their default action."""
+async def on_signals(
+    numbers: Iterable[signal.Signals], handle_signal: Callable[[signal.Signals], None]
+) -> AsyncIterator[None]:
+    """Within this scope, pass these signals to `handle_signal` instead of their default action."""
 
     async def listen() -> None:
         async for number in received:
-            act(signal.Signals(number))
+            handle_signal(signal.Signals(number))
 
     with trio.open_signal_receiver(*numbers) as received:
         async with trio.open_nursery() as nursery:

@@ -10,14 +10,14 @@ from coord_client import Client
 from coord_protocol.errors import CoordError
 from coord_protocol.paths import join, parent_of
 
-PATIENCE: Final = 2.0  # seconds by which a suggestion may delay the error
+SUGGESTION_TIMEOUT: Final = 2.0  # seconds by which a suggestion may delay the error
 MAX_CHILDREN: Final = 1000  # a typing error must not cost the server a long listing
 MAX_NAME_LENGTH: Final = 100  # a comparison takes at least quadratic time, and cannot be cancelled
 
 
 async def similar_path(client: Client, path: str) -> str | None:
     """Return `path` with its first missing name replaced by a similar one that exists, or None."""
-    with anyio.move_on_after(PATIENCE), suppress(CoordError):
+    with anyio.move_on_after(SUGGESTION_TIMEOUT), suppress(CoordError):
         parent = path
         while (stat := await client.exists(parent)) is None and parent != "/":
             parent = parent_of(parent)

@@ -19,8 +19,8 @@ from coord_client import Client
 from coord_protocol.errors import BadArguments
 from coord_protocol.paths import join, validate_path
 
-PATIENCE: Final = 0.5  # seconds
-MOST_OFFERED: Final = 1000  # longer lists in a shell are not useful
+COMPLETION_TIMEOUT: Final = 0.5  # seconds
+MAX_COMPLETIONS: Final = 1000  # longer lists in a shell are not useful
 
 
 def parse_path(text: str) -> str:
@@ -38,7 +38,7 @@ class ZnodePath(Parsed[str]):
 
     def shell_complete(self, ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:
         try:
-            paths = replace(cluster_of(ctx), timeout=PATIENCE).run(partial(paths_like, incomplete=incomplete))
+            paths = replace(cluster_of(ctx), timeout=COMPLETION_TIMEOUT).run(partial(paths_like, incomplete=incomplete))
         except Failure:
             return []
         return [CompletionItem(path) for path in paths]
@@ -55,7 +55,7 @@ async def paths_like(client: Client, incomplete: str) -> list[str]:
     matches = await _children(client, incomplete[:cut] or "/", incomplete[cut + 1 :])
     if len(matches) == 1:
         matches += await _children(client, matches[0], "")
-    return matches[:MOST_OFFERED]
+    return matches[:MAX_COMPLETIONS]
 
 
 async def _children(client: Client, path: str, beginning: str) -> list[str]:

@@ -74,7 +74,7 @@ class CommandGuard:
         self._link = link
         self._command = command
         self._is_interactive = is_interactive
-        self._their_group = os.getpgrp()
+        self._parent_group = os.getpgrp()
         self._received = b""
         self._run: CommandRun | None = None
         self._terminal = _open_terminal() if is_interactive else None
@@ -91,7 +91,7 @@ class CommandGuard:
         signal.signal(signal.SIGCHLD, lambda number, frame: None)
         sources = [wake_receiver, self._link]
         while self._link in sources or self._run is not None:
-            ready, _, _ = select.select(sources, (), (), self._seconds())
+            ready, _, _ = select.select(sources, (), (), self._seconds_until_due())
             if wake_receiver in ready:
                 wake_receiver.recv(RECEIVE_BYTES)
             if self._link in ready and self._read():
@@ -113,10 +113,10 @@ class CommandGuard:
         *lines, self._received = (self._received + data).split(b"\n")
         for line in lines:
             word, _, argument = line.decode().partition(" ")
-            self._obey(word, argument)
+            self._handle_message(word, argument)
         return not data
 
-    def _obey(self, word: str, argument: str) -> None:
+    def _handle_message(self, word: str, argument: str) -> None:
         run = self._run
         if word == "run":
             assert run is None, "one command at a time"
@@ -132,7 +132,7 @@ class CommandGuard:
         elif word == "stop":
             self._stop(run)
 
-    def _tell(self, line: str) -> None:
+    def _send(self, line: str) -> None:
         with suppress(OSError):  # `coord lock` has ended; the next read reports that
             self._link.sendall(f"{line}\n".encode())
 
@@ -146,7 +146,7 @@ class CommandGuard:
         with suppress(OSError):
             os.setpgid(pid, pid)  # as in a shell, parent and child both call it, whichever runs first
         self._run = CommandRun(pid, deadline, kill_after)
-        self._tell(f"started {pid}")
+        self._send(f"started {pid}")
 
     def _become_command(self, environment: dict[str, str], guard: int) -> NoReturn:
         try:
@@ -176,7 +176,7 @@ class CommandGuard:
 
     def _advance(self, run: CommandRun, now: float) -> None:
         """Do what is due at `now`."""
-        if run.exit_code is not None and not has_members(run.pid):
+        if run.exit_code is not None and not has_processes(run.pid):
             self._finish(run, run.exit_code)
         elif run.kill_at is not None:
             if now >= min(run.kill_at, run.last_kill_at):
@@ -188,11 +188,11 @@ class CommandGuard:
             self._stop(run)
 
     def _finish(self, run: CommandRun, exit_code: int) -> None:
-        if self._terminal is not None and _owner_of(self._terminal) == run.pid:
+        if self._terminal is not None and _foreground_group(self._terminal) == run.pid:
             with suppress(OSError):
-                os.tcsetpgrp(self._terminal, self._their_group)
+                os.tcsetpgrp(self._terminal, self._parent_group)
         self._run = None
-        self._tell(f"ended {exit_code} {int(run.is_late)}")
+        self._send(f"ended {exit_code} {int(run.is_late)}")
 
     def _reap(self) -> None:
         while True:
@@ -213,7 +213,7 @@ class CommandGuard:
             code = os.waitstatus_to_exitcode(status)
             run.exit_code = code if code >= 0 else 128 - code  # exit code of a shell for a signal
 
-    def _seconds(self) -> float | None:
+    def _seconds_until_due(self) -> float | None:
         """Seconds until the next action is due; None to wait for an event without a timeout."""
         run = self._run
         if run is None:
@@ -224,7 +224,7 @@ class CommandGuard:
 
     def _hand_over_terminal(self, group: int) -> None:
         """Give the terminal to `group` if the group of `coord lock` has it."""
-        if self._terminal is not None and _owner_of(self._terminal) == self._their_group:
+        if self._terminal is not None and _foreground_group(self._terminal) == self._parent_group:
             with suppress(OSError):
                 os.tcsetpgrp(self._terminal, group)
 
@@ -238,7 +238,7 @@ def _open_terminal() -> int | None:
         return None
 
 
-def _owner_of(terminal: int) -> int | None:
+def _foreground_group(terminal: int) -> int | None:
     """The foreground process group of the terminal."""
     try:
         return os.tcgetpgrp(terminal)
@@ -251,7 +251,7 @@ def signal_group(group: int, number: int) -> None:
         os.killpg(group, number)
 
 
-def has_members(group: int) -> bool:
+def has_processes(group: int) -> bool:
     """Whether the process group has any process, including zombies."""
     try:
         os.killpg(group, 0)

@@ -12,12 +12,12 @@ from coord.cli.common.exit_codes import ExitCode, errors_as_exit_codes
 from coord.cli.common.signals import on_signals
 from coord.cli.common.znode_paths import path_argument
 from coord.cli.locks.guarded_command import CommandEnded, GuardedCommand
-from coord.cli.locks.holding import ENDING, PASSED_ON, Terms, command_argument, holding_options
+from coord.cli.locks.options import ENDING_SIGNALS, FORWARDED_SIGNALS, LockOptions, command_argument, lock_options
 from coord_client import Client
 from coord_protocol.errors import ClientClosed, ConnectionLost, LockLost, OperationTimeout, SessionExpired
 
-LONGEST_DELAY: Final = 60.0  # seconds; the longest delay before a failing command is restarted
-SETTLED_AFTER: Final = 60.0  # seconds after which a run counts as a success and resets the restart delay
+MAX_RESTART_DELAY: Final = 60.0  # seconds; the longest delay before a failing command is restarted
+STABLE_RUN_SECONDS: Final = 60.0  # seconds after which a run counts as a success and resets the restart delay
 RETRY_DELAY: Final = 1.0  # after the session was lost; the client itself paces its search for servers
 
 
@@ -28,9 +28,9 @@ RETRY_DELAY: Final = 1.0  # after the session was lost; the client itself paces 
     help="Seconds until an ended command is restarted; doubled each time it ends soon, up to 60.",
 )  # fmt: skip
 @click.option("--once", is_flag=True, help="When the command ends, resign and exit with its exit code.")
-@holding_options
+@lock_options
 @command_argument
-def elect(terms: Terms, *, path: str, restart_delay: float, once: bool, command: tuple[str, ...]) -> None:
+def elect(options: LockOptions, *, path: str, restart_delay: float, once: bool, command: tuple[str, ...]) -> None:
     """Keep a command running on exactly one of all machines that run this with the same PATH.
 
     \b
@@ -46,7 +46,7 @@ def elect(terms: Terms, *, path: str, restart_delay: float, once: bool, command:
     SIGTERM, SIGINT (Ctrl-C) and SIGHUP stop the command, resign, and exit with 0; other signals are passed on. Exits
     with 4 if the servers refuse the credentials, with 75 if the process that guards the command was killed.
     """
-    candidate = ElectionCandidate(terms, path, restart_delay, once)
+    candidate = ElectionCandidate(options, path, restart_delay, once)
     with GuardedCommand.prepared(command, is_interactive=False) as guarded, errors_as_exit_codes():
         code = trio.run(candidate.run, guarded)
     raise SystemExit(code)
@@ -55,8 +55,8 @@ def elect(terms: Terms, *, path: str, restart_delay: float, once: bool, command:
 class ElectionCandidate:
     """Takes part in the election until it is told to end."""
 
-    def __init__(self, terms: Terms, path: str, restart_delay: float, once: bool) -> None:
-        self._terms = terms
+    def __init__(self, options: LockOptions, path: str, restart_delay: float, once: bool) -> None:
+        self._options = options
         self._path = path
         self._restart_delay = restart_delay
         self._once = once
@@ -67,8 +67,8 @@ class ElectionCandidate:
     async def run(self, guarded: GuardedCommand) -> int:
         """Take part in the election until the end. Returns the exit code."""
 
-        def act(number: Signals) -> None:
-            if number not in ENDING:
+        def handle_signal(number: Signals) -> None:
+            if number not in ENDING_SIGNALS:
                 guarded.signal(number)
                 return
             self._log(f"{number.name}: stopping")
@@ -78,11 +78,11 @@ class ElectionCandidate:
             else:
                 self._waiting.cancel()
 
-        async with on_signals(PASSED_ON, act):
+        async with on_signals(FORWARDED_SIGNALS, handle_signal):
             while not self._is_ending:
                 with trio.CancelScope() as self._waiting:
                     try:
-                        async with self._terms.connect() as client:
+                        async with self._options.connect() as client:
                             ended = await self._lead(client, guarded)
                             if ended is not None:
                                 return ended.exit_code
@@ -94,12 +94,12 @@ class ElectionCandidate:
     async def _lead(self, client: Client, guarded: GuardedCommand) -> CommandEnded | None:
         """Wait for leadership and run the command. Returns how the command ended, or None to become a candidate
         again."""
-        kill_after = self._terms.kill_after(client.session.timeout)
+        kill_after = self._options.kill_after(client.session.timeout)
         self._log("standing for election")
         try:
-            async with client.election(self._path, name=self._terms.name) as leadership:
+            async with client.election(self._path, name=self._options.name) as leadership:
                 self._log(f"elected, token {leadership.token}")
-                environment = self._terms.environment(self._path, leadership.token, leadership.znode)
+                environment = self._options.environment(self._path, leadership.token, leadership.znode)
                 return await self._keep_running(guarded, environment, leadership.remaining, kill_after)
         except LockLost as error:
             self._log(f"{error}; the command was killed")
@@ -119,11 +119,11 @@ class ElectionCandidate:
                 return None
             if self._once:
                 return ended
-            if trio.current_time() - began >= SETTLED_AFTER:
+            if trio.current_time() - began >= STABLE_RUN_SECONDS:
                 delay = self._restart_delay
             self._log(f"the command ended with {ended.exit_code}; it starts again in {delay:g} s")
             await trio.sleep(delay)
-            delay = min(delay * 2, LONGEST_DELAY)
+            delay = min(delay * 2, MAX_RESTART_DELAY)
 
     def _log(self, text: str) -> None:
         click.echo(f"{datetime.now():%H:%M:%S} {self._path}: {text}", err=True)

@@ -21,12 +21,14 @@ from typing import Final
 import trio
 
 from coord.cli.common.exit_codes import ExitCode, Failure
-from coord.cli.locks.command_guard import SLACK, CommandGuard, has_members, signal_group
+from coord.cli.locks.command_guard import SLACK, CommandGuard, has_processes, signal_group
 
 RENEWAL_SHARE: Final = 0.05  # share of the remaining time after which the guard's deadline is renewed
-OUR_SLACK: Final = SLACK / 2  # seconds; the guard should have killed the group by then, otherwise this process does
+FALLBACK_SLACK: Final = (
+    SLACK / 2
+)  # seconds; the guard should have killed the group by then, otherwise this process does
 ORPHANS_POLL: Final = 0.05  # seconds
-ORPHANS_PATIENCE: Final = 1.0  # seconds; some systems do not reap orphans, so dead processes stay visible for ever
+ORPHANS_TIMEOUT: Final = 1.0  # seconds; some systems do not reap orphans, so dead processes stay visible for ever
 RECEIVE_BYTES: Final = 1 << 16
 
 
@@ -66,22 +68,22 @@ class GuardedCommand:
 
         `is_interactive`: the command gets stdin and the terminal; otherwise its stdin is empty.
         """
-        ours, theirs = socket.socketpair()
+        own_end, guard_end = socket.socketpair()
         sys.stdout.flush()
         sys.stderr.flush()
         pid = os.fork()
         if pid == 0:
             try:
-                ours.close()
-                CommandGuard(theirs, command, is_interactive=is_interactive).serve()
+                own_end.close()
+                CommandGuard(guard_end, command, is_interactive=is_interactive).serve()
             except Exception:
                 sys.excepthook(*sys.exc_info())
             finally:
                 os._exit(0)
-        theirs.close()
+        guard_end.close()
         try:
-            with ours:
-                yield cls(ours, pid)
+            with own_end:
+                yield cls(own_end, pid)
         finally:
             # The guard ends because its socket is closed. SIGCONT wakes it if it is suspended.
             os.kill(pid, signal.SIGCONT)
@@ -137,15 +139,15 @@ class GuardedCommand:
             now = time.monotonic()
             left = remaining()
             self._send(f"deadline {now + left!r}")
-            if left <= OUR_SLACK:
+            if left <= FALLBACK_SLACK:
                 self._kill(pid)
                 return
-            await trio.sleep(min(left - OUR_SLACK, max(left * RENEWAL_SHARE, OUR_SLACK)))
+            await trio.sleep(min(left - FALLBACK_SLACK, max(left * RENEWAL_SHARE, FALLBACK_SLACK)))
 
     async def _kill_orphans(self, pid: int) -> None:
         """Kill the group after the guard died."""
-        with trio.move_on_after(ORPHANS_PATIENCE):
-            while has_members(pid):
+        with trio.move_on_after(ORPHANS_TIMEOUT):
+            while has_processes(pid):
                 self._kill(pid)
                 await trio.sleep(ORPHANS_POLL)
 

@@ -11,7 +11,7 @@ from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes
 from coord.cli.common.signals import on_signals
 from coord.cli.common.znode_paths import path_argument
 from coord.cli.locks.guarded_command import GuardedCommand
-from coord.cli.locks.holding import ENDING, PASSED_ON, Terms, command_argument, holding_options
+from coord.cli.locks.options import ENDING_SIGNALS, FORWARDED_SIGNALS, LockOptions, command_argument, lock_options
 from coord_client import Client
 from coord_client.recipes import Held, ReadWriteLock
 from coord_protocol.errors import LockLost, LockTimeout
@@ -29,10 +29,16 @@ Acquire = Callable[[Client], AbstractAsyncContextManager[Held | None]]
     "-E", "--conflict-exit-code", type=click.IntRange(0, 255), default=int(ExitCode.NO), show_default=True,
     help="Exit code if the lock is not acquired in time.",
 )  # fmt: skip
-@holding_options
+@lock_options
 @command_argument
 def lock(
-    terms: Terms, *, path: str, shared: bool, timeout: float | None, conflict_exit_code: int, command: tuple[str, ...]
+    options: LockOptions,
+    *,
+    path: str,
+    shared: bool,
+    timeout: float | None,
+    conflict_exit_code: int,
+    command: tuple[str, ...],
 ) -> None:
     """Run a command while holding the lock at PATH, like flock(1), but across machines.
 
@@ -59,42 +65,42 @@ def lock(
     """
 
     def acquire(client: Client) -> AbstractAsyncContextManager[Held]:
-        both = ReadWriteLock(client, path, name=terms.name, timeout=timeout)
+        both = ReadWriteLock(client, path, name=options.name, timeout=timeout)
         return both.read() if shared else both.write()
 
-    raise SystemExit(run_holding(terms, command, acquire, conflict_exit_code))
+    raise SystemExit(run_holding(options, command, acquire, conflict_exit_code))
 
 
-def run_holding(terms: Terms, command: tuple[str, ...], acquire: Acquire, conflict: int) -> int | None:
+def run_holding(options: LockOptions, command: tuple[str, ...], acquire: Acquire, conflict: int) -> int | None:
     """Acquire a lock and run the command. Returns the exit code, or None if `acquire` yields no lock.
 
     `conflict`: exit code of the `Failure` that replaces `LockTimeout`.
     """
     with GuardedCommand.prepared(command, is_interactive=True) as guarded, errors_as_exit_codes():
-        return trio.run(_hold, terms, acquire, conflict, guarded)
+        return trio.run(_hold, options, acquire, conflict, guarded)
 
 
-async def _hold(terms: Terms, acquire: Acquire, conflict: int, guarded: GuardedCommand) -> int | None:
+async def _hold(options: LockOptions, acquire: Acquire, conflict: int, guarded: GuardedCommand) -> int | None:
     ended_by: Signals | None = None
 
-    def act(number: Signals) -> None:
+    def handle_signal(number: Signals) -> None:
         nonlocal ended_by
         if guarded.is_running:
             guarded.signal(number)
-        elif number in ENDING:  # still waiting for the lock
+        elif number in ENDING_SIGNALS:  # still waiting for the lock
             ended_by = number
             waiting.cancel()
 
     with trio.CancelScope() as waiting:
-        async with on_signals(PASSED_ON, act), terms.connect() as client:
-            kill_after = terms.kill_after(client.session.timeout)
+        async with on_signals(FORWARDED_SIGNALS, handle_signal), options.connect() as client:
+            kill_after = options.kill_after(client.session.timeout)
             try:
                 async with acquire(client) as held:
                     if held is None:
                         return None
                     path = held.path
                     ended = await guarded.run(
-                        terms.environment(path, held.token, held.znode), held.remaining, kill_after=kill_after
+                        options.environment(path, held.token, held.znode), held.remaining, kill_after=kill_after
                     )
             except LockTimeout as error:
                 raise Failure(str(error), conflict) from None

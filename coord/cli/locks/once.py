@@ -5,8 +5,8 @@ import sys
 import click
 
 from coord.cli.common.znode_paths import path_argument
-from coord.cli.locks.holding import Terms, command_argument, holding_options
 from coord.cli.locks.lock import run_holding
+from coord.cli.locks.options import LockOptions, command_argument, lock_options
 
 
 @click.command()
@@ -17,10 +17,10 @@ from coord.cli.locks.lock import run_holding
     "-E", "--conflict-exit-code", type=click.IntRange(0, 255), default=0, show_default=True,
     help="Exit code if the command is skipped.",
 )  # fmt: skip
-@holding_options
+@lock_options
 @command_argument
 def once(
-    terms: Terms, *, path: str, every: float, wait: bool, conflict_exit_code: int, command: tuple[str, ...]
+    options: LockOptions, *, path: str, every: float, wait: bool, conflict_exit_code: int, command: tuple[str, ...]
 ) -> None:
     """Run a command, unless a machine has run it in this period or still runs it.
 
@@ -35,7 +35,7 @@ def once(
 
     The command holds a lock: see `coord lock --help` for its environment, signals and exit codes.
     """
-    code = run_holding(terms, command, lambda client: client.once_per(path, every, wait=wait), conflict_exit_code)
+    code = run_holding(options, command, lambda client: client.once_per(path, every, wait=wait), conflict_exit_code)
     if code is None and sys.stderr.isatty():  # cron sends all output by mail
         click.echo(f"{path}: skipped: the command has run in this period, or still runs", err=True)
     raise SystemExit(conflict_exit_code if code is None else code)

@@ -53,24 +53,24 @@ def backup(cluster: ClusterOptions, *, directory: Path, full: bool, as_json: boo
         saved = "nothing" if not done.size else "new" if done.whole is None else "all"
         click.echo(json.dumps(_document(done.manifest) | {"saved": saved, "saved_bytes": done.size}))
     else:
-        click.echo(_told(done))
+        click.echo(_summary(done))
 
 
 def _document(manifest: Manifest) -> dict[str, object]:
     return {
         "cluster": f"{manifest.cluster:016x}",
         "zxid": manifest.end.index,
-        "saved_at": _moment(manifest),
+        "saved_at": _saved_at(manifest),
         "bytes": manifest.size,
         "files": [part.name for part in manifest.parts],
     }
 
 
-def _moment(manifest: Manifest) -> str:
+def _saved_at(manifest: Manifest) -> str:
     return datetime.fromtimestamp(manifest.saved_ms / 1000, UTC).isoformat(timespec="seconds")
 
 
-def _told(done: Done) -> str:
+def _summary(done: Done) -> str:
     manifest = done.manifest
     where = f"cluster {manifest.cluster:016x} up to zxid {manifest.end.index:#x}"
     if not done.size:

@@ -32,11 +32,11 @@ from coord_protocol.address import Address
 from coord_protocol.errors import LocalProtocolError
 from coord_protocol.printable import printable
 
-FRESH_MS: Final = 24 * 3600 * 1000
+MAX_BOOTSTRAP_AGE_MS: Final = 24 * 3600 * 1000
 """Maximum age of `--bootstrap-time`. All members of a new cluster are created within a day; an older time belongs to
 another cluster."""
 
-SKEW_MS: Final = 60_000  # tolerated difference between the clocks of the members' machines
+MAX_CLOCK_SKEW_MS: Final = 60_000  # tolerated difference between the clocks of the members' machines
 
 MAX_LISTED: Final = 20
 """Number of invalid znodes that a refusal names."""
@@ -50,7 +50,7 @@ def parse_bootstrap_time(text: str) -> int:
         bootstrap_ms = (datetime.fromisoformat(text) - datetime.fromtimestamp(0, UTC)) // timedelta(milliseconds=1)
     except (ValueError, TypeError):  # a time without a zone cannot be subtracted
         raise ValueError("expected a time with its zone, as printed, like 2026-01-31T12:00:00.000+00:00") from None
-    if not -FRESH_MS <= bootstrap_ms - _now_ms() <= SKEW_MS:
+    if not -MAX_BOOTSTRAP_AGE_MS <= bootstrap_ms - _now_ms() <= MAX_CLOCK_SKEW_MS:
         raise ValueError(
             "this is not of the last 24 hours: it names the cluster that was bootstrapped then; leave it out for the"
             " first member of a new one, and give the others what that prints"
@@ -73,10 +73,10 @@ class Plan:
     drops_invalid: bool = False
     """Whether invalid znodes outside /zookeeper may be dropped."""
 
-    def carry_out(self, machine: Machine, saved: Ending, again: Sequence[str]) -> None:
+    def carry_out(self, machine: Machine, saved: Ending, command_line: Sequence[str]) -> None:
         """Write the data directory, verify it, and print what to do next. Raises `StorageError` and `BootstrapError`.
 
-        `again`: the command line for the other members, without the options of `bootstrap_options`.
+        `command_line`: the command line for the other members, without the options of `bootstrap_options`.
         """
         dropped: list[Dropped] = []
 
@@ -116,7 +116,7 @@ class Plan:
             f" {len(machine.znodes):,} znodes,\n"
             f"{restored.ended:,} sessions and leases ended, zxids go on from {restored.log_id.index:#x}"
         )
-        self._tell_others([*again, *(["--drop-invalid"] if self.drops_invalid else [])], bootstrap_time)
+        self._print_other_commands([*command_line, *(["--drop-invalid"] if self.drops_invalid else [])], bootstrap_time)
 
     def _check_losses(self, losses: Sequence[Dropped]) -> None:
         """Raise `BootstrapError` if data of applications would be lost without the operator's consent."""
@@ -127,14 +127,23 @@ class Plan:
                 f" old cluster, or add --drop-invalid to drop them:{listed}"
             )
 
-    def _tell_others(self, again: Sequence[str], bootstrap_time: str) -> None:
+    def _print_other_commands(self, command_line: Sequence[str], bootstrap_time: str) -> None:
         """Print the commands that create the other members."""
         others = sorted(self.new.members.keys() - {self.new.member})
         if others:
             click.echo("the others, each from the same files, with its own --data:")
         listed = ",".join(f"{member}={address}" for member, address in sorted(self.new.members.items()))
         for member in others:
-            line = [*again, "--id", str(member), "--members", listed, "--bootstrap-time", bootstrap_time, "--data"]
+            line = [
+                *command_line,
+                "--id",
+                str(member),
+                "--members",
+                listed,
+                "--bootstrap-time",
+                bootstrap_time,
+                "--data",
+            ]
             click.echo(f"{shlex.join(line)} …")
 
 
@@ -212,8 +221,8 @@ def bootstrap_options(command: Callable[..., T]) -> Callable[..., T]:
         if members is not None and member not in members:
             raise click.UsageError(f"--id {member} is not among --members")
         moment = _now_ms() if bootstrap_time is None else bootstrap_time
-        everybody = {MemberId(member): ""} if members is None else members
-        new = NewMember(MemberId(member), everybody, moment, secrets.randbits(63))
+        all_members = {MemberId(member): ""} if members is None else members
+        new = NewMember(MemberId(member), all_members, moment, secrets.randbits(63))
         return command(Plan(new, data, as_json, drop_invalid), *args, **kwargs)
 
     return with_plan

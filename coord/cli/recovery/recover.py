@@ -46,7 +46,7 @@ def recover(plan: Plan, *, directories: tuple[Path, ...], yes: bool) -> None:
         best = most_up_to_date(survivors)
         with Console(stderr=True).status("loading"):
             machine = load(best)
-        _tell_losses(survivors, best, machine)
+        _report_losses(survivors, best, machine)
         if not yes:
             click.confirm("Create a new cluster from it?", abort=True, err=True)
         plan.carry_out(machine, best, ["coord", "recover", *map(str, directories)])
@@ -65,7 +65,7 @@ def _opened(directories: Sequence[Path]) -> Iterator[list[Survivor]]:
         yield survivors
 
 
-def _tell_losses(survivors: Sequence[Survivor], best: Survivor, machine: Machine) -> None:
+def _report_losses(survivors: Sequence[Survivor], best: Survivor, machine: Machine) -> None:
     lost = losses(survivors, machine)
     moment = datetime.fromtimestamp(machine.wall_ms / 1000, UTC).isoformat(sep=" ", timespec="seconds")
     for survivor in survivors:

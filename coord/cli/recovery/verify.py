@@ -25,15 +25,15 @@ def verify(*, directories: tuple[Path, ...]) -> None:
 
     Exits with 1 if a directory is damaged or in use.
     """
-    is_sound = True
+    are_all_intact = True
     for directory in directories:
         with closing(StoppedFiles(str(directory))) as files, Console(stderr=True).status("checking"):
             try:
                 found = verify_directory(files)
             except DATA_ERRORS as error:
-                is_sound = False
+                are_all_intact = False
                 print_lines([f"{directory}: {error}"])
             else:
                 print_lines([f"{directory}: intact, {found}"])
-    if not is_sound:
+    if not are_all_intact:
         raise Failure("not all directories are intact", ExitCode.NO)

@@ -42,19 +42,19 @@ def import_(plan: Plan, *, data_dir: Path, log_dir: Path | None) -> None:
     read again. What ZooKeeper ignores at its start (an unfinished snapshot, an unfinished last transaction) is ignored
     with a warning. Exits with 1 if anything else is damaged or missing, and names the place, or if --data is not empty.
     """
-    again = ["coord", "import", str(data_dir), *(["--log-dir", str(log_dir)] if log_dir is not None else [])]
+    command_line = ["coord", "import", str(data_dir), *(["--log-dir", str(log_dir)] if log_dir is not None else [])]
     with errors_as_exit_codes(*DATA_ERRORS):
         with Console(stderr=True).status("loading"):
             found = ServerFiles(data_dir, log_dir).read()
         machine, arrived = arrive(found.tree, found.zxid, found.fingerprint.digest())
         for warning in found.warnings:
             click.echo(f"Warning: {printable(warning)}", err=True)
-        click.echo(_told(found, machine), err=plan.as_json)
-        plan.carry_out(machine, arrived, again)
-        _tell_policies(machine)
+        click.echo(_summary(found, machine), err=plan.as_json)
+        plan.carry_out(machine, arrived, command_line)
+        _warn_of_policies(machine)
 
 
-def _tell_policies(machine: Machine) -> None:
+def _warn_of_policies(machine: Machine) -> None:
     policies = machine.tree.policies
     if policies is None:
         return
@@ -66,7 +66,7 @@ def _tell_policies(machine: Machine) -> None:
         )
 
 
-def _told(found: Found, machine: Machine) -> str:
+def _summary(found: Found, machine: Machine) -> str:
     data_bytes = sum(len(znode.data or b"") for znode in machine.znodes.values())
     sound = "; ZooKeeper's digest of it is the same" if found.digest else ""
     return (

@@ -23,7 +23,7 @@ from coord_protocol.extensions import JoiningMember
 from coord_protocol.printable import printable
 from coord_protocol.status import Part, ServerStatus, encode_json
 
-POLL: Final = 0.1  # seconds; each step of a change takes at least one heartbeat
+POLL_INTERVAL: Final = 0.1  # seconds; each step of a change takes at least one heartbeat
 
 
 MEMBER: Final = click.IntRange(min=1, max=(1 << 31) - 1)
@@ -180,7 +180,7 @@ def transfer(cluster: ClusterOptions, *, to: int | None) -> None:
                 return status.leader
             if status.leader == leader and not status.is_handing_over:
                 raise Failure(f"member {leader} leads on: the other did not take over in time", ExitCode.NO)
-            await trio.sleep(POLL)
+            await trio.sleep(POLL_INTERVAL)
 
     now_leads = cluster.at(address).run(hand_over, writes=True)
     click.echo(f"member {now_leads} leads")
@@ -220,6 +220,6 @@ async def _wait(client: Client) -> None:
             matches = [known.match_index or 0 for known in status.members.values() if known.part is Part.LEARNER]
             so_far = f", {min(matches):,} of {status.commit_index:,} entries" if matches and any(matches) else ""
             shown.update(Text(printable(f"{status.change.doing}{so_far} …")))
-            await trio.sleep(POLL)
+            await trio.sleep(POLL_INTERVAL)
     if status.change.failure:
         raise Failure(f"given up: {status.change.failure}", ExitCode.NO)

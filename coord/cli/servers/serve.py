@@ -27,7 +27,7 @@ from coord.tree.snapshots import DamagedState
 
 log = logging.getLogger("coord.server")
 
-EXPECTED: Final = (ConfigError, CannotListen, StorageError, UnreadableLog, CannotApply, DamagedState)
+EXPECTED_ERRORS: Final = (ConfigError, CannotListen, StorageError, UnreadableLog, CannotApply, DamagedState)
 """Errors that the operator can remedy; the messages say how."""
 
 FLAGS: Final = {
@@ -116,7 +116,7 @@ def serve(config: Path | None, **flags: Any) -> None:
     Each key of the configuration file is also a variable: timing.election is COORD_TIMING_ELECTION. Options override
     variables, which override the file. SIGHUP reloads certificates and peer secrets.
     """
-    with reporting_errors(flags["log_format"]), errors_as_exit_codes(*EXPECTED):
+    with reporting_errors(flags["log_format"]), errors_as_exit_codes(*EXPECTED_ERRORS):
         settings = settings_of(config, flags)
     run_server(settings, config)
 
@@ -130,7 +130,7 @@ def settings_of(config: Path | None, flags: Mapping[str, Any], defaults: Mapping
 
 def run_server(settings: Settings, config: Path | None) -> None:
     """Set up the log, and run one member until SIGTERM. `config`: the file that the settings were read from."""
-    with reporting_errors(settings.log_format), errors_as_exit_codes(*EXPECTED):
+    with reporting_errors(settings.log_format), errors_as_exit_codes(*EXPECTED_ERRORS):
         log_to_stderr(settings.id, settings.log_level, settings.log_format)
         warn_of_readable_secrets(settings, config)
         warn_of_misspelled(os.environ)

@@ -24,7 +24,7 @@ from coord_protocol.address import Address
 from coord_protocol.errors import CoordError, OperationTimeout
 from coord_protocol.status import ReaderState, Role, ServerStatus, encode_json
 
-PATIENCE: Final = 2.0  # seconds for one server
+STATUS_TIMEOUT: Final = 2.0  # seconds for one server
 OTHER_CLUSTER: Final = "other cluster"
 
 
@@ -34,9 +34,9 @@ class StatusAnswer:
 
     address: Address
     status: ServerStatus | None = None
-    excuse: str = "no answer"
+    why_no_status: str = "no answer"
     problem: str = ""
-    is_here: trio.Event = field(default_factory=trio.Event)
+    first_answer: trio.Event = field(default_factory=trio.Event)
     """Set when the first request was answered or has failed."""
 
 
@@ -60,7 +60,7 @@ def status(cluster: ClusterOptions, *, as_json: bool) -> None:
         print_lines(answer.problem for answer in answers if answer.problem)
         if unfinished := unfinished_upgrade(answers):
             click.echo(unfinished)
-    if leader is None or any(answer.excuse == OTHER_CLUSTER for answer in answers):
+    if leader is None or any(answer.why_no_status == OTHER_CLUSTER for answer in answers):
         raise SystemExit(1)
 
 
@@ -73,19 +73,19 @@ async def ask_cluster(cluster: ClusterOptions) -> list[StatusAnswer]:
     all_have_answered = trio.Event()
     answers: list[StatusAnswer] = []
 
-    async def invite(addresses: Iterable[Address]) -> None:
-        invited = [StatusAnswer(address) for address in addresses]
-        answers.extend(invited)
-        for answer in invited:
+    async def ask_all(addresses: Iterable[Address]) -> None:
+        new_answers = [StatusAnswer(address) for address in addresses]
+        answers.extend(new_answers)
+        for answer in new_answers:
             nursery.start_soon(_ask, cluster, answer, all_have_answered)
-        for answer in invited:
-            await answer.is_here.wait()
+        for answer in new_answers:
+            await answer.first_answer.wait()
 
     async with trio.open_nursery() as nursery:
-        await invite(dict.fromkeys(cluster.addresses))
+        await ask_all(dict.fromkeys(cluster.addresses))
         cluster_id = _main_cluster_id(statuses_of(answers))
         _exclude_other_clusters(answers, cluster_id)
-        await invite(members_to_ask(statuses_of(answers), cluster.addresses))
+        await ask_all(members_to_ask(statuses_of(answers), cluster.addresses))
         all_have_answered.set()
     _exclude_other_clusters(answers, cluster_id)
     return answers
@@ -107,24 +107,24 @@ def _exclude_other_clusters(answers: Iterable[StatusAnswer], cluster_id: str | N
                 f"{answer.address}: belongs to cluster {answer.status.cluster_id}, not to {cluster_id}; correct"
                 " --servers, or if it should be a member, start it with an empty data directory and --join"
             )
-            answer.status, answer.excuse = None, OTHER_CLUSTER
+            answer.status, answer.why_no_status = None, OTHER_CLUSTER
 
 
 async def _ask(cluster: ClusterOptions, answer: StatusAnswer, all_have_answered: trio.Event) -> None:
     try:
-        async with cluster.at(answer.address).connect(session_timeout=PATIENCE) as client:
+        async with cluster.at(answer.address).connect(session_timeout=STATUS_TIMEOUT) as client:
             answer.status = await client.status()
-            answer.is_here.set()
+            answer.first_answer.set()
             await all_have_answered.wait()
             answer.status = await read_unfiltered(client, Client.status, lambda status: status.is_filtered)
     except OperationTimeout as error:
         answer.problem = str(error)
         if await cluster.is_up(answer.address):
-            answer.excuse = "no leader"
+            answer.why_no_status = "no leader"
     except CoordError as error:
         answer.problem = f"{answer.address}: {error}"
     finally:
-        answer.is_here.set()
+        answer.first_answer.set()
 
 
 def leader_of(answers: Iterable[StatusAnswer]) -> int | None:
@@ -196,7 +196,7 @@ def table(answers: Sequence[StatusAnswer]) -> Table:
 def _cells(answer: StatusAnswer, committed: int) -> list[RenderableType]:
     status = answer.status
     if status is None:
-        return [Text(answer.excuse, style="bold red")]
+        return [Text(answer.why_no_status, style="bold red")]
     role = Text(status.role, style="bold cyan" if status.role is Role.LEADER else "")
     progress = (status.term, status.commit_index, status.applied_index, committed - status.applied_index)
     counts = (status.sessions, status.leases, status.connections)

@@ -11,7 +11,7 @@ from rich.console import Console
 
 from coord.cli.common.cluster import ClusterOptions, connection_options
 from coord.cli.common.exit_codes import ExitCode, Failure
-from coord.tui.app import App, look_once
+from coord.tui.app import App, sample_once
 from coord.tui.frame import Frame
 from coord.tui.screen import Screen, Sort
 from coord.tui.terminal import Terminal
@@ -65,7 +65,7 @@ def top(cluster: ClusterOptions, *, once: bool, svg: Path | None, interval: floa
 
 
 def _frame_of_now(cluster: ClusterOptions, interval: float, screen: Screen, console: Console) -> Frame:
-    model, problems = trio.run(look_once, cluster, interval)
+    model, problems = trio.run(sample_once, cluster, interval)
     if not model.answering:
         message = "\n".join([f"no server of {cluster.servers} answers; name others with --servers", *problems])
         raise Failure(message, ExitCode.UNREACHABLE)

@@ -29,8 +29,8 @@ from coord_protocol.errors import ConnectionLost
 JOB_COUNT: Final = 120
 JOB_SECONDS: Final = 0.4
 WORKERS: Final = ("w1", "w2", "w3", "w4")
-PATIENCE: Final = 100.0  # seconds; the demo takes a quarter of this on an idle machine
-PAUSE: Final = 0.01  # seconds between two looks at the workers' reports
+DEMO_TIMEOUT: Final = 100.0  # seconds; the demo takes a quarter of this on an idle machine
+POLL_INTERVAL: Final = 0.01  # seconds between two looks at the workers' reports
 
 
 @click.command(name="demo")
@@ -52,7 +52,7 @@ def demo() -> None:
 async def _run(directory: Path) -> bool:
     """Play the demo. Returns False if a signal interrupted it."""
     async with cancelled_by_signals():
-        with trio.move_on_after(PATIENCE):
+        with trio.move_on_after(DEMO_TIMEOUT):
             click.echo("three servers start")
             async with (
                 running(directory) as cluster,
@@ -61,7 +61,9 @@ async def _run(directory: Path) -> bool:
             ):
                 await Demo(cluster, client, pool).play()
             return True
-        raise Failure(f"given up after {PATIENCE:g} s: what should follow the last line did not happen", ExitCode.NO)
+        raise Failure(
+            f"given up after {DEMO_TIMEOUT:g} s: what should follow the last line did not happen", ExitCode.NO
+        )
     return False
 
 
@@ -77,27 +79,27 @@ class Demo:
     async def play(self) -> None:
         """Raise `Failure` if any job was not done exactly once."""
         pool = self._pool
-        self._tell(f"member {await self._cluster.leader()} leads the cluster")
-        self._tell(f"to see more, run in another terminal: coord top --servers {self._cluster.address(1)}")
+        self._print(f"member {await self._cluster.leader()} leads the cluster")
+        self._print(f"to see more, run in another terminal: coord top --servers {self._cluster.address(1)}")
         jobs = await add_jobs(self._client, JOB_COUNT, JOB_SECONDS)
-        self._tell(f"{len(jobs)} jobs for {len(WORKERS)} workers, which elect a leader")
+        self._print(f"{len(jobs)} jobs for {len(WORKERS)} workers, which elect a leader")
         for name in WORKERS:
             await pool.start(name)
         await _until(lambda: pool.token > 0)
-        self._tell(f"{pool.leader} leads the pool, with token {pool.token}")
+        self._print(f"{pool.leader} leads the pool, with token {pool.token}")
 
         await self._until_done(0.1)
         killed = await self._end_leading_worker("kill -9", SIGKILL)
         await pool.start(killed)
-        self._tell(f"{killed} is started again")
+        self._print(f"{killed} is started again")
 
         await self._until_done(0.3)
         token = pool.token
         suspended = await self._end_leading_worker("kill -STOP", SIGSTOP)
         pool.processes[suspended].send_signal(SIGCONT)
-        self._tell(f"kill -CONT {suspended}, which writes on with token {token}")
+        self._print(f"kill -CONT {suspended}, which writes on with token {token}")
         await _until(lambda: token in pool.refused)
-        self._tell(f"the late write with token {token} was refused")
+        self._print(f"the late write with token {token} was refused")
 
         await self._until_done(0.6)
         await self._kill_leading_server()
@@ -108,16 +110,16 @@ class Demo:
     async def _end_leading_worker(self, how: str, signal: Signals) -> str:
         """Send a signal to the worker that leads the pool, and wait until another leads. Returns the old one's name."""
         pool, leader, token = self._pool, self._pool.leader, self._pool.token
-        self._tell(f"{how} {leader}, which leads the pool; its session ends after {SESSION_TIMEOUT:g} s")
+        self._print(f"{how} {leader}, which leads the pool; its session ends after {SESSION_TIMEOUT:g} s")
         failed_at = trio.current_time()
         pool.processes[leader].send_signal(signal)
         await _until(lambda: pool.token > token)
-        self._tell_failover(f"{pool.leader} leads the pool, with token {pool.token}", failed_at)
+        self._print_failover(f"{pool.leader} leads the pool, with token {pool.token}", failed_at)
         return leader
 
     async def _kill_leading_server(self) -> None:
         leader = await self._cluster.leader()
-        self._tell(f"kill -9 member {leader}, which leads the cluster")
+        self._print(f"kill -9 member {leader}, which leads the cluster")
         failed_at = trio.current_time()
         await self._cluster.kill(leader)
         is_written = False
@@ -125,21 +127,21 @@ class Demo:
             with suppress(ConnectionLost):
                 await self._client.set(RESULTS, b"")
                 is_written = True
-        self._tell_failover("the cluster accepts writes", failed_at)
-        self._tell(f"member {await self._cluster.leader()} leads the cluster")
+        self._print_failover("the cluster accepts writes", failed_at)
+        self._print(f"member {await self._cluster.leader()} leads the cluster")
         await self._cluster.start(leader)
-        self._tell(f"member {leader} is back")
+        self._print(f"member {leader} is back")
 
     async def _until_done(self, share: float) -> None:
         await _until(lambda: self._pool.done.total() >= share * JOB_COUNT)
 
-    def _tell_failover(self, what: str, failed_at: float) -> None:
-        self._tell(f"{what}, {trio.current_time() - failed_at:.2f} s after the failure")
+    def _print_failover(self, what: str, failed_at: float) -> None:
+        self._print(f"{what}, {trio.current_time() - failed_at:.2f} s after the failure")
 
-    def _tell(self, text: str) -> None:
+    def _print(self, text: str) -> None:
         click.echo(f"{trio.current_time() - self._started_at:5.1f} s  {text}")
 
 
 async def _until(condition: Callable[[], bool]) -> None:
     while not condition():
-        await trio.sleep(PAUSE)
+        await trio.sleep(POLL_INTERVAL)

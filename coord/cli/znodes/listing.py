@@ -48,14 +48,14 @@ async def _children_with_stats(client: Client, path: str) -> list[tuple[str, Sta
     """Return the children by name. The `Stat` is None if the child's ACL forbids reading it."""
     found: dict[str, Stat | None] = {}
 
-    async def look(name: str) -> None:
+    async def read_stat(name: str) -> None:
         try:
             if stat := await client.exists(join(path, name)):  # None if it was deleted meanwhile
                 found[name] = stat
         except NoAuth:
             found[name] = None
 
-    await for_each(await client.list_children(path), look)
+    await for_each(await client.list_children(path), read_stat)
     return sorted(found.items())
 
 
@@ -71,7 +71,7 @@ def _table(children: list[tuple[str, Stat | None]]) -> Table:
     return shown
 
 
-DEEPEST: Final = 100  # levels that `tree` shows; more is unreadable, and Python's recursion depth is limited
+MAX_DEPTH: Final = 100  # levels that `tree` shows; more is unreadable, and Python's recursion depth is limited
 
 
 @dataclass(slots=True)
@@ -89,8 +89,8 @@ class Branch:
 @click.argument("path", type=ZnodePath(), default="/")
 @click.option(
     "--depth",
-    type=click.IntRange(1, DEEPEST),
-    default=DEEPEST,
+    type=click.IntRange(1, MAX_DEPTH),
+    default=MAX_DEPTH,
     show_default=True,
     help="Number of levels below PATH to show.",
 )
@@ -105,14 +105,14 @@ def tree(cluster: ClusterOptions, *, path: str, depth: int, most: int, as_json: 
 
     Exits with 1 if the znode does not exist.
     """
-    root = cluster.run(lambda client: grow(client, path, depth, most), is_list=True, reads=path)
+    root = cluster.run(lambda client: read_tree(client, path, depth, most), is_list=True, reads=path)
     if as_json:
         click.echo(json.dumps(asdict(root)))
     else:
         print_lines([root.path, *_lines(root, "")])
 
 
-async def grow(client: Client, path: str, depth: int, most: int) -> Branch:
+async def read_tree(client: Client, path: str, depth: int, most: int) -> Branch:
     """Return the tree below `path`. Raises `NoNode` if `path` does not exist.
 
     A znode is listed only if some of its children are shown. The number of the others is in its `Stat`.

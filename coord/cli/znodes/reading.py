@@ -16,7 +16,7 @@ from coord_client.reads import ReadConsistency
 from coord_protocol.errors import NoNode
 from coord_protocol.policies import DataType
 
-BYTES_A_LINE: Final = 16
+BYTES_PER_LINE: Final = 16
 
 
 @click.command()
@@ -70,7 +70,7 @@ def get(
     if as_json:
         click.echo(json.dumps({"path": path, **data_document(data), **details}))
     elif sys.stdout.isatty() or cluster.session is not None:
-        click.echo(for_people(data), nl=False)
+        click.echo(for_terminal(data), nl=False)
     else:
         sys.stdout.buffer.write(data)
 
@@ -79,12 +79,12 @@ async def _is_counter(client: Client, path: str) -> bool:
     return await crdt_type(client, path) is DataType.COUNTER
 
 
-def for_people(data: bytes) -> str:
+def for_terminal(data: bytes) -> str:
     r"""The data in a form that a terminal can show.
 
-    >>> for_people(b"on")
+    >>> for_terminal(b"on")
     'on\n'
-    >>> " ".join(for_people(b"\x1b\xff!").split())
+    >>> " ".join(for_terminal(b"\x1b\xff!").split())
     '00000000 1b ff 21 ..!'
     """
     try:
@@ -98,10 +98,10 @@ def for_people(data: bytes) -> str:
 
 def _hexadecimal(data: bytes) -> str:
     lines = []
-    for offset in range(0, len(data), BYTES_A_LINE):
-        part = data[offset : offset + BYTES_A_LINE]
+    for offset in range(0, len(data), BYTES_PER_LINE):
+        part = data[offset : offset + BYTES_PER_LINE]
         text = "".join(chr(byte) if 0x20 <= byte < 0x7F else "." for byte in part)
-        lines.append(f"{offset:08x}  {part.hex(' '):<{3 * BYTES_A_LINE - 1}}  {text}\n")
+        lines.append(f"{offset:08x}  {part.hex(' '):<{3 * BYTES_PER_LINE - 1}}  {text}\n")
     return "".join(lines)
 
 

@@ -18,7 +18,7 @@ from coord_protocol.requests import ANY_VERSION
 
 BATCH: Final = 500  # deletes per transaction
 BATCH_BYTES: Final = 256 * 1024  # bytes of paths per transaction, well below the largest request that servers accept
-ROUNDS: Final = 10  # retries when other clients create or delete znodes meanwhile
+MAX_ATTEMPTS: Final = 10  # retries when other clients create or delete znodes meanwhile
 
 
 @click.command()
@@ -53,7 +53,7 @@ def rm(
     if "/" in paths:
         raise click.UsageError("the root cannot be removed; name what is below it")
     if recursive and not yes:
-        _ask(cluster, paths)
+        _confirm(cluster, paths)
     removed: list[str] = []
 
     async def remove(client: Client) -> None:
@@ -76,7 +76,7 @@ def rm(
             click.echo(json.dumps({"removed": removed}))
 
 
-def _ask(cluster: ClusterOptions, paths: Sequence[str]) -> None:
+def _confirm(cluster: ClusterOptions, paths: Sequence[str]) -> None:
     """Ask for confirmation, outside of the session that deletes, because the answer may take long."""
     if not sys.stdin.isatty():
         raise click.UsageError("-r requires --yes without a terminal")
@@ -101,7 +101,7 @@ async def remove_subtree(client: Client, path: str, removed: list[str]) -> None:
     deletes them.
     """
     found = await _subtree(client, path)
-    for _ in range(ROUNDS):
+    for _ in range(MAX_ATTEMPTS):
         try:
             for batch in _batches(reversed(found)):
                 deletes: list[Op] = [Delete(each) for each in batch]
@@ -121,7 +121,7 @@ async def _subtree(client: Client, path: str) -> list[str]:
     found = [path]
     level = {path: await client.list_children(path)}
 
-    async def look(each: str) -> None:
+    async def list_children(each: str) -> None:
         try:
             below[each] = await client.list_children(each)
         except NoNode:
@@ -131,7 +131,7 @@ async def _subtree(client: Client, path: str) -> list[str]:
         names = [join(parent, name) for parent, children in level.items() for name in children]
         found += names
         below: dict[str, list[str]] = {}
-        await for_each(names, look)
+        await for_each(names, list_children)
         level = below
     return found
 

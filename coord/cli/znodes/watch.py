@@ -62,7 +62,7 @@ def watch(
 
 async def _follow(client: Client, path: str, recursive: bool, initial: bool, left: float, report: Report) -> None:
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(_tell_states, client)
+        nursery.start_soon(_report_states, client)
         is_first = True
         while left:
             try:
@@ -81,7 +81,7 @@ async def _follow(client: Client, path: str, recursive: bool, initial: bool, lef
         nursery.cancel_scope.cancel()
 
 
-async def _tell_states(client: Client) -> None:
+async def _report_states(client: Client) -> None:
     """Print a message on stderr when the session loses its server."""
     with client.states() as states:
         async for state in states:

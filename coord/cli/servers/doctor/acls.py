@@ -22,7 +22,7 @@ from coord_protocol.errors import CoordError, NoAuth, NoNode
 from coord_protocol.paths import join
 from coord_protocol.policies import POLICY_PATH
 
-PATIENCE: Final = 20.0  # seconds to read all ACLs
+SURVEY_TIMEOUT: Final = 20.0  # seconds to read all ACLs
 MAX_CHILDREN: Final = 1000  # children of the root whose ACLs are read
 MAX_NAMED: Final = 10  # paths in one finding
 
@@ -46,12 +46,12 @@ class Survey:
 async def check_acls(cluster: ClusterOptions) -> list[Finding]:
     """Read and judge the ACLs, with operator rights if they are needed and this process has them."""
     try:
-        with trio.move_on_after(PATIENCE):
+        with trio.move_on_after(SURVEY_TIMEOUT):
             async with cluster.connect(connect_timeout=cluster.timeout) as client:
                 return list(_judge(await read_unfiltered(client, _survey, lambda survey: bool(survey.refused))))
     except CoordError as error:
         return [unknown("ACLs", f"not checked: {error}")]
-    return [unknown("ACLs", f"not checked: they could not be read in {PATIENCE:g} s")]
+    return [unknown("ACLs", f"not checked: they could not be read in {SURVEY_TIMEOUT:g} s")]
 
 
 def open_entry(acl: Sequence[ACL]) -> ACL | None:
@@ -96,10 +96,12 @@ def _judge(survey: Survey) -> Iterator[Finding]:
     # A user without operator rights must close the root last: ADMIN on the root is needed to close the system znodes.
     for path in sorted(filter(is_system_path, survey.open_entries)):
         what = "change its quota" if path.startswith(QUOTA_PATH) else "give it a policy that escapes its quota"
-        yield _close(path, survey.open_entries[path], f"any client with ADMIN on a subtree can {what}", "world:anyone:")
+        yield _advise_closing(
+            path, survey.open_entries[path], f"any client with ADMIN on a subtree can {what}", "world:anyone:"
+        )
     if entry := survey.open_entries.get(ROOT):
         risk = "any client can store data outside of all quotas, or lock out the other clients"
-        yield _close(ROOT, entry, risk, "world:anyone:r")
+        yield _advise_closing(ROOT, entry, risk, "world:anyone:r")
     elif children := [path for path in survey.open_entries if not is_system_path(path)]:
         yield warn(
             "ACLs below /",
@@ -118,7 +120,7 @@ def _judge(survey: Survey) -> Iterator[Finding]:
         yield ok("ACLs", "the root and the system znodes are closed")
 
 
-def _close(path: str, entry: ACL, risk: str, closed: str) -> Finding:
+def _advise_closing(path: str, entry: ACL, risk: str, closed: str) -> Finding:
     return warn(
         "ACL of /" if path == ROOT else "ACL of a system znode",
         f"{path} is open to all ({format_acl(entry)}): {risk}",

@@ -28,7 +28,7 @@ def check_certificates(settings: TlsSettings | PeerTls, table: str) -> Iterator[
         yield bad(table, str(error), "correct it: the server would not start")
         return
     try:
-        days = (_end_of(settings, server) - time.time()) / DAY
+        days = (_expiry_of(settings, server) - time.time()) / DAY
     except ssl.SSLError as error:
         yield bad(table, f"{settings.cert}: {users} refuse it: {error}", "renew it; a server that runs takes it up")
         return
@@ -46,15 +46,15 @@ def check_certificates(settings: TlsSettings | PeerTls, table: str) -> Iterator[
         yield ok(table, f"{settings.cert} and its key are good for {days:.0f} days")
 
 
-def _end_of(settings: TlsSettings | PeerTls, server: ssl.SSLContext) -> int:
+def _expiry_of(settings: TlsSettings | PeerTls, server: ssl.SSLContext) -> int:
     """Time when the certificate expires, in seconds since 1970. Raises `ssl.SSLError` if it has expired or is not a
     server certificate."""
     client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     client.check_hostname = False  # only clients know under which name they reach the server
     client.load_verify_locations(settings.cert)
     client.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-    dialled, _ = _shake_hands(client, server)
-    certificate = dialled.getpeercert()
+    client_end, _ = _shake_hands(client, server)
+    certificate = client_end.getpeercert()
     assert certificate is not None, "a client's handshake is over when it has checked the server's certificate"
     return ssl.cert_time_to_seconds(str(certificate["notAfter"]))
 
@@ -63,9 +63,9 @@ def _shake_hands(client: ssl.SSLContext, server: ssl.SSLContext) -> tuple[ssl.SS
     """Return both ends of a connection in memory. The client has checked the server's certificate; the server checks
     the client's in its next `do_handshake`."""
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
-    theirs = client.wrap_bio(to_client, to_server)
-    ours = server.wrap_bio(to_server, to_client, server_side=True)
-    for end in (theirs, ours, theirs):
+    client_end = client.wrap_bio(to_client, to_server)
+    server_end = server.wrap_bio(to_server, to_client, server_side=True)
+    for end in (client_end, server_end, client_end):
         with suppress(ssl.SSLWantReadError):
             end.do_handshake()
-    return theirs, ours
+    return client_end, server_end

@@ -68,7 +68,7 @@ def doctor(cluster: ClusterOptions, *, config: Path | None, data: Path | None, a
 
 def _documents(findings: Iterable[Finding]) -> list[dict[str, str]]:
     return [
-        {"check": each.check, "verdict": each.verdict.name.lower(), "says": each.says, "remedy": each.remedy}
+        {"check": each.check, "verdict": each.verdict.name.lower(), "message": each.message, "remedy": each.remedy}
         for each in findings
     ]
 
@@ -77,6 +77,6 @@ def _print(findings: list[Finding]) -> None:
     width = max(len(finding.check) for finding in findings)
     for finding in findings:
         word = click.style(f"{WORDS[finding.verdict]:<4}", fg=COLOURS[finding.verdict], bold=True)
-        click.echo(f"{word}  {finding.check:<{width}}  {printable(finding.says)}")
+        click.echo(f"{word}  {finding.check:<{width}}  {printable(finding.message)}")
         if finding.remedy:
             click.echo(f"{'':<4}  {'':<{width}}  → {printable(finding.remedy)}")

@@ -44,9 +44,9 @@ def check_voters(count: int) -> Finding:
 
 def _check_timing(settings: Settings) -> Iterator[Finding]:
     timing = settings.timing
-    is_well = True
+    is_consistent = True
     if timing.election < BUSY_STALL and len(settings.voters) > 1:
-        is_well = False
+        is_consistent = False
         yield warn(
             "timing",
             f"election = {timing.election:g} s: a busy machine can stall for as long, and the leader loses leadership",
@@ -54,7 +54,7 @@ def _check_timing(settings: Settings) -> Iterator[Finding]:
         )
     # A client leaves a server that was silent for 2/3 of the session timeout; an election takes up to two timeouts.
     if timing.min_session * 2 / 3 < 2 * timing.election:
-        is_well = False
+        is_consistent = False
         yield warn(
             "timing",
             f"min_session = {timing.min_session:g} s: such clients lose their connection in every election "
@@ -62,22 +62,22 @@ def _check_timing(settings: Settings) -> Iterator[Finding]:
             f"min_session of {3 * timing.election:g} s or more",
         )
     if timing.tick * 10 > timing.min_session:
-        is_well = False
+        is_consistent = False
         yield warn(
             "timing",
             f"tick = {timing.tick:g} s: confirmations of sessions of {timing.min_session:g} s come late",
             f"tick of {timing.min_session / 10:g} s or less",
         )
-    if is_well:
+    if is_consistent:
         yield ok("timing", "heartbeat, election, tick and sessions are in proportion")
 
 
 def _check_addresses(settings: Settings) -> Iterator[Finding]:
-    told = settings.client_address
-    if told.host in WILDCARDS:
+    advertised = settings.client_address
+    if advertised.host in WILDCARDS:
         yield bad(
             "addresses",
-            f"clients are told to connect to {told}, which is their own machine",
+            f"clients are told to connect to {advertised}, which is their own machine",
             "set advertise_client to the address by which clients reach this server",
         )
     members = {member: str(address) for member, address in settings.members.items()}

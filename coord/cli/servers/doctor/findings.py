@@ -22,21 +22,21 @@ class Verdict(IntEnum):
 class Finding:
     check: str
     verdict: Verdict
-    says: str
+    message: str
     remedy: str = ""
 
 
-def ok(check: str, says: str) -> Finding:
-    return Finding(check, Verdict.OK, says)
+def ok(check: str, message: str) -> Finding:
+    return Finding(check, Verdict.OK, message)
 
 
-def unknown(check: str, says: str, remedy: str = "") -> Finding:
-    return Finding(check, Verdict.UNKNOWN, says, remedy)
+def unknown(check: str, message: str, remedy: str = "") -> Finding:
+    return Finding(check, Verdict.UNKNOWN, message, remedy)
 
 
-def warn(check: str, says: str, remedy: str) -> Finding:
-    return Finding(check, Verdict.WARN, says, remedy)
+def warn(check: str, message: str, remedy: str) -> Finding:
+    return Finding(check, Verdict.WARN, message, remedy)
 
 
-def bad(check: str, says: str, remedy: str) -> Finding:
-    return Finding(check, Verdict.BAD, says, remedy)
+def bad(check: str, message: str, remedy: str) -> Finding:
+    return Finding(check, Verdict.BAD, message, remedy)

@@ -13,15 +13,15 @@ WRONG_PURPOSE: Final = 26
 WRONG_NAME: Final = (62, 64)
 
 
-def check_handshake(address: Address, tls: ssl.SSLContext | None, patience: float) -> Finding | None:
+def check_handshake(address: Address, tls: ssl.SSLContext | None, timeout: float) -> Finding | None:
     """Return the wrong TLS setting for a server that does not answer, or None if TLS is not the cause. Blocks."""
     check = f"tls {address}"
     # Without options, a context that trusts no CA shows whether the server presents a certificate.
-    error = _handshake_error(address, tls or ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), patience)
+    error = _handshake_error(address, tls or ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), timeout)
     if error is None or isinstance(error, TimeoutError):
         return None
     if tls is None:
-        if isinstance(error, ssl.SSLCertVerificationError) and not _answers_plain_text(address, patience):
+        if isinstance(error, ssl.SSLCertVerificationError) and not _answers_plain_text(address, timeout):
             return bad(check, "the server accepts only TLS", "give the CA of its certificate with --tls-ca")
         return None
     if isinstance(error, ssl.SSLCertVerificationError):
@@ -34,7 +34,7 @@ def check_handshake(address: Address, tls: ssl.SSLContext | None, patience: floa
         elif alert == "protocol version":
             remedy = "enable TLS 1.2 or newer on the server"
         return bad(check, f"the server refuses this client: {alert}", remedy)
-    if _answers_plain_text(address, patience):
+    if _answers_plain_text(address, timeout):
         remedy = "set tls.cert and tls.key on the server, name its TLS port, or remove --tls-ca and --tls-cert"
         return bad(check, "the server speaks only plain text at this port", remedy)
     return None
@@ -50,9 +50,9 @@ def _remedy(address: Address, error: ssl.SSLCertVerificationError) -> str:
     return "give the CA that signed it with --tls-ca"
 
 
-def _handshake_error(address: Address, tls: ssl.SSLContext, patience: float) -> OSError | None:
+def _handshake_error(address: Address, tls: ssl.SSLContext, timeout: float) -> OSError | None:
     try:
-        with open_socket(address, patience, tls) as connection:
+        with open_socket(address, timeout, tls) as connection:
             # In TLS 1.3, a server refuses the client after the handshake. A write could hide its alert by a reset.
             connection.recv(1)
     except OSError as error:
@@ -60,8 +60,8 @@ def _handshake_error(address: Address, tls: ssl.SSLContext, patience: float) -> 
     return None
 
 
-def _answers_plain_text(address: Address, patience: float) -> bool:
+def _answers_plain_text(address: Address, timeout: float) -> bool:
     try:
-        return ask(str(address), "srvr", patience)[:1].isalpha()  # a TLS alert begins with a control character
+        return ask(str(address), "srvr", timeout)[:1].isalpha()  # a TLS alert begins with a control character
     except OSError:
         return False

@@ -23,8 +23,8 @@ MEASURE_SECONDS: Final = 2.0
 # A server writes inline up to 1.5 ms (coord/storage/disk.py). Each client write waits until a majority has synced it.
 SLOW_SYNC_MS: Final = 10.0
 STALLED_SYNC_MS: Final = 100.0  # two heartbeats: followers may take a leader that syncs this long for dead
-FORGETFUL: Final = {"tmpfs", "ramfs"}
-REMOTE: Final = {"nfs", "nfs4", "cifs", "smb3", "9p", "fuse.sshfs", "glusterfs", "ceph"}
+VOLATILE_FILE_SYSTEMS: Final = {"tmpfs", "ramfs"}
+NETWORK_FILE_SYSTEMS: Final = {"nfs", "nfs4", "cifs", "smb3", "9p", "fuse.sshfs", "glusterfs", "ceph"}
 
 
 def check_machine() -> Iterator[Finding]:
@@ -76,13 +76,13 @@ def _check_filesystem(place: Path) -> Finding:
     kind = file_system_of(place)
     if kind is None:
         return unknown("file system", "unknown on this system")
-    if kind in FORGETFUL:
+    if kind in VOLATILE_FILE_SYSTEMS:
         return warn(
             "file system",
             f"{kind}: data is lost when the machine restarts, but a member must not forget its vote",
             "put `data` on a disk; this is for tests",
         )
-    if kind in REMOTE:
+    if kind in NETWORK_FILE_SYSTEMS:
         return warn(
             "file system",
             f"{kind}: each write waits for the network, and file locks may not work",
@@ -94,11 +94,11 @@ def _check_filesystem(place: Path) -> Finding:
 def _check_space(place: Path) -> Finding:
     space = os.statvfs(place)
     free, total = space.f_bavail * space.f_frsize, max(space.f_blocks * space.f_frsize, 1)
-    says = f"{free / (1 << 30):,.1f} GiB free of {total / (1 << 30):,.1f}"
+    message = f"{free / (1 << 30):,.1f} GiB free of {total / (1 << 30):,.1f}"
     remedy = "a full disk stops the server: make room, or move `data`"
     if free < LOW_SPACE:
-        return bad("disk space", says, remedy)
-    return warn("disk space", says, remedy) if free < total * LOW_SPACE_SHARE else ok("disk space", says)
+        return bad("disk space", message, remedy)
+    return warn("disk space", message, remedy) if free < total * LOW_SPACE_SHARE else ok("disk space", message)
 
 
 def _check_disk(place: Path) -> Finding:
@@ -112,20 +112,20 @@ def _check_disk(place: Path) -> Finding:
 
 def judge_syncs(check: str, what: str, p50: float, p99: float) -> Finding:
     """Judge the latency of disk syncs; `p50` and `p99` in milliseconds."""
-    says = f"{what}: median {p50:.2f} ms, one in a hundred takes {p99:.2f} ms"
+    message = f"{what}: median {p50:.2f} ms, one in a hundred takes {p99:.2f} ms"
     if p99 >= STALLED_SYNC_MS:
         return bad(
             check,
-            f"{says}: while a leader waits so long, its followers may elect another",
+            f"{message}: while a leader waits so long, its followers may elect another",
             "give the log a disk of its own, or raise timing.election on all members",
         )
     if p50 >= SLOW_SYNC_MS:
         return warn(
             check,
-            f"{says}; each write waits for the disks of a majority",
+            f"{message}; each write waits for the disks of a majority",
             "an SSD with power-loss protection takes 0.1 ms; see which other programs write to this disk",
         )
-    return ok(check, says)
+    return ok(check, message)
 
 
 def _measure_syncs(place: Path) -> list[float]:

@@ -23,12 +23,12 @@ from coord_protocol.address import Address
 from coord_protocol.errors import CoordError, ExtensionUnavailable, NoAuth
 from coord_protocol.status import Part, Role, ServerStatus
 
-PATIENCE: Final = 2.0  # seconds for each step with one server
+PROBE_TIMEOUT: Final = 2.0  # seconds for each step with one server
 ROUND_TRIPS: Final = 7
 SLOW_ROUND_TRIP: Final = 0.1  # seconds; acquiring and releasing a lock takes four round trips
-SKEWED: Final = 1.0  # seconds of clock difference above which logs of two machines cannot be compared
-LAGGING: Final = 1000  # log entries; more than a healthy server is behind
-SILENT_MS: Final = 1000  # about twenty heartbeats
+MAX_CLOCK_SKEW: Final = 1.0  # seconds of clock difference above which logs of two machines cannot be compared
+MAX_LAG: Final = 1000  # log entries; more than a healthy server is behind
+MAX_SILENCE_MS: Final = 1000  # about twenty heartbeats
 NEARLY_FULL: Final = 0.8
 FULL: Final = 0.99  # writes are refused before the state has exactly the size of its limit
 
@@ -45,7 +45,7 @@ class Probe:
     """The TLS setting that prevents a connection."""
 
     is_listening: bool = False
-    words: dict[str, str] = field(default_factory=dict)
+    mntr: dict[str, str] = field(default_factory=dict)
     """Output of `mntr`; empty if the server does not answer it."""
 
     round_trip: float | None = None
@@ -59,8 +59,8 @@ class Probe:
     def version(self) -> str | None:
         if self.status is not None:
             return f"coord {self.status.version}"
-        told = self.words.get("zk_version")
-        return f"ZooKeeper {told.partition('-')[0]}" if told else None
+        reported = self.mntr.get("zk_version")
+        return f"ZooKeeper {reported.partition('-')[0]}" if reported else None
 
 
 async def probe_cluster(cluster: ClusterOptions) -> list[Probe]:
@@ -78,20 +78,22 @@ def _members(probes: Iterable[Probe]) -> dict[int, ServerStatus]:
 
 async def _probe(cluster: ClusterOptions, probe: Probe) -> None:
     try:
-        probe.words = await cluster.monitor(probe.address, PATIENCE)
+        probe.mntr = await cluster.monitor(probe.address, PROBE_TIMEOUT)
     except OSError as error:
         probe.problem = f"it does not accept connections: {error}"
-    if not probe.words:
+    if not probe.mntr:
         probe.tls_problem = await trio.to_thread.run_sync(
-            check_handshake, probe.address, cluster.tls, PATIENCE, abandon_on_cancel=True
+            check_handshake, probe.address, cluster.tls, PROBE_TIMEOUT, abandon_on_cancel=True
         )
     if probe.problem or probe.tls_problem:
         return
     probe.is_listening = True
     try:
-        async with cluster.at(probe.address).connect(session_timeout=2 * PATIENCE, connect_timeout=PATIENCE) as client:
+        async with cluster.at(probe.address).connect(
+            session_timeout=2 * PROBE_TIMEOUT, connect_timeout=PROBE_TIMEOUT
+        ) as client:
             probe.round_trip = await _round_trip(client)
-            with trio.fail_after(PATIENCE):
+            with trio.fail_after(PROBE_TIMEOUT):
                 before = time.time()
                 probe.status = await client.status()
                 after = time.time()
@@ -99,14 +101,14 @@ async def _probe(cluster: ClusterOptions, probe: Probe) -> None:
     except ExtensionUnavailable:
         return
     except trio.TooSlowError:
-        probe.problem = f"no answer in {PATIENCE:g} s"
+        probe.problem = f"no answer in {PROBE_TIMEOUT:g} s"
     except CoordError as error:
         probe.problem = str(error)
 
 
 async def _round_trip(client: Client) -> float:
     taken = []
-    with trio.fail_after(PATIENCE):
+    with trio.fail_after(PROBE_TIMEOUT):
         for _ in range(ROUND_TRIPS):
             begin = trio.current_time()
             with suppress(NoAuth):  # a refusal takes a round trip, too
@@ -166,8 +168,8 @@ def _check_reachability(probes: Sequence[Probe]) -> Iterator[Finding]:
 def _check_versions(probes: Sequence[Probe]) -> Iterator[Finding]:
     versions = sorted({probe.version for probe in probes if probe.version is not None})
     if len(versions) > 1:
-        told = "; ".join(f"{probe.address} runs {probe.version}" for probe in probes if probe.version is not None)
-        yield warn("versions", told, "finish the upgrade, so that all members run the same release")
+        reported = "; ".join(f"{probe.address} runs {probe.version}" for probe in probes if probe.version is not None)
+        yield warn("versions", reported, "finish the upgrade, so that all members run the same release")
     elif versions and versions[0].startswith("coord ") and versions[0] != f"coord {__version__}":
         yield warn("versions", f"servers run {versions[0]}, this is {__version__}", "upgrade the older of them")
     elif versions:
@@ -179,14 +181,14 @@ def _check_versions(probes: Sequence[Probe]) -> Iterator[Finding]:
 
 
 def _check_leader(statuses: Sequence[ServerStatus]) -> Finding:
-    said = {status.member: status.leader for status in statuses}
-    leaders = set(said.values())
-    told = ", ".join(f"member {member}: {leader or 'none'}" for member, leader in sorted(said.items()))
+    leader_by_member = {status.member: status.leader for status in statuses}
+    leaders = set(leader_by_member.values())
+    reported = ", ".join(f"member {member}: {leader or 'none'}" for member, leader in sorted(leader_by_member.items()))
     remedy = "ask again, as an election may be under way; if it stays, see the links between the members"
     if leaders == {None}:
         return bad("leader", "no server knows a leader: nothing can be written", remedy)
     if len(leaders) > 1:
-        return bad("leader", f"members report different leaders ({told})", remedy)
+        return bad("leader", f"members report different leaders ({reported})", remedy)
     return ok(
         "leader", f"member {leaders.pop()} in term {max(status.term for status in statuses)}, as all members report"
     )
@@ -203,7 +205,7 @@ def _check_members(statuses: Sequence[ServerStatus]) -> Iterator[Finding]:
     """Findings from the leader's view, because the leader is in constant contact with all members."""
     leader = next((status for status in statuses if status.role is Role.LEADER), None)
     for number, member in leader.members.items() if leader is not None else ():
-        if member.silent_ms is not None and member.silent_ms > SILENT_MS:
+        if member.silent_ms is not None and member.silent_ms > MAX_SILENCE_MS:
             reason = f": {member.link_problem}" if member.link_problem else ""
             yield bad(
                 f"member {number}",
@@ -216,7 +218,7 @@ def _check_lag(statuses: Sequence[ServerStatus]) -> Finding:
     committed = max(status.commit_index for status in statuses)
     behind = {status.member: committed - status.applied_index for status in statuses}
     most = max(behind, key=lambda member: behind[member])
-    if behind[most] > LAGGING:
+    if behind[most] > MAX_LAG:
         return warn(
             "lag",
             f"member {most} is {behind[most]:,} entries behind",
@@ -229,13 +231,13 @@ def _check_state(status: ServerStatus) -> Finding:
     used, limit = status.state_bytes, status.max_state_bytes
     if not limit:
         return unknown("state", "the server does not report the size of its state")
-    says = f"znodes and leases take {used:,} of {limit:,} bytes"
+    message = f"znodes and leases take {used:,} of {limit:,} bytes"
     remedy = "delete znodes, or raise limits.max_state_bytes on all members"
     if used >= limit * FULL:
-        return bad("state", f"{says}: new znodes and locks are refused", remedy)
+        return bad("state", f"{message}: new znodes and locks are refused", remedy)
     if used > limit * NEARLY_FULL:
-        return warn("state", f"{says}: at the limit, new znodes and locks are refused", remedy)
-    return ok("state", says)
+        return warn("state", f"{message}: at the limit, new znodes and locks are refused", remedy)
+    return ok("state", message)
 
 
 def _check_resources(probe: Probe) -> Iterator[Finding]:
@@ -245,7 +247,7 @@ def _check_resources(probe: Probe) -> Iterator[Finding]:
         yield judge_syncs(f"disk {where}", "its last syncs", disk.p50_ms, disk.p99_ms)
     elif disk is not None:
         yield unknown(f"disk {where}", "no data: it has not synced anything yet")
-    opened, limit = (int(probe.words.get(f"zk_{name}_file_descriptor_count", 0)) for name in ("open", "max"))
+    opened, limit = (int(probe.mntr.get(f"zk_{name}_file_descriptor_count", 0)) for name in ("open", "max"))
     if limit > 0 and opened > limit * NEARLY_FULL:
         yield bad(
             f"open files {where}",
@@ -261,12 +263,12 @@ def _check_clocks(probes: Sequence[Probe]) -> Iterator[Finding]:
     if not skews:
         return
     worst = max(skews, key=lambda address: abs(skews[address]))
-    says = f"{worst} is {abs(skews[worst]):.2f} s {'ahead of' if skews[worst] > 0 else 'behind'} this machine"
-    if abs(skews[worst]) >= SKEWED:
+    message = f"{worst} is {abs(skews[worst]):.2f} s {'ahead of' if skews[worst] > 0 else 'behind'} this machine"
+    if abs(skews[worst]) >= MAX_CLOCK_SKEW:
         yield warn(
             "clocks",
-            f"{says}; leases do not depend on it, but times in logs and znodes do",
+            f"{message}; leases do not depend on it, but times in logs and znodes do",
             "run an NTP client (chrony, systemd-timesyncd) on both",
         )
     else:
-        yield ok("clocks", says)
+        yield ok("clocks", message)

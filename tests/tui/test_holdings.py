@@ -6,14 +6,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coord.tui.claims import Holding, HoldingKind, QueuedZnode, claims_of
+from coord.tui.holdings import Holding, HoldingKind, QueuedZnode, holdings_of
 from coord_protocol.extensions import LeaseInfo
 from tests.tui.scene import curator, kazoo, lease_info
 
 
-def the_claim(*leases: LeaseInfo) -> Holding:
-    (claim,) = claims_of(leases, {})
-    return claim
+def the_holding(*leases: LeaseInfo) -> Holding:
+    (holding,) = holdings_of(leases, {})
+    return holding
 
 
 def names(contenders: Sequence[QueuedZnode]) -> list[str]:
@@ -35,11 +35,11 @@ def test_numbered_siblings_form_a_queue(name: str, kind: str) -> None:
     """Only the number counts: the rest of the name is random, and sessions are not in queue order."""
     leases = [lease_info(1, "third", "/a/" + name.format(30)), lease_info(2, "first", "/a/" + name.format(4))]
 
-    claim = the_claim(*leases, lease_info(3, "second", "/a/" + name.format(5)))
+    holding = the_holding(*leases, lease_info(3, "second", "/a/" + name.format(5)))
 
-    assert (claim.path, claim.kind) == ("/a", kind)
-    assert names(claim.holders) == ["first"]
-    assert names(claim.waiting) == ["second", "third"]
+    assert (holding.path, holding.kind) == ("/a", kind)
+    assert names(holding.holders) == ["first"]
+    assert names(holding.waiting) == ["second", "third"]
 
 
 @pytest.mark.parametrize(("reads", "writes"), [("__rlock__", "__lock__"), ("-__READ__", "-__WRIT__")])
@@ -49,35 +49,35 @@ def test_readers_before_a_writer_share_the_lock(reads: str, writes: str) -> None
         for number, pattern in enumerate([reads, reads, writes, reads], 1)
     ]
 
-    claim = the_claim(*leases)
+    holding = the_holding(*leases)
 
-    assert len(claim.holders) == 2
-    assert [each.lease.lease_id for each in claim.waiting] == [3, 4], "a reader behind a writer waits for it"
+    assert len(holding.holders) == 2
+    assert [each.lease.lease_id for each in holding.waiting] == [3, 4], "a reader behind a writer waits for it"
 
 
 def test_writer_in_front_holds_alone() -> None:
-    claim = the_claim(lease_info(1, "r", kazoo("/c", 2, "__rlock__")), lease_info(2, "w", kazoo("/c", 1)))
+    holding = the_holding(lease_info(1, "r", kazoo("/c", 2, "__rlock__")), lease_info(2, "w", kazoo("/c", 1)))
 
-    assert (names(claim.holders), names(claim.waiting)) == (["w"], ["r"])
+    assert (names(holding.holders), names(holding.waiting)) == (["w"], ["r"])
 
 
 def test_curator_client_with_a_permit_and_the_inner_lock_waits() -> None:
-    claim = the_claim(
+    holding = the_holding(
         *(lease_info(number, f"c{number}", curator("/s/leases", number, "-lease-")) for number in (1, 2)),
         lease_info(3, "c3", curator("/s/leases", 3, "-lease-"), curator("/s/locks", 3)),
         lease_info(4, "c4", curator("/s/locks", 4)),
     )
 
-    assert (claim.path, claim.kind) == ("/s", HoldingKind.SEMAPHORE)
-    assert (names(claim.holders), names(claim.waiting)) == (["c1", "c2"], ["c3", "c4"])
+    assert (holding.path, holding.kind) == ("/s", HoldingKind.SEMAPHORE)
+    assert (names(holding.holders), names(holding.waiting)) == (["c1", "c2"], ["c3", "c4"])
 
 
 @pytest.mark.parametrize("name", ["db{}", "member_{:010d}", "block-{:010d}", "thread-{:010d}"])
 def test_other_siblings_form_a_group_without_a_queue(name: str) -> None:
-    claim = the_claim(*(lease_info(number, "", "/g/" + name.format(number)) for number in (2, 1)))
+    holding = the_holding(*(lease_info(number, "", "/g/" + name.format(number)) for number in (2, 1)))
 
-    assert (claim.path, claim.kind, claim.waiting) == ("/g", HoldingKind.GROUP, ())
-    assert [each.name for each in claim.holders] == [name.format(1), name.format(2)]
+    assert (holding.path, holding.kind, holding.waiting) == ("/g", HoldingKind.GROUP, ())
+    assert [each.name for each in holding.holders] == [name.format(1), name.format(2)]
 
 
 PARENTS = ["", "/-__lock__", "/leases", "/a", "/a-__lock__", "/a/leases", "/a/locks", "/a/leases/leases", "/a/taken"]
@@ -91,20 +91,20 @@ NAMES = ["w", "0" * 32, "0" * 32 + "__party__", *(word + "0" * 10 for word in ("
 def test_mixed_recipes_hide_no_znode_and_share_no_id(znodes: list[str], data: bytes) -> None:
     leases = [lease_info(number, "", znode) for number, znode in enumerate(znodes)]
 
-    claims = claims_of(leases, dict.fromkeys([*PARENTS, *znodes], data))
+    holdings = holdings_of(leases, dict.fromkeys([*PARENTS, *znodes], data))
 
-    assert sorted(each.znode for claim in claims for each in claim.contenders) == sorted(znodes)
-    assert len({claim.id for claim in claims if claim.holders}) == len(claims)
+    assert sorted(each.znode for holding in holdings for each in holding.contenders) == sorted(znodes)
+    assert len({holding.id for holding in holdings if holding.holders}) == len(holdings)
 
 
 def test_longer_number_is_part_of_the_name() -> None:
-    assert the_claim(lease_info(1, "w", "/runs/20261125071500")).kind is HoldingKind.ZNODE
+    assert the_holding(lease_info(1, "w", "/runs/20261125071500")).kind is HoldingKind.ZNODE
 
 
 def test_session_can_be_in_two_queues() -> None:
     both = lease_info(1, "w", kazoo("/a", 1), kazoo("/b", 2), "/w")
 
-    assert sorted((claim.path, claim.kind) for claim in claims_of([both], {})) == [
+    assert sorted((holding.path, holding.kind) for holding in holdings_of([both], {})) == [
         ("/a", HoldingKind.LOCK),
         ("/b", HoldingKind.LOCK),
         ("/w", HoldingKind.ZNODE),
@@ -112,7 +112,7 @@ def test_session_can_be_in_two_queues() -> None:
 
 
 def test_leases_and_sessions_without_keys_are_listed() -> None:
-    lease, session = claims_of([lease_info(7, "l", kind="lease"), lease_info(8, "s")], {})
+    lease, session = holdings_of([lease_info(7, "l", kind="lease"), lease_info(8, "s")], {})
 
     assert (lease.kind, lease.id) == (HoldingKind.LEASE, "#7")
     assert (session.kind, session.id) == (HoldingKind.SESSION, "#8")

@@ -22,16 +22,16 @@ DEFAULT_SESSION_TIMEOUT: Final = 10.0
 DEFAULT_KILL_AFTER: Final = 2.0  # seconds; less in short sessions
 KILL_AFTER_SHARE: Final = 0.2  # share of the session timeout
 # A session is confirmed every third of its timeout, so normally at least two thirds of it remain.
-MOST_FOR_STOPPING: Final = 0.5
-PASSED_ON: Final = (
+MAX_STOPPING_SHARE: Final = 0.5
+FORWARDED_SIGNALS: Final = (
     *(signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2),
     signal.SIGCONT,
 )
-ENDING: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
+ENDING_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
 
 
 @dataclass(frozen=True, slots=True)
-class Terms:
+class LockOptions:
     """Values of the options."""
 
     cluster: ClusterOptions
@@ -39,7 +39,7 @@ class Terms:
     """ACL of the znodes that are created; empty for the cluster's `default_acl`."""
     name: str
     session_timeout: float
-    asked_kill_after: float | None
+    requested_kill_after: float | None
 
     def connect(self) -> AbstractAsyncContextManager[Client]:
         """Open the session that holds the lock."""
@@ -55,15 +55,15 @@ class Terms:
         Raises `click.UsageError` if the requested time is too long for the session: the command would be stopped
         although the session is healthy.
         """
-        most = granted_timeout * MOST_FOR_STOPPING - SLACK
-        if self.asked_kill_after is None:
+        most = granted_timeout * MAX_STOPPING_SHARE - SLACK
+        if self.requested_kill_after is None:
             return min(DEFAULT_KILL_AFTER, granted_timeout * KILL_AFTER_SHARE)
-        if self.asked_kill_after > most:
+        if self.requested_kill_after > most:
             raise click.UsageError(
-                f"--kill-after {self.asked_kill_after:g} is too long: in a session of {granted_timeout:g} s there is "
-                f"time for {most:g} s; ask for a longer --session-timeout"
+                f"--kill-after {self.requested_kill_after:g} is too long: in a session of {granted_timeout:g} s there"
+                f" is time for {most:g} s; ask for a longer --session-timeout"
             )
-        return self.asked_kill_after
+        return self.requested_kill_after
 
     def environment(self, path: str, token: int, znode: str) -> dict[str, str]:
         """Environment variables for the command."""
@@ -75,8 +75,8 @@ class Terms:
         }
 
 
-def holding_options(command: Callable[..., T]) -> Callable[..., T]:
-    """Add the options for `Terms`. The command receives the `Terms` as its first argument."""
+def lock_options(command: Callable[..., T]) -> Callable[..., T]:
+    """Add the options for `LockOptions`. The command receives the `LockOptions` as its first argument."""
 
     @click.option("--name", help="Name of the holder that other clients see.  [default: host:pid]")
     @click.option(
@@ -90,7 +90,7 @@ def holding_options(command: Callable[..., T]) -> Callable[..., T]:
     @connection_options
     @acl_option
     @wraps(command)
-    def with_terms(
+    def with_options(
         cluster: ClusterOptions,
         *args: Any,
         acl: tuple[ACL, ...],
@@ -100,9 +100,9 @@ def holding_options(command: Callable[..., T]) -> Callable[..., T]:
         **kwargs: Any,
     ) -> T:
         name = name or f"{socket.gethostname()}:{os.getpid()}"
-        return command(Terms(cluster, acl, name, session_timeout, kill_after), *args, **kwargs)
+        return command(LockOptions(cluster, acl, name, session_timeout, kill_after), *args, **kwargs)
 
-    return with_terms
+    return with_options
 
 
 command_argument = click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED, metavar="-- COMMAND…")

@@ -107,16 +107,16 @@ class Holding(NamedTuple):
         return [*self.holders, *self.waiting]
 
 
-def claims_of(leases: Iterable[LeaseInfo], data: Mapping[str, bytes]) -> list[Holding]:
-    """Return all claims, in no particular order. Each znode is in at most one of them.
+def holdings_of(leases: Iterable[LeaseInfo], data: Mapping[str, bytes]) -> list[Holding]:
+    """Return all holdings, in no particular order. Each znode is in at most one of them.
 
     `data`: the data of `paths_to_read`, as far as it is known. Sessions without znodes are included, with kind SESSION.
     """
-    claims = []
+    holdings = []
     directories: dict[str, list[QueuedZnode]] = {}
     for lease in leases:
         if not lease.znodes:
-            claims.append(Holding("", HoldingKind(lease.kind), (QueuedZnode("", lease),)))
+            holdings.append(Holding("", HoldingKind(lease.kind), (QueuedZnode("", lease),)))
         for znode in lease.znodes:
             parent, name = split(znode)
             identifier = _text(data[znode]) if znode in data and _has_identifier(name) else ""
@@ -125,14 +125,14 @@ def claims_of(leases: Iterable[LeaseInfo], data: Mapping[str, bytes]) -> list[Ho
         children.sort(key=lambda child: (sequence_of(child.znode) or 0, child.znode))
     for path in directories:
         if semaphore := _take_semaphore(path, directories, data) or _take_curator_semaphore(path, directories):
-            claims.append(semaphore)
+            holdings.append(semaphore)
     for path, children in directories.items():
-        claims += _claims_below(path, children)
-    return claims
+        holdings += _holdings_below(path, children)
+    return holdings
 
 
 def paths_to_read(leases: Iterable[LeaseInfo]) -> dict[str, int]:
-    """Return the paths whose data `claims_of` uses, the heads of all queues first.
+    """Return the paths whose data `holdings_of` uses, the heads of all queues first.
 
     Each has the id of a session or lease. If that changes, the znode may have been created again with other data.
     """
@@ -200,7 +200,7 @@ def _take_curator_semaphore(path: str, directories: Mapping[str, list[QueuedZnod
     return Holding(base, HoldingKind.SEMAPHORE, holders, waiting)
 
 
-def _claims_below(path: str, children: list[QueuedZnode]) -> list[Holding]:
+def _holdings_below(path: str, children: list[QueuedZnode]) -> list[Holding]:
     queue = _take(children, _is_queued)
     if not queue and _is_group(path, children):
         return [Holding(path, HoldingKind.GROUP, [_group_member(child) for child in children])]
@@ -222,6 +222,6 @@ def _group_member(child: QueuedZnode) -> QueuedZnode:
 
 def _lock_or_election(path: str, queue: Sequence[QueuedZnode]) -> Holding:
     names = [contender.basename for contender in queue]
-    holding = max(next((place for place, name in enumerate(names) if not _is_shared(name)), len(names)), 1)
+    holders = max(next((place for place, name in enumerate(names) if not _is_shared(name)), len(names)), 1)
     is_election = any(_has_election_mark(name) or _is_candidate(name) for name in names)
-    return Holding(path, HoldingKind.ELECTION if is_election else HoldingKind.LOCK, queue[:holding], queue[holding:])
+    return Holding(path, HoldingKind.ELECTION if is_election else HoldingKind.LOCK, queue[:holders], queue[holders:])
