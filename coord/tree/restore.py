@@ -24,7 +24,7 @@ from msgspec.structs import replace
 from coord.raft.configuration import Configuration, encode_configuration
 from coord.raft.types import MAX_NUMBER, EntryBatch, Index, LogId, MemberId, Term
 from coord.tree import commands
-from coord.tree.log_hash import Chain
+from coord.tree.chain import Chain
 from coord.tree.machine import Machine, Origin, Outcome
 from coord.tree.members import ClusterIdentity, Members
 from coord.tree.znode import MAX_INT32, NEAR_OVERFLOW
