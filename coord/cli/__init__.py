@@ -69,7 +69,6 @@ SECTIONS = {
     },
     "Measure": {
         "tour": ("coord.cli.tryout.tour", "tour", "Compare the ways to replicate data, healthy and partitioned."),
-        "sim": ("coord.cli.sim", "sim", "Run clusters in the simulator under faults, by seed."),
         "bench": ("coord.cli.bench.command", "bench", "Measure any servers that speak ZooKeeper's protocol."),
     },
     "Help": {

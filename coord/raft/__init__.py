@@ -97,7 +97,7 @@ turn, ready     inputs in, then the resulting actions out
 
 Where to look: the rules for all servers are in `server`, the others in the module of their role, `follower`,
 `candidate` or `leader`; linearizable reads in `reads` and `lease`; members that have lost data in `recovery`; the
-invariants in `coord.sim.consensus`.
+invariants in `tests.sim.checks.consensus`.
 """
 
 from .codec import MalformedMessage, decode_message, encode_message

@@ -29,5 +29,5 @@ The simulator runs the production code, injects faults and checks invariants aft
     replay                        checks that the writes, in zxid order, explain all answers
 
 All randomness comes from one `random.Random(seed)`, and all events are on one heap. A seed therefore reproduces a run
-bit for bit: `coord sim --seed N`.
+bit for bit: `python -m tests.sim --seed N`.
 """

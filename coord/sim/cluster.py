@@ -1,6 +1,6 @@
 """Cluster of simulated servers, and the code that injects faults into it.
 
-The cluster can grow: the simulated operator adds servers (`coord.sim.operator`).
+The cluster can grow: the simulated operator adds servers (`tests.sim.faults.operator`).
 """
 
 from collections.abc import Mapping, Sequence
@@ -14,9 +14,20 @@ from coord.raft.config import Config as RaftConfig
 from coord.raft.configuration import Configuration, MemberInfo
 from coord.raft.quorum import is_majority
 from coord.raft.types import Index, Integrity, MemberId
-from coord.sim.clock import MachineClock, Timeline
-from coord.sim.disk import DiskImage
-from coord.sim.faults import (
+from coord.sim.network.hosts import Host, client_address_of
+from coord.sim.network.links import NetworkProfile, SimulatedLinks
+from coord.sim.network.streams import Streams
+from coord.sim.servers.disk import DiskImage
+from coord.sim.servers.process import Process
+from coord.sim.servers.server import PREVIOUS_FEATURE_LEVEL, Backup, Hardware, Server
+from coord.sim.timing.clock import MachineClock, Timeline
+from coord.sim.trace import Trace
+from coord.storage.store import Store
+from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
+from coord.tree.members import Members
+from coord.tree.watches import MAX_WATCH_BYTES
+from tests.sim.checks.invariants import Invariants
+from tests.sim.faults.kinds import (
     LEADER,
     BreakClient,
     BreakLink,
@@ -49,11 +60,7 @@ from coord.sim.faults import (
     Split,
     Upgrade,
 )
-from coord.sim.hosts import Host, client_address_of
-from coord.sim.invariants import Invariants
-from coord.sim.limits import value_of
-from coord.sim.links import NetworkProfile, SimulatedLinks
-from coord.sim.moves import (
+from tests.sim.faults.moves import (
     Add,
     DamageLog,
     Mistype,
@@ -66,16 +73,9 @@ from coord.sim.moves import (
     SwapPart,
     Wipe,
 )
-from coord.sim.operator import Operator, address_of
-from coord.sim.process import Process
-from coord.sim.server import PREVIOUS_FEATURE_LEVEL, Backup, Hardware, Server
-from coord.sim.streams import Streams
-from coord.sim.swarm import LEASE_DRIFT, Profile
-from coord.sim.trace import Trace
-from coord.storage.store import Store
-from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
-from coord.tree.members import Members
-from coord.tree.watches import MAX_WATCH_BYTES
+from tests.sim.faults.operator import Operator, address_of
+from tests.sim.generator.limits import value_of
+from tests.sim.generator.swarm import LEASE_DRIFT, Profile
 
 LOOK_AGAIN_AFTER = 0.1
 """Seconds after which a fault tries again that was not possible yet."""
@@ -98,7 +98,7 @@ class SimulatedCluster:
         self,
         profile: Profile,
         timeline: Timeline,
-        chance: Random,
+        rng: Random,
         trace: Trace,
         invariants: Invariants,
         disks: Mapping[MemberId, DiskImage] = MappingProxyType({}),
@@ -107,11 +107,11 @@ class SimulatedCluster:
         self.profile = profile
         self._invariants = invariants
         self.timeline = timeline
-        self.chance = chance
+        self.rng = rng
         self.trace = trace
-        self.links = SimulatedLinks(timeline, chance, trace, profile.weather)
-        self.streams = Streams(timeline, chance, profile.client_delay, profile.cut_chance)
-        self._hardware = Hardware(timeline, chance, trace, self.links, self.streams, invariants, profile.machinery)
+        self.links = SimulatedLinks(timeline, rng, trace, profile.network)
+        self.streams = Streams(timeline, rng, profile.client_delay, profile.cut_chance)
+        self._hardware = Hardware(timeline, rng, trace, self.links, self.streams, invariants, profile.machinery)
         self.initial_members = tuple(MemberId(number) for number in range(1, profile.members + 1))
         self.servers: dict[MemberId, Server] = {}
         """All servers that have ever existed, including removed ones."""
@@ -132,11 +132,9 @@ class SimulatedCluster:
         """End of the last fault injected so far, in true time."""
 
     def new_clock(self) -> MachineClock:
-        chance = self.chance
-        rate = chance.uniform(*self.profile.rates)
-        return MachineClock(
-            self.timeline, rate, chance.uniform(0, 1e6), 1_700_000_000_000 + chance.randint(-5000, 5000)
-        )
+        rng = self.rng
+        rate = rng.uniform(*self.profile.rates)
+        return MachineClock(self.timeline, rate, rng.uniform(0, 1e6), 1_700_000_000_000 + rng.randint(-5000, 5000))
 
     def unused(self) -> MemberId:
         """Return a member id that has never been used."""
@@ -322,7 +320,7 @@ class SimulatedCluster:
 
     def start(self, faults: Sequence[Fault]) -> None:
         for server in self.servers.values():
-            self.timeline.after(self.chance.uniform(0, 0.1), server.start)
+            self.timeline.after(self.rng.uniform(0, 0.1), server.start)
         for fault in faults:
             self.timeline.at(fault.at, self.strike, fault)
 
@@ -431,7 +429,7 @@ class SimulatedCluster:
         self.disturbed(fault.down)
         for other in self.servers.values():
             other.kill(loses_power=True)
-            self.timeline.after(self.chance.uniform(0.0, fault.down), other.start)
+            self.timeline.after(self.rng.uniform(0.0, fault.down), other.start)
         self._invariants.on_damage(server, is_silent=True)
         server.change_disk(server.initial_members, is_lost=True, backup=backup)
         self.trace.mark("volume rolled back")
@@ -446,10 +444,10 @@ class SimulatedCluster:
 
     def _black_out(self, fault: Outage) -> None:
         voters = list(self.configuration.voters)
-        self.chance.shuffle(voters)
+        self.rng.shuffle(voters)
         spare = (len(voters) - 1) // 2 - len(self.lost(voters))
         for voter in [voter for voter in voters if voter not in self.lost(voters)][: max(0, spare)]:
-            self.servers[voter].kill(loses_power=self.chance.random() < 0.5)
+            self.servers[voter].kill(loses_power=self.rng.random() < 0.5)
             self.timeline.after(fault.lasts, self.servers[voter].start)
 
     # -- faults
@@ -468,7 +466,7 @@ class SimulatedCluster:
             case KillAll():
                 for server in self.servers.values():
                     self._kill_soon(server, "writing", POWER_FAILS_WITHIN, loses_power=True)
-                    self.timeline.after(POWER_FAILS_WITHIN + fault.lasts * self.chance.uniform(0.8, 1.2), server.start)
+                    self.timeline.after(POWER_FAILS_WITHIN + fault.lasts * self.rng.uniform(0.8, 1.2), server.start)
             case Retire():
                 self._retire(self._server(fault.member), fault)
             case Freeze():
@@ -626,7 +624,7 @@ class SimulatedCluster:
         followers = [server.member for server in self.present() if server.member != leader]
         if len(followers) < 2:
             return
-        one, other = self.chance.sample(followers, 2)
+        one, other = self.rng.sample(followers, 2)
         pairs = [(one, other), (other, one)]
         if fault.is_final:
             self.final_cut = pairs

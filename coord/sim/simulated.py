@@ -10,16 +10,16 @@ from typing import Any, Final, TypeAlias
 import trio
 
 from coord.raft.types import MemberId
-from coord.sim.clock import Timeline
 from coord.sim.cluster import SimulatedCluster
-from coord.sim.exclusivity import LeaseBook
-from coord.sim.hosts import Host, with_parents
-from coord.sim.invariants import Invariants
-from coord.sim.scheduler import Scheduler, virtual_time
-from coord.sim.server import Server
-from coord.sim.swarm import healthy_profile
+from coord.sim.network.hosts import Host, with_parents
+from coord.sim.servers.server import Server
+from coord.sim.timing.clock import Timeline
+from coord.sim.timing.scheduler import Scheduler, virtual_time
 from coord.sim.trace import Trace
 from coord_client import Client
+from tests.sim.checks.exclusivity import LeaseBook
+from tests.sim.checks.invariants import Invariants
+from tests.sim.generator.swarm import healthy_profile
 
 Target: TypeAlias = int | str | Client
 """A server by its number, or a client by its name or its object."""

@@ -18,7 +18,6 @@ from typing import Final
 
 import click
 
-from coord.cli.bench.trace.marks import Span
 from coord_client.four_letter_words import ask, monitor
 from coord_protocol.address import Address
 from coord_protocol.extensions import EXTENSIONS_VERSION, LeaseListRequest
@@ -42,6 +41,7 @@ from coord_protocol.requests import (
 )
 from tests.bench.ensembles import Ensemble
 from tests.bench.snapshot_servers import TurnCoord, turns_file
+from tests.bench.trace.marks import Span
 from tests.bench.turns import Turns, quantile
 from tests.differential.wire import Wire
 

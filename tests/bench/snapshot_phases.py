@@ -9,11 +9,11 @@ from typing import Final, NamedTuple
 
 from coord.cli.bench.load import LoadError
 from coord.cli.bench.scenario import Scenario, run_scenario
-from coord.cli.bench.trace.marks import Span
 from tests.bench.compare import Results, tell
 from tests.bench.ensembles import Ensemble
 from tests.bench.machine import busy_seconds
 from tests.bench.snapshot_servers import NEVER, TurnCoord, plant, snapshots_of, turns_file
+from tests.bench.trace.marks import Span
 from tests.bench.turns import Turns
 
 NORMAL: Final = "normal"

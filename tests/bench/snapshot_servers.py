@@ -9,13 +9,13 @@ from typing import Final
 
 from coord.cli.bench.load import LoadError
 from coord.cli.bench.scenario import znode_fixture
-from coord.cli.bench.trace.cluster import PROGRAM
 from coord_client.sync import connect
 from coord_protocol.address import Address
 from coord_protocol.errors import Code, CoordError
 from coord_protocol.requests import GetDataRequest, OpCode
 from tests.bench.ensembles import Ensemble, Layout
 from tests.bench.kinds import Coord
+from tests.bench.trace.cluster import PROGRAM
 
 VALUE: Final = bytes(100)
 ROOT: Final = "/snapshots"

@@ -7,7 +7,6 @@ from pathlib import Path
 import pytest
 
 from coord.cli.bench.scenario import Scenario, run_scenario
-from coord.cli.bench.trace.marks import MARK, Phase, Span
 from tests.bench.ensembles import Ensemble
 from tests.bench.snapshot_joins import measure_join
 from tests.bench.snapshot_logs import bound, files_of, measure_log
@@ -15,6 +14,7 @@ from tests.bench.snapshot_phases import LOADS, NORMAL, SNAPSHOTS, measure_phases
 from tests.bench.snapshot_restarts import restart
 from tests.bench.snapshot_servers import NEVER, TurnCoord, data_of, path_of, plant, take_snapshot, turns_file
 from tests.bench.snapshots import Line, table
+from tests.bench.trace.marks import MARK, Phase, Span
 from tests.bench.turns import Turns
 
 ZNODES = 1500  # spread over two parents

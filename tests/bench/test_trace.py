@@ -1,4 +1,4 @@
-"""`coord bench --trace` sees every step and phase of real servers, and attributes time to the right one."""
+"""`python -m tests.bench.trace` sees every step and phase of real servers, and attributes time to the right one."""
 
 import json
 import os
@@ -14,17 +14,17 @@ from click.testing import CliRunner
 from msgspec import convert
 from rich.console import Console
 
-from coord.cli.bench.command import bench
 from coord.cli.bench.load import LoadError
 from coord.cli.bench.scenario import Scenario, run_scenario
-from coord.cli.bench.trace.cluster import PROGRAM, TurnTrace
-from coord.cli.bench.trace.marks import Count, Event, Phase, Span, read_marks
-from coord.cli.bench.trace.phases import SYSTEM_CALLS, marked_totals, profile_of
-from coord.cli.bench.trace.steps import Timeline, WriteTrace, trace_of
-from coord.cli.bench.trace.tables import turn_tables, write_table
 from tests.bench import generator
 from tests.bench.ensembles import Ensemble
 from tests.bench.kinds import Coord
+from tests.bench.trace.__main__ import main
+from tests.bench.trace.cluster import PROGRAM, TurnTrace
+from tests.bench.trace.marks import Count, Event, Phase, Span, read_marks
+from tests.bench.trace.phases import SYSTEM_CALLS, marked_totals, profile_of
+from tests.bench.trace.steps import Timeline, WriteTrace, trace_of
+from tests.bench.trace.tables import turn_tables, write_table
 
 LEADER = (
     "IDLE 1, WOKEN 3, REQUEST_RECEIVED 6, APPEND_SENT 10, FSYNC_BEGUN 11, FSYNC_ENDED 66, IDLE 78, WOKEN 91,"
@@ -40,7 +40,7 @@ def timeline(text: str, index: int = 7) -> Timeline:
 
 
 def traced(what: str) -> str:
-    result = CliRunner().invoke(bench, f"--trace {what} --keys 10 --warmup 0 --duration 0.5 --json")
+    result = CliRunner().invoke(main, f"{what} --keys 10 --warmup 0 --duration 0.5 --json")
     assert result.exit_code == 0, result.output
     return result.stdout
 
@@ -107,15 +107,15 @@ def test_every_phase_and_system_call_is_seen(capsys: pytest.CaptureFixture[str])
 @pytest.mark.parametrize(
     ("arguments", "remedy"),
     [
-        ("write --servers zk1:2181", "omit --servers"),
-        ("turns --survive-loss", "omit --survive-loss"),
-        ("write --mix set --sessions 2", "omit --sessions"),
+        ("write --servers zk1:2181", "No such option"),
+        ("turns --survive-loss", "No such option"),
+        ("write --sessions 2", "No such option"),
         ("turns --duration 60", "reduce --duration"),
         ("write --duration 30", "reduce --duration"),
     ],
 )
 def test_impossible_trace_is_refused(arguments: str, remedy: str) -> None:
-    result = CliRunner().invoke(bench, f"--trace {arguments}")
+    result = CliRunner().invoke(main, arguments)
 
     assert result.exit_code == 2
     assert remedy in result.output
@@ -125,7 +125,7 @@ def test_impossible_trace_is_refused(arguments: str, remedy: str) -> None:
 @pytest.mark.slow
 @pytest.mark.e2e
 def test_terminated_trace_leaves_no_server_and_no_file(tmp_path: Path) -> None:
-    command = [sys.executable, "-m", "coord", "bench", "--trace", "turns", "--duration", "30"]
+    command = [sys.executable, "-m", "tests.bench.trace", "turns", "--duration", "30"]
     with subprocess.Popen(command, env=os.environ | {"TMPDIR": str(tmp_path)}) as process:
         while process.poll() is None and not any(file.stat().st_size for file in tmp_path.glob("*/*.marks")):
             time.sleep(0.05)

@@ -1,4 +1,4 @@
-"""Read the durations of a server's turns from the files of `coord.cli.bench.trace.server turn-times`."""
+"""Read the durations of a server's turns from the files of `tests.bench.trace.server turn-times`."""
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
@@ -7,7 +7,7 @@ from math import ceil
 from pathlib import Path
 from typing import Self
 
-from coord.cli.bench.trace.marks import Count, Phase, Span, read_marks
+from tests.bench.trace.marks import Count, Phase, Span, read_marks
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,13 +11,13 @@ from coord.raft.types import Index, MemberId, Round, Term
 from coord.replica.events import PeerRefused
 from coord.replica.inputs import FromPeer
 from coord.replica.messages import PeerMessage, RelayedAppend
-from coord.sim.limits import applied
 from coord_protocol.errors import Code
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.policies import policy_path
 from coord_protocol.requests import DeleteRequest, OpCode, SetDataRequest, SyncRequest
 from tests.chain.world import heal, joined, lose, read, send_get, send_set, start, take_code
 from tests.replica.world import World
+from tests.sim.generator.limits import applied
 
 Link = tuple[MemberId, MemberId]
 

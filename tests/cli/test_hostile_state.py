@@ -56,7 +56,7 @@ USES: Final = {
 """Arguments for each command, in an order in which all succeed."""
 
 WITHOUT_LISTS: Final = {
-    *("serve", "dev", "demo", "tour", "sim", "bench", "completion", "exit-codes", "digest"),  # they read no cluster
+    *("serve", "dev", "demo", "tour", "bench", "completion", "exit-codes", "digest"),  # they read no cluster
     *("restore", "recover", "verify", "repair", "skip", "import"),  # they read files
     *("member add", "member remove", "member replace", "member move", "member transfer"),  # they read the status
     *("shell", "watch", "lock", "elect", "once"),  # they use the paths of their user's application

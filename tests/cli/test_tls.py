@@ -23,7 +23,7 @@ from tests.cli.commands import TEST_TIMEOUT, Shell
 pytestmark = pytest.mark.e2e
 
 WITHOUT_CLUSTER = {
-    *("serve", "dev", "demo", "tour", "sim"),  # they start their own servers
+    *("serve", "dev", "demo", "tour"),  # they start their own servers
     *("restore", "recover", "verify", "repair", "skip", "import", "digest", "completion", "exit-codes"),
 }
 ARGUMENTS = {

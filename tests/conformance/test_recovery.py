@@ -8,10 +8,10 @@ import pytest
 import trio
 
 from coord.raft.types import MemberId
-from coord.sim.clock import Timeline
-from coord.sim.scheduler import virtual_time
-from coord.sim.server import Server
+from coord.sim.servers.server import Server
 from coord.sim.simulated import SimulatedWorld
+from coord.sim.timing.clock import Timeline
+from coord.sim.timing.scheduler import virtual_time
 from tests.conformance.exemptions import Exemption
 from tests.conformance.kinds import Kind
 

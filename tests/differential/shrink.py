@@ -1,6 +1,6 @@
 """Reduce a failing sequence by leaving out steps while ZooKeeper and coord still differ.
 
-This is delta debugging, as in `coord.sim.shrink`: try to leave out each half, then each quarter, down to single steps,
+This is delta debugging, as in `tests.sim.shrink`: try to leave out each half, then each quarter, down to single steps,
 until every remaining step is needed. Leaving out steps can change the difference, but the result always has one.
 """
 

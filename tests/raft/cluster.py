@@ -1,8 +1,8 @@
 """Test cluster: `Raft` objects with simulated disks and a simulated network, controlled step by step.
 
 Nothing happens by itself. The test decides which message arrives, which disk write completes, which member crashes and
-when a turn ends. After each turn all checks of `coord.sim.consensus` run, and every answered read is compared with
-the commit index of the cluster at the time of the request.
+when a turn ends. After each turn all checks of `tests.sim.checks.consensus` run, and every answered read is compared
+with the commit index of the cluster at the time of the request.
 """
 
 from collections import deque
@@ -30,7 +30,7 @@ from coord.raft import (
 from coord.raft.log import Log
 from coord.raft.ready import RaftEvent, ReadReady
 from coord.raft.types import BEFORE_FIRST, BEGINNING, Index, Integrity
-from coord.sim.consensus import InvariantChecker
+from tests.sim.checks.consensus import InvariantChecker
 
 KEPT_SNAPSHOTS = 2
 

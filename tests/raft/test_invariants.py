@@ -5,7 +5,7 @@ import pytest
 from coord.raft import MemberId, Raft, Stored
 from coord.raft.messages import AppendReply, OfferSnapshot, RecoveringReply, RequestVote, VoteReply
 from coord.raft.types import BEFORE_FIRST, Index, Integrity, Round, Term
-from coord.sim.consensus import InvariantChecker
+from tests.sim.checks.consensus import InvariantChecker
 
 from .texts import disk, elect, follower, leader, member, place, run, runs, save
 

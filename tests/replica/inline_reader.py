@@ -11,8 +11,8 @@ from coord.readers.messages import ToMember, ToReader
 from coord.readers.reader import Reader
 from coord.replica.events import Event
 from coord.replica.inputs import Input
-from coord.sim.readers import fork_machine
 from coord_protocol.frames import FrameSplitter
+from tests.sim.readers import fork_machine
 
 _decode_to_reader = msgspec.msgpack.Decoder(ToReader).decode
 _decode_to_member = msgspec.msgpack.Decoder(ToMember).decode

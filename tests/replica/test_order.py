@@ -5,7 +5,7 @@ from random import Random
 import pytest
 
 from coord.frontend.events import LimitReached
-from coord.sim.clock import RandomStopwatch
+from coord.sim.timing.clock import RandomStopwatch
 from coord.tree.acl import OPEN
 from coord_protocol.frames import REQUEST_HEADER, frame
 from coord_protocol.jute import Record

@@ -8,7 +8,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Any, TypeAlias
 
-from coord.sim.faults import (
+from coord.sim.network.links import NetworkProfile
+from coord.sim.servers.server import Machinery
+from tests.sim.checks.readers import REPLACED_WITHIN
+from tests.sim.faults.kinds import (
     LEADER,
     BreakClient,
     ChangeRate,
@@ -27,12 +30,9 @@ from coord.sim.faults import (
     SlowDisk,
     Upgrade,
 )
-from coord.sim.links import NetworkProfile
-from coord.sim.moves import Add, Mistype, Remove, ReplaceAll, Return, Wipe
-from coord.sim.reader_checks import REPLACED_WITHIN
-from coord.sim.run import RunResult, run
-from coord.sim.server import Machinery
-from coord.sim.swarm import Profile, healthy_profile
+from tests.sim.faults.moves import Add, Mistype, Remove, ReplaceAll, Return, Wipe
+from tests.sim.generator.swarm import Profile, healthy_profile
+from tests.sim.run import RunResult, run
 
 TRIES = 100
 """Number of seeds to try. They miss a situation that every fifth seed reaches with a probability of 2e-10."""
@@ -177,12 +177,12 @@ CACHE_MISSES_CHANGES = scenario(
 
 # -- consensus
 
-HEALTHY = scenario("queue queue probe probe probe", 1.5, weather=SLOW_NETWORK)
-FIVE_MEMBERS = scenario("probe " * 3, 1.5, members=5, weather=SLOW_NETWORK)
+HEALTHY = scenario("queue queue probe probe probe", 1.5, network=SLOW_NETWORK)
+FIVE_MEMBERS = scenario("probe " * 3, 1.5, members=5, network=SLOW_NETWORK)
 UNEVEN_DISKS = scenario("queue", 1.5, machinery=SLOW_DISKS)
-DISTANT_REGISTERS = scenario("register " * 4, 1.5, weather=SLOW_NETWORK, think=0.02)
-REORDERED = scenario("queue queue", 1.5, weather=PACKETS, think=0.04)
-LOST_COMMANDS = scenario("pair " * 3, 1.5, weather=replace(PACKETS, loss=0.1), think=0.04)
+DISTANT_REGISTERS = scenario("register " * 4, 1.5, network=SLOW_NETWORK, think=0.02)
+REORDERED = scenario("queue queue", 1.5, network=PACKETS, think=0.04)
+LOST_COMMANDS = scenario("pair " * 3, 1.5, network=replace(PACKETS, loss=0.1), think=0.04)
 CHANGED_FRAMES = scenario("queue", 1.5, FlipByte(1.0, 1, 2), FlipByte(1.0, 2, 3), FlipByte(1.0, 3, 1))
 POWER_FAILURE = scenario("probe " * 3, 2.5, KillAll(1.2, 0.1))
 LEADER_DIES = scenario(
@@ -195,7 +195,7 @@ LEADER_CUTS = scenario(
     "queue queue probe probe probe",
     4.0,
     *[cut(at, LEADER, 0.6) for at in times(1.0, 0.7, 4)],
-    weather=SLOW_NETWORK,
+    network=SLOW_NETWORK,
     **LONG_SESSIONS,
 )
 SHORT_TERMS = scenario(
@@ -211,7 +211,7 @@ SLOW_REPLICATION = scenario(
     3.0,
     *[cut(at, LEADER, 0.3) for at in times(0.8, 0.4, 5)],
     think=0.03,
-    weather=SLOW_NETWORK,
+    network=SLOW_NETWORK,
     **LONG_SESSIONS,
     **FAST_ELECTIONS,
     **SMALL_APPENDS,
@@ -229,7 +229,7 @@ SPLIT_VOTES = scenario(
     5.0,
     *[cut(at, LEADER, 0.3) for at in times(0.6, 0.4, 10)],
     members=5,
-    weather=replace(PACKETS, spike=0.1),
+    network=replace(PACKETS, spike=0.1),
     machinery=SLOW_DISKS,
     **FAST_ELECTIONS,
 )
@@ -250,7 +250,7 @@ LAGGING_WITH_CLIENTS = scenario(
 
 # -- changes of members and releases
 
-VOTERS_JOIN = scenario("queue", 1.5, Add(0.6, 2, False, 0.0), members=1, weather=SLOW_NETWORK)
+VOTERS_JOIN = scenario("queue", 1.5, Add(0.6, 2, False, 0.0), members=1, network=SLOW_NETWORK)
 LEARNERS_JOIN = scenario("queue", 1.5, SlowDisk(0.5, 1, 9.0, 0.05), Add(0.6, 2, True, 0.0), members=1)
 SLOW_VOTER_IS_REPLACED = scenario("", 2.0, SlowDisk(0.5, 1, 9.0, 0.05), ReplaceAll(0.6), members=1)
 NEW_MEMBER_WAITS = scenario("", 2.5, Add(0.6, 1, False, 0.0), Freeze(0.6, 1, 1.2), members=1)
@@ -283,7 +283,7 @@ SLOW_RECOVERY = scenario(
     2.5,
     Wipe(1.5, 2, 0.05),
     *[kill(at, 2, 0.02) for at in times(1.7, 0.2, 3)],
-    weather=SLOW_NETWORK,
+    network=SLOW_NETWORK,
     **SMALL_APPENDS,
 )
 LOST_WRITES = scenario("queue", 2.5, LoseWrites(1.5, 2, 0.1))
@@ -318,7 +318,7 @@ def chain(duration: float, *faults: Fault) -> Scenario:
     return scenario("register " * 6, duration, *faults, has_chain=True, think=0.06, **LONG_SESSIONS, **FAST_ELECTIONS)
 
 
-CHAIN = scenario("register " * 6, 2.0, has_chain=True, think=0.02, weather=SLOW_NETWORK, client_delay=0.0002)
+CHAIN = scenario("register " * 6, 2.0, has_chain=True, think=0.02, network=SLOW_NETWORK, client_delay=0.0002)
 CHAIN_LOSES_MEMBER = chain(2.0, cut(1.0, 2, 9.0))
 CHAIN_LOSES_READERS = CHAIN_LOSES_MEMBER.but(machinery=Machinery(readers=1, reader_delay=0.001))
 CHAIN_INSTALLS_AT_READERS = scenario(
@@ -333,7 +333,7 @@ CHAIN_INSTALLS_AT_READERS = scenario(
 CHAIN_AT_READERS = chain(1.5).but(members=1, machinery=_TWO_READERS)
 CHAIN_GRANTS_LATE = chain(
     3.0, *[Isolate(at, 2, 0.7, deaf=True, mute=False, holds=True) for at in times(1.0, 1.0, 2)]
-).but(weather=SLOW_NETWORK, think=0.02)
+).but(network=SLOW_NETWORK, think=0.02)
 CHAIN_LOSES_SLOW_CLOCK = chain(
     5.0,
     *[ChangeRate(0.0, member, 1.0 if member == 2 else 1.1) for member in (1, 2, 3)],
@@ -372,4 +372,4 @@ LOST_PROPOSALS = scenario(
 CLEARED_POLICIES = scenario(
     "rounds " * 4, 3.0, *[kill(at, number + 1, 0.4) for number, at in enumerate(times(1.0, 0.7, 3))], think=0.03
 )
-LATE_DELTAS = MINORITY_RESTARTS.but(weather=replace(PACKETS, spike=0.05))
+LATE_DELTAS = MINORITY_RESTARTS.but(network=replace(PACKETS, spike=0.05))

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 import click
 
-from coord.sim.run import run_seed
+from tests.sim.run import run_seed
 
 RECIPES_EVERY = 7
 """One seed in this many tests only the client library. No kind of seed has this period, so each kind is still run."""
@@ -29,7 +29,7 @@ class Outcome(NamedTuple):
 def try_seed(seed: int) -> Outcome:
     recipes_only = seed % RECIPES_EVERY == 0
     result = run_seed(seed, recipes_only=recipes_only)
-    command = f"coord sim --seed {seed}" + (" --recipes" if recipes_only else "")
+    command = f"python -m tests.sim --seed {seed}" + (" --recipes" if recipes_only else "")
     return Outcome(command, result.failure)
 
 

@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from coord.sim.clock import MachineClock, Timeline
+from coord.sim.timing.clock import MachineClock, Timeline
 
 
 def test_timeline_runs_actions_by_time_then_schedule_order() -> None:
@@ -57,12 +57,12 @@ def test_wall_clock_change_keeps_monotonic_clock() -> None:
 @pytest.mark.parametrize("seed", range(5))
 def test_clock_reaches_deadline_at_predicted_time(seed: int) -> None:
     """A process sleeps until `true_time_of(deadline)`. If that were too early, it would run a useless turn."""
-    chance = Random(seed)
+    rng = Random(seed)
     timeline = Timeline()
-    clock = MachineClock(timeline, chance.uniform(0.5, 2.0), chance.uniform(0, 1e6))
+    clock = MachineClock(timeline, rng.uniform(0.5, 2.0), rng.uniform(0, 1e6))
 
     for _ in range(50):
-        deadline = clock.now() + chance.expovariate(1.0)
+        deadline = clock.now() + rng.expovariate(1.0)
         timeline.run(until=clock.true_time_of(deadline))
         assert clock.now() == pytest.approx(deadline, abs=1e-9)
-        clock.change_rate(chance.uniform(0.5, 2.0))
+        clock.change_rate(rng.uniform(0.5, 2.0))

@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from coord.sim.faults import CrashAfterHeal
-from coord.sim.limits import scaled
-from coord.sim.swarm import with_bulk, with_limits
 from tests.sim import scenarios
+from tests.sim.faults.kinds import CrashAfterHeal
+from tests.sim.generator.limits import scaled
+from tests.sim.generator.swarm import with_bulk, with_limits
 from tests.sim.scenarios import Scenario, kill, scenario, times
 
 SEEDS = 3

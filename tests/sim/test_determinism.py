@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from coord.sim.run import run_seed
-from coord.sim.swarm import RECIPES
+from tests.sim.generator.swarm import RECIPES
+from tests.sim.run import run_seed
 
 RUNS = {
     "few": [(1, False), (0, True), (5, True)],

@@ -5,8 +5,8 @@ import pytest
 from coord.raft import Persist
 from coord.raft.stored import Stored
 from coord.raft.types import BEGINNING, EntryBatch, HardState, Index, LogId, MemberId, Term
-from coord.sim.durability import Durable, check_safe
 from coord.sim.verdict import Violation
+from tests.sim.checks.durability import Durable, check_safe
 
 STATE = HardState(Term(1), None)
 RUNS = [EntryBatch(Index(first), 2, Term(1), b"x") for first in (1, 3, 5, 7)]

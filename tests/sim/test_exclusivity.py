@@ -4,8 +4,8 @@ from collections.abc import Callable
 
 import pytest
 
-from coord.sim.exclusivity import Belief, Claim, Exclusivity, LeaseBook
 from coord.sim.verdict import Violation
+from tests.sim.checks.exclusivity import Belief, Claim, Exclusivity, LeaseBook
 
 
 def always() -> bool:

@@ -2,8 +2,8 @@
 
 import pytest
 
-from coord.sim.ledger import Ledger
 from coord.sim.verdict import Violation
+from tests.sim.consistency.ledger import Ledger
 
 
 def ledger() -> Ledger:

@@ -10,9 +10,9 @@ import pytest
 
 import coord
 from coord.backends.crdt import deltas, exchange
-from coord.sim.limits import PRODUCTION, SCALED, SIMULATED, SMALLEST, applied, holders_of
-from coord.sim.run import run_seed
-from coord.sim.swarm import draw
+from tests.sim.generator.limits import PRODUCTION, SCALED, SIMULATED, SMALLEST, applied, holders_of
+from tests.sim.generator.swarm import draw
+from tests.sim.run import run_seed
 
 ROOT = Path(coord.__file__).parent.parent
 
@@ -128,7 +128,7 @@ def integers_of(module: str, tree: ast.Module) -> Iterator[str]:
 
 
 def test_each_limit_of_the_server_is_drawn(sources: dict[str, ast.Module]) -> None:
-    """If this fails, add the new limit to `coord.sim.limits`, or to `NOT_DRAWN` if it is none."""
+    """If this fails, add the new limit to `tests.sim.generator.limits`, or to `NOT_DRAWN` if it is none."""
     constants = {
         f"{module.removeprefix('coord.')}.{name}"
         for module, tree in sources.items()

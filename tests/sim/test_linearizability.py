@@ -7,9 +7,9 @@ from random import Random
 
 import pytest
 
-from coord.sim.history import OperationHistory, Register
-from coord.sim.linearizability import Operation, Undecided, is_linearizable
 from coord.sim.verdict import Violation
+from tests.sim.consistency.history import OperationHistory, Register
+from tests.sim.consistency.linearizability import Operation, Undecided, is_linearizable
 
 
 def done(start: float, end: float, *call: object, gives: tuple[object, ...]) -> Operation:
@@ -47,38 +47,38 @@ def _is_legal(order: tuple[Operation, ...]) -> bool:
     return True
 
 
-def random_history(chance: Random, length: int) -> list[Operation]:
+def random_history(rng: Random, length: int) -> list[Operation]:
     """Return calls of three clients on one register whose answers are correct, or almost correct."""
     model = Register()
     state = model.initial
     history = []
     free_at = [0.0, 0.0, 0.0]
     for number in range(length):
-        client = chance.randrange(3)
-        start = free_at[client] + chance.randint(0, 2)
-        end = start + chance.randint(1, 4)
-        free_at[client] = end + chance.randint(0, 1)
-        call = chance.choice(
+        client = rng.randrange(3)
+        start = free_at[client] + rng.randint(0, 2)
+        end = start + rng.randint(1, 4)
+        free_at[client] = end + rng.randint(0, 1)
+        call = rng.choice(
             (
                 ("read",),
                 ("write", number),
                 ("create", number),
-                ("cas", chance.randrange(3), number),
+                ("cas", rng.randrange(3), number),
                 ("delete", -1),
             )
         )
-        result, state = _answer_of(model, state, call, chance)
-        is_lost = chance.random() < 0.2 and call[0] != "read"
+        result, state = _answer_of(model, state, call, rng)
+        is_lost = rng.random() < 0.2 and call[0] != "read"
         history.append(Operation(client, start, inf if is_lost else end, call, None if is_lost else result))
     return history
 
 
 def _answer_of(
-    model: Register, state: object, call: tuple[object, ...], chance: Random
+    model: Register, state: object, call: tuple[object, ...], rng: Random
 ) -> tuple[tuple[object, ...], object]:
     """Return the register's answer, or sometimes the answer that it would give in another state."""
-    if chance.random() < 0.15:
-        state = (None,) if chance.random() < 0.3 else ((chance.randrange(3), chance.randrange(4)),)
+    if rng.random() < 0.15:
+        state = (None,) if rng.random() < 0.3 else ((rng.randrange(3), rng.randrange(4)),)
     candidates: list[tuple[object, ...]] = [("refused", code) for code in (-101, -103, -110)]
     candidates += [("gone",), *(("ok", version) for version in range(12))]
     candidates += [("is", version, value) for version in range(12) for value in range(12)]
@@ -92,11 +92,11 @@ def _answer_of(
 @pytest.mark.parametrize("seed", range(8))
 def test_checker_agrees_with_definition(seed: int) -> None:
     """The random histories must include correct and wrong ones, so that the checker is shown to find errors."""
-    chance = Random(seed)
+    rng = Random(seed)
     verdicts = []
 
     for _ in range(60):
-        history = random_history(chance, chance.randint(1, 6))
+        history = random_history(rng, rng.randint(1, 6))
         verdict = is_linearizable(history, Register())
         assert verdict == is_linearizable_by_definition(history), history
         verdicts.append(verdict)

@@ -7,8 +7,8 @@ import pytest
 
 from coord.raft.configuration import NO_MEMBERS, Configuration, MemberInfo, Membership
 from coord.raft.types import Index, MemberId
-from coord.sim.clock import Timeline
-from coord.sim.links import NetworkProfile, SimulatedLinks
+from coord.sim.network.links import NetworkProfile, SimulatedLinks
+from coord.sim.timing.clock import Timeline
 from coord.sim.trace import Trace
 from coord.transport.handshake import HandshakeState
 from coord.transport.links import FAREWELL_SECONDS
@@ -49,9 +49,9 @@ class Recorder:
 
 
 class Network:
-    def __init__(self, weather: NetworkProfile, seed: int = 0) -> None:
+    def __init__(self, network: NetworkProfile, seed: int = 0) -> None:
         self.timeline = Timeline()
-        self.links = SimulatedLinks(self.timeline, Random(seed), Trace(), weather)
+        self.links = SimulatedLinks(self.timeline, Random(seed), Trace(), network)
         self.members = {member: Recorder(member) for member in (ONE, TWO, THREE)}
         for member, recorder in self.members.items():
             self.links.plug(member, recorder)
@@ -217,9 +217,9 @@ def test_member_that_lost_its_directory_is_told_and_not_linked() -> None:
     assert links_of(network, TWO) == {ONE, THREE}
 
 
-@pytest.mark.parametrize("weather", [NetworkProfile(), NetworkProfile(overtake=0.5)], ids=["stream", "packets"])
-def test_new_member_is_linked_when_members_learn_of_it(weather: NetworkProfile) -> None:
-    network = Network(weather)
+@pytest.mark.parametrize("network", [NetworkProfile(), NetworkProfile(overtake=0.5)], ids=["stream", "packets"])
+def test_new_member_is_linked_when_members_learn_of_it(network: NetworkProfile) -> None:
+    network = Network(network)
     four = MemberId(4)
     network.members[four] = Recorder(four, Membership(Index(0), NO_MEMBERS))
     network.links.plug(four, network.members[four])

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from math import inf
 from pathlib import Path
 
-from coord.sim.linearizability import Operation, State, Undecided, is_linearizable
+from tests.sim.consistency.linearizability import Operation, State, Undecided, is_linearizable
 
 ARCHIVE = Path(__file__).with_name("histories") / "etcd.tar.xz"
 MAX_STEPS = 40_000  # enough for all that can be decided within seconds

@@ -6,11 +6,11 @@ from random import Random
 import pytest
 
 from coord.readers import link
-from coord.sim.faults import READER_POINTS, CrashReader, Fault, HangReader, LagReader
-from coord.sim.moves import Move
-from coord.sim.reader_checks import REPLACED_WITHIN
-from coord.sim.run import run_seed
-from coord.sim.swarm import CHAIN, CRDT, draw, has_readers
+from tests.sim.checks.readers import REPLACED_WITHIN
+from tests.sim.faults.kinds import READER_POINTS, CrashReader, Fault, HangReader, LagReader
+from tests.sim.faults.moves import Move
+from tests.sim.generator.swarm import CHAIN, CRDT, draw, has_readers
+from tests.sim.run import run_seed
 from tests.sim.scenarios import READERS, READERS_OF_FOLLOWERS, Scenario
 from tests.sim.test_seeds import assert_all_well
 

@@ -4,8 +4,6 @@ import re
 
 import pytest
 
-from coord.sim.replay import Replay
-from coord.sim.session import SimulatedRequest
 from coord.sim.verdict import Violation
 from coord_client.connection import ANSWER_OFFSET, Fate
 from coord_protocol.errors import Code
@@ -25,6 +23,8 @@ from coord_protocol.requests import (
     SetDataRequest,
     SetDataResponse,
 )
+from tests.sim.consistency.replay import Replay
+from tests.sim.workloads.session import SimulatedRequest
 
 
 def request(opcode: OpCode, body: Record | bytes) -> SimulatedRequest:

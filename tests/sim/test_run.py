@@ -1,4 +1,4 @@
-"""Tests of whole simulator runs, of the reduction of failing runs, and of the command `coord sim`."""
+"""Tests of whole simulator runs, of the reduction of failing runs, and of the command `python -m tests.sim`."""
 
 import json
 import re
@@ -7,8 +7,9 @@ from random import Random
 import pytest
 from click.testing import CliRunner
 
-from coord.cli.sim import sim
-from coord.sim.faults import (
+from tests.sim.__main__ import main
+from tests.sim.bugs import BUGS
+from tests.sim.faults.kinds import (
     LEADER,
     BreakLink,
     CrashAfterPolicy,
@@ -22,8 +23,7 @@ from coord.sim.faults import (
     ReaderFault,
     Upgrade,
 )
-from coord.sim.migration import MAKERS as MOVES
-from coord.sim.moves import (
+from tests.sim.faults.moves import (
     Add,
     DamageLog,
     Mistype,
@@ -36,11 +36,11 @@ from coord.sim.moves import (
     SwapPart,
     Wipe,
 )
-from coord.sim.run import run_seed
-from coord.sim.shrink import rule_of, shrink
-from coord.sim.swarm import MAKERS, READER_MAKERS, draw
-from tests.sim.bugs import BUGS
+from tests.sim.generator.moves import MAKERS as MOVES
+from tests.sim.generator.swarm import MAKERS, READER_MAKERS, draw
+from tests.sim.run import run_seed
 from tests.sim.scenarios import LONG_SESSIONS, SNAPSHOTS, TRIES, UPGRADE, Scenario, scenario, times
+from tests.sim.shrink import rule_of, shrink
 
 EVERYTHING_FAILS: list[Fault] = [
     Kill(1.0, 0, 0.5, True, None, None),
@@ -124,11 +124,11 @@ def test_failing_seed_is_reduced(monkeypatch: pytest.MonkeyPatch) -> None:
     assert again == smaller
 
 
-# -- the command `coord sim`
+# -- the command `python -m tests.sim`
 
 
 def invoke(*arguments: str) -> tuple[int, str]:
-    result = CliRunner().invoke(sim, arguments)
+    result = CliRunner().invoke(main, arguments)
     assert result.exception is None or isinstance(result.exception, SystemExit), result.output
     return result.exit_code, result.output
 
@@ -156,7 +156,7 @@ def test_command_prints_many_seeds_as_json() -> None:
     lines = [json.loads(line) for line in output.splitlines()]
     assert [line["seed"] for line in lines] == [5, 6, 7]
     assert all(line["failure"] is None for line in lines)
-    assert lines[0]["again"] == "coord sim --seed 5 --recipes --time 1"
+    assert lines[0]["again"] == "python -m tests.sim --seed 5 --recipes --time 1"
 
 
 def test_command_summarizes_many_seeds() -> None:
@@ -178,8 +178,8 @@ def test_command_prints_how_to_reproduce_a_failure(monkeypatch: pytest.MonkeyPat
 
     assert code == 1
     assert "FAILED" in output
-    assert "  again: coord sim --seed " in output
-    enough = re.search(r"  enough: coord sim (.*)", output)
+    assert "  again: python -m tests.sim --seed " in output
+    enough = re.search(r"  enough: python -m tests.sim (.*)", output)
     assert enough is not None
     assert invoke(*enough[1].split())[0] == 1
 

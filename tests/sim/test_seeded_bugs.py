@@ -5,11 +5,11 @@ from pathlib import Path
 import pytest
 
 import coord.sim
-from coord.sim.invariants import Invariants
 from coord.tree.watches import Watches
 from tests.sim.bugs import BUGS
 from tests.sim.bugs.registry import Patch
 from tests.sim.bugs.search import SearchFailed, search
+from tests.sim.checks.invariants import Invariants
 
 EXAMPLE = BUGS["one_shot_watch_stays"]
 

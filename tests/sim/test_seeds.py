@@ -4,8 +4,8 @@ from collections.abc import Sequence
 
 import pytest
 
-from coord.sim.run import RunResult, run_seed
-from coord.sim.swarm import RECIPES
+from tests.sim.generator.swarm import RECIPES
+from tests.sim.run import RunResult, run_seed
 
 SEEDS = range(11, 27)
 """Each kind of seed is among these: plain, CRDT, chain, with a lost cluster, and with readers."""
@@ -33,7 +33,7 @@ def assert_all_well(outcomes: Sequence[RunResult]) -> None:
     """Check that no run has failed."""
     failed = [outcome for outcome in outcomes if outcome.failure is not None]
     assert not failed, "\n".join(
-        f"{one.failure}\nagain: coord sim --seed {one.seed} --time {one.profile.duration:g}" for one in failed
+        f"{one.failure}\nagain: python -m tests.sim --seed {one.seed} --time {one.profile.duration:g}" for one in failed
     )
 
 

@@ -2,9 +2,9 @@
 
 import pytest
 
-from coord.sim.session_checker import SessionChecker, Values
 from coord.sim.verdict import Violation
 from coord_protocol.records import EventType, Stat
+from tests.sim.consistency.session_checker import SessionChecker, Values
 
 
 def stat(mzxid: int, version: int = 0, pzxid: int = 1) -> Stat:

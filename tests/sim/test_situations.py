@@ -5,13 +5,13 @@ from dataclasses import replace
 import pytest
 import trio
 
-from coord.sim.faults import CutFollowers, RollBack, SlowDisk, Upgrade
-from coord.sim.limits import scaled
-from coord.sim.programs.program import Program
-from coord.sim.run import PROGRAMS
-from coord.sim.server import Machinery
-from coord.sim.swarm import with_bulk, with_limits
+from coord.sim.servers.server import Machinery
 from tests.sim import scenarios
+from tests.sim.faults.kinds import CutFollowers, RollBack, SlowDisk, Upgrade
+from tests.sim.generator.limits import scaled
+from tests.sim.generator.swarm import with_bulk, with_limits
+from tests.sim.programs.program import Program
+from tests.sim.run import PROGRAMS
 from tests.sim.scenarios import FAST_ELECTIONS, Scenario, chain, kill, scenario, times
 
 ALL_SUBTREES = "texts tally stale_reads register"

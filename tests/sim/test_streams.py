@@ -3,8 +3,8 @@
 from random import Random
 
 from coord.raft.types import MemberId
-from coord.sim.clock import Timeline
-from coord.sim.streams import Streams, Wire
+from coord.sim.network.streams import Streams, Wire
+from coord.sim.timing.clock import Timeline
 
 SERVER = MemberId(1)
 CLIENT = 7

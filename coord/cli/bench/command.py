@@ -1,27 +1,19 @@
 """`coord bench`: measure throughput and latency of servers that speak ZooKeeper's protocol."""
 
 import json
-from dataclasses import asdict, replace
-from tempfile import gettempdir
 from typing import Any
 
 import click
-from click.core import ParameterSource
 from rich.console import Console
 from rich.table import Table
 
 from coord.cli.bench.load import Access, LoadError, Measured
 from coord.cli.bench.scenario import Scenario, run_scenario
-from coord.cli.bench.trace.cluster import MEMBERS, trace_turns, trace_write
-from coord.cli.bench.trace.tables import turn_tables, write_table
 from coord.cli.bench.workloads import is_mix
 from coord.cli.common.cluster import ClusterOptions, connection_options
 from coord.cli.common.parameters import Parsed
-from coord.cli.common.profiles import KEYS
 from coord_protocol.errors import Code, LocalProtocolError
 from coord_protocol.policies import Policy, parse_policy
-
-MAX_TRACE_SECONDS = 60  # each server writes up to 3 MB of marks per second
 
 
 def parse_mix(text: str) -> str:
@@ -73,12 +65,6 @@ def parse_mix(text: str) -> str:
     "--survive-loss", "survives_loss", is_flag=True,
     help="Reconnect sessions that lose their connection, to the next server.",
 )  # fmt: skip
-@click.option(
-    "--trace", type=click.Choice(["write", "turns"]),
-    help="Start a temporary local cluster with its data in TMPDIR, and show where its time goes. write: the steps of "
-    "one write at a time. turns: CPU time by phase, system calls and wake-ups under the chosen load. At most 60 s "
-    "(write: 30 s, at two servers), and not with --servers. See coord/PERFORMANCE.md.",
-)  # fmt: skip
 @click.option("--json", "as_json", is_flag=True, help="Print one line of JSON.")
 @connection_options
 def bench(
@@ -93,7 +79,6 @@ def bench(
     duration: float,
     warmup: float,
     survives_loss: bool,
-    trace: str | None,
     as_json: bool,
 ) -> None:
     """Load servers that speak ZooKeeper's protocol, and measure them. Sessions are spread over the servers.
@@ -102,58 +87,20 @@ def bench(
     order, a zxid that went back, or no answer at all.
     """
     scenario = Scenario(mix, sessions, outstanding, size, keys, policy)
-    if trace is not None:
-        _check_trace(trace, (warmup + duration) * (2 if trace == "write" else 1))  # at the leader, then at a follower
-        click.echo(f"tracing a temporary cluster of {MEMBERS} local servers with data in {gettempdir()}", err=True)
-    document: dict[str, Any]
+    hosts = cluster.addresses
+    access = Access(cluster.tls, [(scheme, text.encode()) for scheme, text in cluster.auth], cluster.chroot)
     try:
-        if trace == "write":
-            writes = trace_write(replace(scenario, sessions=1), warmup, duration)
-            document = {role: asdict(each) for role, each in writes.items()}
-            tables = [write_table(role, each) for role, each in writes.items()]
-        elif trace == "turns":
-            measured, turns = trace_turns(scenario, warmup, duration)
-            document = report(scenario, measured) | asdict(turns)
-            tables = [table(scenario, measured), *turn_tables(turns, measured.latencies.count)]
-        else:
-            hosts = cluster.addresses
-            access = Access(cluster.tls, [(scheme, text.encode()) for scheme, text in cluster.auth], cluster.chroot)
-            measured = run_scenario(
-                hosts, scenario, warmup=warmup, duration=duration, survives_loss=survives_loss, access=access
-            )
-            document = {"hosts": [str(address) for address in hosts], **report(scenario, measured)}
-            tables = [table(scenario, measured)]
-            if (mix, sessions, outstanding) == ("set", 1, 1):
-                tables[0].caption = "steps of a write: coord bench --trace write"
+        measured = run_scenario(
+            hosts, scenario, warmup=warmup, duration=duration, survives_loss=survives_loss, access=access
+        )
     except LoadError as error:
         raise click.ClickException(str(error)) from None
     if as_json:
-        click.echo(json.dumps(document))
+        click.echo(json.dumps({"hosts": [str(address) for address in hosts], **report(scenario, measured)}))
     else:
-        Console().print(*tables)
-    if document.get("faults"):
+        Console().print(table(scenario, measured))
+    if faults(measured):
         raise SystemExit(1)
-
-
-def _check_trace(trace: str, seconds: float) -> None:
-    """Refuse options that a trace cannot follow."""
-    context = click.get_current_context()
-    fixed = {"mix": "set", "sessions": 1, "outstanding": 1, "policy": None} if trace == "write" else {}
-    for option in context.command.params:
-        name, flag = option.name or "", option.opts[0]
-        if context.get_parameter_source(name) is not ParameterSource.COMMANDLINE:
-            continue
-        if name in {*KEYS, "profile", "survives_loss"}:
-            raise click.UsageError(
-                f"--trace starts its own cluster, because it needs instrumented coord servers with one clock: omit"
-                f" {flag}. For the latency of running servers, use --sessions 1 without --trace"
-            )
-        if name in fixed and context.params[name] != fixed[name]:
-            raise click.UsageError(
-                f"--trace write follows one plain write at a time: omit {flag}, or use --trace turns"
-            )
-    if seconds > MAX_TRACE_SECONDS:
-        raise click.UsageError(f"--trace records at most {MAX_TRACE_SECONDS} s: reduce --duration or --warmup")
 
 
 def report(scenario: Scenario, measured: Measured) -> dict[str, Any]:

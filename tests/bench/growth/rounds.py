@@ -9,13 +9,13 @@ from typing import Final
 
 from coord.cli.bench.load import LoadError, Measured
 from coord.cli.bench.scenario import Scenario, run_scenario, znode_fixture
-from coord.cli.bench.trace.marks import Span
 from coord_client.four_letter_words import monitor
 from tests.bench.ensembles import SIZE, Ensemble, Layout
 from tests.bench.growth.crowd import PATIENCE, Crowd, connected
 from tests.bench.growth.figures import Round
 from tests.bench.growth.trees import write_directories
 from tests.bench.snapshot_servers import TurnCoord, take_snapshot, turns_file
+from tests.bench.trace.marks import Span
 from tests.bench.turns import Turns
 
 WATCHERS: Final = 1000  # clients that share the watches

@@ -9,10 +9,10 @@ from coord.frontend.read_index import ReadIndexWaiters
 from coord.raft.log import Log
 from coord.replica.leadership.proposer import Proposer
 from coord.replica.snapshots.writer import SnapshotWriter
-from coord.sim.limits import scaled
-from coord.sim.swarm import with_limits
 from coord.tree.snapshots import Frozen
 from tests.sim.bugs.registry import bug
+from tests.sim.generator.limits import scaled
+from tests.sim.generator.swarm import with_limits
 from tests.sim.scenarios import SNAPSHOTS, Scenario, scenario
 
 _BULK = scenario("bulk bulk", 3.0, members=1, think=0.02, outstanding_bytes=8000, **SNAPSHOTS)

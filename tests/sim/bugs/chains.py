@@ -19,11 +19,11 @@ from coord.frontend.gates import Gates
 from coord.frontend.replies import ReplyQueue
 from coord.readers.messages import ChainState
 from coord.readers.reader import Reader
-from coord.sim.chain_checks import READS, REPORTED, SHOWN, STABLE
 from coord.tree.chain import Chain, LeaseRequest
 from coord.tree.outcomes import Outcome
 from tests.sim import scenarios
 from tests.sim.bugs.registry import bug
+from tests.sim.checks.chain import READS, REPORTED, SHOWN, STABLE
 
 
 def _without_gates(patch: pytest.MonkeyPatch, owner: type, name: str) -> None:

@@ -5,7 +5,7 @@ from typing import NamedTuple, TypeAlias
 
 import pytest
 
-from coord.sim.run import RunResult
+from tests.sim.run import RunResult
 from tests.sim.scenarios import Scenario
 
 Patch: TypeAlias = Callable[[pytest.MonkeyPatch], None]

@@ -4,11 +4,11 @@ import pytest
 
 from coord.backup.survivors import Survivor
 from coord.raft.types import Index
-from coord.sim import new_cluster
 from coord.tree import restore
 from coord.tree.machine import Machine
 from tests.sim import scenarios
 from tests.sim.bugs.registry import Stop, bug
+from tests.sim.faults import restore as new_cluster
 
 
 @bug(scenarios.LOST_CLUSTER, "a majority of disks has all that was acknowledged", is_slow=True)

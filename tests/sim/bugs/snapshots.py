@@ -14,7 +14,7 @@ from coord.replica.replica import Replica
 from coord.replica.snapshots.disk_work import CutLog
 from coord.replica.snapshots.installer import SnapshotInstaller
 from coord.replica.snapshots.writer import SnapshotWriter
-from coord.sim.disk import VirtualFiles
+from coord.sim.servers.disk import VirtualFiles
 from coord.storage import snapshot_files
 from coord.storage.store import Store
 from coord.tree.machine import Machine

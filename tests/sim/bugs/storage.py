@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from coord.raft.types import Index
-from coord.sim.disk import VirtualFiles
+from coord.sim.servers.disk import VirtualFiles
 from coord.storage.errors import DiskFailed
 from coord.storage.recovery import cut_off
 from coord.storage.store import Store

@@ -1,0 +1,1 @@
+"""Simulated network: links between members, connections of clients, and the clients' machines."""

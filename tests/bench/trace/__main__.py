@@ -1,0 +1,73 @@
+"""Start a temporary local cluster with its data in TMPDIR, and show where its servers spend their time.
+
+See coord/PERFORMANCE.md.
+"""
+
+import json
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import asdict
+from tempfile import gettempdir
+from typing import Any
+
+import click
+from rich.console import Console
+
+from coord.cli.bench.command import bench, faults, report, table
+from coord.cli.bench.load import LoadError
+from coord.cli.bench.scenario import Scenario
+from tests.bench.trace.cluster import MEMBERS, trace_turns, trace_write
+from tests.bench.trace.tables import turn_tables, write_table
+
+MAX_SECONDS = 60  # each server writes up to 3 MB of marks per second
+
+
+def _options(*names: str) -> list[click.Parameter]:
+    """Return these options of `coord bench`, and its options for the values, the duration and the output."""
+    return [
+        option for option in bench.params if option.name in {*names, "size", "keys", "duration", "warmup", "as_json"}
+    ]
+
+
+@contextmanager
+def _tracing(seconds: float) -> Iterator[None]:
+    """Announce a trace of this length, and turn its errors into messages."""
+    if seconds > MAX_SECONDS:
+        raise click.UsageError(f"a trace records at most {MAX_SECONDS} s: reduce --duration or --warmup")
+    click.echo(f"tracing a temporary cluster of {MEMBERS} local servers with data in {gettempdir()}", err=True)
+    try:
+        yield
+    except LoadError as error:
+        raise click.ClickException(str(error)) from None
+
+
+main = click.Group(help=__doc__)
+
+
+@main.command(params=_options())
+def write(*, size: int, keys: int, duration: float, warmup: float, as_json: bool) -> None:
+    """Show the steps of one write at a time: for a client of the leader, then for a client of a follower."""
+    with _tracing(2 * (warmup + duration)):
+        traces = trace_write(Scenario("set", 1, 1, size, keys), warmup, duration)
+    if as_json:
+        click.echo(json.dumps({role: asdict(trace) for role, trace in traces.items()}))
+    else:
+        Console().print(*[write_table(role, trace) for role, trace in traces.items()])
+
+
+@main.command(params=_options("mix", "sessions", "outstanding", "policy"))
+def turns(*, duration: float, warmup: float, as_json: bool, **load: Any) -> None:
+    """Show CPU time by phase of a turn, system calls and wake-ups under a load. Exits with 1 if an answer was wrong."""
+    scenario = Scenario(**load)
+    with _tracing(warmup + duration):
+        measured, trace = trace_turns(scenario, warmup, duration)
+    if as_json:
+        click.echo(json.dumps(report(scenario, measured) | asdict(trace)))
+    else:
+        Console().print(table(scenario, measured), *turn_tables(trace, measured.latencies.count))
+    if faults(measured):
+        raise SystemExit(1)
+
+
+if __name__ == "__main__":
+    main()

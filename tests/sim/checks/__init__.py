@@ -1,0 +1,1 @@
+"""Invariants that are checked while a simulated cluster runs. `invariants` connects them to the cluster."""

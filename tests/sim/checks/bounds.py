@@ -1,0 +1,199 @@
+"""Checks that a server stays within its limits at all times, whatever its clients and the faults do.
+
+    memory     Each part of a server holds no more data than its limit allows. The tree and the log are left out: quotas
+               limit the tree, and `tests.sim.checks.growth` checks the log.
+    disk       The log files contain the log's entries, and a limited amount of other data.
+    messages   No message is longer than another member accepts.
+    turns      A turn stops applying entries when its time is spent. It serves a limited number of connections, and
+               encodes a limited part of a snapshot.
+
+The bounds are computed from the server's limits, which each seed draws (`tests.sim.generator.limits`). Memory and disk
+space are measured, because the server's own counters do not show data that the server forgets to count.
+"""
+
+import gc
+from collections import Counter, deque
+from collections.abc import Iterable, Iterator, Sequence
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from coord.audit import MAX_UNDECIDED_BYTES
+from coord.config import SNAPSHOT_LOG_BYTES, ReplicaConfig
+from coord.crdt import delta
+from coord.frontend.connection import MAX_OWED_BYTES
+from coord.frontend.connections import MAX_CHUNKS
+from coord.frontend.inputs import Replies
+from coord.frontend.listings import MAX_CACHED_BYTES
+from coord.raft import Persist
+from coord.raft.log import COMMITTED, Log
+from coord.raft.types import EntryBatch, MemberId
+from coord.replica.messages import PeerMessage
+from coord.replica.replica import Replica
+from coord.replica.snapshots.disk_work import SnapshotWork, WritePiece
+from coord.replica.snapshots.installer import SnapshotInstaller
+from coord.sim.timing.clock import RandomStopwatch
+from coord.sim.verdict import Violation
+from coord.storage.records import SECTOR_BYTES, RecordKind
+from coord.transport.codec import MAX_FRAME_BYTES
+from coord.tree.commands import MAX_BLOCK_BYTES
+from coord.tree.machine import Machine
+from coord.tree.snapshots import Frozen
+from coord.tree.znode import Znode
+from coord_protocol.frames import LENGTH
+
+if TYPE_CHECKING:
+    from coord.sim.servers.server import Server
+
+MEMORY: Final = "memory is bounded"
+DISK: Final = "disk space is bounded"
+MESSAGES: Final = "the length of a message is bounded"
+TURNS: Final = "the work of a turn is bounded"
+
+LONG_BYTES: Final = 256
+"""Length from which a string counts as data. Shorter ones are names, numbers and events, whose sum hardly changes."""
+
+ENTRY_OVERHEAD_BYTES: Final = 200
+"""Bytes in a log file for an entry batch without its data: the heads, and the records that are written with it."""
+
+_STATE: Final = (Machine, Znode, Frozen, SnapshotInstaller, Log, EntryBatch)
+"""Objects that hold the tree, a copy of it, or the log."""
+
+_CONTAINERS: Final = (list, tuple, set, frozenset, deque)
+
+
+def check_message(sender: MemberId, content: Sequence[PeerMessage], frame: bytes) -> None:
+    """Check the frame that contains these messages for another member."""
+    if len(frame) - LENGTH.size > MAX_FRAME_BYTES:
+        kinds = ", ".join(sorted({type(message).__name__ for message in content}))
+        raise Violation(MESSAGES, f"member {sender} sends {len(frame)} bytes of {kinds}; limit: {MAX_FRAME_BYTES}")
+
+
+def check_replies(member: MemberId, replies: Replies) -> None:
+    """Check the output of one turn for clients."""
+    served, closed = len(replies.chunks), len(replies.closing)
+    if max(served, closed) > MAX_CHUNKS:
+        raise Violation(TURNS, f"member {member} writes to {served} connections, and closes {closed}")
+
+
+class TurnMeter:
+    """Measures the work of the present turn of one process."""
+
+    def __init__(self, config: ReplicaConfig, stopwatch: RandomStopwatch) -> None:
+        self._config = config
+        self._stopwatch = stopwatch
+        self._applying = 0.0
+        """Seconds of the stopwatch that this turn has spent on applying entries."""
+
+    def begin(self) -> None:
+        self._applying = 0.0
+
+    def timed(self, steps: Iterable[None]) -> Iterator[None]:
+        """Let each step of an entry batch take a random time, and check that no step begins after the turn's time."""
+        self._begin_step()
+        for _ in steps:
+            yield
+            self._begin_step()
+
+    def _begin_step(self) -> None:
+        if self._applying > 2.01 * self._config.turn_budget:  # see `Budget.is_overspent`; 0.01 for rounding
+            self._fail(f"applies more entries after {self._applying:.3f} s")
+        self._applying += self._stopwatch.spend()
+
+    def on_snapshot_work(self, items: Sequence[SnapshotWork]) -> None:
+        pieces = [item for item in items if isinstance(item, WritePiece)]
+        if len(pieces) > 1:
+            self._fail(f"encodes {len(pieces)} pieces of a snapshot")
+
+    def _fail(self, what: str) -> None:
+        raise Violation(TURNS, f"member {self._config.raft.member} {what}")
+
+
+def check_disk(server: "Server", config: ReplicaConfig, entry_bytes: int) -> None:
+    """Check a server's log files. `entry_bytes`: space for all entries that were ever written to them, and for
+    the values that the member has written while it was stalled.
+
+    Other data may take twice the size of the log that makes a snapshot due, because two snapshots are kept.
+    Each segment also begins with the member's unmerged writes.
+    Zeros do not count: they are reserved space, and the padding of each write to a whole sector.
+    """
+    files = [inode.cached for name, inode in server.image.names.items() if name.endswith(".wal")]
+    other_bytes = sum(len(content) - content.count(0) for content in files) - entry_bytes
+    segment = server.world.machinery.segment_bytes + 2 * delta.MAX_BYTES
+    limit = 2 * (min(config.snapshot_log_bytes, SNAPSHOT_LOG_BYTES) + segment)
+    if other_bytes > limit:
+        values = Counter[bytes]()
+        for record in server.image.log_records():
+            if record.kind == RecordKind.VALUE and not record.data.startswith(COMMITTED):
+                values[record.data[:1]] += len(record.data)
+        most = f", most in values whose keys begin with {values.most_common(1)[0][0]!r}"
+        raise Violation(
+            DISK,
+            f"the log of member {server.member} has {other_bytes} bytes beside its entries"
+            + (most if values.total() > other_bytes / 2 else ""),
+        )
+
+
+def space_for(persist: Persist) -> int:
+    """Return the bytes that the entries of a write take in a log file, at most."""
+    return sum(len(batch.data) + ENTRY_OVERHEAD_BYTES for batch in persist.batches)
+
+
+def is_stalled(replica: Replica) -> bool:
+    """Return whether a member applies no entries, so that no snapshot can free the files of its log."""
+    return replica.raft.leader is None or replica.machine.applied_index == replica.snapshots.newest.index
+
+
+def space_for_values(values: dict[bytes, bytes]) -> int:
+    """Return the bytes that a write of these values takes in log files, with the copies at the start of segments."""
+    return 2 * (SECTOR_BYTES + sum(ENTRY_OVERHEAD_BYTES + len(key) + len(value) for key, value in values.items()))
+
+
+def check_memory(replica: Replica, servers: int) -> None:
+    """Check the data that each part of a replica holds. `servers`: number of servers that have ever been members."""
+    config, background = replica.config, replica.background
+    command = 2 * config.max_frame_bytes + MAX_BLOCK_BYTES  # a limit is checked before a block is added
+    answers = len(replica.connections.table) * (MAX_OWED_BYTES + config.max_frame_bytes)
+    deltas = len(background.deltas.unmerged) * (delta.MAX_BYTES + config.max_frame_bytes)
+    audit = MAX_UNDECIDED_BYTES + command if config.audit else 0
+    queued = config.max_outstanding_bytes + command
+    requests = [replica.connections.table, replica.command_queue]
+    parts: dict[str, tuple[Sequence[object], int]] = {
+        "requests and answers": (requests, 2 * config.max_waiting_bytes + queued + answers),
+        "watches": ([replica.watches], config.max_watch_bytes),
+        "deltas": ([background.deltas], 2 * deltas),
+        "other data": ([replica], servers * queued + MAX_CACHED_BYTES + audit),
+    }
+    seen = {id(root) for roots, _ in parts.values() for root in roots}
+    for name, (roots, limit) in parts.items():
+        if (size := _data_below(roots, seen)) > limit:
+            raise Violation(MEMORY, f"member {replica.member} holds {size} bytes of {name}; limit: {limit}")
+
+
+def _data_below(roots: Sequence[object], seen: set[int]) -> int:
+    """Return the length of all long strings that the roots refer to, without objects in `seen`. Adds to `seen`."""
+    size, todo = 0, list(roots)
+    while todo:
+        for child in _children_of(todo.pop()):
+            if id(child) in seen:
+                continue
+            seen.add(id(child))
+            if not isinstance(child, bytes | bytearray | str):
+                todo.append(child)
+            elif len(child) >= LONG_BYTES:
+                size += len(child)
+    return size
+
+
+def _children_of(parent: object) -> Iterable[object]:
+    """Return what a container or an object of the server refers to. Functions lead to the simulator, and end there."""
+    if isinstance(parent, dict):
+        return (*parent, *parent.values())
+    if isinstance(parent, _STATE):
+        return ()
+    if isinstance(parent, _CONTAINERS):
+        return parent
+    if isinstance(parent, msgspec.Struct):
+        return msgspec.structs.astuple(parent)
+    module = type(parent).__module__
+    return gc.get_referents(parent) if module.startswith("coord.") and not module.startswith("coord.sim") else ()

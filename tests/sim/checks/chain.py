@@ -1,0 +1,227 @@
+"""Invariants of chain subtrees (`coord.backends.chain`), across all members and readers.
+
+    leases   When a client is sent a chain change, each process with a valid read lease has applied that change.
+             The same holds when any process takes an index to be stable, and for the readers of a member that
+             reports an index.
+    reads    The answer to a chain read includes each chain change that any client was sent before the read arrived.
+
+The checks take the changes from the bytes on the clients' connections, and the policies from the policy znodes. So they
+do not rely on the server's record of what is dirty. The replay (`tests.sim.consistency.replay`) checks that an answer
+shows the state at its zxid.
+"""
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from coord.frontend.connection import Slot
+from coord.frontend.inputs import ConnectionId
+from coord.raft.types import MemberId
+from coord.replica.messages import ChainReport, RelayedAppend
+from coord.replica.replica import Replica
+from coord.sim.servers.turns import TurnLoop
+from coord.sim.trace import Trace
+from coord.sim.verdict import Violation
+from coord.tree.machine import Machine
+from coord.tree.outcomes import READ_LEASE_REFUSED, Outcome
+from coord_protocol.errors import Code
+from coord_protocol.frames import REPLY_HEADER, REQUEST_HEADER
+from coord_protocol.multi import culprit_of, decode_multi_request, decode_multi_response
+from coord_protocol.paths import parent_of
+from coord_protocol.policies import POLICY_PATH, Policy
+from coord_protocol.records import WatcherEvent
+from coord_protocol.requests import ExistsResponse, OpCode, SyncRequest
+
+if TYPE_CHECKING:
+    from coord.sim.servers.server import Server
+
+SHOWN: Final = "each lease holder has a chain change before a client sees it"
+STABLE: Final = "each lease holder has a stable index"
+REPORTED: Final = "a lease holder has the index that it reports"
+READS: Final = "a chain read includes all chain changes that were shown"
+
+CHAIN_POLICY: Final = str(Policy(is_chain=True)).encode()
+
+_READS: Final = frozenset({OpCode.GET_DATA, OpCode.EXISTS, OpCode.GET_CHILDREN2})
+"""Reads whose answer ends with the `Stat` of the znode."""
+
+_WRITES: Final = frozenset(
+    {OpCode.CREATE, OpCode.CREATE2, OpCode.CREATE_TTL, OpCode.DELETE, OpCode.SET_DATA, OpCode.MULTI}
+)
+_REVEALING: Final = frozenset({Code.OK, Code.NO_NODE, Code.NODE_EXISTS, Code.BAD_VERSION})
+"""Results that depend on the state of the znode."""
+
+_EVENT_XID: Final = -1
+_STAT_BYTES: Final = 68
+
+
+class _Request(NamedTuple):
+    opcode: int
+    frame: bytes
+    applied: int
+    """Applied index of the process when the request arrived."""
+    shown: int
+    """`ChainChecks._shown` when the request arrived."""
+
+
+class ChainChecks:
+    def __init__(self) -> None:
+        self._servers: dict[MemberId, Server] = {}
+        self._requests: dict[tuple[ConnectionId, int], _Request] = {}
+        """Unanswered reads and writes, by connection and xid."""
+        self._shown = 0
+        """Highest index of a chain change that any client was sent."""
+        self._stable = 0
+        """Highest index that any process has taken to be stable."""
+        self._holders: set[int] = set()
+        """Holders of read leases in the newest state."""
+
+    def on_requests(self, process: TurnLoop, connection: ConnectionId, frames: list[bytes]) -> None:
+        machine = process.machine
+        if machine.tree.policies is None:
+            return
+        for frame in frames:
+            xid, opcode = REQUEST_HEADER.unpack_from(frame)
+            if opcode in _READS or opcode in _WRITES:
+                self._requests[connection, xid] = _Request(opcode, frame, machine.applied_index, self._shown)
+            if opcode in _READS and machine.tree.policies.chains:
+                _mark_read(process, _path_of(frame))
+
+    def on_output(self, process: TurnLoop, connection: ConnectionId, frames: list[bytes]) -> None:
+        """Check the replies and events that a process sends at this moment."""
+        policies = process.machine.tree.policies
+        for frame in frames:
+            xid, zxid, error = REPLY_HEADER.unpack_from(frame)
+            request = self._requests.pop((connection, xid), None)
+            if policies is None or not policies.chains:
+                continue
+            if xid == _EVENT_XID:
+                self._show(process, WatcherEvent.decode(frame[REPLY_HEADER.size :]).path or "/", zxid)
+            elif request is None or error not in _REVEALING:
+                continue
+            elif request.opcode in _READS:
+                self._on_read(process, request, frame)
+            else:
+                for path in _paths_evaluated(request, frame):
+                    self._show(process, path, zxid)
+
+    def _on_read(self, process: TurnLoop, request: _Request, reply: bytes) -> None:
+        _, zxid, error = REPLY_HEADER.unpack_from(reply)
+        path = _path_of(request.frame)
+        since = _chain_since(process.machine, path)
+        if since is not None and since <= request.applied and zxid < request.shown:
+            raise Violation(READS, f"server {process.member} reads {path} at {zxid}, after {request.shown} was shown")
+        if since is not None and error == Code.OK:
+            stat = ExistsResponse.decode(reply[-_STAT_BYTES:]).stat
+            self._show(process, path, max(stat.mzxid, stat.pzxid))
+
+    def _show(self, process: TurnLoop, path: str, zxid: int) -> None:
+        """Record that a client is sent the state of a znode at `zxid`."""
+        if zxid <= self._shown:
+            return
+        since = _chain_since(process.machine, path)
+        if since is not None and since < zxid:
+            self._shown = zxid
+            for server in self._servers.values():
+                _check_holders(server, zxid, SHOWN, f"server {process.member} shows {path} at")
+
+    def on_turn(self, process: TurnLoop) -> None:
+        """Check a member or a reader after its turn. It may have a new lease, or a new stable index."""
+        if process.chain_reads.stable > self._stable:
+            self._stable = process.chain_reads.stable
+            for server in self._servers.values():
+                _check_holders(server, self._stable, STABLE, "a server knows as stable")
+        elif process.machine.applied_index < self._stable:
+            _check_holders(process.server, self._stable, STABLE, "a server knows as stable")
+
+    # Situations that the runs must reach.
+
+    def on_replica(self, server: "Server", replica: Replica) -> None:
+        self._servers[server.member] = server
+        chain, trace = replica.chain, server.world.trace
+        on_outcome, tick = chain._on_outcome, chain._relay.tick
+
+        def observed_outcome(slot: Slot, zxid: int, outcome: Outcome) -> None:
+            if (
+                outcome == READ_LEASE_REFUSED and chain._request_index
+            ):  # the first request of a process is always refused
+                trace.mark("read lease refused for lag")
+            on_outcome(slot, zxid, outcome)
+
+        def observed_tick(now: float) -> list[tuple[MemberId, RelayedAppend]]:
+            paused_until = chain._relay._paused_until
+            messages = tick(now)
+            if messages:
+                trace.mark("append relayed" if replica.raft.is_leader else "append passed on")
+            if chain._relay._paused_until != paused_until:
+                trace.mark("relay failed")
+            return messages  # type: ignore[return-value]
+
+        chain._on_outcome = observed_outcome  # type: ignore[method-assign]
+        chain._relay.tick = observed_tick  # type: ignore[method-assign, assignment]
+
+    def on_new_state(self, machine: Machine, trace: Trace) -> None:
+        if self._holders != machine.chain.leases.keys():
+            if self._holders.difference(machine.chain.leases):
+                trace.mark("read lease expired")
+            self._holders = set(machine.chain.leases)
+
+
+def check_report(server: "Server", report: ChainReport) -> None:
+    """Check a report when it is sent: the member may be stopped before the end of this turn."""
+    _check_holders(server, report.index, REPORTED, f"member {server.member} reports")
+
+
+def has_lease(process: TurnLoop) -> bool:
+    """Return whether a process would answer a chain read alone. Readers use the clock of their member's machine."""
+    return process.server.clock.now() < process.chain_reads.lease_until
+
+
+def _check_holders(server: "Server", index: int, rule: str, claim: str) -> None:
+    """Check that each process of a server with a valid lease would answer a read with the entries up to `index`."""
+    process = server.process
+    if process is None:
+        return
+    if process.machine.applied_index < index and has_lease(process):
+        raise Violation(rule, f"{claim} {index}; member {server.member} is at {process.machine.applied_index}")
+    readers = process.readers
+    if readers is not None and readers.published < index and any(map(has_lease, server.readers)):
+        raise Violation(rule, f"{claim} {index}; member {server.member} has published {readers.published}")
+
+
+def _mark_read(process: TurnLoop, path: str) -> None:
+    if _chain_since(process.machine, path) is None:
+        return
+    trace, znode = process.server.world.trace, process.machine.znodes.get(path)
+    if not has_lease(process):
+        trace.mark("chain read without a lease")
+    elif znode is not None and znode.mzxid > process.chain_reads.stable:
+        trace.mark("dirty read")
+    elif process is not process.server.process:
+        trace.mark("clean read at a reader")
+
+
+def _chain_since(machine: Machine, path: str) -> int | None:
+    """Return the index since which a znode belongs to a chain subtree; None if it belongs to none."""
+    while len(path) > 1:
+        policy = machine.znodes.get(POLICY_PATH + path)
+        if policy is not None and policy.data == CHAIN_POLICY:
+            return policy.mzxid
+        path = parent_of(path)
+    return None
+
+
+def _path_of(request: bytes) -> str:
+    """Return the path with which the record of a request begins."""
+    return SyncRequest.decode_from(request, REQUEST_HEADER.size)[0].path or "/"
+
+
+def _paths_evaluated(write: _Request, reply: bytes) -> list[str]:
+    """Return the paths on which the result of a write depends. A multi ends at its first failed operation."""
+    if write.opcode != OpCode.MULTI:
+        return [_path_of(write.frame)]
+    if len(reply) == REPLY_HEADER.size:
+        return []
+    operations = decode_multi_request(write.frame, REQUEST_HEADER.size)
+    culprit = culprit_of(decode_multi_response(reply, REPLY_HEADER.size))
+    if culprit is not None:
+        operations = operations[: culprit[0] + 1] if culprit[1] in _REVEALING else []
+    return [record.path for _, record in operations]  # type: ignore[attr-defined]

@@ -1,0 +1,63 @@
+"""Checks the lease clock against true time: a stopped leader or an election must not shorten a lease.
+
+Leaders write timestamps of the lease clock into entry batches. Between two timestamps, the clock may advance by at most
+the time that the leader was awake, measured by the fastest clock. The first timestamp of a term continues from the
+state that the leader had applied. A clock that is too slow is detected at the end of the run, when all leases must have
+expired in time.
+"""
+
+from dataclasses import dataclass, field
+
+from coord.raft.types import Index, Term
+from coord.sim.servers.server import Server
+from coord.sim.verdict import Violation
+from coord.tree.commands import BATCH_HEAD
+
+TOLERANCE = 0.002
+"""In seconds. Timestamps are whole milliseconds."""
+
+
+@dataclass(slots=True)
+class Stamp:
+    clock: float
+    at: float
+    """True time of the timestamp."""
+
+    slept: float
+    """Total seconds that the leader's process had slept by then."""
+
+
+@dataclass(slots=True)
+class LeaseClock:
+    fastest: float
+    """Rate of the fastest clock."""
+
+    _terms: dict[Term, tuple[Index, Stamp | None]] = field(default_factory=dict)
+    """By term: the last log index checked, and the last timestamp, or the value from which the first one continues."""
+
+    def on_turn(self, server: Server, now: float) -> None:
+        """Check the newest timestamp of `server`, which is the leader and has just ended a turn."""
+        assert server.process is not None, "its turn has just ended"
+        replica, slept = server.process.replica, server.process.slept
+        raft = replica.raft
+        seen, last = self._terms.get(raft.term, (Index(0), None))
+        batch = next((batch for batch in reversed(raft.log.batches) if not batch.is_configuration), None)
+        if batch is None:
+            return  # the whole log is in a snapshot, and was checked here before
+        if batch.data and batch.term == raft.term:
+            if batch.last == seen:
+                return
+            stamp = Stamp(BATCH_HEAD.unpack_from(batch.data)[1] / 1000, now, slept)
+            assert last is not None, "a turn passes between the no-op and the first stamp"
+            awake = now - last.at - (slept - last.slept)
+            if stamp.clock > last.clock + self.fastest * awake + TOLERANCE:
+                raise Violation(
+                    "the lease clock counts the time in which a leader is awake",
+                    f"member {server.member} advanced it by {stamp.clock - last.clock:.3f} s in {now - last.at:.3f} s,"
+                    f" of which it was awake for {awake:.3f} s",
+                )
+        else:
+            stamp = Stamp(replica.machine.clock_ms / 1000, now, slept)
+            if last is not None and last.clock == stamp.clock:
+                return  # the clock has already been running since then
+        self._terms[raft.term] = batch.last, stamp

@@ -1,0 +1,84 @@
+"""Checks each merge of a delta (`coord.crdt`).
+
+    copies      the leader proposes the delta of another process only when all members have reported their copies
+    additions   the state remembers each merged addition until the client reports that it has the reply
+    numbers     no delta counts as merged before its merge
+
+The final values (`tests.sim.programs.tally`) show a broken rule only if further faults follow at once, which is rare.
+"""
+
+from coord.crdt.delta import MAX_CLIENTS, Delta, DeltaId, MergedAdditions
+from coord.raft.types import MemberId
+from coord.replica.messages import Deltas, PeerMessage
+from coord.replica.replica import Replica
+from coord.sim.verdict import Violation
+from coord.tree.outcomes import Steps
+from coord.tree.tree import Tree
+from coord.tree.watches import Watches
+
+
+class Merges:
+    def __init__(self) -> None:
+        self._reporters: dict[DeltaId, set[MemberId]] = {}
+        """Members that have reported a copy of each delta."""
+        self._merged: set[DeltaId] = set()
+        self._open: dict[bytes, set[int]] = {}
+        """Numbers of the merged additions that each client may send again."""
+        self._first: dict[bytes, int] = {}
+        """Number below which each client has all replies."""
+
+    def observe(self, replica: Replica) -> None:
+        """Check all future proposals and merges of a replica."""
+        exchange, merging = replica.background.exchange, replica.machine.merging
+        tick, merge = exchange.tick, merging.merge
+
+        def observed_tick(now: float) -> tuple[list[bytes], list[tuple[MemberId, PeerMessage]]]:
+            proposals, messages = tick(now)
+            for command in proposals:
+                self._check_copies(replica, command)
+            return proposals, messages
+
+        def observed_merge(tree: Tree, watches: Watches, delta: Delta, zxid: int, wall_ms: int) -> Steps:
+            if delta.id not in self._merged and merging.has(delta.id):
+                raise Violation("no delta counts as merged before its merge", f"entry {zxid} drops {delta.id}")
+            outcome = yield from merge(tree, watches, delta, zxid, wall_ms)
+            if delta.id not in self._merged:  # digests cover the other members
+                self._merged.add(delta.id)
+                self._remember_additions(delta)
+                self._check_additions(delta, merging.additions)
+            return outcome
+
+        exchange.tick = observed_tick  # type: ignore[method-assign]
+        merging.merge = observed_merge  # type: ignore[method-assign]
+
+    def on_message(self, sender: MemberId, message: Deltas) -> None:
+        for id_, _ in message.positions:
+            self._reporters.setdefault(id_, set()).add(sender)
+
+    def _check_copies(self, replica: Replica, command: bytes) -> None:
+        store = replica.background.deltas
+        for id_, unmerged in store.unmerged.items():
+            if id_.writer == store.own.writer or not command.endswith(unmerged.delta.encode()):
+                continue
+            reporters = self._reporters.get(id_, set())
+            if others := set(replica.raft.configuration.members) - reporters - {replica.member}:
+                raise Violation(
+                    "the leader reads each copy of a delta before it merges the delta",
+                    f"leader {replica.member} proposes {id_} without the copies of {sorted(others)}",
+                )
+
+    def _remember_additions(self, delta: Delta) -> None:
+        for client, additions in delta.additions.items():
+            first = self._first[client] = max(self._first.get(client, 0), additions.first)
+            numbers = self._open.get(client, set()) | dict(delta.counted(client)).keys()
+            self._open[client] = {number for number in numbers if number >= first}
+
+    def _check_additions(self, delta: Delta, remembered: MergedAdditions) -> None:
+        if len(remembered.table) >= MAX_CLIENTS:
+            return  # the state may forget clients
+        for client in delta.additions:
+            if forgotten := [number for number in self._open[client] if not remembered.has(client, number)]:
+                raise Violation(
+                    "an addition is remembered while the client may send it again",
+                    f"additions {sorted(forgotten)} of client {client.hex()} are forgotten after {delta.id}",
+                )

@@ -1,0 +1,148 @@
+"""Disaster recovery: all servers lose power, some disks are lost, and a new cluster is created from the others.
+
+The power fails in the middle of other faults. The new cluster is created as `coord recover` does it, and then runs on.
+
+The following must hold:
+
+- The remaining directories are valid.
+- A majority of them has everything that any client was told. Fewer have a prefix of the same history.
+- The new cluster's indexes and counters continue above all numbers that were ever visible.
+- A CRDT counter has no addition twice. From a majority of the disks, it has all merged additions; unmerged ones are
+  lost. The new cluster counts each of its own additions once.
+- Chain subtrees are recovered like plain subtrees, and are linearizable in the new cluster.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from coord.backup.bootstrap import NewMember, bootstrap_member, load
+from coord.backup.survivors import Survivor, losses, most_up_to_date
+from coord.raft.types import BEGINNING, LogId, MemberId
+from coord.sim.cluster import SimulatedCluster
+from coord.sim.servers.disk import DiskImage, PowerLost, VirtualFiles
+from coord.sim.verdict import Violation
+from coord.tree.machine import Machine
+from coord.tree.restore import RestoredCluster
+from tests.sim.checks.invariants import Invariants
+from tests.sim.faults.kinds import Fault, Kill
+from tests.sim.faults.operator import address_of
+from tests.sim.programs.program import Znodes
+from tests.sim.programs.tally import count_in
+
+LIVES_ON = 3.0
+"""Seconds for which the new cluster runs with faults of its own."""
+
+KILLS = 3
+
+MAX_CALLS = 40
+"""Number of disk calls that creating a directory can take. The power may fail at any of them."""
+
+BOOTSTRAP_MS = 1_800_000_000_000
+
+
+class Beginning(NamedTuple):
+    """Initial state of a cluster."""
+
+    log_id: LogId
+    disks: Mapping[MemberId, DiskImage]
+    znodes: Znodes
+
+    @classmethod
+    def nothing(cls) -> "Beginning":
+        return cls(BEGINNING, {}, {})
+
+
+@dataclass(slots=True)
+class Restore:
+    """Creates a new cluster from the disks of the cluster that `invariants` has observed."""
+
+    cluster: SimulatedCluster
+    invariants: Invariants
+
+    def carry_out(self) -> Beginning:
+        cluster, rng = self.cluster, self.cluster.rng
+        for server in cluster.servers.values():
+            server.kill(loses_power=True)
+        left = [server for server in cluster.present() if server.boots and not server.is_lost]
+        left = rng.sample(left, rng.randint(1, len(left)))
+        survivors = [Survivor(VirtualFiles(server.image, f"/server-{server.member}")) for server in left]
+        best = most_up_to_date(survivors)
+        machine = load(best)
+        is_complete = losses(survivors, machine).is_complete
+        self._check_history(best, machine, is_complete=is_complete)
+        shown = max(self.invariants.frontier, machine.applied_index)
+        if machine.cluster is None:
+            return Beginning.nothing()  # nothing was ever acknowledged
+        before = {path: znode.creates for path, znode in machine.znodes.items()}
+        disks, restored, machine = self._bootstrap(best)
+        self._check_numbers(machine, restored, shown, before)
+        kept, merged = count_in(machine.znodes), count_in(self.invariants.znodes)
+        if is_complete and kept < merged:
+            raise Violation("a majority of disks has all merged additions", f"the counter has {kept} of {merged}")
+        for survivor in survivors:
+            survivor.close()
+        cluster.trace.mark("cluster made of what was left")
+        return Beginning(restored.log_id, disks, machine.znodes)
+
+    def _check_history(self, best: Survivor, machine: Machine, *, is_complete: bool) -> None:
+        frontier, committed_at = self.invariants.frontier, self.invariants.consensus.committed_at
+        for batch in best.batches():
+            if is_complete and batch.last <= frontier and committed_at(batch.last) != batch:
+                raise Violation(
+                    "the remaining disks hold the committed history",
+                    f"{best.directory} has another entry batch at {batch.first}",
+                )
+        if is_complete and best.end.index < frontier:
+            raise Violation(
+                "a majority of disks has all that was acknowledged",
+                f"{best.directory} has most, up to {best.end.index}; {frontier} was applied",
+            )
+        if best.end.index <= frontier:
+            self.invariants.check_digest(best.member, machine)
+
+    def _bootstrap(self, best: Survivor) -> tuple[dict[MemberId, DiskImage], RestoredCluster, Machine]:
+        """Create each member's directory, as separate commands do, with random power failures. Also return the new
+        state."""
+        rng, segment_bytes = self.cluster.rng, self.cluster.profile.machinery.segment_bytes
+        members = {MemberId(number): address_of(MemberId(number)) for number in range(1, rng.choice((1, 3, 3)) + 1)}
+        disks: dict[MemberId, DiskImage] = {}
+        made: list[RestoredCluster] = []
+        while len(disks) < len(members):
+            member = MemberId(len(disks) + 1)
+            image = DiskImage(rng)
+            files = VirtualFiles(image, f"/new-{member}")
+            files.trouble.calls_until_power_loss = rng.choice((None, rng.randint(0, MAX_CALLS)))
+            machine = load(best)
+            new = NewMember(member, members, BOOTSTRAP_MS, rng.getrandbits(63))
+            try:
+                made.append(bootstrap_member(machine, best, new, files, segment_bytes))
+            except PowerLost:
+                files.die()
+                self.cluster.trace.mark("power lost while a directory was made")
+            else:
+                files.settle()
+                disks[member] = image
+        if len({(restored.log_id, restored.log_hash, restored.cluster.id) for restored in made}) != 1:
+            raise Violation("all members of a new cluster start with the same state", f"{made}")
+        return disks, made[-1], machine
+
+    def _check_numbers(
+        self, machine: Machine, restored: RestoredCluster, shown: int, before: Mapping[str, int]
+    ) -> None:
+        if restored.log_id.index <= shown:
+            raise Violation(
+                "numbers continue above all earlier ones", f"index {restored.log_id.index}, and {shown} was shown"
+            )
+        for path, creates in before.items():
+            znode = machine.znodes.get(path)
+            if znode is not None and znode.creates <= creates:
+                raise Violation(
+                    "numbers continue above all earlier ones", f"{path} counts from {znode.creates}, after {creates}"
+                )
+
+
+def faults_after_restore(cluster: SimulatedCluster) -> list[Fault]:
+    now, rng = cluster.timeline.now, cluster.rng
+    kills = [rng.uniform(0.5, LIVES_ON) for _ in range(KILLS)]
+    return [Kill(now + at, rng.randint(1, 3), 0.3, loses_power=True, point=None, doom=None) for at in kills]

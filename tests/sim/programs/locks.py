@@ -1,0 +1,144 @@
+"""Programs that compete for rights. Each reports to `tests.sim.checks.exclusivity` when the library says that it holds
+one."""
+
+from collections.abc import Callable
+from contextlib import suppress
+from math import inf
+
+import trio
+
+from coord.sim.verdict import Violation
+from coord_client.recipes import ReadWriteLock, Semaphore
+from coord_client.recipes.holding import Held
+from coord_client.sync.facade import in_front_of
+from coord_client.sync.portal import Portal
+from coord_protocol.errors import LockError, NodeExists, NoLease
+from tests.sim.checks.exclusivity import Belief, Claim
+from tests.sim.programs.program import EXPECTED, Program
+from tests.sim.programs.threads import LockStepLoop
+
+PERMITS = 2
+
+
+async def work(program: Program, path: str, token: int, believes: Callable[[], bool], limit: float = 1) -> None:
+    """Work under a right for a while. `limit`: see `Claim`."""
+    claim = Claim(program.name, token, believes, limit)
+    if not believes():
+        raise Violation("a body runs only while its right holds", f"{program.name} begins without {path}")
+    program.world.exclusivity.begin(path, claim)
+    try:
+        await trio.sleep(_duration(program))
+    finally:
+        program.world.exclusivity.end(path, claim)
+    if not believes():
+        raise Violation("a body runs only while its right holds", f"{program.name} goes on without {path}")
+
+
+def _duration(program: Program) -> float:
+    """Return seconds to hold a right: now and then longer than a session lasts without pings."""
+    rng = program.world.rng
+    is_long = rng.random() < 0.25 and not program.world.is_stopping
+    return rng.uniform(0.0, 4.0 if is_long else 0.5)
+
+
+async def _hold(program: Program, held: Held, limit: float = 1) -> None:
+    await work(program, held.path, held.token, lambda: held.lost is None, limit)
+
+
+def _timeout(program: Program) -> float | None:
+    return program.world.rng.choice((None, None, None, 0.0, 0.3))
+
+
+async def lock(program: Program) -> None:
+    async def step() -> None:
+        is_curator = program.host.cluster.profile.seed % 2  # the same for all contenders
+        async with program.client.lock(
+            "/rights/lock", timeout=_timeout(program), layout="curator" if is_curator else "kazoo"
+        ) as held:
+            await _hold(program, held)
+
+    await program.repeat(step)
+
+
+async def read_write_lock(program: Program) -> None:
+    async def step() -> None:
+        shared = ReadWriteLock(program.client, "/rights/shared", timeout=_timeout(program))
+        reads = program.world.rng.random() < 0.6
+        async with shared.read() if reads else shared.write() as held:
+            await _hold(program, held, inf if reads else 1)
+
+    await program.repeat(step)
+
+
+async def semaphore(program: Program) -> None:
+    async def step() -> None:
+        async with Semaphore(program.client, "/rights/permits", PERMITS, timeout=_timeout(program)) as permit:
+            await _hold(program, permit, PERMITS)
+
+    await program.repeat(step)
+
+
+async def election(program: Program) -> None:
+    async def step() -> None:
+        candidacy = program.client.election("/rights/leader")
+        async with candidacy as leadership:
+            await _hold(program, leadership)
+            others = [one.name for one in await candidacy.candidates() if one.name != program.name]
+            if others and program.world.rng.random() < 0.5:
+                with suppress(LockError):  # the candidate has left
+                    await leadership.hand_over(others[-1])
+            leadership.resign()
+
+    await program.repeat(step)
+
+
+async def lease(program: Program) -> None:
+    """Elect a leader with leases: it is the client that creates a znode under its own."""
+    client, rng, path = program.client, program.world.rng, "/leased"
+
+    async def step() -> None:
+        async with client.lease(ttl=rng.uniform(1.0, 2.5)) as held:
+
+            def believes() -> bool:
+                return held.lost is None
+
+            program.world.book.granted(held.id, Belief(program.name, believes, lambda: not believes()))
+            try:
+                _, stat = await held.create(path, include_stat=True)
+            except (NodeExists, NoLease):
+                await trio.sleep(rng.random())
+                return
+            if rng.random() < 0.3:
+                held.detach()  # the other clients wait until it expires
+            await trio.lowlevel.checkpoint()  # after a pause, the answer can come before the cancellation
+            await work(program, path, stat.czxid, believes)
+
+    await program.repeat(step)
+
+
+async def threads(program: Program) -> None:
+    """Compete for a lock from a thread."""
+    world = program.world
+
+    def main() -> None:
+        client = in_front_of(program.client, Portal(loop))
+        while not world.is_stopping:
+            loop.sleep(2 * world.think_time())
+            program.disturb()
+            with suppress(*EXPECTED), client.lock("/rights/threads", timeout=_timeout(program)) as held:
+                loop.post(lambda: claim(held._target))
+                loop.sleep(_duration(program))
+                lost = held.lost
+                client.exists("/")
+                if lost:
+                    raise Violation("calls of a thread fail when its lock is lost", f"{program.name}: {lost}")
+                world.steps += 1
+
+    def claim(held: Held) -> None:
+        """Report the lock. The claim ends when `held.lost` is set, which a release also does."""
+        if held.lost is None:  # unlike a task, a thread may begin its body too late
+            world.exclusivity.begin(held.path, Claim(program.name, held.token, lambda: held.lost is None))
+
+    async with trio.open_nursery() as nursery:
+        loop = LockStepLoop(program.host.cluster.timeline, nursery)
+        await loop.run(main)

@@ -1,0 +1,103 @@
+"""One simulated application with its client."""
+
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from math import inf
+from typing import TYPE_CHECKING, Final, TypeVar
+
+import trio
+
+from coord.sim.network.hosts import Host
+from coord.tree.znode import Znode
+from coord_client import Client
+from coord_protocol.errors import ConnectionLost, LeaseLost, LockLost, LockTimeout, NotReadOnly, SessionExpired
+from tests.sim.checks.exclusivity import belief_in
+
+if TYPE_CHECKING:
+    from tests.sim.workloads.world import World
+
+T = TypeVar("T")
+
+EXPECTED: Final = (ConnectionLost, SessionExpired, LockLost, LeaseLost, LockTimeout, NotReadOnly)
+"""Errors that faults explain. Any other one ends the run."""
+
+CANCELLED_SHARE: Final = 0.15
+DROPPED_SHARE: Final = 0.15
+PAUSED_SHARE: Final = 0.03
+"""Shares of the steps that are cancelled, that lose their connection, and that are paused, at a random moment."""
+
+Znodes = Mapping[str, Znode]
+
+Difference = Callable[[Znodes], object]
+"""Compares what a program knows with the tree. Returns what is wrong, or a false value."""
+
+
+@dataclass(slots=True)
+class Program:
+    client: Client
+    host: Host
+    world: "World"
+    _count: int = 0
+
+    @property
+    def name(self) -> str:
+        return f"client {self.host.number}"
+
+    def new_value(self) -> str:
+        """Return a text that no other call of any program returns."""
+        self._count += 1
+        return f"{self.host.number}.{self._count}"
+
+    async def repeat(self, step: Callable[[], Awaitable[object]]) -> None:
+        """Take steps until the faults have ended."""
+        world = self.world
+        while not world.is_stopping:
+            await trio.sleep(2 * world.think_time())
+            self.disturb()
+            limit = self._moment() if world.rng.random() < CANCELLED_SHARE else inf
+            with trio.move_on_after(limit), suppress(*EXPECTED):
+                await step()
+                world.steps += 1
+
+    def disturb(self) -> None:
+        """Now and then, break the connection or pause during the next requests. Other faults rarely hit a request."""
+        host, timeline, dice = self.host, self.host.cluster.timeline, self.world.rng.random()
+        if dice < DROPPED_SHARE:
+            timeline.after(self._moment(), host.cluster.streams.break_connections, host.number, True, True)
+        elif dice < DROPPED_SHARE + PAUSED_SHARE and not self.world.is_stopping:
+            timeline.after(self._moment(), host.pause)
+            timeline.after(1.5 * self.client.session.timeout, host.resume)
+
+    def _moment(self) -> float:
+        """Return a delay that ends within the next few round trips, or sometimes later."""
+        rng, round_trip = self.world.rng, 2 * self.host.cluster.profile.client_delay + 0.002
+        return rng.uniform(0.0, 4 * round_trip if rng.random() < 0.7 else 0.4)
+
+    async def insist(self, step: Callable[[], Awaitable[T]]) -> T:
+        """Repeat a step until it succeeds."""
+        while True:
+            with suppress(*EXPECTED):
+                return await step()
+            await trio.sleep(0.1)
+
+    async def expect(self, rule: str, difference: Difference) -> None:
+        """Wait until all programs are idle, and `difference` has found nothing. If it does, the run fails."""
+        self.world.expectations[self.host.number] = rule, difference
+        await self.world.is_checked.wait()
+
+    async def report_sessions(self) -> None:
+        """Tell the lease book of each session, so that it checks that none ends while the client relies on it."""
+        session, book = self.client.session, self.world.book
+        with self.client.states() as states:
+            async for _ in states:
+                if session.session_id < 0:  # of a read-only server
+                    self.host.cluster.trace.mark("served without a quorum")
+                elif session.session_id and session.session_id not in book.beliefs:
+                    book.granted(session.session_id, belief_in(session, session.session_id, self.name))
+
+
+def children_of(znodes: Znodes, path: str) -> dict[str, bytes]:
+    """Return the data of a znode's children by name; nothing if it does not exist."""
+    children = znodes[path].children if path in znodes else None
+    return {child.rpartition("/")[2]: znodes[child].data or b"" for child in children or ()}

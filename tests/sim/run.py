@@ -1,0 +1,566 @@
+"""Execution of one seed, from the start of the cluster to the verdict.
+
+A run has three phases:
+
+    faults    The cluster and its clients run with the faults of the seed, and all invariants are checked.
+    healing   There are no more faults. A leader must be elected, and each client must get its answers and finish.
+              The data that an auditor reads then must agree with all earlier answers.
+    silence   The clients disappear without closing their sessions. All sessions and leases must expire, their znodes
+              must be deleted, and all members must reach the same state.
+
+A broken rule raises `Violation`. Any other exception of the code under test is a failure, too.
+"""
+
+import traceback
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass, field, replace
+from math import inf
+from random import Random
+
+import trio
+
+from coord.backends.crdt import exchange
+from coord.frontend.command_queue import CommandQueue
+from coord.raft.types import Integrity, MemberId
+from coord.sim.cluster import SimulatedCluster
+from coord.sim.network.hosts import Host
+from coord.sim.servers.turns import TurnLoop
+from coord.sim.timing.clock import Timeline
+from coord.sim.timing.scheduler import Scheduler, virtual_time
+from coord.sim.trace import Trace
+from coord.sim.verdict import Crash, Violation
+from coord.tree.commands import CannotApply
+from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
+from coord_protocol.requests import OpCode
+from tests.sim.checks.chain import has_lease
+from tests.sim.checks.exclusivity import Exclusivity, LeaseBook
+from tests.sim.checks.invariants import Invariants
+from tests.sim.checks.readers import REPLACED_WITHIN, leftovers_of
+from tests.sim.consistency.replay import Replay
+from tests.sim.faults.kinds import Fault
+from tests.sim.faults.moves import Move
+from tests.sim.faults.restore import LIVES_ON, Beginning, Restore, faults_after_restore
+from tests.sim.generator.limits import REQUEST_BYTES, applied, value_of
+from tests.sim.generator.swarm import LEASE_DRIFT, MIXED_WORKLOADS, NEVER, Profile, draw, draw_for_recipes
+from tests.sim.programs import following, locks, once
+from tests.sim.programs.program import Difference, Program
+from tests.sim.programs.stale_reads import stale_reads
+from tests.sim.programs.tally import carry_over, judge, rounds, tally, texts
+from tests.sim.readers import ReaderProcess
+from tests.sim.workloads.backlogs import bulk, elements, policies
+from tests.sim.workloads.basic import audit, ephemeral, pair, probe, queue, watch
+from tests.sim.workloads.chains import carry_registers_over, chain_end, chain_spread, chain_switch
+from tests.sim.workloads.delegated import delegated
+from tests.sim.workloads.registers import register
+from tests.sim.workloads.session import CheckedSession
+from tests.sim.workloads.world import World
+
+Workload = Callable[[CheckedSession, World], Awaitable[None]]
+
+WORKLOADS: dict[str, Workload] = {
+    one.__name__: one
+    for one in (
+        *(register, queue, pair, watch, probe, ephemeral, delegated, bulk, elements, policies),
+        *(chain_spread, chain_switch),
+    )
+}
+
+PROGRAMS: dict[str, Callable[[Program], Awaitable[None]]] = {
+    one.__name__: one
+    for one in (
+        *(locks.lock, locks.read_write_lock, locks.semaphore, locks.election, locks.lease, locks.threads),
+        *(once.counter, once.mail, once.jobs, tally, rounds, texts, stale_reads),
+        *(following.tree_cache, following.settings, following.party, following.services),
+        *(following.barrier, following.double_barrier),
+    )
+}
+
+TEMPORARY = ("/rights", "/queues", "/groups", "/barriers")
+"""Subtrees in which only recipes create znodes. Nothing may remain of them but `QUEUES`."""
+
+QUEUES = ("/queues", "/queues/mail", "/queues/jobs", "/queues/jobs/entries", "/queues/jobs/taken")
+"""An empty queue keeps its znodes, because the numbers of its items must not start again."""
+
+DEFAULT_DURATION = 8.0
+"""Seconds with faults: enough for about ten elections, and for sessions to expire."""
+
+LEADER_WITHIN = 20
+"""Election timeouts until there must be a leader after healing. Usually two are enough, but clocks may run at half
+speed, and votes may be split."""
+
+ANSWER_WITHIN = 10.0
+"""Seconds after healing, or after its arrival, until a server answers a request or closes the connection. If electing a
+leader may take longer (`LEADER_WITHIN`), that time applies."""
+
+SERVE_WITHOUT_LINK = 0.5
+"""Seconds after healing in which clients send the requests that must be answered in spite of a final cut."""
+
+MEASURE_EVERY = 1.0
+"""Seconds between two checks of memory and disk space."""
+
+PATIENT_TIMEOUT = 5.0
+"""Session timeout of the workload `elements`, whose clients stay with a server that has lost its leader for a while."""
+
+FINISH_WITHIN = 30.0
+SETTLE_WITHIN = 10.0
+"""Seconds for clients to finish, and for members to agree at the end. Both usually take far less."""
+
+END_AFTER = 1.0
+"""Maximum seconds between the end of a session's or lease's timeout and the deletion of its znodes."""
+
+END_ANYHOW_WITHIN = 30.0
+"""Maximum seconds until all leases expire if clock rates differ by more than leases allow.
+
+Followers may then time out a slow leader again and again, and each election stops the lease clock.
+"""
+
+CHANGED_WITHIN = 5.0
+"""Maximum seconds for completing a change of members after its operator has gone. It usually takes far less."""
+
+LEVEL_RISES_WITHIN = 0.2
+"""Seconds after the first session in which a new, healthy cluster usually activates its feature level."""
+
+LOOK_EVERY = 0.1
+
+
+@dataclass(frozen=True, slots=True)
+class RunResult:
+    """Result of a run."""
+
+    seed: int
+    profile: Profile
+    faults: Sequence[Fault]
+    failure: str | None
+    """The broken rule, and how it was broken; None if the run has passed."""
+
+    rule: str | None
+    """Name of the broken rule; None if the run has passed, or if it has ended with another exception."""
+
+    crash: Crash | None
+    """The exception that has ended the run, if it is not a `Violation`."""
+
+    digest: str
+    """Digest of the trace."""
+
+    simulated: float
+    """Seconds of virtual time."""
+
+    figures: dict[str, int]
+    """Numbers of operations and checks."""
+
+    reached: dict[str, int]
+    """How often each kind of fault was injected, and each rare situation was reached."""
+
+
+@dataclass(slots=True)
+class Simulation:
+    profile: Profile
+    faults: Sequence[Fault]
+    rng: Random
+    trace: Trace
+    timeline: Timeline = field(default_factory=Timeline)
+    world: World = field(init=False)
+    invariants: Invariants = field(init=False)
+    cluster: SimulatedCluster = field(init=False)
+    scheduler: Scheduler = field(init=False)
+    working: dict[int, str] = field(default_factory=dict)
+    """Workloads that have not ended, by the number of their client."""
+
+    parents_may_stay: bool = False
+    """Whether a program has begun before the servers knew automatic parents."""
+
+    healed_at: float = inf
+
+    undecided: int = 0
+    replayed: int = 0
+    """Number of answers that the replay of the writes has explained."""
+
+    beginning: Beginning = field(default_factory=Beginning.nothing)
+    restored: "Simulation | None" = None
+    """Run of the cluster that was created from the remaining disks of this one."""
+
+    def __post_init__(self) -> None:
+        profile = self.profile
+        book = LeaseBook(profile.keeps_drift)
+        self.invariants = Invariants(book, self.timeline, profile.rates[1], self.beginning.log_id)
+        self.world = World(
+            self.rng,
+            Exclusivity(profile.keeps_drift),
+            book,
+            frontier=lambda: max(self.invariants.frontier, self.invariants.answered),
+            think=profile.think,
+            keys=profile.keys,
+            request_bytes=value_of(profile.limits, REQUEST_BYTES),
+            has_chain=profile.has_chain,
+        )
+        disks = self.beginning.disks
+        self.cluster = SimulatedCluster(profile, self.timeline, self.rng, self.trace, self.invariants, disks)
+
+    async def play(self) -> None:
+        """Execute all phases. Raises `Violation`."""
+        async with virtual_time(self.timeline, self.profile.seed) as self.scheduler:
+            self.cluster.start(self.faults)
+            self.timeline.after(MEASURE_EVERY, self._measure)
+            for number, name in enumerate(self.profile.workloads, 1):
+                self._begin(number, name, WORKLOADS.get(name))
+            if self._has_moves:
+                self._begin(self.profile.clients + 1, "operator", self.cluster.operator.work).is_operator = True
+            await trio.sleep_until(self.profile.duration)
+            if self.profile.is_lost:
+                self._begin_anew()
+                return
+            await self._heal()
+            if not self.beginning.disks:
+                self.replayed = Replay().check(self.world.calls)
+            await self._fall_silent()
+        self.undecided = len(list(self.world.history.judge()))
+
+    def _measure(self) -> None:
+        for server in self.cluster.servers.values():
+            self.invariants.check_space(server)
+        self.timeline.after(MEASURE_EVERY, self._measure)
+
+    def _begin_anew(self) -> None:
+        """Create a new cluster from some of the disks. The clients of the old cluster are gone."""
+        beginning = Restore(self.cluster, self.invariants).carry_out()
+        if not beginning.disks:
+            return
+        profile = replace(
+            self.profile,
+            members=len(beginning.disks),
+            duration=self.timeline.now + LIVES_ON,
+            # Other workloads need the old cluster's history. Texts stay unique: their writers have lower numbers now.
+            workloads=MIXED_WORKLOADS if self.profile.is_mixed else ("lock", "lock", "lease"),
+            early=(),
+            is_lost=False,
+        )
+        faults = faults_after_restore(self.cluster)
+        self.restored = Simulation(
+            profile, faults, self.rng, self.trace, Timeline(self.timeline.now), beginning=beginning
+        )
+        carry_over(self.world, self.restored.world, beginning.znodes)
+        carry_registers_over(self.restored.world, beginning.znodes)
+
+    def _begin(self, number: int, name: str, workload: Workload | None = None) -> Host:
+        """Start a client with one of `PROGRAMS`, or with this workload."""
+        profile, host = self.profile, Host(number, self.cluster, self.scheduler)
+        is_loyal = name == "probe" or (name != "operator" and self.rng.random() < 0.2)
+        count = profile.members + (2 if self._has_moves else 0)
+        members = [number % profile.members + 1] if is_loyal else range(1, count + 1)
+        self.working[number] = name
+        self.scheduler.start_soon(self._run_client, host, members, name, workload)
+        return host
+
+    async def _run_client(self, host: Host, members: Sequence[int], name: str, workload: Workload | None) -> None:
+        """Run a workload. Its session remains after that."""
+        host.tasks.add(trio.lowlevel.current_task())
+        timeout = PATIENT_TIMEOUT if name == "elements" else self.rng.uniform(*self.profile.session_timeout)
+        await trio.sleep(self.rng.uniform(0, 0.3))
+        if workload is not None:
+            session = CheckedSession(host, members, timeout, self.world)
+            self.scheduler.start_soon(session.run)
+            await workload(session, self.world)
+            del self.working[host.number]
+            return
+        needs_no_quorum = name in ("tally", "rounds", "texts", "stale_reads")
+        async with host.connect(
+            members,
+            name=f"client {host.number}",
+            session_timeout=timeout,
+            connect_timeout=inf,
+            retry_timeout=inf if needs_no_quorum else timeout,
+            drift=LEASE_DRIFT,
+            read_only=needs_no_quorum,
+        ) as client:
+            program = Program(client, host, self.world)
+            self.scheduler.start_soon(program.report_sessions)
+            if self.invariants.level < LATEST_FEATURE_LEVEL:
+                await trio.sleep(LEVEL_RISES_WITHIN)
+                self.parents_may_stay |= self.invariants.level < LATEST_FEATURE_LEVEL
+            await self.scheduler.attempt(PROGRAMS[name], program)  # an error must not close the session first
+            del self.working[host.number]
+            await trio.sleep_forever()
+
+    @property
+    def _has_moves(self) -> bool:
+        return any(isinstance(fault, Move) for fault in self.faults)
+
+    def _switch_off_clients(self) -> None:
+        for host in self.cluster.hosts.values():
+            host.is_off = True
+
+    async def _heal(self) -> None:
+        self.cluster.heal()
+        self.healed_at = self.timeline.now
+        if self.cluster.final_cut:
+            await self._serve_without_link()
+        replaced_at = self.timeline.now + REPLACED_WITHIN / self.profile.rates[0]
+        await self._wait(
+            "a leader is elected",
+            LEADER_WITHIN * self.profile.election_timeout,
+            lambda: self.cluster.leader() is not None,
+            lambda: "no leader",
+        )
+        self.world.is_stopping = True
+        await self._wait(
+            "a reader that hangs is replaced",
+            replaced_at - self.timeline.now,
+            lambda: not any(reader.is_frozen for reader in self._readers()),
+            lambda: "it is still there",
+        )
+        await self._finish()
+        await self._wait(
+            "a change of members ends",
+            CHANGED_WITHIN,
+            lambda: self.cluster.members.desired is None and not self.cluster.configuration.is_joint,
+            lambda: f"the members are still being changed: {self.cluster.members}",
+        )
+        self._begin(self.profile.clients + 2, "audit", audit)
+        await self._wait(
+            "every wait ends", FINISH_WITHIN, lambda: not self.working, lambda: "the auditor has not finished"
+        )
+
+    async def _serve_without_link(self) -> None:
+        """Wait until the servers have answered the present requests in spite of the final cut, and then end the cut."""
+        self.trace.mark("link stays cut")
+        await trio.sleep(SERVE_WITHOUT_LINK)
+        while self._check_answers() <= self.healed_at + SERVE_WITHOUT_LINK:
+            await trio.sleep(LOOK_EVERY)
+        self.cluster.mend_final_cut()
+
+    def _check_answers(self) -> float:
+        """Check that no request waits too long after healing. Return when the oldest request that waits has arrived."""
+        wires = self.cluster.streams.open_wires()
+        waiting = [(*wire.requests.oldest, wire.member, wire.client) for wire in wires if wire.requests.oldest]
+        if not waiting:
+            return inf
+        arrived_at, opcode, member, client = min(waiting)
+        waited = self.timeline.now - max(arrived_at, self.healed_at)
+        if waited > max(ANSWER_WITHIN, LEADER_WITHIN * self.profile.election_timeout):
+            link = f", while the link {self.cluster.final_cut[0]} is cut" if self.cluster.final_cut else ""
+            raise Violation(
+                "every request is answered or its connection closed",
+                f"client {client} has waited at member {member} for {OpCode(opcode).name} for {waited:.1f} s{link}",
+            )
+        return arrived_at
+
+    async def _finish(self) -> None:
+        """Wait until all workloads have ended, and check what the programs know and have left."""
+        idle = self.world.expectations.keys()
+
+        def busy() -> str:
+            return str({number: name for number, name in self.working.items() if number not in idle})
+
+        await self._wait("every wait ends", FINISH_WITHIN, lambda: self.working.keys() <= idle, busy)
+        for number, (rule, difference) in self.world.expectations.items():
+            await self._wait_for_expectation(number, rule, difference)
+        self.world.expectations.clear()
+        self.world.is_checked.set()
+        await self._wait("every wait ends", FINISH_WITHIN, lambda: not self.working, busy)
+        await self._wait(
+            "recipes leave nothing behind", FINISH_WITHIN, lambda: not self._leftovers(), lambda: str(self._leftovers())
+        )
+
+    async def _wait_for_expectation(self, number: int, rule: str, difference: Difference) -> None:
+        def found() -> object:
+            return difference(self.invariants.znodes)
+
+        await self._wait(rule, FINISH_WITHIN, lambda: not found(), lambda: f"client {number}: {found()}")
+
+    def _leftovers(self) -> list[str]:
+        """Return the znodes that recipes must delete while their clients run: the ephemeral ones, and a barrier's."""
+        return [
+            path
+            for path, znode in self.invariants.znodes.items()
+            if path.startswith(TEMPORARY) and (znode.owner or (path.endswith("/ready") and not self.beginning.disks))
+        ]
+
+    async def _fall_silent(self) -> None:
+        # A member whose last slow write is still in progress may hold commands of clients that have left long ago.
+        # Later commands do not count: with keep-alives, the queues may never be empty at the same time.
+        last = {queue: queue.applied + len(queue.slots) for queue in self._command_queues()}
+        await self._wait("every command is applied", SETTLE_WITHIN, lambda: self._has_applied(last), self._unrest)
+        if self.profile.has_chain:
+            await self._end_chain()
+        self._switch_off_clients()
+        longest = max((server.longest_lease() for server in self.cluster.present()), default=0.0)
+        patience = longest / self.profile.rates[0] + END_AFTER if self.profile.keeps_drift else END_ANYHOW_WITHIN
+        await self._wait(
+            "sessions and leases expire in time", patience, lambda: not self.invariants.living, self._unrest
+        )
+        await self._wait("all members reach the same state", SETTLE_WITHIN, self._is_at_rest, self._unrest)
+        remains = [path for path in self.invariants.znodes if path.startswith(TEMPORARY) and path not in QUEUES]
+        # A new cluster has what the clients of the old one were working on.
+        if remains and not self.beginning.disks and not self.parents_may_stay:
+            raise Violation("recipes leave nothing behind", str(remains))
+        await self._wait("every delta is merged", self._time_to_merge(), self._is_merged, lambda: "some are still held")
+        await self._wait(
+            "readers leave nothing behind", SETTLE_WITHIN, lambda: not self._reader_leftovers(), self._reader_leftovers
+        )
+        for reader in self._readers():
+            self.invariants.check_digest(reader.member, reader.core.machine)
+        for server in self.cluster.present():
+            assert server.process is not None
+            # The marks include the losses of the old cluster. The faults of a new one lose no data.
+            judge(self.world, server.process.replica.machine, () if self.beginning.disks else self.trace.marks)
+            self.invariants.check_digest(server.member, server.process.replica.machine)
+            self.invariants.check_level(server)
+        if self.profile.snapshot_log_bytes < NEVER:
+            await self._wait("obsolete data is deleted", SETTLE_WITHIN, lambda: not self._surplus(), self._surplus)
+        await self._wait(
+            "a removed member stops serving", SETTLE_WITHIN, lambda: not self._former(), lambda: str(self._former())
+        )
+
+    async def _end_chain(self) -> None:
+        """Check that the chain releases all output, and has all members. Then clear its policies."""
+
+        def with_gates() -> str:
+            return ", ".join(f"server {one.member}" for one in self._processes() if one.connections.gates.closed)
+
+        def without_lease() -> str:
+            policies = self.invariants.policies
+            processes = self._processes() if policies is not None and policies.chains else []
+            return ", ".join(f"server {one.member}" for one in processes if not has_lease(one))
+
+        await self._wait("no output stays behind a gate", SETTLE_WITHIN, lambda: not with_gates(), with_gates)
+        await self._wait("each member gets a read lease", SETTLE_WITHIN, lambda: not without_lease(), without_lease)
+        self._begin(self.profile.clients + 3, "chain_end", chain_end)
+        await self._wait("every wait ends", FINISH_WITHIN, lambda: not self.working, lambda: "a chain policy remains")
+
+    def _processes(self) -> list[TurnLoop]:
+        return [*(server.process for server in self.cluster.present() if server.process), *self._readers()]
+
+    def _readers(self) -> list[ReaderProcess]:
+        return [reader for server in self.cluster.present() for reader in server.readers]
+
+    def _reader_leftovers(self) -> str:
+        return "; ".join(found for server in self.cluster.present() for found in leftovers_of(server))
+
+    def _surplus(self) -> str:
+        return "; ".join(filter(None, (self.invariants.surplus(one, self.profile) for one in self.cluster.present())))
+
+    def _former(self) -> list[MemberId]:
+        """Return the servers that serve clients although they are no members any more."""
+        present = self.cluster.present()
+        others = [server for server in self.cluster.servers.values() if server not in present]
+        return [server.member for server in others if server.process and server.process.replica.is_serving]
+
+    def _time_to_merge(self) -> float:
+        """Return the seconds that members may need to merge what they hold. They exchange it in small parts."""
+        replicas = [server.process.replica for server in self.cluster.present() if server.process]
+        entries = sum(replica.background.deltas.count_entries() for replica in replicas)
+        return SETTLE_WITHIN + exchange.INTERVAL * entries / exchange.MAX_PART_CHANGES / self.profile.rates[0]
+
+    def _is_merged(self) -> bool:
+        return not any(
+            server.process is None or server.process.replica.background.deltas.unmerged
+            for server in self.cluster.present()
+        )
+
+    def _command_queues(self) -> list[CommandQueue]:
+        members = [server.process.replica.command_queue for server in self.cluster.present() if server.process]
+        return members + [reader.core.command_queue for reader in self._readers()]
+
+    def _has_applied(self, last: dict[CommandQueue, int]) -> bool:
+        """Return whether all members run, and have applied their commands up to these numbers."""
+        is_up = all(server.process is not None for server in self.cluster.present())
+        return is_up and all(queue.applied >= last.get(queue, 0) for queue in self._command_queues())
+
+    def _is_at_rest(self) -> bool:
+        processes = [server.process for server in self.cluster.present()]
+        if None in processes:
+            return False
+        replicas = [process.replica for process in processes if process is not None]
+        machines = [replica.machine for replica in replicas]
+        return (
+            all(replica.raft.integrity is Integrity.INTACT for replica in replicas)
+            and not any(machine.leases.table for machine in machines)
+            and all(machine.znodes[path].children for machine in machines for path in machine.tree.expirable)
+            and len({machine.applied_index for machine in machines}) == 1
+        )
+
+    def _unrest(self) -> str:
+        states = []
+        for server in self.cluster.present():
+            if server.process is None:
+                states.append(f"member {server.member} is down")
+            else:
+                machine, raft = server.process.replica.machine, server.process.replica.raft
+                leases = [*sorted(machine.leases.table), *machine.tree.expirable]
+                states.append(f"member {server.member}, {raft.integrity.name}, at {machine.applied_index}: {leases}")
+        return ", ".join(states)
+
+    async def _wait(self, rule: str, seconds: float, is_done: Callable[[], bool], explain: Callable[[], str]) -> None:
+        """Wait until `is_done`. The run breaks `rule` if that takes longer than `seconds`."""
+        until = self.timeline.now + seconds
+        while not is_done():
+            self._check_answers()
+            if self.timeline.now >= until:
+                raise Violation(rule, f"{seconds:.1f} s after healing: {explain()}")
+            await trio.sleep(LOOK_EVERY)
+
+
+def run_seed(
+    seed: int,
+    duration: float = DEFAULT_DURATION,
+    write: Callable[[str], None] | None = None,
+    keep: Callable[[Sequence[Fault]], Sequence[Fault]] = list,
+    *,
+    recipes_only: bool = False,
+) -> RunResult:
+    """Run a seed. `write` is called with one line for each event; `keep` may leave out some faults.
+
+    `recipes_only`: see `draw_for_recipes`.
+    """
+    profile, drawn = (draw_for_recipes if recipes_only else draw)(seed, duration, Random(seed))
+    return run(profile, keep(drawn), write)
+
+
+def run(profile: Profile, faults: Sequence[Fault], write: Callable[[str], None] | None = None) -> RunResult:
+    """Run a cluster with this profile and these faults. `profile.seed` determines all other random choices.
+
+    `write` is called with one line for each event.
+    """
+    trace = Trace(write)
+    with applied(profile.limits):
+        return _play(Simulation(profile, faults, Random(f"run {profile.seed}"), trace))
+
+
+def _play(simulation: Simulation) -> RunResult:
+    profile, faults, trace = simulation.profile, simulation.faults, simulation.trace
+    failure = rule = crash = None
+    try:
+        trio.run(simulation.play)
+        if simulation.restored is not None:
+            trio.run(simulation.restored.play)
+    except Exception as error:
+        # The state machine wraps each error of a command, also a checker's error.
+        cause = (error.__cause__ or error) if isinstance(error, CannotApply) else error
+        if isinstance(cause, Violation):
+            failure, rule = str(cause), cause.rule
+        else:
+            crash = Crash.of(cause)
+            failure = f"{crash}\n{traceback.format_exc()}"
+    end = (simulation.restored or simulation).timeline.now
+    if failure is not None:
+        trace.tell(end, f"FAILED: {failure}")
+    figures = _figures(simulation)
+    return RunResult(profile.seed, profile, faults, failure, rule, crash, trace.digest, end, figures, trace.marks)
+
+
+def _figures(simulation: Simulation) -> dict[str, int]:
+    return {
+        "requests answered": sum(call.error is not None for call in simulation.world.calls),
+        "operations on recipes": simulation.world.steps,
+        "runs committed": len(simulation.invariants.consensus.history),
+        "leaders": len(simulation.invariants.consensus.leaders),
+        "locks won": simulation.world.exclusivity.won,
+        "leases ended": len(simulation.world.book.ended),
+        "linearizable operations": sum(map(len, simulation.world.history.operations.values())),
+        "keys undecided": simulation.undecided,
+        "answers explained": simulation.replayed,
+        "digests compared": simulation.invariants.checked_digests,
+        "boots": sum(server.boots for server in simulation.cluster.servers.values()),
+        "faults": len(simulation.faults),
+        "events": simulation.trace.count,
+    }

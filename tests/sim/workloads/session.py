@@ -1,0 +1,200 @@
+"""The client library's session, with checks of everything that the servers send.
+
+Workloads that test the servers use it directly, because they need requests that `Client` does not send: several at once
+from one task, and none of them again after a reconnect. Connections, pings, watches and expiry are the library's.
+
+    call = session.send(OpCode.SET_DATA, SetDataRequest(...))    not sent if there is no connection
+    await call                                                   wait until it is answered or lost
+"""
+
+from collections.abc import Callable, Generator, Iterable
+from contextlib import suppress
+from math import inf
+from typing import TYPE_CHECKING, Any
+
+import trio
+
+from coord.sim.network.hosts import Host, client_address_of
+from coord.sim.verdict import Violation
+from coord_client.connection import (
+    ANSWER_OFFSET,
+    INVALID_BYTES,
+    SILENCE,
+    Connected,
+    Connection,
+    ConnectionEvent,
+    Expired,
+    Fate,
+    Notified,
+    Pong,
+    Request,
+)
+from coord_client.host_provider import HostProvider
+from coord_client.session import Session
+from coord_client.watches import Change
+from coord_protocol.errors import SessionExpired
+from coord_protocol.frames import MAX_FRAME_BYTES
+from coord_protocol.jute import Record
+from coord_protocol.records import EventType
+from coord_protocol.requests import OpCode
+from tests.sim.checks.exclusivity import belief_in
+from tests.sim.consistency.session_checker import SessionChecker
+from tests.sim.generator.swarm import LEASE_DRIFT
+
+if TYPE_CHECKING:
+    from tests.sim.workloads.world import World
+
+MANY_CALLS = 50
+"""Number of requests before a ping that excuse a late answer to it. A simulated server may serve only one request in a
+turn (`coord.sim.timing.clock.RandomStopwatch`)."""
+
+OnAnswer = Callable[["SimulatedRequest"], None]
+"""Called as soon as an answer is read, before any later message."""
+
+
+class SimulatedRequest(Request):
+    """A request and, later, its answer."""
+
+    __slots__ = ("on_answer",)
+
+    def __init__(self, opcode: OpCode, body: bytes, on_answer: OnAnswer | None = None) -> None:
+        super().__init__(opcode, body)
+        self.on_answer = on_answer
+
+    def __await__(self) -> Generator[Any, None, None]:
+        if self.done is not None and self.fate is Fate.WAITING:
+            yield from self.done.wait().__await__()
+
+    @property
+    def was_sent(self) -> bool:
+        return self.fate is not Fate.UNSENT
+
+    @property
+    def is_lost(self) -> bool:
+        return self.fate in (Fate.LOST, Fate.UNSENT)
+
+    @property
+    def is_ok(self) -> bool:
+        return self.error == 0
+
+    @property
+    def error(self) -> int | None:
+        """Error code of the answer; None if there is no answer."""
+        return self.err if self.fate is Fate.ANSWERED else None
+
+    @property
+    def answer(self) -> bytes:
+        """The record in the answer."""
+        return self.frame[ANSWER_OFFSET:]
+
+
+class CheckedSession(Session):
+    def __init__(self, host: Host, members: Iterable[int], timeout: float, world: "World") -> None:
+        rng = host.rng
+        super().__init__(
+            HostProvider(list(map(client_address_of, members)), shuffle=rng.shuffle, jitter=rng.random),
+            timeout=timeout,
+            retry_timeout=inf,
+            connect_timeout=inf,
+            max_request_bytes=MAX_FRAME_BYTES,
+            drift=LEASE_DRIFT,
+            rng=rng,
+            credentials=[],
+            dial=host.dial,
+            accepts_read_only=host.number % 2 == 0,
+        )
+        self.number = host.number
+        self.checker = SessionChecker(self.who)
+        self.notified = trio.lowlevel.ParkingLot()
+        """Tasks that wait for the next watch event."""
+        self._host = host
+        self._world = world
+        self._trace = host.cluster.trace
+        self._closed_ids: set[int] = set()
+        """Sessions that a workload has asked to close."""
+        self._calls_since_pong = 0
+
+    @property
+    def who(self) -> str:
+        return f"client {self.number} (session {self.session_id})"
+
+    async def connected(self) -> None:
+        """Wait for a connection. The session may be a new one afterwards."""
+        while self._connection is None:
+            with suppress(SessionExpired):
+                await self.wait_connected()
+
+    def send(
+        self, opcode: OpCode, request: Record | bytes, on_answer: OnAnswer | None = None, watched: str = ""
+    ) -> SimulatedRequest:
+        """Send a request on the present connection. `watched`: path on which it sets a one-shot watch."""
+        call = SimulatedRequest(opcode, request if isinstance(request, bytes) else request.encode(), on_answer)
+        if self._connection is None:
+            call.fate = Fate.UNSENT
+            return call
+        if opcode == OpCode.CLOSE_SESSION:
+            self._closed_ids.add(self.session_id)
+        if watched:
+            call.path, call.watch = watched, Change()
+        call.done = trio.Event()
+        self._connection.submit(call)
+        self._awake_writer()
+        self._world.calls.append(call)
+        return call
+
+    def _on_events(self, connection: Connection, events: list[ConnectionEvent]) -> None:
+        try:
+            for event in events:
+                if isinstance(event, Connected) and event.is_read_only and not self.session_id:
+                    self._trace.mark("read-only server left")
+                    connection.close("the workload needs a quorum")
+                    return
+                self._check(connection, event)
+                super()._on_events(connection, [event])
+            if connection.closed_because.startswith(INVALID_BYTES):
+                raise Violation("servers keep to the protocol", f"{self.who}: {connection.closed_because}")
+        except Violation as violation:
+            self._host.scheduler.fail(violation)
+
+    def _check(self, connection: Connection, event: ConnectionEvent) -> None:
+        match event:
+            case Request():
+                if event.zxid:  # 0 if the pong has passed replies that wait for the chain
+                    self.checker.on_reply(event.zxid)
+                self._calls_since_pong += 1
+                if event.opcode == OpCode.SET_WATCHES2:
+                    self._trace.mark("watches set again")
+                if isinstance(event, SimulatedRequest) and event.on_answer is not None:
+                    event.on_answer(event)
+            case Notified():
+                self.checker.on_event(EventType(event.type), event.path)
+                self.notified.unpark_all()
+            case Pong():
+                self.checker.on_reply(event.zxid)
+                self._calls_since_pong = 0
+                if connection.confirmed_at == self._confirmed_at:
+                    raise Violation("one pong per ping", f"{self.who} got a pong unasked")
+            case Connected() if not self.session_id:
+                self.checker = SessionChecker(f"client {self.number} (session {event.session_id})")
+                belief = belief_in(self, event.session_id, self.checker.who, self._closed_ids)
+                self._world.book.granted(event.session_id, belief)
+            case Connected() if (event.session_id, event.password) != (self.session_id, self._password):
+                raise Violation("re-attach gives the same session", f"{self.who} got session {event.session_id}")
+            case Expired():  # the lease book checks separately that the expiry is legal
+                self._trace.mark("session expired")
+                self._on_neglect("was told that its session has expired")
+
+    def _on_disconnected(self, connection: Connection) -> None:
+        if connection.closed_because.startswith(SILENCE):
+            self._trace.mark("client left a silent server")
+            if self._calls_since_pong + len(connection._pending) < MANY_CALLS:
+                self._on_neglect(f"left its server: {connection.closed_because}")
+        super()._on_disconnected(connection)
+        self.checker.on_disconnect()
+        if self.session_id in self._closed_ids:
+            self._on_expired()
+
+    def _on_neglect(self, what: str) -> None:
+        """Check that faults explain why the cluster has failed a client that kept its session alive."""
+        if not self._host.is_off and self._host.cluster.is_undisturbed_for(2 * self.timeout):
+            self._host.scheduler.fail(Violation("an undisturbed cluster keeps its clients", f"{self.who} {what}"))
