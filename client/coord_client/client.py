@@ -469,7 +469,7 @@ class Client:
 
     async def status(self) -> ServerStatus:
         """Return the server's status: its own state and that of its cluster."""
-        from coord_protocol.status import decode_status
+        from coord_protocol.status import decode_status  # noqa: PLC0415  (few programs need it)
 
         answer = await self.session.call_extension(Request(OpCode.STATUS, b"", is_repeatable=True))
         return decode_status(StatusResponse.decode(answer.frame, ANSWER_OFFSET).json)
@@ -656,7 +656,7 @@ class Client:
         extra_patterns: tuple[str, ...] = (),
     ) -> Lock:
         """Return a lock: `async with client.lock(path) as held: …`; see `coord_client.recipes.lock`."""
-        from coord_client.recipes.lock import Lock
+        from coord_client.recipes.lock import Lock  # noqa: PLC0415  (recipes import the client)
 
         return Lock(self, path, name=name, timeout=timeout, margin=margin, layout=layout, extra_patterns=extra_patterns)
 
@@ -670,7 +670,7 @@ class Client:
         layout: Layout = "kazoo",
     ) -> Election:
         """Return an election: `async with client.election(path) as …`; see `coord_client.recipes.election`."""
-        from coord_client.recipes.election import Election
+        from coord_client.recipes.election import Election  # noqa: PLC0415  (recipes import the client)
 
         return Election(self, path, name=name, timeout=timeout, margin=margin, layout=layout)
 
@@ -679,7 +679,7 @@ class Client:
 
         The other workers get None, or `wait` for a later period. See `coord_client.recipes.once` for the guarantee.
         """
-        from coord_client.recipes.once import once_per
+        from coord_client.recipes.once import once_per  # noqa: PLC0415  (recipes import the client)
 
         return once_per(self, path, interval, wait=wait)
 

@@ -88,7 +88,7 @@ def _start_top_level(top: _TopTask) -> None:
     if (trio := running_trio()) is not None:
         trio.lowlevel.spawn_system_task(top.run, context=contextvars.copy_context())
         return
-    import asyncio
+    import asyncio  # noqa: PLC0415  (a trio program need not load it)
 
     task = asyncio.create_task(top.run())
     _asyncio_tasks.add(task)

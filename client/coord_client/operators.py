@@ -54,7 +54,7 @@ async def as_operator(client: Client, work: Callable[[Client], Awaitable[T]]) ->
 
 async def _find_operator(client: Client, stack: AsyncExitStack) -> Client | None:
     """Return a client at the operator socket of a server in the client's list, or None. `stack` closes it."""
-    from coord_client.connecting import connect
+    from coord_client.connecting import connect  # noqa: PLC0415  (it imports the client)
 
     session = client.session
     with suppress(CoordError, OSError):
@@ -74,7 +74,7 @@ async def _operator_at_server_of(client: Client, refused: Session) -> AsyncItera
 
     Raises `OSError` or `CoordError` if this process cannot use that socket.
     """
-    from coord_client.connecting import connect
+    from coord_client.connecting import connect  # noqa: PLC0415  (it imports the client)
 
     named = await _checked_socket_of(client)
 
@@ -94,7 +94,7 @@ async def _operator_at_server_of(client: Client, refused: Session) -> AsyncItera
 
 async def _checked_socket_of(client: Client) -> OperatorSocketAddress:
     """Return the socket that the client's server names, if the socket belongs to that server. Raises `OSError`."""
-    from coord_client.connecting import connect
+    from coord_client.connecting import connect  # noqa: PLC0415  (it imports the client)
 
     try:
         named = (await client.status()).operator_socket
@@ -120,7 +120,7 @@ async def _checked_socket_of(client: Client) -> OperatorSocketAddress:
 
 def _local_server_of(session: Session) -> Address | None:
     """Return the IP address and port of the session's server, if it is on this machine and in the client's list."""
-    from anyio.abc import SocketAttribute
+    from anyio.abc import SocketAttribute  # noqa: PLC0415  (few programs need it)
 
     if session.server is None:
         return None
@@ -144,7 +144,7 @@ def is_served_by(server: Address, listeners: Iterable[str]) -> bool:
 
 
 async def _dial_socket(named: OperatorSocketAddress) -> ByteStream:
-    from anyio.abc import SocketAttribute
+    from anyio.abc import SocketAttribute  # noqa: PLC0415  (few programs need it)
 
     stream = await connect_unix(named.path)
     # Another name means that the path leads to another program, or to a server in another container.

@@ -92,7 +92,7 @@ class Reads:
 
     async def get(self, path: str) -> Answer[Znode]:
         """Data and `Stat`. Raises `NoNode`, `StaleState`, `NotLeader`."""
-        from coord_client.client import Znode
+        from coord_client.client import Znode  # noqa: PLC0415  (it imports this module)
 
         found = await self._ask(OpCode.GET_DATA, path, GetDataRequest)
         response = GetDataResponse.decode(found.value, ANSWER_OFFSET)

@@ -36,7 +36,7 @@ def event_class() -> type[Event]:
     if (trio := running_trio()) is not None:
         event: type[Event] = trio.Event
         return event
-    import asyncio
+    import asyncio  # noqa: PLC0415  (a trio program need not load it)
 
     return asyncio.Event
 

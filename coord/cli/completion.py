@@ -113,7 +113,7 @@ def for_bash(candidates: list[str], line: str, replaced: str) -> list[str]:
     words, quote = split_line(line.removesuffix(replaced))
     kept = words[-1]  # bash replaces only the end of the word, after a quote, a colon or an equals sign
     quoted = [quote_for_bash(each[len(kept) :], quote) for each in candidates if each.startswith(kept)]
-    common = os.path.commonprefix(quoted)
+    common = os.path.commonprefix(quoted)  # noqa: RUF071  (of the characters)
     if not quote and (len(common) - len(common.rstrip("\\"))) % 2:
         quoted.append(common[:-1])  # bash inserts the common prefix, which must not end within a quoted character
     return quoted

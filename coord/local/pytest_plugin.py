@@ -41,7 +41,7 @@ def coord_server() -> Iterator["EmbeddedServer"]:
     Each test gets its own, so no znode, session, watch or counter of another test remains. That costs five
     milliseconds.
     """
-    from coord.local.embedded import embedded
+    from coord.local.embedded import embedded  # noqa: PLC0415 (a quarter of a second, for those who use it)
 
     with embedded(min_session=SHORTEST_SESSION) as server:
         yield server
@@ -54,7 +54,7 @@ def coord_cluster(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator["C
     The start takes a second. The servers are always ended with the test. If the test failed, its report has the
     servers' logs, and their data is kept. A server that ends by itself fails the test.
     """
-    from coord.local.blocking import open_cluster
+    from coord.local.blocking import open_cluster  # noqa: PLC0415 (as above)
 
     directory = tmp_path / "coord-cluster"
     with open_cluster(directory) as cluster:
@@ -71,7 +71,7 @@ async def coord_world(coord_seed: int) -> AsyncIterator["SimulatedWorld"]:
 
     For another cluster, a test takes the argument `coord_seed`, and passes it to `coord.simulated`.
     """
-    from coord.sim.simulated import simulated
+    from coord.sim.simulated import simulated  # noqa: PLC0415 (as above)
 
     async with simulated(coord_seed) as world:
         yield world

@@ -68,7 +68,7 @@ class Wakeup:
         return self._reading
 
     def set(self) -> None:
-        try:
+        try:  # noqa: SIM105 - this runs in each turn with a slow disk
             os.write(self._writing, _SIGNAL)
         except BlockingIOError:
             pass  # the pipe is full, and so it is readable

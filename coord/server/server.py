@@ -146,7 +146,7 @@ class _Server:
         config = settings.replica_config(store.incarnation, store.directory_id, users, operators)
         replica_type, hub_type, monitor_type = _types(settings)
         self._replica = replica_type(
-            replace(config, link_problem=lambda member: self._links.problem_with(member)),
+            replace(config, link_problem=lambda member: self._links.problem_with(member)),  # noqa: PLW0108 - set below
             store.stored,
             store.incarnation,
             clock.now(),
@@ -207,7 +207,7 @@ class _Server:
             self._hub.listen(listeners.operators.listener)
         async with trio.open_nursery() as nursery:
             if settings.readers:
-                from coord.server.readers.supervisor import supervise
+                from coord.server.readers.supervisor import supervise  # noqa: PLC0415 - see `_types`
 
                 await nursery.start(supervise, settings, self._replica, self._hub)
             nursery.start_soon(drive, self._replica, self._hub, self._disk, self._clock)
@@ -223,7 +223,7 @@ class _Server:
                 nursery.start_soon(self._credentials.keep_up)
                 nursery.start_soon(self._links.run, SparingListener(listeners.members))
             if listeners.http is not None:
-                from coord.admin.http import HttpServer
+                from coord.admin.http import HttpServer  # noqa: PLC0415 - takes 0.3 MB
 
                 log.info("answers HTTP on http://%s: /metrics, /health/ready, /commands", address_of(listeners.http))
                 http = HttpServer(self._monitor, self._replica.config.super_digest)
@@ -331,9 +331,9 @@ def _types(settings: Settings) -> tuple[type[Replica], type[SocketHub], type[Mon
     """Return the classes of replica, hub and monitor. A server without readers does not load their code."""
     if not settings.readers:
         return Replica, SocketHub, Monitor
-    from coord.readers.member import ReplicaWithReaders
-    from coord.server.readers.hubs import MemberHub
-    from coord.server.readers.monitor import MemberMonitor
+    from coord.readers.member import ReplicaWithReaders  # noqa: PLC0415
+    from coord.server.readers.hubs import MemberHub  # noqa: PLC0415
+    from coord.server.readers.monitor import MemberMonitor  # noqa: PLC0415
 
     return ReplicaWithReaders, MemberHub, MemberMonitor
 

@@ -96,7 +96,7 @@ _last: tuple[PeerMessage | None, bytes] = (None, b"")
 def encode_frame(messages: Sequence[PeerMessage]) -> bytes:
     """Return the frame of these messages, with its length. It contains all messages for one member in one turn, at
     least one."""
-    global _last
+    global _last  # noqa: PLW0603  (see there)
     assert messages, "a frame has at least one message"
     if len(messages) > 1:
         return _frame(b"".join([piece for body in map(_encode, messages) for piece in (_LENGTH.pack(len(body)), body)]))

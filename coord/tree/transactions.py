@@ -184,7 +184,7 @@ def set_data(
     elif tree.policies is not None and tree.policies.is_crdt(path):
         return Code.BAD_ARGUMENTS
     old_version = old.version
-    if version != ANY_VERSION and version != old_version:  # in half the time of a chain
+    if version != ANY_VERSION and version != old_version:  # noqa: PLR1714  # in half the time of a chain
         return Code.BAD_VERSION
     version = old_version + 1 if old_version != MAX_INT32 else MIN_INT32
     znode = Znode(  # in two thirds of the time of `replace`

@@ -114,7 +114,7 @@ def _use_in_child(client: Client, held: Held) -> None:
         try:
             use()
         except LocalProtocolError as error:
-            assert "connect() again" in str(error)
+            assert "connect() again" in str(error)  # noqa: PT017  (not a test's process)
         else:
             raise AssertionError("a child has used what is its parent's")
 

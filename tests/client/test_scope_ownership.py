@@ -174,7 +174,7 @@ async def test_exception_leaves_every_scope_unchanged(world: World) -> None:
         try:
             int("port")
         except ValueError:
-            raise error
+            raise error  # noqa: B904  (the implicit context is under test)
 
     async with world.connect() as client:
         for cause in (None, KeyError()):

@@ -143,7 +143,7 @@ async def test_body_is_cancelled_if_the_call_stack_does_not_show_how_it_was_ente
     """So it is in compiled code."""
     lock = (await world.connect("holder")).lock("/lock")
 
-    with pytest.raises(LockLost), trio.fail_after(20):
+    with pytest.raises(LockLost), trio.fail_after(20):  # noqa: PT012
         async with AsyncExitStack() as stack:
             await methodcaller("__aenter__")(lock)
             stack.push_async_exit(lock)

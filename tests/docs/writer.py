@@ -26,7 +26,7 @@ def write(servers: str) -> None:
                 return
             with suppress(ConnectionLost):
                 client.create(f"/writes/{number}")
-                print(number, flush=True)
+                print(number, flush=True)  # noqa: T201
             time.sleep(PAUSE)
 
 

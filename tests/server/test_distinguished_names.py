@@ -14,7 +14,7 @@ from cryptography.x509.oid import NameOID
 
 from coord.server.security.distinguished_names import name_of, subject_of
 
-CN, O, EMAIL, UID = "550403", "55040a", "2a864886f70d010901", "0992268993f22c640101"
+CN, O, EMAIL, UID = "550403", "55040a", "2a864886f70d010901", "0992268993f22c640101"  # noqa: E741
 UTF8, NUMBER, PRINTABLE, LATIN, IA5, BMP = 0x0C, 0x02, 0x13, 0x14, 0x16, 0x1E
 
 Pair = tuple[str, int, bytes]

@@ -227,9 +227,9 @@ def test_full_disk_and_failed_sync_raise_errors() -> None:
     synced_file(files)
     files.trouble.is_full = files.trouble.fails_next_sync = True
 
-    with pytest.raises(OSError) as full:
+    with pytest.raises(OSError) as full:  # noqa: PT011  (the number is what matters)
         files.create("b", 1)
-    with pytest.raises(OSError) as failed:
+    with pytest.raises(OSError) as failed:  # noqa: PT011
         files.sync("a")
 
     with pytest.raises(OSError, match="No space left"):

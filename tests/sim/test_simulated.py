@@ -24,7 +24,7 @@ ROOT = Path(__file__).parents[2]
 async def test_partition_cancels_the_holder_before_the_lock_passes_on(coord_world: SimulatedWorld) -> None:
     one, other = await coord_world.connect(name="one"), await coord_world.connect()
 
-    with pytest.raises(LockLost):
+    with pytest.raises(LockLost):  # noqa: PT012
         async with one.lock("/lock"):
             coord_world.partition({"one"}, {1, 2, 3})
             await trio.sleep(30)
@@ -121,7 +121,7 @@ def test_seed_determines_the_run_whatever_the_clock_was() -> None:
 async def test_error_leaves_the_scope_with_its_seed() -> None:
     clock = trio.lowlevel.current_clock()
 
-    with pytest.raises(OperationTimeout, match=r"simulated\(seed=5, servers=1\)"):
+    with pytest.raises(OperationTimeout, match=r"simulated\(seed=5, servers=1\)"):  # noqa: PT012
         async with coord.simulated(5, servers=1) as world:
             world.pause(await world.connect())
             world.kill(1)
@@ -142,7 +142,7 @@ async def test_error_of_a_server_ends_the_scope(monkeypatch: pytest.MonkeyPatch)
 async def test_endless_test_fails(monkeypatch: pytest.MonkeyPatch, pause: float, complaint: str) -> None:
     monkeypatch.setattr(scheduler, "MAX_ROUNDS", 100)
 
-    with pytest.raises(AssertionError, match=complaint):
+    with pytest.raises(AssertionError, match=complaint):  # noqa: PT012
         async with coord.simulated(time_limit=5):
             while True:
                 await trio.sleep(pause)
@@ -187,7 +187,7 @@ async def test_failed_assertion_does_not_wait_for_a_paused_task(coord_world: Sim
         async with client.lock("/lock"):
             await trio.sleep_forever()
 
-    with pytest.raises(ExceptionGroup):
+    with pytest.raises(ExceptionGroup):  # noqa: PT012
         async with trio.open_nursery() as nursery:
             nursery.start_soon(hold)
             await trio.sleep(1)

@@ -78,4 +78,4 @@ def _command(random: Random, session: int, epoch: int) -> bytes:
 
 
 if __name__ == "__main__":
-    print(play(seed=7, batches=2_000))
+    print(play(seed=7, batches=2_000))  # noqa: T201

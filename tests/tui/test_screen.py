@@ -13,7 +13,7 @@ MODEL = model()
 HOLDINGS = MODEL.holdings
 
 
-def after(*keys: str, start: Screen = Screen(), seen: ClusterView = MODEL) -> Screen:
+def after(*keys: str, start: Screen = Screen(), seen: ClusterView = MODEL) -> Screen:  # noqa: B008  (it is frozen)
     return reduce(lambda screen, key: press(screen, key, seen), keys, start)
 
 

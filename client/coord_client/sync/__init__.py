@@ -51,7 +51,7 @@ import coord_client
 from coord_client.sync.facade import ClientFacade, mirrored
 from coord_client.sync.portal import ScopeEnded, the_portal
 
-__all__ = coord_client.__all__ + ["ScopeEnded"]
+__all__ = coord_client.__all__ + ["ScopeEnded"]  # noqa: RUF005  (linters understand only this form)
 
 
 def connect(hosts: str, **options: Any) -> ClientFacade:

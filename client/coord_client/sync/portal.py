@@ -276,7 +276,7 @@ _abandoned: list[Portal] = []  # kept, as their garbage collection would close s
 
 def the_portal() -> Portal:
     """Return the portal of this process, and start it if necessary."""
-    global _portal
+    global _portal  # noqa: PLW0603  (one per process is the point)
     with _starting:
         if _portal is None:
             loop = AsyncioLoop()
@@ -294,7 +294,7 @@ def _stop(portal: Portal, loop: AsyncioLoop) -> None:
 
 
 def _after_fork_in_child() -> None:
-    global _portal, _process, _starting
+    global _portal, _process, _starting  # noqa: PLW0603  (as above)
     if _portal is not None:
         _portal.abandon(_process)
         _abandoned.append(_portal)

@@ -44,7 +44,7 @@ def read_profile(context: click.Context, name: str | None) -> dict[str, Any]:
 
 
 def _read_file(file: Path) -> dict[str, dict[str, object]]:
-    import tomli
+    import tomli  # noqa: PLC0415  (commands start faster without it)
 
     try:
         profiles = tomli.loads(file.read_text(encoding="utf-8"))

@@ -65,7 +65,7 @@ def warn_of_misspelled(names: Iterable[str]) -> None:
     """Log each variable that resembles a setting. Others are normal: clients and Kubernetes use the prefix, too."""
     for name in names:
         if name.startswith("COORD_") and name not in VARIABLES:
-            from difflib import get_close_matches
+            from difflib import get_close_matches  # noqa: PLC0415 (most servers do not need its memory)
 
             with_table = [known for known in VARIABLES if known.endswith(name.removeprefix("COORD"))]
             if similar := with_table or get_close_matches(name, VARIABLES, 1, SIMILAR):

@@ -41,7 +41,7 @@ def load_settings(path: Path | None, flags: Mapping[str, Any], defaults: Mapping
     if not given. `defaults`: values by dotted name for keys that neither of them has."""
     raw: dict[str, Any] = {}
     if path is not None:
-        import tomli
+        import tomli  # noqa: PLC0415 - takes 0.3 MB, and many servers have no file
 
         try:
             raw = tomli.loads(path.read_text(encoding="utf-8"))

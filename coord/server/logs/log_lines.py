@@ -138,7 +138,7 @@ class Folding(logging.Handler):
 class OneLine(logging.Formatter):
     """A formatter for log files and terminals. Tracebacks follow on lines of their own, as ever."""
 
-    def formatMessage(self, record: logging.LogRecord) -> str:
+    def formatMessage(self, record: logging.LogRecord) -> str:  # noqa: N802 - named by `logging`
         """The line, without its traceback."""
         line = bounded(super().formatMessage(record))
         return f"{line} (the last of {record.folded} folded lines)" if hasattr(record, "folded") else line
