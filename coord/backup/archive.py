@@ -26,7 +26,9 @@ from coord.storage.snapshot_format import SnapshotReader
 
 STATE_PART = "state.part"
 LOG_PART = "log.part"
-OURS = re.compile(r"state-\d{20}-[0-9a-f]{16}\.snap|log-\d{20}-\d{20}\.log|state\.part|log\.part|backup\.json\.tmp")
+BACKUP_FILE_NAME = re.compile(
+    r"state-\d{20}-[0-9a-f]{16}\.snap|log-\d{20}-\d{20}\.log|state\.part|log\.part|backup\.json\.tmp"
+)
 
 
 class SavedBackup:
@@ -117,7 +119,9 @@ class Archive:
         """Open and lock the directory. Raises `NoBackup` if it holds other files, `DirectoryInUse`, `DamagedFile`,
         `NewerFormat`."""
         names = os.listdir(directory) if os.path.isdir(directory) else []
-        others = [name for name in names if not OURS.fullmatch(name) and name not in (MANIFEST_NAME, LOCK_NAME)]
+        others = [
+            name for name in names if not BACKUP_FILE_NAME.fullmatch(name) and name not in (MANIFEST_NAME, LOCK_NAME)
+        ]
         if others and MANIFEST_NAME not in names:
             raise NoBackup(
                 f"{directory} is not empty, and what is there is no backup ({others[0]}): name an empty directory, or"
@@ -150,10 +154,10 @@ class Archive:
         for _ in reader.pieces():
             pass
         head = reader.head
-        self.expect(head.cluster, head.log_id.index)
+        self.check_servers(head.cluster, head.log_id.index)
         name = f"state-{head.log_id.index:020d}-{head.id:016x}.snap"
         state = Part(name, draft.size, head.log_id.index, head.log_id.term, head.summary.log_hash.hex())
-        return self._take(draft.name, name, Manifest(head.cluster, state, (), saved_ms))
+        return self._publish(draft.name, name, Manifest(head.cluster, state, (), saved_ms))
 
     # -- incremental backups
 
@@ -173,9 +177,9 @@ class Archive:
             raise DamagedFile(files.directory, LOG_PART, written.offset, "it is not what was written")
         name = f"log-{manifest.end.index + 1:020d}-{draft.log_id.index:020d}.log"
         part = Part(name, files.size(LOG_PART), draft.log_id.index, draft.log_id.term, draft.log_hash.hex())
-        return self._take(LOG_PART, name, replace(manifest, log=(*manifest.log, part), saved_ms=saved_ms))
+        return self._publish(LOG_PART, name, replace(manifest, log=(*manifest.log, part), saved_ms=saved_ms))
 
-    def expect(self, cluster: int, index: int) -> None:
+    def check_servers(self, cluster: int, index: int) -> None:
         """Check that servers of `cluster`, which are at `index`, can continue this backup. Raises `OtherCluster` if
         not."""
         manifest = self.manifest
@@ -192,7 +196,7 @@ class Archive:
                 f" {index:#x}: they have lost what they had, so keep this one, and give it another directory"
             )
 
-    def _take(self, draft: str, name: str, manifest: Manifest) -> Manifest:
+    def _publish(self, draft: str, name: str, manifest: Manifest) -> Manifest:
         self._files.rename(draft, name)
         self._files.sync_directory()
         write_manifest(self._files, manifest)
@@ -203,7 +207,7 @@ class Archive:
     def _remove_others(self) -> None:
         """Remove files that do not belong to the backup: those of an earlier backup or of an interrupted attempt."""
         kept = {part.name for part in self.manifest.parts} if self.manifest is not None else set()
-        gone = [name for name in self._files.names() if OURS.fullmatch(name) and name not in kept]
+        gone = [name for name in self._files.names() if BACKUP_FILE_NAME.fullmatch(name) and name not in kept]
         for name in gone:
             self._files.remove(name)
         if gone:

@@ -23,10 +23,10 @@ from coord.tree.watches import Watches
 PIECE_ZNODES = 1500
 PIECE_BYTES = 256 * 1024  # limits of a piece, the same as in servers
 
-_NOBODY = Origin(MemberId(0), 0)
+_NO_ORIGIN = Origin(MemberId(0), 0)
 
 
-class Ending(Protocol):
+class LogEnd(Protocol):
     """The end of a log that a new cluster continues."""
 
     end: LogId
@@ -37,7 +37,7 @@ class Ending(Protocol):
     """True if no entry can follow, because the log's writer has stopped for good."""
 
 
-class Saved(Ending, Protocol):
+class Saved(LogEnd, Protocol):
     """A state and the log after it, from a backup or from a member's directory. Each is read once, the state first."""
 
     cluster: int
@@ -83,7 +83,7 @@ def load(saved: Saved) -> Machine:
         if has_state:
             machine.adopt(loader.finish())
         for batch in saved.batches():
-            machine.apply(batch, _NOBODY, _nobody_asked)
+            machine.apply(batch, _NO_ORIGIN, _ignore_outcome)
     except (DamagedState, UnreadableLog, msgspec.MsgspecError) as error:
         raise BootstrapError(f"{error}; the release that saved it can load it") from error
     return machine
@@ -96,7 +96,7 @@ def _refuse_any(dropped: Sequence[Dropped]) -> None:
 
 def bootstrap_member(
     machine: Machine,
-    saved: Ending,
+    saved: LogEnd,
     new: NewMember,
     files: Files,
     segment_bytes: int = SEGMENT_BYTES,
@@ -128,5 +128,5 @@ def _pieces(machine: Machine) -> Iterator[bytes]:
         yield piece
 
 
-def _nobody_asked(zxid: int, outcome: Outcome) -> None:
+def _ignore_outcome(zxid: int, outcome: Outcome) -> None:
     """Ignore results: the clients received them from the old cluster."""

@@ -41,7 +41,7 @@ would make a restore slow."""
 T = TypeVar("T")
 
 
-class Why(Enum):
+class WholeBackupReason(Enum):
     """Why the whole state was saved."""
 
     FIRST = "the first backup"
@@ -51,15 +51,15 @@ class Why(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Done:
+class BackupResult:
     manifest: Manifest
     size: int
     """Number of bytes saved now; 0 if there was nothing new."""
-    whole: Why | None
+    whole: WholeBackupReason | None
     """None if only new log entries were saved."""
 
 
-async def back_up(client: Client, archive: Archive, *, is_whole: bool) -> Done:
+async def back_up(client: Client, archive: Archive, *, is_whole: bool) -> BackupResult:
     """Save everything that was acknowledged before this call; only what is new if possible, unless `is_whole`.
 
     Raises `BackupError`, `StorageError`, `CoordError`, OSError; then the previous backup is unchanged.
@@ -67,22 +67,22 @@ async def back_up(client: Client, archive: Archive, *, is_whole: bool) -> Done:
     return await as_operator(client, lambda operator: _back_up(operator, archive, is_whole=is_whole))
 
 
-async def _back_up(client: Client, archive: Archive, *, is_whole: bool) -> Done:
+async def _back_up(client: Client, archive: Archive, *, is_whole: bool) -> BackupResult:
     await client.sync()
     manifest = archive.manifest
     if manifest is None:
-        return await _save_whole(client, archive, Why.FIRST)
+        return await _save_whole(client, archive, WholeBackupReason.FIRST)
     if is_whole:
-        return await _save_whole(client, archive, Why.ASKED)
+        return await _save_whole(client, archive, WholeBackupReason.ASKED)
     if sum(part.size for part in manifest.log) > max(OUTGROWN_BYTES, manifest.state.size):
-        return await _save_whole(client, archive, Why.OUTGROWN)
+        return await _save_whole(client, archive, WholeBackupReason.OUTGROWN)
     return await _save_new(client, archive, manifest)
 
 
 # -- whole backups
 
 
-async def _save_whole(client: Client, archive: Archive, why: Why) -> Done:
+async def _save_whole(client: Client, archive: Archive, why: WholeBackupReason) -> BackupResult:
     for _ in range(ATTEMPTS):
         taken = await client.snapshot()
         draft = archive.begin_state()
@@ -98,7 +98,7 @@ async def _save_whole(client: Client, archive: Archive, why: Why) -> Done:
                 await _blocking(draft.write, chunk.data or b"")
         else:
             manifest = await _blocking(archive.take_state, draft, _wall_ms())
-            return Done(manifest, draft.size, why)
+            return BackupResult(manifest, draft.size, why)
     raise ConnectionLost(
         f"no snapshot could be read to its end in {ATTEMPTS} attempts: servers came and went meanwhile"
     )
@@ -112,9 +112,9 @@ async def _read_snapshot(client: Client, request: ReadSnapshotRequest) -> ReadSn
 # -- incremental backups
 
 
-async def _save_new(client: Client, archive: Archive, manifest: Manifest) -> Done:
+async def _save_new(client: Client, archive: Archive, manifest: Manifest) -> BackupResult:
     answer = await _read_log(client, manifest.end)
-    archive.expect(answer.cluster, answer.last_zxid)
+    archive.check_servers(answer.cluster, answer.last_zxid)
     draft = archive.begin_log()
     goal = answer.last_zxid  # later entries belong to the next backup
     while answer.is_held and draft.log_id.index < goal:
@@ -122,11 +122,11 @@ async def _save_new(client: Client, archive: Archive, manifest: Manifest) -> Don
         if draft.log_id.index < goal:
             answer = await _read_log(client, draft.log_id)
     if not answer.is_held:
-        return await _save_whole(client, archive, Why.CUT)
+        return await _save_whole(client, archive, WholeBackupReason.CUT)
     if draft.log_id == manifest.end:
-        return Done(manifest, 0, None)
+        return BackupResult(manifest, 0, None)
     changed = await _blocking(archive.take_log, draft, _wall_ms())
-    return Done(changed, changed.log[-1].size, None)
+    return BackupResult(changed, changed.log[-1].size, None)
 
 
 async def _read_log(client: Client, log_id: LogId) -> ReadLogResponse:

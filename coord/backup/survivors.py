@@ -18,7 +18,7 @@ from coord.storage.errors import CorruptLog, CorruptSnapshot
 from coord.storage.files import ReadableFiles
 from coord.storage.identity import Identity, read_identity
 from coord.storage.recovery import Recovered, recover
-from coord.storage.snapshot_files import SNAPSHOT_NAME, SNAPSHOTS_NAME, sound_head
+from coord.storage.snapshot_files import SNAPSHOT_NAME, SNAPSHOTS_NAME, intact_head
 from coord.storage.snapshot_format import Head, SnapshotReader, name_of
 from coord.tree.machine import Machine
 
@@ -45,7 +45,7 @@ class Survivor:
             self.values = found.values
             """Data of this member alone: unmerged writes to CRDT subtrees. It is not recovered."""
             self._snapshots = files.subdirectory(SNAPSHOTS_NAME)
-            self._head, self._batches, self.end, self.log_hash = _joined(found, self._snapshots, directory)
+            self._head, self._batches, self.end, self.log_hash = _snapshot_and_log(found, self._snapshots, directory)
         except BaseException:
             self._files.close()
             raise
@@ -104,7 +104,7 @@ def losses(survivors: Sequence[Survivor], machine: Machine) -> Losses:
     return Losses(members, tuple([member for member in members if member not in present]), is_complete)
 
 
-def _joined(
+def _snapshot_and_log(
     found: Recovered, snapshots: ReadableFiles, directory: str
 ) -> tuple[Head | None, list[EntryBatch], LogId, bytes]:
     """The newest usable snapshot, the entry batches after it, and the end of the log with its hash. The rules are those
@@ -113,7 +113,7 @@ def _joined(
     damaged: list[str] = []
     start, history = found.history.start, found.history
     for name in names:
-        head = sound_head(snapshots, name)
+        head = intact_head(snapshots, name)
         if head is None:
             damaged.append(name)
             continue

@@ -10,7 +10,7 @@ from coord.storage.errors import DamagedFile
 from coord.storage.files import ReadableFiles
 from coord.storage.identity import IDENTITY_NAME
 from coord.storage.recovery import recover
-from coord.storage.snapshot_files import SNAPSHOT_NAME, SNAPSHOTS_NAME, sound_head
+from coord.storage.snapshot_files import SNAPSHOT_NAME, SNAPSHOTS_NAME, intact_head
 
 
 def verify(files: ReadableFiles) -> str:
@@ -35,7 +35,7 @@ def _check_rest(files: ReadableFiles, survivor: Survivor) -> None:
     """Check the files of a member that are not needed to load its state."""
     snapshots = files.subdirectory(SNAPSHOTS_NAME)
     for name in snapshots.names():
-        if SNAPSHOT_NAME.fullmatch(name) and sound_head(snapshots, name) is None:
+        if SNAPSHOT_NAME.fullmatch(name) and intact_head(snapshots, name) is None:
             raise DamagedFile(snapshots.directory, name, 0, "it does not agree with its checksums")
     torn = recover(files, survivor.member).torn
     if torn is not None:

@@ -40,27 +40,29 @@ def check(response: bytes, nonce: str, users: Mapping[str, str]) -> tuple[str, b
 
     `users`: passwords by user name. Raises `InvalidProof`.
     """
-    said = parse(response)
-    name = _text(said.get("username", b""))
+    directives = parse(response)
+    name = _text(directives.get("username", b""))
     password = users.get(name)
-    claims_another = said.get("authzid", b"") not in (b"", said.get("username"))
+    claims_another = directives.get("authzid", b"") not in (b"", directives.get("username"))
     is_ours = (
-        said.get("nonce") == nonce.encode()
-        and said.get("nc") == _FIRST_USE
-        and said.get("qop", b"auth") == b"auth"
-        and said.get("digest-uri") == _URI
-        and said.get("realm", b"") in (REALM.encode(), b"")
+        directives.get("nonce") == nonce.encode()
+        and directives.get("nc") == _FIRST_USE
+        and directives.get("qop", b"auth") == b"auth"
+        and directives.get("digest-uri") == _URI
+        and directives.get("realm", b"") in (REALM.encode(), b"")
     )
-    if password is None or claims_another or not is_ours or not said.get("cnonce"):
+    if password is None or claims_another or not is_ours or not directives.get("cnonce"):
         raise InvalidProof
     # RFC 2831 requires Latin-1 for text that it can encode, but some clients always use UTF-8.
     for encoding in ("utf-8", "latin-1"):
         try:
-            key = md5(b":".join((name.encode(encoding), said.get("realm", b""), password.encode(encoding)))).digest()
+            key = md5(
+                b":".join((name.encode(encoding), directives.get("realm", b""), password.encode(encoding)))
+            ).digest()
         except UnicodeEncodeError:
             continue
-        if hmac.compare_digest(_digest(key, said, b"AUTHENTICATE:"), said.get("response", b"")):
-            return name, b"rspauth=" + _digest(key, said, b":")
+        if hmac.compare_digest(_digest(key, directives, b"AUTHENTICATE:"), directives.get("response", b"")):
+            return name, b"rspauth=" + _digest(key, directives, b":")
     raise InvalidProof
 
 
@@ -71,7 +73,7 @@ def parse(text: bytes) -> dict[str, bytes]:
     >>> parse(rb'username="a\\"b", qop=auth')
     {'username': b'a"b', 'qop': b'auth'}
     """
-    said: dict[str, bytes] = {}
+    directives: dict[str, bytes] = {}
     offset = 0
     while offset < len(text):
         found = _DIRECTIVE.match(text, offset)
@@ -79,20 +81,20 @@ def parse(text: bytes) -> dict[str, bytes]:
             raise InvalidProof
         key, quoted, plain = found.groups()
         name = key.decode().lower()
-        if name in said:
+        if name in directives:
             raise InvalidProof
-        said[name] = plain if quoted is None else re.sub(rb"\\(.)", rb"\1", quoted, flags=re.DOTALL)
+        directives[name] = plain if quoted is None else re.sub(rb"\\(.)", rb"\1", quoted, flags=re.DOTALL)
         offset = found.end()
-    return said
+    return directives
 
 
-def _digest(key: bytes, said: Mapping[str, bytes], purpose: bytes) -> bytes:
+def _digest(key: bytes, directives: Mapping[str, bytes], purpose: bytes) -> bytes:
     """Compute the digest of RFC 2831, section 2.1.2.1. `purpose` is `AUTHENTICATE:` for the client's proof and `:` for
     the server's."""
-    nonce, cnonce = said["nonce"], said["cnonce"]
+    nonce, cnonce = directives["nonce"], directives["cnonce"]
     session_key = md5(b":".join((key, nonce, cnonce))).hexdigest().encode()
-    aim = md5(purpose + said["digest-uri"]).hexdigest().encode()
-    return md5(b":".join((session_key, nonce, said["nc"], cnonce, b"auth", aim))).hexdigest().encode()
+    request_hash = md5(purpose + directives["digest-uri"]).hexdigest().encode()
+    return md5(b":".join((session_key, nonce, directives["nc"], cnonce, b"auth", request_hash))).hexdigest().encode()
 
 
 def _text(name: bytes) -> str:

@@ -26,10 +26,8 @@ class Durations:
         self._newest: deque[float] = deque(maxlen=NEWEST_KEPT)
 
     def add(self, seconds: float) -> None:
-        if seconds < self.least:
-            self.least = seconds
-        if seconds > self.greatest:
-            self.greatest = seconds
+        self.least = min(self.least, seconds)
+        self.greatest = max(self.greatest, seconds)
         self.total += seconds
         self.count += 1
         self._newest.append(seconds)

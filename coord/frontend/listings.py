@@ -28,13 +28,13 @@ CHUNK: Final = 1000
 MAX_ENCODED: Final = 10_000
 """Number of names that one call of `Listings.update` encodes: two or three milliseconds of work."""
 
-PATIENCE: Final = 50
+ATTEMPTS_PER_SPEEDUP: Final = 50
 """Number of calls of `Listings.update` for one request after which each call encodes more."""
 
 _PATH_BYTES: Final = 8  # for the reference to a path
 
-_pack_length: Final = Struct(">i").pack
-_NO_NAMES: Final = _pack_length(0)
+_LENGTH: Final = Struct(">i")
+_NO_NAMES: Final = _LENGTH.pack(0)
 
 _State = tuple[int, int, int]
 """Value that changes with every change of a znode's children."""
@@ -69,7 +69,7 @@ class Listing:
         assert self.state is not None, "the listing is complete"
         if not self._encoded:
             count = sum(len(chunk.paths) for chunk in self.chunks)
-            self._encoded = b"".join([_pack_length(count), *(chunk.names for chunk in self.chunks)])
+            self._encoded = b"".join([_LENGTH.pack(count), *(chunk.names for chunk in self.chunks)])
         return self._encoded
 
     @property
@@ -148,7 +148,7 @@ class Listings:
         `attempt` counts the calls for one request. Later calls do more work, so that the listing gets complete even if
         other clients create and delete children all the time.
         """
-        is_complete = listing.follow(znode, MAX_ENCODED * (1 + listing.passes + attempt // PATIENCE))
+        is_complete = listing.follow(znode, MAX_ENCODED * (1 + listing.passes + attempt // ATTEMPTS_PER_SPEEDUP))
         _, before = self._cached.pop(listing.path, (None, 0))
         self._cached_bytes -= before
         if is_complete:  # until then, the listing's requests keep it
@@ -168,7 +168,7 @@ def encode_names(path: str, znode: Znode) -> bytes:
         return _NO_NAMES
     assert len(znode.children) == znode.child_count, "the znode was not replaced since"
     # Not sorted as paths: each comparison would read the parent's path, which may have 4,000 characters.
-    return _pack_length(znode.child_count) + encode_texts(sorted(_names(path, znode.children)))
+    return _LENGTH.pack(znode.child_count) + encode_texts(sorted(_names(path, znode.children)))
 
 
 def _chunk(path: str, children: Sequence[str]) -> _Chunk:

@@ -102,7 +102,7 @@ invariants in `tests.sim.checks.consensus`.
 
 from .codec import MalformedMessage, decode_message, encode_message
 from .config import Config
-from .configuration import NO_MEMBERS, UNTOLD, ChangeUnderWay, Configuration, MemberInfo, Membership
+from .configuration import NO_MEMBERS, UNKNOWN_MEMBERSHIP, ChangeUnderWay, Configuration, MemberInfo, Membership
 from .messages import Message
 from .ready import Persist, ReadReady, Ready
 from .server import Raft
@@ -111,7 +111,7 @@ from .types import CannotPropose, EntryBatch, HardState, Index, Integrity, LogId
 
 __all__ = [
     "NO_MEMBERS",
-    "UNTOLD",
+    "UNKNOWN_MEMBERSHIP",
     "CannotPropose",
     "ChangeUnderWay",
     "Config",

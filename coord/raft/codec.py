@@ -26,6 +26,7 @@ message.
 """
 
 import struct
+from enum import IntEnum
 from struct import Struct
 from typing import assert_never
 
@@ -52,7 +53,7 @@ from .types import MAX_BATCH_BYTES, MAX_BATCHES, MAX_NUMBER, EntryBatch, Integri
 _APPEND = Struct(">BQQQQQI")
 _BATCH = Struct(">IQI")
 _APPEND_REPLY = Struct(">BQQQ")
-_LENDING_APPEND_REPLY = Struct(">BQQQI")
+_LEASE_APPEND_REPLY = Struct(">BQQQI")
 _APPEND_REJECTED = Struct(">BQQQQQ")
 _REQUEST_PRE_VOTE = Struct(">BQQQ")
 _PRE_VOTE_REPLY = Struct(">BQB")
@@ -66,6 +67,29 @@ _OFFER_SNAPSHOT = Struct(">BQQQQ")
 _RECOVERING_REPLY = Struct(">BBQ")
 _SET_INTEGRITY = Struct(">BQBQ")
 
+_CONFIGURATION_COUNT = 0
+"""Entry count that marks an entry batch as a configuration. Such a batch has exactly one entry."""
+
+
+class _Kind(IntEnum):
+    """First byte of a message."""
+
+    APPEND = 0
+    APPEND_REPLY = 1
+    APPEND_REJECTED = 2
+    REQUEST_PRE_VOTE = 3
+    PRE_VOTE_REPLY = 4
+    REQUEST_VOTE = 5
+    VOTE_REPLY = 6
+    TIMEOUT_NOW = 7
+    READ_INDEX = 8
+    READ_INDEX_REPLY = 9
+    NEWER_TERM = 10
+    OFFER_SNAPSHOT = 11
+    LEASE_APPEND_REPLY = 12
+    RECOVERING_REPLY = 13
+    SET_INTEGRITY = 14
+
 
 class MalformedMessage(Exception):
     """A peer sent a message that no correct member would send, or not in the current state (`plausibility`). Close the
@@ -74,39 +98,39 @@ class MalformedMessage(Exception):
 
 def encode_message(message: Message) -> bytes:
     """Encode one message."""
-    match message:  # the most frequent first
+    match message:
         case Append():
             return _encode_append(message)
         case AppendReply():
             if message.lease_ms:
-                return _LENDING_APPEND_REPLY.pack(
-                    12, message.term, message.round, message.match_index, message.lease_ms
+                return _LEASE_APPEND_REPLY.pack(
+                    _Kind.LEASE_APPEND_REPLY, message.term, message.round, message.match_index, message.lease_ms
                 )
-            return _APPEND_REPLY.pack(1, message.term, message.round, message.match_index)
+            return _APPEND_REPLY.pack(_Kind.APPEND_REPLY, message.term, message.round, message.match_index)
         case ReadIndex():
-            return _READ_INDEX.pack(8, message.term, message.read_batch)
+            return _READ_INDEX.pack(_Kind.READ_INDEX, message.term, message.read_batch)
         case ReadIndexReply():
-            return _READ_INDEX_REPLY.pack(9, message.term, message.read_batch, message.index)
+            return _READ_INDEX_REPLY.pack(_Kind.READ_INDEX_REPLY, message.term, message.read_batch, message.index)
         case AppendRejected(term, round_, prev_index, hint_index, hint_term):
-            return _APPEND_REJECTED.pack(2, term, round_, prev_index, hint_index, hint_term)
+            return _APPEND_REJECTED.pack(_Kind.APPEND_REJECTED, term, round_, prev_index, hint_index, hint_term)
         case RequestPreVote(term, last_index, last_term):
-            return _REQUEST_PRE_VOTE.pack(3, term, last_index, last_term)
+            return _REQUEST_PRE_VOTE.pack(_Kind.REQUEST_PRE_VOTE, term, last_index, last_term)
         case PreVoteReply(term, granted):
-            return _PRE_VOTE_REPLY.pack(4, term, granted)
+            return _PRE_VOTE_REPLY.pack(_Kind.PRE_VOTE_REPLY, term, granted)
         case RequestVote(term, last_index, last_term, transfer):
-            return _REQUEST_VOTE.pack(5, term, last_index, last_term, transfer)
+            return _REQUEST_VOTE.pack(_Kind.REQUEST_VOTE, term, last_index, last_term, transfer)
         case VoteReply(term, granted):
-            return _VOTE_REPLY.pack(6, term, granted)
+            return _VOTE_REPLY.pack(_Kind.VOTE_REPLY, term, granted)
         case TimeoutNow(term):
-            return _TIMEOUT_NOW.pack(7, term)
+            return _TIMEOUT_NOW.pack(_Kind.TIMEOUT_NOW, term)
         case NewerTerm(term):
-            return _NEWER_TERM.pack(10, term)
+            return _NEWER_TERM.pack(_Kind.NEWER_TERM, term)
         case OfferSnapshot(term, round_, index, snapshot_term):
-            return _OFFER_SNAPSHOT.pack(11, term, round_, index, snapshot_term)
+            return _OFFER_SNAPSHOT.pack(_Kind.OFFER_SNAPSHOT, term, round_, index, snapshot_term)
         case RecoveringReply(integrity, incarnation, reply):
-            return _RECOVERING_REPLY.pack(13, integrity, incarnation) + encode_message(reply)
+            return _RECOVERING_REPLY.pack(_Kind.RECOVERING_REPLY, integrity, incarnation) + encode_message(reply)
         case SetIntegrity(term, integrity, incarnation):
-            return _SET_INTEGRITY.pack(14, term, integrity, incarnation)
+            return _SET_INTEGRITY.pack(_Kind.SET_INTEGRITY, term, integrity, incarnation)
         case _:
             assert_never(message)
 
@@ -114,7 +138,7 @@ def encode_message(message: Message) -> bytes:
 def _encode_append(message: Append) -> bytes:
     batches = message.batches
     head = _APPEND.pack(
-        0,
+        _Kind.APPEND,
         message.term,
         message.prev_index,
         message.prev_term,
@@ -126,33 +150,26 @@ def _encode_append(message: Append) -> bytes:
         return head
     pieces = [head]
     for batch in batches:
-        count = 0 if batch.is_configuration else batch.count
+        count = _CONFIGURATION_COUNT if batch.is_configuration else batch.count
         pieces += (_BATCH.pack(count, batch.term, len(batch.data)), batch.data)
     return b"".join(pieces)
 
 
 def decode_message(body: bytes) -> Message:
     """Decode one message from all bytes of `body`. Raises `MalformedMessage`."""
-    kind = body[0] if body else -1
+    if not body:
+        raise MalformedMessage("an empty message")
+    kind = body[0]
     try:
-        if kind == 0:
-            return _decode_append(body)
-        if kind == 1:
-            _, term, round_, match_index = _APPEND_REPLY.unpack(body)
-            if not term or term | round_ | match_index > MAX_NUMBER:  # saves the call
-                _check_numbers(term, round_, match_index)
-            return AppendReply(term, round_, match_index)
-        return _decode_rare(kind, body)
+        return _decode(kind, body)
     except struct.error:
         raise MalformedMessage(f"a message of kind {kind} does not have {len(body)} bytes") from None
 
 
 def _decode_append(body: bytes) -> Append:
     _, term, prev_index, prev_term, commit_index, round_, count = _APPEND.unpack_from(body)
-    # This condition only saves the calls. MAX_NUMBER consists of ones, so `|` compares all numbers at once.
-    if not (prev_index and 0 < prev_term <= term) or term | prev_index | commit_index | round_ > MAX_NUMBER:
-        _check_numbers(term, commit_index, round_)
-        _check_log_id(prev_index, prev_term, term)
+    _check_numbers(term, commit_index, round_)
+    _check_log_id(prev_index, prev_term, term)
     if count > MAX_BATCHES:
         raise MalformedMessage(f"{count} entry batches in one Append; at most {MAX_BATCHES} are sent")
     batches: list[EntryBatch] = []
@@ -169,11 +186,12 @@ def _decode_append(body: bytes) -> Append:
         if not last_term <= batch_term <= term:
             raise MalformedMessage(f"an entry batch of term {batch_term} between terms {last_term} and {term}")
         data = body[start:offset]
-        if entries:
+        if entries != _CONFIGURATION_COUNT:
             batches.append(EntryBatch(last_index + 1, entries, batch_term, data))
         else:
             entries = 1
-            batches.append(EntryBatch(last_index + 1, 1, batch_term, data, _is_configuration(data)))
+            _check_configuration(data)
+            batches.append(EntryBatch(last_index + 1, 1, batch_term, data, is_configuration=True))
         last_index, last_term = last_index + entries, batch_term
     if offset != len(body):
         raise MalformedMessage(f"{len(body) - offset} bytes after the last entry batch")
@@ -182,70 +200,74 @@ def _decode_append(body: bytes) -> Append:
     return Append(term, prev_index, prev_term, commit_index, round_, tuple(batches))
 
 
-def _decode_rare(kind: int, body: bytes) -> Message:
+def _decode(kind: int, body: bytes) -> Message:
     match kind:
-        case 2:
+        case _Kind.APPEND:
+            return _decode_append(body)
+        case _Kind.APPEND_REPLY:
+            _, term, round_, match_index = _APPEND_REPLY.unpack(body)
+            _check_numbers(term, round_, match_index)
+            return AppendReply(term, round_, match_index)
+        case _Kind.APPEND_REJECTED:
             _, term, round_, prev_index, hint_index, hint_term = _APPEND_REJECTED.unpack(body)
             _check_numbers(term, round_, prev_index)
             _check_log_id(hint_index, hint_term, term)
             if hint_index > prev_index:
                 raise MalformedMessage(f"hint {hint_index} is after the rejected index {prev_index}")
             return AppendRejected(term, round_, prev_index, hint_index, hint_term)
-        case 3:
+        case _Kind.REQUEST_PRE_VOTE:
             _, term, last_index, last_term = _REQUEST_PRE_VOTE.unpack(body)
             _check_numbers(term)
             _check_log_id(last_index, last_term, term - 1)
             return RequestPreVote(term, last_index, last_term)
-        case 4:
+        case _Kind.PRE_VOTE_REPLY:
             _, term, granted = _PRE_VOTE_REPLY.unpack(body)
             _check_numbers(term + 1)
             return PreVoteReply(term, _flag(granted))
-        case 5:
+        case _Kind.REQUEST_VOTE:
             _, term, last_index, last_term, transfer = _REQUEST_VOTE.unpack(body)
             _check_numbers(term)
             _check_log_id(last_index, last_term, term - 1)
             return RequestVote(term, last_index, last_term, _flag(transfer))
-        case 6:
+        case _Kind.VOTE_REPLY:
             _, term, granted = _VOTE_REPLY.unpack(body)
             _check_numbers(term + 1)
             return VoteReply(term, _flag(granted))
-        case 7:
+        case _Kind.TIMEOUT_NOW:
             _, term = _TIMEOUT_NOW.unpack(body)
             _check_numbers(term)
             return TimeoutNow(term)
-        case 8:
+        case _Kind.READ_INDEX:
             _, term, read_batch = _READ_INDEX.unpack(body)
             _check_numbers(term, read_batch)
             return ReadIndex(term, read_batch)
-        case 9:
+        case _Kind.READ_INDEX_REPLY:
             _, term, read_batch, index = _READ_INDEX_REPLY.unpack(body)
             _check_numbers(term, read_batch, index)
             return ReadIndexReply(term, read_batch, index)
-        case 10:
+        case _Kind.NEWER_TERM:
             _, term = _NEWER_TERM.unpack(body)
             _check_numbers(term)
             return NewerTerm(term)
-        case 11:
+        case _Kind.OFFER_SNAPSHOT:
             _, term, round_, index, snapshot_term = _OFFER_SNAPSHOT.unpack(body)
             _check_numbers(term, round_)
             _check_log_id(index, snapshot_term, term)
             if index == 0:
                 raise MalformedMessage("an offer of an empty snapshot")
             return OfferSnapshot(term, round_, index, snapshot_term)
-        case 12:
-            _, term, round_, match_index, lease_ms = _LENDING_APPEND_REPLY.unpack(body)
+        case _Kind.LEASE_APPEND_REPLY:
+            _, term, round_, match_index, lease_ms = _LEASE_APPEND_REPLY.unpack(body)
             _check_numbers(term, round_, match_index)
             if lease_ms == 0:
                 raise MalformedMessage("a promise of no duration")
             return AppendReply(term, round_, match_index, lease_ms)
-        case 13:
+        case _Kind.RECOVERING_REPLY:
             return _decode_recovering_reply(body)
-        case 14:
+        case _Kind.SET_INTEGRITY:
             _, term, integrity, incarnation = _SET_INTEGRITY.unpack(body)
             _check_numbers(term, incarnation)
             return SetIntegrity(term, _integrity(integrity), incarnation)
-        case -1:
-            raise MalformedMessage("an empty message")
         case _:
             raise MalformedMessage(f"no message is of kind {kind}")
 
@@ -284,12 +306,11 @@ def _check_log_id(index: int, term: int, max_term: int) -> None:
         raise MalformedMessage(f"no entry {index} of term {term} is possible in a log whose highest term is {max_term}")
 
 
-def _is_configuration(data: bytes) -> bool:
+def _check_configuration(data: bytes) -> None:
     try:
         decode_configuration(data)
     except ValueError as error:
         raise MalformedMessage(str(error)) from None
-    return True
 
 
 def _flag(value: int) -> bool:

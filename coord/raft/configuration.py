@@ -94,7 +94,7 @@ class Membership(msgspec.Struct, frozen=True, array_like=True):
     configuration: Configuration
 
 
-UNTOLD = Membership(BEFORE_FIRST, NO_MEMBERS)
+UNKNOWN_MEMBERSHIP = Membership(BEFORE_FIRST, NO_MEMBERS)
 
 
 class ChangeUnderWay(Exception):

@@ -2,7 +2,7 @@
 sections 5.2 and 5.3)."""
 
 from math import inf
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from .messages import (
     Append,
@@ -20,6 +20,25 @@ from .types import BEFORE_FIRST, NO_ROUND, EntryBatch, Index, LogId, MemberId
 
 if TYPE_CHECKING:
     from .server import Raft
+
+NO_CONTACT = -inf
+"""Value of `Follower.contact` without a leader."""
+
+
+class PendingVote(NamedTuple):
+    """A granted vote that is not sent yet, because it is not durable."""
+
+    candidate: MemberId
+    token: int
+    """Token of the Persist that makes the vote durable."""
+
+
+class Offer(NamedTuple):
+    """A snapshot that the leader has offered to this member."""
+
+    leader: MemberId
+    log_id: LogId
+    """Log position of the snapshot."""
 
 
 class Follower:
@@ -47,9 +66,8 @@ class Follower:
         """Time of the leader's last message; minus infinity without a leader."""
         self.deadline = now + wait
         """Time at which this member asks for an election."""
-        self.granted: tuple[MemberId, int] | None = None
-        """Candidate that gets our vote, and the token that makes the vote durable. The answer is sent after that. None
-        if no answer is pending."""
+        self.granted: PendingVote | None = None
+        """Vote that is sent as soon as it is durable; None if no vote is pending."""
 
         self.match_index = BEFORE_FIRST
         """Our log equals the leader's up to this index. The disk may be behind (log.durable_index)."""
@@ -59,7 +77,7 @@ class Follower:
         self.replied_round = NO_ROUND
         self.rejected: AppendRejected | None = None
         """Newest rejection of this turn."""
-        self._offer: tuple[MemberId, LogId] | None = None
+        self._offer: Offer | None = None
         self._offer_match = BEFORE_FIRST
         """match_index when the offer arrived."""
         self.reads = ForwardedReads()
@@ -72,7 +90,7 @@ class Follower:
     def on_recovering(self, raft: "Raft", sender: MemberId, message: RecoveringReply, now: float) -> None:
         """Do nothing: a follower counts no replies."""
 
-    def _hear(self, raft: "Raft", now: float) -> None:
+    def _restart_timer(self, raft: "Raft", now: float) -> None:
         """Restart the election timer after a message of the leader."""
         self.contact = now
         self.deadline = now + self.silence
@@ -81,7 +99,7 @@ class Follower:
     def on_append(self, raft: "Raft", message: Append, now: float) -> None:
         """Append the entries if our log contains the entry before them, and update the commit index (Raft paper,
         section 5.3)."""
-        self._hear(raft, now)
+        self._restart_timer(raft, now)
         log = raft.log
         if message.commit_index > log.last_index and message.commit_index > log.reported_commit:
             log.reported_commit, log.reported_term = message.commit_index, raft.term
@@ -101,13 +119,11 @@ class Follower:
                 if missing[0].first <= log.last_index:
                     self._truncate(raft, missing[0].first)
                 log.extend(missing)
-        if last > self.match_index:
-            self.match_index = last
-        if message.round > self.round:
-            self.round = message.round
+        self.match_index = max(self.match_index, last)
+        self.round = max(self.round, message.round)
         # After match_index our log may still differ from the leader's, so that the leader's commit index says nothing
-        # about it. Here and in `finish_turn`, a call of `min` would take 0.1 µs more in each turn.
-        raft.commit(message.commit_index if message.commit_index < self.match_index else self.match_index)
+        # about it.
+        raft.commit(min(message.commit_index, self.match_index))
 
     def _reject(self, raft: "Raft", message: Append) -> None:
         hint = raft.log.find_conflict_by_term(message.prev_index, message.prev_term)
@@ -122,19 +138,19 @@ class Follower:
     def on_offer(self, raft: "Raft", sender: MemberId, message: OfferSnapshot, now: float) -> None:
         """Handle a snapshot offer: the leader no longer has the entries that follow our log (Raft paper, section 7). If
         our log already reaches the snapshot, the next answer tells the leader."""
-        self._hear(raft, now)
+        self._restart_timer(raft, now)
         self.round = max(self.round, message.round)
         log_id = LogId(message.index, message.snapshot_term)
         if raft.commit_index >= log_id.index:
             self.match_index = max(self.match_index, raft.commit_index)
         elif raft.log.has(log_id.index, log_id.term):
             self.match_index = max(self.match_index, log_id.index)
-        elif self.offer is None or self.offer[1].index < log_id.index:  # offers may arrive out of order
-            self._offer = sender, log_id
+        elif self.offer is None or self.offer.log_id.index < log_id.index:  # offers may arrive out of order
+            self._offer = Offer(sender, log_id)
             self._offer_match = self.match_index
 
     @property
-    def offer(self) -> tuple[MemberId, LogId] | None:
+    def offer(self) -> Offer | None:
         """The leader, and the position of the snapshot that this member needs from it; None if it needs none.
 
         The offer ends when match_index has grown since it arrived: the snapshot was installed, or the log reached it in
@@ -156,14 +172,14 @@ class Follower:
     def grant_vote(self, raft: "Raft", candidate: MemberId, now: float) -> None:
         """Answer the candidate when the vote is durable, and restart the election timer to give it time to win (Raft
         paper, section 5.2)."""
-        self.granted = candidate, raft.unsaved_token()
+        self.granted = PendingVote(candidate, raft.unsaved_token())
         self.deadline = now + raft.draw_election_timeout()
         self.on_persisted(raft, now)
 
     def on_persisted(self, raft: "Raft", now: float) -> None:
         """Send the vote if it is durable now. Acknowledgements of Appends are sent at the end of the turn."""
-        if self.granted is not None and raft.is_saved(self.granted[1]):
-            raft.send(self.granted[0], VoteReply(raft.term, granted=True))
+        if self.granted is not None and raft.is_saved(self.granted.token):
+            raft.send(self.granted.candidate, VoteReply(raft.term, granted=True))
             self.granted = None
 
     def on_time(self, raft: "Raft", now: float) -> None:
@@ -207,7 +223,7 @@ class Follower:
         leader = raft.leader
         if leader is None:
             return
-        match_index = self.match_index if self.match_index < raft.log.durable_index else raft.log.durable_index
+        match_index = min(self.match_index, raft.log.durable_index)
         if match_index > self.replied_match or self.round > self.replied_round:
             self.replied_match = match_index
             self.replied_round = self.round
@@ -220,7 +236,3 @@ class Follower:
             read_batch = raft.new_read_batch()
             self.reads.send(read_batch)
             raft.send(leader, ReadIndex(raft.term, read_batch))
-
-
-NO_CONTACT = -inf
-"""Value of `Follower.contact` without a leader."""

@@ -29,6 +29,7 @@ from msgspec.structs import replace
 from .configuration import ChangeUnderWay, Configuration, encode_configuration
 from .lease import Heartbeats
 from .messages import (
+    ANY_INCARNATION,
     Append,
     AppendRejected,
     AppendReply,
@@ -43,14 +44,14 @@ from .progress import Progress
 from .quorum import Value, agreed, agreed_if_intact, is_majority
 from .reads import ReadRequest, ReadRounds
 from .ready import DiskStalled, MembersChanged, PeerRecovers, QuorumLost, TransferAborted, TransferStarted
-from .recovery import FORGOTTEN_VOTES, Recovery
+from .recovery import VOTE_EXPIRY_ELECTION_TIMEOUTS, Recovery
 from .types import NO_ROUND, CannotPropose, EntryBatch, Index, Integrity, MemberId, Round
 
 if TYPE_CHECKING:
     from .server import Raft
 
 
-DISK_PATIENCE: Final = 2
+DISK_STALL_ELECTION_TIMEOUTS: Final = 2
 """Election timeouts without an answer of the leader's disk until it transfers the leadership."""
 
 MAX_HELD_ENTRIES: Final = 3
@@ -83,7 +84,7 @@ class Majority:
 _match_index = attrgetter("match_index")
 _acked_round = attrgetter("acked_round")
 _contact = attrgetter("contact")
-_lent_until = attrgetter("lease_until")
+_lease_until = attrgetter("lease_until")
 
 
 class Transfer:
@@ -129,7 +130,7 @@ class Leader:
         """Progress of each peer, voter or learner."""
         self._majorities: list[Majority] = []
         """Majorities of the newest configuration."""
-        self._look_at_members(raft, now)
+        self._update_peers(raft, now)
         self.reads = ReadRounds()
         self.transfer: Transfer | None = None
         self.deadline = now + raft.config.heartbeat_interval
@@ -197,13 +198,13 @@ class Leader:
         # Start a new round: answers to older rounds may come from a time when a member that is new now was a member
         # before, with another disk.
         self.round = Round(self.round + 1)
-        self._look_at_members(raft, now)
+        self._update_peers(raft, now)
         for peer in self._peers:
             if peer.since == self.round:
                 peer.probe(self.round)  # unlike the peers of a new leader, a new member probably lacks entries
         return index
 
-    def _look_at_members(self, raft: "Raft", now: float) -> None:
+    def _update_peers(self, raft: "Raft", now: float) -> None:
         """Replicate to all members of the newest configuration, and only to them. For a new member, start at the end of
         our log."""
         configuration = raft.configuration
@@ -259,24 +260,23 @@ class Leader:
             return  # from a removed member, or from before it was removed and added again
         heartbeat = self._heartbeats.confirmed_by(message.round)
         if heartbeat is not None:
-            round_, began = heartbeat
-            if peer.acked_round < round_:
-                peer.round_trip = now - began
+            if peer.acked_round < heartbeat.round:
+                peer.round_trip = now - heartbeat.begun_at
             if message.lease_ms:
-                lent = message.lease_ms / 1000 * (1 - raft.config.max_clock_drift)
-                peer.lease_until = max(peer.lease_until, began + lent)
+                promised = message.lease_ms / 1000 * (1 - raft.config.max_clock_drift)
+                peer.lease_until = max(peer.lease_until, heartbeat.begun_at + promised)
         peer.answered(message.round, now)
         if peer.acknowledge(message.match_index):
             peer.match_round = self.round
             self._disk_moved = True
         if peer.recovery is not None and peer.recovery.is_over:
             peer.recovery = None
-            self._look_at_members(raft, now)
+            self._update_peers(raft, now)
         if peer.is_probing:
             if peer.is_behind:
                 if peer.match_index >= raft.log.start.index:
                     peer.catch_up()
-            elif message.round >= peer.fed_since:
+            elif message.round >= peer.probe_round:
                 # All Appends since then were probes of the same index, and one of them was accepted.
                 peer.is_probing = False
 
@@ -293,24 +293,24 @@ class Leader:
             # answer is to the last one, and only the hint shows it.
             self._recover(raft, sender, Recovery(Integrity.LOST, now, is_reported=False), now)
             return
-        if message.round < peer.fed_since or message.prev_index <= peer.match_index:
+        if message.round < peer.probe_round or message.prev_index <= peer.match_index:
             return  # the answer is to an Append from before the last step back, or from before an acknowledgement
         hint = raft.log.find_conflict_by_term(message.hint_index, message.hint_term)
-        joint = peer.match_index if hint is None else max(hint, peer.match_index)
-        assert joint < message.prev_index, "a step back must lead to a lower index"
+        may_match = peer.match_index if hint is None else max(hint, peer.match_index)
+        assert may_match < message.prev_index, "a step back must lead to a lower index"
         self.round = Round(self.round + 1)
-        if joint < raft.log.start.index:
-            peer.fall_behind(joint, self.round)
+        if may_match < raft.log.start.index:
+            peer.fall_behind(may_match, self.round)
         else:
-            peer.fall_back(joint, self.round)
+            peer.fall_back(may_match, self.round)
 
     def on_recovering(self, raft: "Raft", sender: MemberId, message: RecoveringReply, now: float) -> None:
         """Note that a peer is not intact, before its reply is handled."""
         peer = self.progress.get(sender)
         if peer is None or message.term != raft.term:
             return
-        is_news = peer.recovery is None and message.incarnation == peer.incarnation  # it lost data while it ran
-        if is_news or message.incarnation > peer.incarnation:
+        is_new_loss = peer.recovery is None and message.incarnation == peer.incarnation  # it lost data while it ran
+        if is_new_loss or message.incarnation > peer.incarnation:
             self._recover(raft, sender, Recovery(message.integrity, now, is_reported=True), now)
             self.progress[sender].incarnation = message.incarnation
         elif peer.recovery is not None:
@@ -323,16 +323,16 @@ class Leader:
         peer.incarnation = self.progress[member].incarnation
         peer.probe(self.round)
         self.progress[member] = peer
-        self._look_at_members(raft, now)
+        self._update_peers(raft, now)
         raft.emit(PeerRecovers(raft.term, member))
 
     def _continue_recovery(self, raft: "Raft", peer: Progress, recovery: Recovery, now: float) -> None:
         """Tell a peer that it has lost data, or that it is intact again, if the conditions hold (`recovery`). Repeated
         with each heartbeat until the peer's replies confirm it."""
         if not recovery.is_reported:
-            raft.send(peer.member, SetIntegrity(raft.term, recovery.integrity, 0))
+            raft.send(peer.member, SetIntegrity(raft.term, recovery.integrity, ANY_INCARNATION))
         elif recovery.goal is None:
-            if now - recovery.since >= FORGOTTEN_VOTES * raft.config.election_timeout:
+            if now - recovery.since >= VOTE_EXPIRY_ELECTION_TIMEOUTS * raft.config.election_timeout:
                 recovery.goal = self.round, raft.log.last_index
         else:
             round_, index = recovery.goal
@@ -389,7 +389,7 @@ class Leader:
         `heard_at` does not prove that, because answers wait in the sockets while this process is paused.
         """
         heartbeat = self._heartbeats.confirmed_by(self._confirmed_round())
-        return -inf if heartbeat is None else heartbeat[1]
+        return -inf if heartbeat is None else heartbeat.begun_at
 
     def _confirmed_round(self) -> Round:
         return min([majority.agrees_on(self.round, _acked_round) for majority in self._majorities])
@@ -410,7 +410,7 @@ class Leader:
         if self.transfer is not None and now >= self.transfer.deadline:
             raft.emit(TransferAborted(raft.term, self.transfer.target))
             self.transfer = None
-        if self.transfer is None and raft.disk_silence(now) >= DISK_PATIENCE * timeout:
+        if self.transfer is None and raft.disk_silence(now) >= DISK_STALL_ELECTION_TIMEOUTS * timeout:
             self._leave_slow_disk(raft, now)
         self.deadline = now + raft.config.heartbeat_interval
         self.round = Round(self.round + 1)
@@ -551,7 +551,7 @@ class Leader:
         6.4.1)."""
         if self._may_be_replaced or not raft.config.lease_reads:
             return False
-        return raft.now < min([majority.agrees_on(inf, _lent_until) for majority in self._majorities])
+        return raft.now < min([majority.agrees_on(inf, _lease_until) for majority in self._majorities])
 
     def _answer_confirmed(self, raft: "Raft") -> None:
         """Answer the reads whose round is confirmed: after they arrived, a majority still followed this leader

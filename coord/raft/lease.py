@@ -38,6 +38,7 @@ with other settings: to turn the option off, or to shorten T, the member must be
 
 from collections import deque
 from math import inf
+from typing import NamedTuple
 
 from .config import Config
 from .types import Round
@@ -76,6 +77,14 @@ class Promise:
         return now < self.until
 
 
+class Heartbeat(NamedTuple):
+    """A round that the leader has started as a heartbeat."""
+
+    round: Round
+    begun_at: float
+    """Start of the round, by the leader's clock."""
+
+
 class Heartbeats:
     """Start times of a leader's latest heartbeat rounds, from which it computes round trips and leases."""
 
@@ -84,15 +93,15 @@ class Heartbeats:
     def __init__(self, config: Config) -> None:
         # A lease from an older heartbeat would have expired.
         count = int(config.election_timeout / config.heartbeat_interval) + 1
-        self._begun: deque[tuple[Round, float]] = deque(maxlen=count)
+        self._begun: deque[Heartbeat] = deque(maxlen=count)
 
     def begin(self, round_: Round, now: float) -> None:
-        self._begun.append((round_, now))
+        self._begun.append(Heartbeat(round_, now))
 
-    def confirmed_by(self, round_: Round) -> tuple[Round, float] | None:
+    def confirmed_by(self, round_: Round) -> Heartbeat | None:
         """Return the newest heartbeat that is not newer than this round, with its start time; None if that is too long
         ago."""
         for heartbeat in reversed(self._begun):
-            if heartbeat[0] <= round_:
+            if heartbeat.round <= round_:
                 return heartbeat
         return None

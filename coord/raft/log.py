@@ -18,7 +18,7 @@ from collections import deque
 from collections.abc import Sequence
 from typing import Final
 
-from .configuration import UNTOLD, Membership, decode_configuration
+from .configuration import UNKNOWN_MEMBERSHIP, Membership, decode_configuration
 from .types import BEFORE_FIRST, BEGINNING, MAX_BATCHES, EntryBatch, Index, LogId, MemberId, Term
 
 
@@ -30,7 +30,7 @@ COMMITTED: Final = b"committed"
 """Key of the commit index among the member's own values. With it, a member that starts without the others can show its
 clients the state that it had."""
 
-COMMITTED_PAUSE: Final = 1.0
+COMMITTED_INTERVAL: Final = 1.0
 
 
 class Log:
@@ -57,7 +57,9 @@ class Log:
         "unsaved",
     )
 
-    def __init__(self, stored: list[EntryBatch], start: LogId = BEGINNING, membership: Membership = UNTOLD) -> None:
+    def __init__(
+        self, stored: list[EntryBatch], start: LogId = BEGINNING, membership: Membership = UNKNOWN_MEMBERSHIP
+    ) -> None:
         """`membership`: the newest configuration before the stored entries."""
         self.start = start
         """Log position that the first entry batch follows."""
@@ -124,13 +126,7 @@ class Log:
     def ends_batch_at(self, log_id: LogId) -> bool:
         """Return whether an entry batch of the log ends at `log_id`, or the log starts there: then the entries after it
         can be handed out."""
-        if log_id in (self.start, LogId(self.last_index, self.last_term)):
-            return True
-        position = bisect_left(self._lasts, log_id.index)
-        return position < len(self.batches) and (self.batches[position].last, self.batches[position].term) == (
-            log_id.index,
-            log_id.term,
-        )
+        return self.has(log_id.index, log_id.term) and self.is_boundary(log_id.index)
 
     def is_boundary(self, index: Index) -> bool:
         """Return whether an entry batch ends at `index`, or the log starts there or later."""
@@ -178,9 +174,6 @@ class Log:
     def following(self, index: Index, max_bytes: int) -> tuple[EntryBatch, ...]:
         """Return the entry batches after `index`, which must be a boundary at or after the start: at least one, then as
         many as fit in `max_bytes`, and at most `MAX_BATCHES`."""
-        newest = self.batches[-1]
-        if newest.first == index + 1:  # nearly always; a search in a long log has many cache misses
-            return (newest,)
         start = bisect_right(self._lasts, index)
         assert self.batches[start].first == index + 1, f"{index} is inside an entry batch"
         following = self.batches[start : start + MAX_BATCHES]
@@ -195,9 +188,6 @@ class Log:
     def between(self, after: Index, until: Index, max_entries: int) -> list[EntryBatch]:
         """Return the entry batches in (after, until], which must be boundaries at or after the start: at least one,
         then as many as fit in `max_entries`."""
-        for batch in self.batches[-2:]:  # nearly always one of these; see `following`
-            if batch.first == after + 1 and batch.count == until - after:
-                return [batch]
         start = bisect_right(self._lasts, after)
         stop = bisect_right(self._lasts, min(until, after + max_entries))
         return self.batches[start : max(stop, start + 1)]
@@ -238,12 +228,11 @@ class Log:
         self.size += len(batch.data)
         self.unsaved.append(batch)
         if batch.is_configuration:
-            self._configure(batch)
+            self._add_membership(batch)
 
-    def _configure(self, batch: EntryBatch) -> None:
-        if (
-            batch.first > self.memberships[-1].index
-        ):  # otherwise the configuration is already known from a later snapshot
+    def _add_membership(self, batch: EntryBatch) -> None:
+        # A configuration at a lower index is obsolete: the snapshot that the member has loaded contains a later one.
+        if batch.first > self.memberships[-1].index:
             self.memberships.append(Membership(batch.first, decode_configuration(batch.data)))
 
     def extend(self, batches: Sequence[EntryBatch]) -> None:
@@ -327,7 +316,7 @@ class Log:
         """Return the values for the next Persist. The commit index is one of them, but not in each Persist."""
         if not self._values and now < self._committed_due_at:
             return None
-        self._committed_due_at = now + COMMITTED_PAUSE
+        self._committed_due_at = now + COMMITTED_INTERVAL
         self._values[COMMITTED] = commit_index.to_bytes(8, "big")
         values, self._values, self._are_values_due = self._values, {}, False
         return values

@@ -32,6 +32,9 @@ import msgspec
 
 from .types import EntryBatch, Index, Integrity, MemberId, Round, Term
 
+ANY_INCARNATION = 0
+"""Value of `SetIntegrity.incarnation` that addresses every process of the receiver."""
+
 
 class RequestPreVote(msgspec.Struct, frozen=True, gc=False):
     """Asks whether the receiver would vote for the sender in `term`. The sender has not entered that term, so the
@@ -172,8 +175,8 @@ class SetIntegrity(msgspec.Struct, frozen=True, gc=False):
     term: Term
     integrity: Integrity
     incarnation: int
-    """Incarnation of the receiver; 0 for any. Prevents that a restored member takes over the answer to an earlier
-    process, which had lost less."""
+    """Incarnation of the receiver; or `ANY_INCARNATION`. Prevents that a restored member takes over the answer to an
+    earlier process, which had lost less."""
 
 
 Reply: TypeAlias = AppendReply | AppendRejected | PreVoteReply | VoteReply

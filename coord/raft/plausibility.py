@@ -51,7 +51,7 @@ def check(raft: "Raft", sender: MemberId, message: Message) -> None:
                 f"term {message.term} is more than {MAX_TERM_JUMP} after our term {raft.term}; if most members are in "
                 "that term, replace this one with `coord member replace`"
             )
-    match message:  # the most frequent first
+    match message:
         case AppendReply():
             if isinstance(raft.role, Leader) and message.term == raft.term:
                 _check_reply(raft, raft.role, message)
@@ -101,7 +101,7 @@ def _check_rejection(raft: "Raft", leader: Leader, sender: MemberId, message: Ap
     if prev_index > log.last_index:
         raise MalformedMessage(f"it rejects index {prev_index}, and our log ends at {log.last_index}")
     peer = leader.progress.get(sender)
-    if peer is None or message.round < max(peer.since, peer.fed_since) or prev_index <= peer.match_index:
+    if peer is None or message.round < max(peer.since, peer.probe_round) or prev_index <= peer.match_index:
         return  # a late answer, which is ignored
     if peer.is_behind:
         raise MalformedMessage(f"it rejects index {prev_index}, and was offered a snapshot only")
@@ -118,26 +118,24 @@ def _check_append(raft: "Raft", message: Append) -> None:
     """Check the entries: the leader's log and ours may diverge only at boundaries between entry batches, and only after
     the last committed entry (Raft paper, sections 5.3 and 5.4)."""
     log, batches, commit_index = raft.log, message.batches, message.commit_index
-    joint = message.prev_index
-    end = batches[-1].last if batches else joint
-    if joint != log.last_index or message.prev_term != log.last_term:  # nearly all messages continue our log exactly
-        if joint < log.start.index:
-            # The follower continues after its commit index, up to which both logs are equal.
-            joint = raft.commit_index
-            batches = tuple([batch for batch in batches if batch.first > joint])
-            if batches and (batches[0].first != joint + 1 or batches[0].term < log.term_at(joint)):
-                raise _contradiction(batches[0].first, batches[0].term)
-        else:
-            _check_log_id(raft, LogId(joint, message.prev_term))
-            if not log.has(joint, message.prev_term):
-                return  # it will be rejected
-        role = raft.role
-        agreed = role.match_index if isinstance(role, Follower) and message.term == raft.term else BEFORE_FIRST
-        if batches and batches[0].first <= log.last_index:
-            _check_overlap(raft, batches, agreed)
-        end = max(agreed, batches[-1].last if batches else joint)
+    prev_index = message.prev_index
+    if prev_index < log.start.index:
+        # The follower continues after its commit index, up to which both logs are equal.
+        prev_index = raft.commit_index
+        batches = tuple([batch for batch in batches if batch.first > prev_index])
+        if batches and (batches[0].first != prev_index + 1 or batches[0].term < log.term_at(prev_index)):
+            raise _contradiction(batches[0].first, batches[0].term)
+    else:
+        _check_log_id(raft, LogId(prev_index, message.prev_term))
+        if not log.has(prev_index, message.prev_term):
+            return  # it will be rejected
+    role = raft.role
+    agreed = role.match_index if isinstance(role, Follower) and message.term == raft.term else BEFORE_FIRST
+    if batches and batches[0].first <= log.last_index:
+        _check_overlap(raft, batches, agreed)
+    end = max(agreed, batches[-1].last if batches else prev_index)
     if raft.commit_index < commit_index < end:
-        is_new = bool(batches) and joint < commit_index < batches[-1].last
+        is_new = bool(batches) and prev_index < commit_index < batches[-1].last
         if not (any(batch.last == commit_index for batch in batches) if is_new else log.is_boundary(commit_index)):
             raise MalformedMessage(f"it commits index {commit_index}, which is inside an entry batch")
 

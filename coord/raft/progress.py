@@ -79,7 +79,7 @@ class Progress:
     """Last entry that the driver sends to the peer in another way. While the log ends there, the leader sends the peer
     no entries. The driver resets it if the peer does not acknowledge them."""
 
-    fed_since: Round = NO_ROUND
+    probe_round: Round = NO_ROUND
     """Round of the last step back. Answers to older rounds belong to earlier Appends and are ignored: after one lost
     Append the peer rejects all that follow, and only the first rejection may count."""
 
@@ -111,8 +111,7 @@ class Progress:
         """Record that the peer followed this leader in this round."""
         self.contact = now
         self.is_reachable = True
-        if round_ > self.acked_round:
-            self.acked_round = round_
+        self.acked_round = max(self.acked_round, round_)
 
     def acknowledge(self, index: Index) -> bool:
         """Record that the peer's disk contains all entries up to `index`.
@@ -154,7 +153,7 @@ class Progress:
 
     def probe(self, round_: Round) -> None:
         """Send a probe in this round, because the Appends in flight may be lost."""
-        self.fed_since = round_
+        self.probe_round = round_
         self.inflight.clear()
         self.inflight_bytes = 0
         self.is_probing = True

@@ -11,6 +11,9 @@ from .configuration import Configuration
 from .messages import Outgoing
 from .types import EntryBatch, HardState, Index, Integrity, LogId, MemberId, Term
 
+NO_TOKEN = 0
+"""Token of a `Persist` that the storage creates itself. Raft does not wait for such a write."""
+
 
 class Persist(msgspec.Struct, frozen=True):
     """One write to the disk: set the hard state, truncate the log, append, set values and the integrity; in this order.

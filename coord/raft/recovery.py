@@ -14,7 +14,8 @@ empty. The vote of such a member could elect a leader that lacks committed entri
 
 The leader says so when these conditions hold:
 
-1. The member has been back for `FORGOTTEN_VOTES` election timeouts. Candidates that the member voted for before it lost
+1. The member has been back for `VOTE_EXPIRY_ELECTION_TIMEOUTS` election timeouts. Candidates that the member voted for
+before it lost
    data have given up by then, because a candidate does not count votes after its timeout. (Michael et al., Recovering
    Shared Objects Without Stable Storage, DISC 2017, show that a forgotten vote may otherwise be counted much later.)
 2. After that, a quorum has confirmed that this leader still leads. So no later leader existed that the member may have
@@ -32,7 +33,7 @@ from typing import Final
 
 from .types import Index, Integrity, Round
 
-FORGOTTEN_VOTES: Final = 4
+VOTE_EXPIRY_ELECTION_TIMEOUTS: Final = 4
 """Election timeouts until no candidate counts a vote from before the loss. A candidate gives up after less than 2; the
 rest allows for clocks of different speed."""
 

@@ -10,7 +10,7 @@ from typing import TypeAlias, assert_never
 
 from .candidate import Candidate
 from .config import Config
-from .configuration import UNTOLD, Configuration, Membership
+from .configuration import UNKNOWN_MEMBERSHIP, Configuration, Membership
 from .follower import NO_CONTACT, Follower
 from .leader import Leader
 from .lease import Promise
@@ -76,14 +76,13 @@ class Raft:
         "_events",
         "_hard_state_changed",
         "_integrity_changed",
+        "_last_token",
         "_read_batches",
         "_reads",
-        "_saved",
-        "_token",
+        "_saved_token",
         "commit_index",
         "config",
         "integrity",
-        "is_leader",
         "jitter",
         "leader",
         "log",
@@ -106,7 +105,9 @@ class Raft:
 
         self.term = stored.hard_state.term
         self.voted_for = stored.hard_state.voted_for
-        membership = stored.membership if stored.membership != UNTOLD else Membership(BEFORE_FIRST, config.first)
+        membership = (
+            stored.membership if stored.membership != UNKNOWN_MEMBERSHIP else Membership(BEFORE_FIRST, config.first)
+        )
         self.log = Log(stored.batches, stored.start, membership)
         self.snapshot = stored.snapshot
         """Position of this member's newest durable snapshot, which a leader offers to peers that are behind."""
@@ -114,13 +115,11 @@ class Raft:
 
         self.commit_index = max(self.snapshot.index, self.log.committed_in(stored.values))
         self.leader: MemberId | None = None
-        self.is_leader = False
-        """Whether this member is the leader, as far as it knows. Not a property: each turn asks several times."""
         self.now = now
         """Time of this turn."""
         self._commit_taken = self.snapshot.index
-        self._token = 0
-        self._saved = 0
+        self._last_token = 0
+        self._saved_token = 0
         self._disk_moved_at = now
         """Time at which the disk confirmed a write, or got one after it had confirmed all."""
         self._hard_state_changed = False
@@ -148,6 +147,11 @@ class Raft:
             self.become_candidate(now, pre=True)
 
     # State.
+
+    @property
+    def is_leader(self) -> bool:
+        """Whether this member is the leader, as far as it knows."""
+        return isinstance(self.role, Leader)
 
     @property
     def can_propose(self) -> bool:
@@ -197,7 +201,7 @@ class Raft:
         if message.term != self.term and not self._settle_term(sender, message, now):
             return
         role = self.role
-        match message:  # the most frequent first
+        match message:
             case AppendReply():
                 if isinstance(role, Leader):
                     role.on_append_reply(self, sender, message, now)
@@ -264,8 +268,8 @@ class Raft:
 
     def persisted(self, token: int, now: float) -> None:
         """Confirm that the disk has completed everything up to the Persist with this token."""
-        assert self._saved <= token <= self._token, "the disk confirms writes in order"
-        self._saved = token
+        assert self._saved_token <= token <= self._last_token, "the disk confirms writes in order"
+        self._saved_token = token
         self._disk_moved_at = now
         self.log.saved(token)
         self.role.on_persisted(self, now)
@@ -340,7 +344,7 @@ class Raft:
         if isinstance(self.role, Leader) or log_id.index <= self.commit_index:
             return False
         if not self.log.has(log_id.index, log_id.term):
-            if membership == UNTOLD:
+            if membership == UNKNOWN_MEMBERSHIP:
                 membership = Membership(BEFORE_FIRST, self.config.first)
             self.log.restart(log_id, membership)
             if isinstance(self.role, Candidate):
@@ -383,12 +387,9 @@ class Raft:
             self._events,
         )
         self.outbox = []
-        if self.notices:
-            self.notices = []
-        if self._reads:
-            self._reads = []
-        if self._events:
-            self._events = []
+        self.notices = []
+        self._reads = []
+        self._events = []
         return ready
 
     # Terms (Raft paper, section 5.1, and figure 2, "All Servers").
@@ -496,12 +497,12 @@ class Raft:
         hard_state = HardState(self.term, self.voted_for) if self._hard_state_changed else None
         integrity = self.integrity if self._integrity_changed else None
         self._hard_state_changed = self._integrity_changed = False
-        if self._saved == self._token:
+        if self._saved_token == self._last_token:
             self._disk_moved_at = self.now
-        self._token += 1
-        batches, truncate_from, restart_at = self.log.hand_out(self._token)
+        self._last_token += 1
+        batches, truncate_from, restart_at = self.log.hand_out(self._last_token)
         values = self.log.take_values(self.commit_index, self.now)
-        return Persist(self._token, hard_state, truncate_from, batches, restart_at, integrity, values)
+        return Persist(self._last_token, hard_state, truncate_from, batches, restart_at, integrity, values)
 
     def _take_committed(self) -> list[EntryBatch]:
         assert self._commit_taken >= self.log.start.index, "the log contains all entries that were not applied"
@@ -524,7 +525,7 @@ class Raft:
             if wait is None:
                 # No leader is known, and a pre-vote does not disturb the cluster.
                 wait = self.config.pre_vote_interval * (1 + self.jitter())
-        self.leader, self.is_leader = leader, False
+        self.leader = leader
         self.role = role = Follower(now, wait, contact)
         self.emit(BecameFollower(term, leader))
         return role
@@ -534,7 +535,7 @@ class Raft:
         role = self.role
         was_asking = isinstance(role, Candidate) and role.pre
         silence = now - role.contact if isinstance(role, Follower) and self.leader is not None else None
-        self.leader, self.is_leader = None, False
+        self.leader = None
         if not pre:
             self._set_hard_state(Term(self.term + 1), self.member)
         if not pre or not was_asking:
@@ -548,7 +549,7 @@ class Raft:
         assert isinstance(self.role, Candidate)
         if self.integrity:  # all voters took part, and none has a more up-to-date log
             self._set_integrity(Integrity.INTACT)
-        self.leader, self.is_leader = self.member, True
+        self.leader = self.member
         self.role = Leader(self, now)
         self.emit(BecameLeader(self.term))
 
@@ -574,15 +575,15 @@ class Raft:
 
     def unsaved_token(self) -> int:
         """Return the token of the Persist that makes the current state durable."""
-        return self._token + 1 if self._hard_state_changed or self.log.has_unsaved() else self._token
+        return self._last_token + 1 if self._hard_state_changed or self.log.has_unsaved() else self._last_token
 
     def disk_silence(self, now: float) -> float:
         """Return how many seconds the disk has not confirmed anything, although writes are pending."""
-        return 0.0 if self._saved == self._token else now - self._disk_moved_at
+        return 0.0 if self._saved_token == self._last_token else now - self._disk_moved_at
 
     def is_saved(self, token: int) -> bool:
         """Return whether the disk has confirmed this token."""
-        return token <= self._saved
+        return token <= self._saved_token
 
     def new_read_batch(self) -> int:
         """Return a number for a read batch. This member does not reuse it for weeks, not even after a restart: its

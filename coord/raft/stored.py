@@ -2,7 +2,7 @@
 
 import msgspec
 
-from .configuration import UNTOLD, Membership
+from .configuration import UNKNOWN_MEMBERSHIP, Membership
 from .types import BEGINNING, EntryBatch, HardState, Integrity, LogId, Term
 
 
@@ -16,7 +16,7 @@ class Stored(msgspec.Struct, frozen=True):
     snapshot: LogId = BEGINNING
     """Log position of the newest valid snapshot: not before `start`, and not after the last of `batches`, if there are
     any. BEGINNING if there is no snapshot."""
-    membership: Membership = UNTOLD
+    membership: Membership = UNKNOWN_MEMBERSHIP
     """Newest configuration in the snapshot."""
     integrity: Integrity = Integrity.INTACT
     values: dict[bytes, bytes] = {}

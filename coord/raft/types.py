@@ -41,7 +41,7 @@ class EntryBatch(msgspec.Struct, frozen=True, gc=False):
     @property
     def last(self) -> Index:
         """Index of the last entry."""
-        return self.first + self.count - 1  # type: ignore[return-value]  # hot path: saves the call of the NewType
+        return Index(self.first + self.count - 1)
 
 
 class LogId(msgspec.Struct, frozen=True, gc=False):

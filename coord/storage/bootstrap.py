@@ -3,7 +3,7 @@ after it."""
 
 from collections.abc import Iterable
 
-from coord.raft.ready import Persist
+from coord.raft.ready import NO_TOKEN, Persist
 from coord.raft.types import HardState, LogId
 from coord.replica.snapshots.disk_work import EndSnapshot, WritePiece
 from coord.storage.errors import DirectoryNotEmpty, DiskFailed
@@ -42,7 +42,7 @@ def bootstrap_directory(
         snapshots.carry_out(EndSnapshot(log_id))
         snapshots.close()
         wal = Wal(files, identity.member, Recovered(), segment_bytes, snapshots.summary_at)
-        wal.write([Persist(0, HardState(log_id.term, None), None, [], restart_at=log_id)])
+        wal.write([Persist(NO_TOKEN, HardState(log_id.term, None), None, [], restart_at=log_id)])
     except OSError as error:
         raise DiskFailed(files.directory, "writing a new data directory", error) from error
     finally:

@@ -72,7 +72,7 @@ class _ClusterId(NamedTuple):
     number: int
 
 
-class _Summary(NamedTuple):
+class _SummaryRequest(NamedTuple):
     """Request for the log's hashes at a place, for a new snapshot. The log thread sends the answer to the snapshot
     thread."""
 
@@ -80,7 +80,7 @@ class _Summary(NamedTuple):
     answer: "SimpleQueue[LogSummary]"
 
 
-_OrderedWork = _ClusterId | _Summary | CutLog | ReadLogHash | ReadProof
+_OrderedWork = _ClusterId | _SummaryRequest | CutLog | ReadLogHash | ReadProof
 _LogWork = Persist | _OrderedWork | None
 
 
@@ -107,10 +107,10 @@ class Disk:
         self._start_seconds = 0.0
         """Time that its start took."""
         self._queue: SimpleQueue[_LogWork] = SimpleQueue()
-        self._snapshot_queue: SimpleQueue[tuple[SnapshotWork, _Summary | None] | None] = SimpleQueue()
-        self._given = 0
+        self._snapshot_queue: SimpleQueue[tuple[SnapshotWork, _SummaryRequest | None] | None] = SimpleQueue()
+        self._enqueued = 0
         """Number of items handed to the worker. Written by the loop only."""
-        self._answered = 0
+        self._finished = 0
         """Number of items that the worker has finished. Written by the worker only, so no lock is needed."""
         self._had_room = True
         """Whether the disk had room after the latest write. A write to a full disk may block until there is space."""
@@ -118,7 +118,7 @@ class Disk:
         self._has_failed = Lock()
         """Locked permanently by the first thread that fails."""
         self._is_closing = False
-        self._worker = Thread(target=self._work, name="disk", daemon=True)
+        self._worker = Thread(target=self._work_on_log, name="disk", daemon=True)
         self._worker.start()
         self._snapshot_worker = Thread(target=self._work_on_snapshots, name="snapshots", daemon=True)
         self._snapshot_worker.start()
@@ -130,13 +130,13 @@ class Disk:
         if self._failure is not None:
             raise self._failure
         start = time.perf_counter()
-        is_fast = self._answered == self._given and self._pace.is_fast(start)
+        is_fast = self._finished == self._enqueued and self._pace.is_fast(start)
         if is_fast and self._had_room and self._store.is_quick(persist):
-            self._attempt(self._store.start_write, persist)
+            self._call_or_fail(self._store.start_write, persist)
             self._due = persist
             self._start_seconds = time.perf_counter() - start
         else:
-            self._give(persist)
+            self._enqueue(persist)
 
     def flush(self) -> bool:
         """Finish the inline write, and return whether there was one. Call this at the end of a turn; it blocks for as
@@ -146,7 +146,7 @@ class Disk:
             return False
         self._due = None
         start = time.perf_counter() - self._start_seconds
-        self._attempt(Store.finish_write, self._store)
+        self._call_or_fail(Store.finish_write, self._store)
         self._confirm(due, start)
         return True
 
@@ -157,17 +157,17 @@ class Disk:
         for item in items:
             match item:
                 case CutLog() | ReadLogHash() | ReadProof():
-                    self._give(item)
+                    self._enqueue(item)
                 case BeginSnapshot(log_id):
-                    summary = _Summary(log_id, SimpleQueue())
-                    self._give(summary)
+                    summary = _SummaryRequest(log_id, SimpleQueue())
+                    self._enqueue(summary)
                     self._snapshot_queue.put((item, summary))
                 case _:
                     self._snapshot_queue.put((item, None))
 
-    def _give(self, item: _LogWork) -> None:
+    def _enqueue(self, item: _LogWork) -> None:
         self.flush()  # two threads must not use the store at the same time
-        self._given += 1
+        self._enqueued += 1
         self._queue.put(item)
 
     def adopt_cluster(self, cluster_id: int) -> None:
@@ -175,7 +175,7 @@ class Disk:
 
         A directory of another cluster is treated like a disk error.
         """
-        self._give(_ClusterId(cluster_id))
+        self._enqueue(_ClusterId(cluster_id))
 
     def close(self) -> None:
         """Wait until all submitted writes are durable, and close the store. An unfinished snapshot is abandoned."""
@@ -189,7 +189,7 @@ class Disk:
 
     def _write(self, writes: list[Persist]) -> None:
         start = time.perf_counter()
-        self._attempt(self._store.write, writes)
+        self._call_or_fail(self._store.write, writes)
         self._confirm(writes[-1], start)
 
     def _confirm(self, last: Persist, start: float) -> None:
@@ -202,17 +202,17 @@ class Disk:
             self._had_room = self._store.has_room
             self._post(DiskRoom(self._had_room))
 
-    def _attempt(self, something: Callable[[T], None], what: T) -> None:
+    def _call_or_fail(self, function: Callable[[T], None], argument: T) -> None:
         """Call a function. If it raises, report the error with `fail`, which ends the server."""
         try:
-            something(what)
+            function(argument)
         except Exception as error:
             if self._has_failed.acquire(blocking=False):
                 self._failure = error
                 self._fail(error)
             raise
 
-    def _work(self) -> None:
+    def _work_on_log(self) -> None:
         with suppress(Exception):  # `fail` has informed the loop
             while True:
                 writes = self._take_all()
@@ -222,25 +222,25 @@ class Disk:
                         persists.append(item)
                     elif item is not None:
                         self._write_all(persists)
-                        self._attempt(self._do, item)
+                        self._call_or_fail(self._do_ordered_work, item)
                 self._write_all(persists)
                 if None in writes:
                     return
-                self._answered += len(writes)
+                self._finished += len(writes)
 
     def _write_all(self, persists: list[Persist]) -> None:
         """Write the collected items. This must happen before other work: a later restart of the log would remove the
-        place that a `_Summary` asks for."""
+        place that a `_SummaryRequest` asks for."""
         if persists:
             self._write(persists)
             persists.clear()
 
-    def _do(self, item: _OrderedWork) -> None:
+    def _do_ordered_work(self, item: _OrderedWork) -> None:
         """Do work that is ordered with the log's writes, but is not a write to the log."""
         match item:
             case _ClusterId(number):
                 self._store.adopt_cluster(number)
-            case _Summary(log_id, answer):
+            case _SummaryRequest(log_id, answer):
                 summary = self._store.summary_at(log_id)
                 assert summary is not None, f"the log has no boundary at {log_id}"
                 answer.put(summary)
@@ -257,9 +257,9 @@ class Disk:
         with suppress(Exception):  # `fail` has informed the loop
             while (given := self._snapshot_queue.get()) is not None:
                 if not self._is_closing:
-                    self._attempt(self._work_on, given)
+                    self._call_or_fail(self._do_snapshot_work, given)
 
-    def _work_on(self, given: tuple[SnapshotWork, _Summary | None]) -> None:
+    def _do_snapshot_work(self, given: tuple[SnapshotWork, _SummaryRequest | None]) -> None:
         item, summary = given
         value = None
         while summary is not None and value is None:

@@ -23,7 +23,7 @@ import errno
 import fcntl
 import os
 import time
-from typing import Protocol, TypeVar
+from typing import NamedTuple, Protocol
 
 from coord.platform.files import lock_holder, reserve, start_sync, sync_data, sync_directory
 from coord.storage.errors import DirectoryInUse
@@ -31,8 +31,6 @@ from coord.storage.errors import DirectoryInUse
 LOCK_NAME = "lock"
 
 FULL_PAUSE = 0.5  # seconds between attempts to write to a full disk
-
-T = TypeVar("T")
 
 
 class ReadableFiles(Protocol):
@@ -104,6 +102,11 @@ class Files(ReadableFiles, Protocol):
         ...
 
 
+class _OpenFile(NamedTuple):
+    name: str
+    descriptor: int
+
+
 class RealFiles:
     """A directory of the file system. `lock` creates it durably, with its parents, if it does not exist."""
 
@@ -113,9 +116,8 @@ class RealFiles:
         self.directory = directory
         self.waits_for_room = waits_for_room
         self._lock: int | None = None
-        # One descriptor is kept open: that of the file being written, which is usually the last segment of the log.
-        self._kept_name = ""
-        self._kept = -1
+        self._open: _OpenFile | None = None
+        """The file that was written last, usually the last segment of the log. Only this file is kept open."""
 
     def lock(self) -> int:
         _make_directory(os.path.abspath(self.directory))
@@ -141,9 +143,9 @@ class RealFiles:
     def create(self, name: str, size: int) -> None:
         while True:
             try:
-                self._keep(name, os.open(self._path(name), os.O_RDWR | os.O_CREAT | os.O_TRUNC, 0o640))
+                descriptor = self._open_file(name, os.O_CREAT | os.O_TRUNC)
                 if size:
-                    reserve(self._kept, size)
+                    reserve(descriptor, size)
             except OSError as error:
                 self._wait_for_room(error)
             else:
@@ -174,11 +176,11 @@ class RealFiles:
         sync_data(self._descriptor(name))
 
     def rename(self, old: str, new: str) -> None:
-        self._keep("", -1)
+        self._close_file()
         os.rename(self._path(old), self._path(new))
 
     def remove(self, name: str) -> None:
-        self._keep("", -1)
+        self._close_file()
         os.unlink(self._path(name))
 
     def sync_directory(self) -> None:
@@ -195,7 +197,7 @@ class RealFiles:
         time.sleep(FULL_PAUSE)
 
     def close(self) -> None:
-        self._keep("", -1)
+        self._close_file()
         if self._lock is not None:
             os.close(self._lock)
             self._lock = None
@@ -204,14 +206,21 @@ class RealFiles:
         return os.path.join(self.directory, name)
 
     def _descriptor(self, name: str) -> int:
-        if name != self._kept_name:
-            self._keep(name, os.open(self._path(name), os.O_RDWR))
-        return self._kept
+        if self._open is not None and self._open.name == name:
+            return self._open.descriptor
+        return self._open_file(name)
 
-    def _keep(self, name: str, file: int) -> None:
-        if self._kept >= 0:
-            os.close(self._kept)
-        self._kept_name, self._kept = name, file
+    def _open_file(self, name: str, flags: int = 0) -> int:
+        """Open a file for writing, close the previously open file, and return the new descriptor."""
+        descriptor = os.open(self._path(name), os.O_RDWR | flags, 0o640)
+        self._close_file()
+        self._open = _OpenFile(name, descriptor)
+        return descriptor
+
+    def _close_file(self) -> None:
+        if self._open is not None:
+            os.close(self._open.descriptor)
+            self._open = None
 
 
 class StoppedFiles:

@@ -34,18 +34,21 @@ class LogSummary(msgspec.Struct, frozen=True, gc=False):
     """What remains of the Merkle tree over these entry batches (`coord.storage.merkle`)."""
 
 
-NOTHING = LogSummary(EMPTY_LOG_HASH)
+EMPTY_SUMMARY = LogSummary(EMPTY_LOG_HASH)
 """Summary of an empty log."""
+
+NO_LEAF = -1
+"""Value of `HistoryProof.leaf` if the log does not contain the requested write."""
 
 
 class HashChain:
     """Sequence of the log's entry batches, represented by their hashes, from `start` on."""
 
-    __slots__ = ("_before", "_firsts", "_hashes", "_terms", "_tree", "log_hash", "next_index", "start", "term")
+    __slots__ = ("_firsts", "_hashes", "_removed", "_terms", "_tree", "log_hash", "next_index", "start", "term")
 
     def __init__(self) -> None:
         self._tree = MerkleTree(self._leaf_hash)
-        self.restart(BEGINNING, NOTHING)
+        self.restart(BEGINNING, EMPTY_SUMMARY)
 
     def restart(self, start: LogId, summary: LogSummary) -> None:
         """Remove all entry batches. The log continues after `start`, whose summary is given."""
@@ -55,7 +58,7 @@ class HashChain:
         """Term of the last entry."""
         self.log_hash = summary.log_hash
         """Hash of everything before `next_index`."""
-        self._before = summary.batches
+        self._removed = summary.batches
         """Number of entry batches that were removed."""
         self._tree.restart(summary.batches, summary.peaks)
         self._firsts = array("Q")
@@ -70,7 +73,7 @@ class HashChain:
         self._firsts.append(first)
         self._terms.append(self.term)
         self._hashes += self.log_hash
-        self.next_index = first + count  # type: ignore[assignment]  # hot path: saves the call of the NewType
+        self.next_index = Index(first + count)
         self.term = term
         self.log_hash = log_hash
 
@@ -84,7 +87,7 @@ class HashChain:
             del self._firsts[kept:]
             del self._terms[kept:]
             del self._hashes[kept * LOG_HASH_BYTES :]
-            self._tree.truncate(self._before + kept)
+            self._tree.truncate(self._removed + kept)
 
     def forget(self, before: Index) -> None:
         """Remove the entry batches that end at `before` or earlier."""
@@ -93,9 +96,9 @@ class HashChain:
             is_last = gone == len(self._firsts)
             first, term = (self.next_index, self.term) if is_last else (self._firsts[gone], self._terms[gone])
             self.start = LogId(Index(first - 1), Term(term))
-            if self._before + gone > self._tree.start:
-                self._tree.forget(self._before + gone)
-            self._before += gone
+            if self._removed + gone > self._tree.start:
+                self._tree.forget(self._removed + gone)
+            self._removed += gone
             del self._firsts[:gone]
             del self._terms[:gone]
             del self._hashes[: gone * LOG_HASH_BYTES]
@@ -112,27 +115,27 @@ class HashChain:
         log."""
         position = self._position_after(log_id)
         assert position is not None, "the log has the place of the snapshot"
-        self._before = summary.batches - position
+        self._removed = summary.batches - position
         self._tree.restart(summary.batches, summary.peaks)
         self.hash_batches()
 
     def hash_batches(self) -> None:
         """Add the new entry batches to the tree. Call it regularly, so that this never takes long."""
-        self._tree.grow(self._before + len(self._firsts))
+        self._tree.grow(self._removed + len(self._firsts))
 
     def summary_at(self, log_id: LogId) -> LogSummary | None:
         """Return the summary up to this place, or None if no entry batch ends there."""
         position = self._position_after(log_id)
         if position is None:
             return None
-        batches = self._before + position
+        batches = self._removed + position
         return LogSummary(self._hash_before(position), batches, self._tree.peaks(batches))
 
     def prove(self, committed: Index, old_size: int, zxid: int) -> HistoryProof | Index:
         """Answer a `HistoryRequest` for the log up to the committed index. If a proof needs entry batches that are
         deleted, return the index up to which they are."""
         tree = self._tree
-        size = self._before + self._position_of(committed + 1)
+        size = self._removed + self._position_of(committed + 1)
         last = self._index_before(size)
         deleted = self._index_before(tree.start)
         if 0 < old_size < tree.start or 0 < zxid <= deleted:
@@ -140,32 +143,26 @@ class HashChain:
         consistency = tree.consistency(old_size, size) if 0 < old_size <= size else []
         head = last, size, tree.root(size), b"".join(consistency)
         if not 0 < zxid <= last:
-            return HistoryProof(*head, -1, 0, 0, 0, b"", b"")
-        leaf = self._before + self._position_of(zxid)
+            return HistoryProof(*head, leaf=NO_LEAF, first_zxid=0, last_zxid=0, term=0, digest=b"", inclusion=b"")
+        leaf = self._removed + self._position_of(zxid)
         return HistoryProof(*head, leaf, *self._batch(leaf), b"".join(tree.inclusion(leaf, size)))
 
     def _batch(self, number: int) -> Batch:
         """Return what the leaf of an entry batch contains."""
-        position = number - self._before
+        position = number - self._removed
         is_last = position + 1 == len(self._firsts)
         term = self.term if is_last else self._terms[position + 1]
         digest = sha256(self._hash_before(position + 1)).digest()
         return Batch(self._firsts[position], self._index_before(number + 1), term, digest)
 
     def _leaf_hash(self, number: int) -> bytes:
-        following = number - self._before + 1
-        if following == len(self._firsts):
-            return leaf_hash(*self._batch(number))
-        # The same for all but the last one, in half the time: this is part of each write.
-        start = following * LOG_HASH_BYTES
-        digest = sha256(self._hashes[start : start + LOG_HASH_BYTES]).digest()
-        return leaf_hash(self._firsts[following - 1], self._firsts[following] - 1, self._terms[following], digest)
+        return leaf_hash(*self._batch(number))
 
     # -- positions in the arrays
 
     def _index_before(self, number: int) -> Index:
         """Return the last index before an entry batch, which may be the next to be written."""
-        position = number - self._before
+        position = number - self._removed
         return Index((self.next_index if position == len(self._firsts) else self._firsts[position]) - 1)
 
     def _position_of(self, index: int) -> int:

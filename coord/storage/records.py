@@ -157,11 +157,8 @@ def follows(record: LogRecord, log_hash: bytes) -> bool:
     return next_hash(log_hash, fields, record.data) == record.log_hash
 
 
-_ENTRY_BATCH = RecordKind.ENTRY_BATCH  # access to a member of an Enum is slow
-
-
 def encode_batch(batch: EntryBatch, log_hash: bytes) -> tuple[bytes, bytes]:
-    kind = RecordKind.CONFIGURATION if batch.is_configuration else _ENTRY_BATCH
+    kind = RecordKind.CONFIGURATION if batch.is_configuration else RecordKind.ENTRY_BATCH
     return encode_record(kind, batch.data, log_hash, first=batch.first, count=batch.count, term=batch.term)
 
 

@@ -26,6 +26,7 @@ these cases only the leader can detect that this member lacks entries that it ha
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from coord.raft.stored import Stored
 from coord.raft.types import EntryBatch, HardState, Index, LogId, MemberId, Term
@@ -53,7 +54,7 @@ from coord.storage.records import (
     segment_seed,
     set_value,
 )
-from coord.storage.skipped import read_skipped, without
+from coord.storage.skipped import read_skipped, without_skipped
 
 WINDOW_BYTES = 1024 * 1024  # bytes per read: large enough that the cost of system calls does not matter
 ZEROS = bytes(WINDOW_BYTES)
@@ -66,6 +67,15 @@ class Torn:
     name: str
     offset: int
     length: int
+
+
+class SegmentStart(NamedTuple):
+    """Where a segment begins in the log."""
+
+    sequence: int
+    """Number of the segment."""
+    next_index: Index
+    """Index of the next entry at the time when the segment was created."""
 
 
 @dataclass(slots=True)
@@ -87,7 +97,7 @@ class Recovered:
     """Offset of its end, where the next batch starts."""
     size: int = 0
     torn: Torn | None = None
-    segments: list[tuple[int, Index]] = field(default_factory=list)
+    segments: list[SegmentStart] = field(default_factory=list)
     """Number of each segment, and the next index at its start."""
     values: dict[bytes, bytes] = field(default_factory=dict)
     """Data of this member alone."""
@@ -105,7 +115,7 @@ def recover(files: ReadableFiles, member: MemberId) -> Recovered:
     Raises `CorruptLog`; `ForeignDirectory` or `NewerFormat` if another member or a newer release wrote the log.
     """
     found = Recovery(files, member).run()
-    found.batches = without(found.batches, read_skipped(files))
+    found.batches = without_skipped(found.batches, read_skipped(files))
     return found
 
 
@@ -208,7 +218,7 @@ class Recovery:
     def _read_segment(self, sequence: int, is_last: bool) -> None:
         found = self._found
         segment = Segment(self._files, sequence)
-        found.segments.append((sequence, found.history.next_index))
+        found.segments.append(SegmentStart(sequence, found.history.next_index))
         seed = segment_seed(sequence, found.history.log_hash)
         offset = 0
         while True:
@@ -218,7 +228,7 @@ class Recovery:
             found.last_batch = offset
             offset += head.extent
         if not segment.is_zero_from(offset):
-            self._judge(segment, offset, head, seed, is_last)
+            self._classify_tail(segment, offset, head, seed, is_last)
         elif offset == 0 and not is_last:
             raise self._corrupt(segment.name, 0, "the segment is empty, though later ones exist")
         if offset == 0:  # created for a batch that was not written completely
@@ -308,7 +318,7 @@ class Recovery:
         if record.first != found.history.next_index or decode_hard_state(term, vote) != found.hard_state:
             raise self._corrupt(segment.name, 0, f"the segment, number {sequence}, continues from another state")
 
-    def _judge(self, segment: Segment, offset: int, head: BatchHead | None, seed: int, is_last: bool) -> None:
+    def _classify_tail(self, segment: Segment, offset: int, head: BatchHead | None, seed: int, is_last: bool) -> None:
         """Decide by the table above whether the incomplete batch at `offset` is torn or damaged."""
         if not is_last:
             raise self._damaged(segment, offset, head, "a later segment exists")

@@ -12,7 +12,7 @@ import re
 from dataclasses import replace
 from typing import Final
 
-from coord.raft.ready import Persist
+from coord.raft.ready import NO_TOKEN, Persist
 from coord.raft.types import BEGINNING, Integrity, LogId, MemberId
 from coord.storage.errors import CorruptIdentity
 from coord.storage.files import Files
@@ -56,7 +56,7 @@ def repair(files: Files, new: Identity, *, keeps: bool = True) -> LogId:
     _rename(files, SEGMENT_NAME, suffix)
     restart_at = start if start != BEGINNING else None
     log = Wal(files, member, Recovered(sequence=last), SECTOR_BYTES, snapshots.summary_at)  # as small as its only batch
-    log.write([Persist(0, found.hard_state, None, batches, restart_at, values=values)])
+    log.write([Persist(NO_TOKEN, found.hard_state, None, batches, restart_at, values=values)])
     snapshots.close()
     write_identity(files, replace(identity, incarnation=identity.incarnation + 1))
     return LogId(batches[-1].last, batches[-1].term) if batches else start

@@ -43,7 +43,7 @@ def command_of(batches: Sequence[EntryBatch], index: int) -> bytes:
     return b""
 
 
-def without(batches: list[EntryBatch], skipped: Collection[int]) -> list[EntryBatch]:
+def without_skipped(batches: list[EntryBatch], skipped: Collection[int]) -> list[EntryBatch]:
     """Return the entry batches, with skipped commands replaced by commands without effect."""
     for index in skipped:
         batches = [_without(batch, index) if command_of([batch], index) else batch for batch in batches]

@@ -52,12 +52,13 @@ from coord.storage.snapshot_format import (
     PIECE_HEAD,
     STATE,
     Head,
+    Piece,
     SnapshotReader,
     decode_head,
     encode_head,
     encode_piece,
+    intact_piece,
     name_of,
-    sound_piece,
 )
 
 if TYPE_CHECKING:
@@ -66,7 +67,7 @@ if TYPE_CHECKING:
 SNAPSHOTS_NAME = "snapshots"
 """Name of the snapshot directory, inside the member's data directory."""
 
-KEPT = 2
+KEPT_SNAPSHOTS = 2
 SNAPSHOT_NAME = re.compile(r"\d{20}\.snap")
 PART_NAME = re.compile(r"\d{20}\.part")
 DRAFT_NAME = "draft.tmp"
@@ -84,7 +85,7 @@ class _Unfinished:
     offset: int = 0
     """Number of written bytes."""
     synced: int = 0
-    sound: int = 0
+    checked: int = 0
     """Number of bytes in complete pieces that were checked."""
     pieces: int = 0
     is_ended: bool = False
@@ -112,16 +113,16 @@ class SnapshotFiles:
         self._received: dict[LogId, LogSummary] = {}
         """Hashes of the log at the places of received snapshots. The log restarts there later. If the disk is slow,
         newer snapshots may have replaced this one by then."""
-        self._look()
+        self._scan_directory()
 
     # -- when the server starts
 
-    def _look(self) -> None:
+    def _scan_directory(self) -> None:
         names = self._files.names()
         if DRAFT_NAME in names:
             self._files.remove(DRAFT_NAME)
         for name in sorted((name for name in names if SNAPSHOT_NAME.fullmatch(name)), reverse=True):
-            head = sound_head(self._files, name, reads_all=not self.kept)
+            head = intact_head(self._files, name, reads_all=not self.kept)
             if head is None:
                 self.damaged.append(name)
             else:
@@ -147,7 +148,7 @@ class SnapshotFiles:
             head = self.kept[0]
             name, offset = name_of(head.log_id), 0
             while offset < head.size:
-                _, kind, data, offset = self._piece(name, offset)
+                kind, data, offset = self._read_piece(name, offset)
                 if kind == STATE:
                     yield data
 
@@ -235,12 +236,14 @@ class SnapshotFiles:
         assert draft.head is not None
         assert draft.head.log_id == log_id
         self._append(draft, END, END_DATA.pack(draft.pieces, draft.hash.digest()))
-        self._name(draft, draft.head)
+        self._publish(draft, draft.head)
         self._draft = None
         # With only one snapshot, the whole log is kept as its replacement.
-        return SnapshotSaved(log_id, draft.offset, self.kept[-1].log_id if len(self.kept) == KEPT else BEGINNING)
+        return SnapshotSaved(
+            log_id, draft.offset, self.kept[-1].log_id if len(self.kept) == KEPT_SNAPSHOTS else BEGINNING
+        )
 
-    def _name(self, file: _Unfinished, head: Head) -> None:
+    def _publish(self, file: _Unfinished, head: Head) -> None:
         """Make a complete file durable, rename it to its final name, and delete the files that it replaces."""
         self._files.sync(file.name)
         self._files.rename(file.name, name_of(head.log_id))
@@ -248,9 +251,9 @@ class SnapshotFiles:
         head = Head(head.log_id, head.cluster, head.id, head.summary, file.offset)
         others = [other for other in self.kept if other.log_id != head.log_id]
         kept = sorted([head, *others], key=lambda one: one.log_id.index, reverse=True)
-        for old in kept[KEPT:]:
+        for old in kept[KEPT_SNAPSHOTS:]:
             self._files.remove(name_of(old.log_id))
-        self.kept = kept[:KEPT]
+        self.kept = kept[:KEPT_SNAPSHOTS]
         for name in self.damaged:
             if name in self._files.names() and name != name_of(head.log_id):
                 self._files.remove(name)
@@ -280,8 +283,8 @@ class SnapshotFiles:
             return SnapshotReceived(log_id, whole.id, whole.size, True)
         if name in self._files.names():
             part.offset = self._files.size(name)
-            self._take_sound(part)
-            part.offset = part.sound
+            self._check_new_pieces(part)
+            part.offset = part.checked
             self._write_again(part)
         if part.is_ended:  # a crash happened just before the rename
             return self._finish(part, log_id)
@@ -298,8 +301,8 @@ class SnapshotFiles:
 
     def _begin_part(self, part: _Unfinished) -> _Unfinished:
         self._files.create(part.name, 0)
-        self._part = anew = _Unfinished(part.name)
-        return anew
+        self._part = empty = _Unfinished(part.name)
+        return empty
 
     def _answer(self, log_id: LogId, *, is_whole: bool = False, refusal: str = "") -> SnapshotReceived:
         part = self._part
@@ -322,7 +325,7 @@ class SnapshotFiles:
             self._files.grow(part.name, end)
         self._files.write(part.name, item.offset, item.data)
         part.offset = end
-        self._take_sound(part)
+        self._check_new_pieces(part)
         if end < item.size:
             if end - part.synced >= SYNC_BYTES:
                 self._files.sync(part.name)
@@ -334,21 +337,21 @@ class SnapshotFiles:
     def _finish(self, part: _Unfinished, log_id: LogId) -> SnapshotReceived:
         """Check and name a file that was received completely."""
         head = part.head
-        flaw = self._flaw(part, log_id)
-        if flaw or head is None:
+        refusal = self._refusal_of(part, log_id)
+        if refusal or head is None:
             self._begin_part(part)
-            return self._answer(log_id, refusal=flaw)
+            return self._answer(log_id, refusal=refusal)
         answer = self._answer(log_id, is_whole=True)
         self._received[log_id] = head.summary
-        self._name(part, head)
+        self._publish(part, head)
         self._part = None
         return answer
 
-    def _flaw(self, part: _Unfinished, log_id: LogId) -> str:
+    def _refusal_of(self, part: _Unfinished, log_id: LogId) -> str:
         """Return why a received snapshot must be refused, or "" if it is valid."""
         head = part.head
         what = f"the snapshot of index {log_id.index} that another member sent"
-        is_all = part.is_ended and part.sound == part.offset == self._files.size(part.name)
+        is_all = part.is_ended and part.checked == part.offset == self._files.size(part.name)
         if head is None or head.log_id != log_id or not is_all:
             return f"{what} is damaged"
         if head.format > FORMAT:
@@ -357,10 +360,10 @@ class SnapshotFiles:
             return f"{what} belongs to cluster {head.cluster:x}, and this is cluster {self.cluster:x}"
         return ""
 
-    def _take_sound(self, part: _Unfinished) -> None:
+    def _check_new_pieces(self, part: _Unfinished) -> None:
         """Check the pieces that are complete by now."""
-        while not part.is_ended and part.sound + PIECE_HEAD.size <= part.offset:
-            found = sound_piece(self._files, part.name, part.sound, part.offset, part.pieces, part.head)
+        while not part.is_ended and part.checked + PIECE_HEAD.size <= part.offset:
+            found = intact_piece(self._files, part.name, part.checked, part.offset, part.pieces, part.head)
             if found is None:
                 return
             kind, data, end = found
@@ -370,16 +373,16 @@ class SnapshotFiles:
                 part.is_ended = data == END_DATA.pack(part.pieces, part.hash.digest())
                 if not part.is_ended:
                     return
-            part.hash.update(self._files.read(part.name, part.sound, end - part.sound))
+            part.hash.update(self._files.read(part.name, part.checked, end - part.checked))
             part.pieces += 1
-            part.sound = end
+            part.checked = end
 
     def _read_pieces(self, log_id: LogId, offset: int) -> PiecesRead:
         head = next(head for head in self.kept if head.log_id == log_id)
         pieces: list[bytes] = []
         size = 0
         while offset < head.size and size < PIECE_BYTES:
-            _, kind, data, offset = self._piece(name_of(log_id), offset)
+            kind, data, offset = self._read_piece(name_of(log_id), offset)
             if kind == STATE:
                 pieces.append(data)
                 size += len(data)
@@ -387,14 +390,14 @@ class SnapshotFiles:
 
     # -- reading
 
-    def _piece(self, name: str, offset: int) -> tuple[int, int, bytes, int]:
+    def _read_piece(self, name: str, offset: int) -> Piece:
         """Return number, kind and data of a piece that was checked before, and the offset of the next one."""
-        _, _, number, kind, length = PIECE_HEAD.unpack(self._files.read(name, offset, PIECE_HEAD.size))
+        _, _, _, kind, length = PIECE_HEAD.unpack(self._files.read(name, offset, PIECE_HEAD.size))
         start = offset + PIECE_HEAD.size
-        return number, kind, self._files.read(name, start, length), start + length
+        return Piece(kind, self._files.read(name, start, length), start + length)
 
 
-def sound_head(files: ReadableFiles, name: str, *, reads_all: bool = True) -> Head | None:
+def intact_head(files: ReadableFiles, name: str, *, reads_all: bool = True) -> Head | None:
     """Return the head of a snapshot, or None if it is damaged. Raises `NewerFormat`. `reads_all`: check all pieces."""
     try:
         reader = SnapshotReader(files, name)

@@ -21,6 +21,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from hashlib import sha256
 from struct import Struct
+from typing import NamedTuple
 from zlib import crc32
 
 from coord.raft.types import Index, LogId, Term
@@ -51,6 +52,16 @@ class Head:
     size: int = 0
     """Size of the whole file in bytes; 0 if not known yet."""
     format: int = FORMAT
+
+
+class Piece(NamedTuple):
+    """A piece that was read from a snapshot file."""
+
+    kind: int
+    """HEAD, STATE or END."""
+    data: bytes
+    end: int
+    """Offset of the next piece."""
 
 
 def name_of(log_id: LogId, ending: str = "snap") -> str:
@@ -96,9 +107,9 @@ def _is_head(data: bytes) -> bool:
     return len(data) == HEAD_DATA.size + HASH_BYTES * batches.bit_count()
 
 
-def sound_piece(
+def intact_piece(
     files: ReadableFiles, name: str, offset: int, limit: int, number: int, head: Head | None
-) -> tuple[int, bytes, int] | None:
+) -> Piece | None:
     """Return kind, data and end of the piece at `offset`. Return None if it is incomplete before `limit`, damaged, or
     not the expected one."""
     raw = files.read(name, offset, PIECE_HEAD.size)
@@ -107,7 +118,7 @@ def sound_piece(
     magic, check, found, kind, length = PIECE_HEAD.unpack(raw)
     end = offset + PIECE_HEAD.size + length
     is_first = number == 0
-    if magic != MAGIC or found != number or end > limit or is_first != (kind == HEAD) or kind not in (1, 2, 3):
+    if magic != MAGIC or found != number or end > limit or is_first != (kind == HEAD) or kind not in (HEAD, STATE, END):
         return None
     data = files.read(name, offset + PIECE_HEAD.size, length)
     seed = _seed(0 if head is None else head.id, number)
@@ -115,7 +126,7 @@ def sound_piece(
         return None
     if is_first and not _is_head(data):
         return None
-    return kind, data, end
+    return Piece(kind, data, end)
 
 
 class SnapshotReader:
@@ -126,7 +137,7 @@ class SnapshotReader:
         self._files = files
         self._name = name
         self._size = files.size(name)
-        found = sound_piece(files, name, 0, self._size, 0, None)
+        found = intact_piece(files, name, 0, self._size, 0, None)
         if found is None:
             raise self._damaged(0, "it does not begin like a snapshot")
         _, data, self.offset = found
@@ -141,7 +152,7 @@ class SnapshotReader:
         digest = sha256(self._files.read(self._name, 0, self.offset))
         number = 1
         while True:
-            found = sound_piece(self._files, self._name, self.offset, self._size, number, self.head)
+            found = intact_piece(self._files, self._name, self.offset, self._size, number, self.head)
             if found is None:
                 raise self._damaged(self.offset, f"piece {number} is damaged or missing")
             kind, data, end = found

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
-from coord.raft.ready import Persist
+from coord.raft.ready import NO_TOKEN, Persist
 from coord.raft.stored import Stored
 from coord.raft.types import BEGINNING, Index, Integrity, LogId, MemberId
 from coord.replica.snapshots.disk_work import BeginSnapshot, ReadProof, SnapshotAnswer, SnapshotWork
@@ -58,7 +58,7 @@ class Store:
         self._files = files
         self._identity = identity
         self._wal = wal
-        self._is_sound = True
+        self._is_consistent = True
         self._is_marked = True
         self._failure: DiskFailed | None = None
         self.snapshots = snapshots
@@ -147,7 +147,7 @@ class Store:
             raise CorruptLog(files.directory, segment_name(1), 0, found.history.next_index, "the log is gone")
         wal = Wal(files, member, found, segment_bytes, snapshots.summary_at)
         wal.start()
-        _join(wal, snapshots, found, files.directory)
+        _align_log_with_snapshot(wal, snapshots, found, files.directory)
         _number_batches(wal.history, snapshots.kept)
         before = identity.incarnation
         integrity = Integrity(identity.integrity)
@@ -182,7 +182,7 @@ class Store:
     def write(self, persists: list[Persist]) -> None:
         """Make all of it durable with one write and one sync. Raises `DiskFailed`, and then again at each later
         call."""
-        self._enter()
+        self._begin_change()
         try:
             self._wal.write(persists)
             for persist in persists:
@@ -191,12 +191,12 @@ class Store:
         except OSError as error:
             raise self._fail("writing the log", error) from error
         self._is_marked = False
-        self._is_sound = True
+        self._is_consistent = True
 
     def start_write(self, persist: Persist) -> None:
         """Start a write that `is_quick`. The disk works until `finish_write`, which must be the next change of the
         store. Raises `DiskFailed`."""
-        self._enter()
+        self._begin_change()
         try:
             self._wal.start_write(persist)
         except OSError as error:
@@ -209,7 +209,7 @@ class Store:
         except OSError as error:
             raise self._fail("writing the log", error) from error
         self._is_marked = False
-        self._is_sound = True
+        self._is_consistent = True
 
     def _set_integrity(self, integrity: Integrity) -> None:
         self._identity = replace(self._identity, integrity=integrity)
@@ -250,12 +250,12 @@ class Store:
         kept = self.snapshots.kept
         assert kept, "without a snapshot nothing is cut"
         assert before <= kept[-1].log_id.index, "what is cut is contained in every kept snapshot"
-        self._enter()
+        self._begin_change()
         try:
             self._wal.cut(before)
         except OSError as error:
             raise self._fail("cutting the log", error) from error
-        self._is_sound = True
+        self._is_consistent = True
 
     def carry_out(self, item: SnapshotWork, summary: LogSummary | None = None) -> SnapshotAnswer | None:
         """Do snapshot work, except `CutLog`. For `BeginSnapshot`, `summary` has the hashes of the log at its place.
@@ -280,7 +280,7 @@ class Store:
                 f"{self._files.directory} belongs to cluster {self._identity.cluster:x}, but the other"
                 f" members are cluster {cluster_id:x}: check --members, or give it an empty directory"
             )
-        self._enter()
+        self._begin_change()
         identity = replace(self._identity, cluster=cluster_id)
         try:
             write_identity(self._files, identity)
@@ -288,15 +288,15 @@ class Store:
             raise self._fail("writing the identity", error) from error
         self._identity = identity
         self.snapshots.cluster = cluster_id
-        self._is_sound = True
+        self._is_consistent = True
 
     def close(self) -> None:
         """Mark the log as complete and unlock the directory. After a failure, only unlock it."""
         try:
             if self.is_obsolete:
                 repair(self._files, self._identity, keeps=False)
-            elif self._is_sound and not self._is_marked:
-                self._enter()
+            elif self._is_consistent and not self._is_marked:
+                self._begin_change()
                 self._wal.mark()
         except OSError as error:
             raise self._fail("marking the log", error) from error
@@ -304,20 +304,20 @@ class Store:
             self.snapshots.close()
             self._files.close()
 
-    def _enter(self) -> None:
-        """Check that the store is usable. Call this before every change of the disk, and set `_is_sound` after it; a
-        change that does not complete leaves the store unusable."""
+    def _begin_change(self) -> None:
+        """Check that the store is usable. Call this before every change of the disk, and set `_is_consistent` after it;
+        a change that does not complete leaves the store unusable."""
         if self._failure is not None:
             raise self._failure
-        assert self._is_sound, "the store was left in the middle of a change"
-        self._is_sound = False
+        assert self._is_consistent, "the store was left in the middle of a change"
+        self._is_consistent = False
 
     def _fail(self, doing: str, error: OSError) -> DiskFailed:
         self._failure = DiskFailed(self._files.directory, doing, error)
         return self._failure
 
 
-def _join(wal: Wal, snapshots: SnapshotFiles, found: Recovered, directory: str) -> None:
+def _align_log_with_snapshot(wal: Wal, snapshots: SnapshotFiles, found: Recovered, directory: str) -> None:
     """Check that snapshot and log fit together. Raises `CorruptSnapshot` or `CorruptLog` if they do not.
 
     The snapshot may be newer than the log in two cases: it came from another member, and a crash happened before the
@@ -332,7 +332,7 @@ def _join(wal: Wal, snapshots: SnapshotFiles, found: Recovered, directory: str) 
         return
     log_hash = wal.history.hash_at(newest.log_id)
     if log_hash is None:
-        wal.write([Persist(0, None, None, [], restart_at=newest.log_id)])
+        wal.write([Persist(NO_TOKEN, None, None, [], restart_at=newest.log_id)])
         found.batches.clear()
     elif log_hash != newest.summary.log_hash:
         name = f"{SNAPSHOTS_NAME}/{name_of(newest.log_id)}"

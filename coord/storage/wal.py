@@ -73,7 +73,7 @@ import msgspec
 from coord.raft.ready import Persist
 from coord.raft.types import HardState, Index, LogId, MemberId, Term
 from coord.storage.files import Files
-from coord.storage.history import NOTHING, LogSummary
+from coord.storage.history import EMPTY_SUMMARY, LogSummary
 from coord.storage.records import (
     BATCH_HEAD,
     FORMAT,
@@ -92,7 +92,7 @@ from coord.storage.records import (
     segment_seed,
     set_value,
 )
-from coord.storage.recovery import Recovered, cut_off
+from coord.storage.recovery import Recovered, SegmentStart, cut_off
 
 # several seconds of writes at full speed; changing to a new segment takes a millisecond
 SEGMENT_BYTES = 64 * 1024 * 1024
@@ -121,7 +121,7 @@ class Wal:
         member: MemberId,
         found: Recovered,
         segment_bytes: int = SEGMENT_BYTES,
-        summary_of: Callable[[LogId], LogSummary] = lambda log_id: NOTHING,
+        summary_of: Callable[[LogId], LogSummary] = lambda log_id: EMPTY_SUMMARY,
     ) -> None:
         """Continue after `found`. Call `start` first. `summary_of` returns the hashes of the log at a snapshot's
         place."""
@@ -161,8 +161,8 @@ class Wal:
         if self._sequence:
             # Write the last batch again: after a failed fdatasync the kernel keeps the page, marks it as clean, and
             # never writes it. So recovery may have read data that is not on disk (fsyncgate).
-            group = self._files.read(self._name, self._last_batch, self._offset - self._last_batch)
-            self._files.write(self._name, self._last_batch, group)
+            batch = self._files.read(self._name, self._last_batch, self._offset - self._last_batch)
+            self._files.write(self._name, self._last_batch, batch)
             self._files.sync(self._name)
             self._files.sync_directory()
         self.mark()
@@ -189,8 +189,8 @@ class Wal:
 
     def _append(self, persists: list[Persist]) -> None:
         history = self.history
-        position = self._here()
-        parts = [b"", b""]  # placeholders for the batch's head and a SEGMENT record
+        position = self._position()
+        parts: list[bytes] = []
         for persist in persists:
             if persist.hard_state is not None:
                 self._hard_state = persist.hard_state
@@ -217,7 +217,7 @@ class Wal:
                 for key, value in persist.values.items():
                     parts.append(encode_value(key, value, history.log_hash))
                     set_value(self._values, key, value)
-        self._put(parts, position)
+        self._write_batch(parts, position)
         history.hash_batches()
 
     def fits(self, persist: Persist) -> bool:
@@ -234,39 +234,40 @@ class Wal:
         """Write an empty batch, which proves that everything before it was acknowledged."""
         history = self.history
         mark = encode_record(RecordKind.MARK, b"", history.log_hash)[0]
-        self._put([b"", b"", mark], self._here())
+        self._write_batch([mark], self._position())
         self.sync()
 
     def cut(self, before: Index) -> None:
         """Delete the segments that contain only entries up to `before`. These entries must be committed."""
         removed = 0
-        while removed + 1 < len(self._segments) and self._segments[removed + 1][1] <= before + 1:
-            self._files.remove(segment_name(self._segments[removed][0]))
+        while removed + 1 < len(self._segments) and self._segments[removed + 1].next_index <= before + 1:
+            self._files.remove(segment_name(self._segments[removed].sequence))
             # One by one: after a crash, the remaining segments must be the end of the log, without a gap.
             self._files.sync_directory()
             removed += 1
         if removed:
             del self._segments[:removed]
-            self.history.forget(Index(self._segments[0][1] - 1))
+            self.history.forget(Index(self._segments[0].next_index - 1))
 
-    def _here(self) -> Position:
+    def _position(self) -> Position:
         history = self.history
         return Position(history.next_index, history.log_hash, self._hard_state, history.term)
 
-    def _put(self, parts: list[bytes], position: Position) -> None:
+    def _write_batch(self, parts: list[bytes], position: Position) -> None:
         """Write a batch that starts at `position`, without a sync."""
         length = sum(map(len, parts))
         extent = padded(BATCH_HEAD.size + length)
         if self._offset + extent > self._size:
-            parts[1] = self._segment_record(position)
-            length += len(parts[1])
+            first_records = self._first_records(position)
+            parts = [first_records, *parts]
+            length += len(first_records)
             extent = padded(BATCH_HEAD.size + length)
             # Room for as much as the copied values take. Otherwise each small write could copy them to a new segment.
-            self._roll(extent, padded(2 * len(parts[1])), position)
-        parts[0] = encode_batch_head(self._number, length, position.log_hash, self._seed)
+            self._create_segment(extent, padded(2 * len(first_records)), position)
+        head = encode_batch_head(self._number, length, position.log_hash, self._seed)
         end = self._offset + extent
-        parts.append(bytes(extent - BATCH_HEAD.size - length))
-        self._files.write(self._name, self._offset, b"".join(parts))
+        padding = bytes(extent - BATCH_HEAD.size - length)
+        self._files.write(self._name, self._offset, b"".join([head, *parts, padding]))
         if end > self._zeroed:
             self._write_zeros(end, max(2 * extent, MIN_ZEROS_BYTES))
         self._offset = end
@@ -279,7 +280,7 @@ class Wal:
         for offset in range(start, end, piece_bytes):
             self._files.write(self._name, offset, bytes(min(piece_bytes, end - offset)))
 
-    def _segment_record(self, position: Position) -> bytes:
+    def _first_records(self, position: Position) -> bytes:
         """Return the first records of the next segment."""
         state = position.hard_state
         data = SEGMENT_DATA.pack(
@@ -288,11 +289,11 @@ class Wal:
         head, _ = encode_record(RecordKind.SEGMENT, data, position.log_hash, first=position.index)
         return b"".join([head, data, *(encode_value(*item, position.log_hash) for item in self._values.items())])
 
-    def _roll(self, needed: int, wanted: int, position: Position) -> None:
+    def _create_segment(self, needed: int, wanted: int, position: Position) -> None:
         """Create the next segment, with the usual size or `wanted` bytes, and at least as large as its first batch. On
         a nearly full disk it takes half of the free space."""
         self._sequence += 1
-        self._segments.append((self._sequence, position.index))
+        self._segments.append(SegmentStart(self._sequence, position.index))
         self._name = segment_name(self._sequence)
         self._seed = segment_seed(self._sequence, position.log_hash)
         size = min(max(self._segment_bytes, wanted), self._files.free_bytes() // 2 // SECTOR_BYTES * SECTOR_BYTES)

@@ -36,8 +36,8 @@ def configuration_text(membership: Membership, announced: Mapping[MemberId, Addr
     Members use one port for all communication with each other, while ZooKeeper has one for data and one for elections.
     The ZooKeeper parser that Curator uses requires that these two and the client port differ, hence the placeholders.
 
-    >>> from coord.raft import UNTOLD
-    >>> configuration_text(UNTOLD, {MemberId(1): Addresses("a.example:2181", "a.example:7001")}, 26)
+    >>> from coord.raft import UNKNOWN_MEMBERSHIP
+    >>> configuration_text(UNKNOWN_MEMBERSHIP, {MemberId(1): Addresses("a.example:2181", "a.example:7001")}, 26)
     b'server.1=a.example:7001:1:participant;a.example:2181\nversion=1a'
     """
     present = membership.configuration

@@ -15,7 +15,7 @@ from typing import Any
 
 import msgspec
 
-from coord.raft.configuration import UNTOLD, Configuration, MemberInfo, Membership
+from coord.raft.configuration import UNKNOWN_MEMBERSHIP, Configuration, MemberInfo, Membership
 from coord.raft.types import MemberId
 from coord.tree.configuration import Addresses
 from coord.tree.origins import CLUSTER_SENDER
@@ -124,7 +124,7 @@ def decode_members(data: bytes) -> "Members":
 class Members:
     """Replicated state of the membership."""
 
-    membership: Membership = UNTOLD
+    membership: Membership = UNKNOWN_MEMBERSHIP
     """Newest applied configuration."""
 
     announced: dict[MemberId, Addresses] = field(default_factory=dict)
@@ -149,7 +149,11 @@ class Members:
 
     def knows(self, member: int) -> bool:
         """Return whether commands of this member are applied: it is a current member, or `CLUSTER_SENDER`."""
-        return member == CLUSTER_SENDER or self.membership == UNTOLD or member in self.membership.configuration.members
+        return (
+            member == CLUSTER_SENDER
+            or self.membership == UNKNOWN_MEMBERSHIP
+            or member in self.membership.configuration.members
+        )
 
     def leaves_at(self, member: int) -> int:
         """Return the index of the change in progress if it removes this member; otherwise 0."""
@@ -167,7 +171,7 @@ class Members:
     def ask(self, change: MembersChange, index: int) -> Code | Refusal | None:
         """Start a change. Return an error if it is refused."""
         present = self.membership.configuration
-        if self.membership == UNTOLD:
+        if self.membership == UNKNOWN_MEMBERSHIP:
             return Refusal(Code.RECONFIG_IN_PROGRESS, "the cluster has just started: try again in a second")
         if self.desired is not None:
             return Refusal(Code.RECONFIG_IN_PROGRESS, f"one change at a time, and {self.doing()}")

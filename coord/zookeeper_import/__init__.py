@@ -6,7 +6,7 @@
     log          reads a log: its transactions, an unfinished end, damage
     transaction  decodes and applies one transaction
     old_tree     ZooKeeper's tree, and the effect of transactions on it
-    arrival      converts it to `coord.tree`, for `coord.backup.bootstrap`
+    conversion   converts ZooKeeper's tree to coord's state, for `coord.backup.bootstrap`
 
 ZooKeeper's files are neither changed nor locked: its server must be stopped, or the files must be a copy.
 """

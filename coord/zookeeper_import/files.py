@@ -13,10 +13,10 @@ from typing import Final
 
 from coord.backup.errors import BootstrapError
 from coord.storage.errors import DamagedFile
-from coord.zookeeper_import.jute import NotWhatZooKeeperWrites
+from coord.zookeeper_import.jute import MalformedFile
 from coord.zookeeper_import.log import LogFile
 from coord.zookeeper_import.old_tree import OldTree
-from coord.zookeeper_import.snapshot import Fuzz, NotFinished, read_snapshot, unpack
+from coord.zookeeper_import.snapshot import FuzzyEnd, IncompleteSnapshot, read_snapshot, unpack
 from coord.zookeeper_import.transaction import Type
 
 VERSION_DIRECTORY: Final = "version-2"
@@ -34,7 +34,7 @@ REMEDY: Final = (
 
 
 @dataclass(slots=True)
-class Found:
+class LoadedTree:
     """The loaded tree, and how it was loaded."""
 
     tree: OldTree
@@ -73,13 +73,13 @@ class ServerFiles:
                 f" snapshot is all, say so with --log-dir {self.directory}"
             )
 
-    def read(self) -> Found:
+    def read(self) -> LoadedTree:
         """Load the tree. Raises `DamagedFile`, and `BootstrapError` if a file is missing."""
-        found, fuzz, unfinished = self._read_snapshot()
+        found, fuzzy_end, unfinished = self._read_snapshot()
         changed, digest = self._read_logs(found)
-        if fuzz is not None and changed <= fuzz.zxid and digest is None:
-            digest = fuzz.digest
-        reached = max(unfinished, fuzz.zxid if fuzz is not None else 0)
+        if fuzzy_end is not None and changed <= fuzzy_end.zxid and digest is None:
+            digest = fuzzy_end.digest
+        reached = max(unfinished, fuzzy_end.zxid if fuzzy_end is not None else 0)
         if found.zxid < reached:
             raise BootstrapError(
                 f"{self.log_directory}: the logs end with zxid {found.zxid:#x}, and a snapshot has something of"
@@ -94,24 +94,24 @@ class ServerFiles:
                 )
         return found
 
-    def _read_snapshot(self) -> tuple[Found, Fuzz | None, int]:
+    def _read_snapshot(self) -> tuple[LoadedTree, FuzzyEnd | None, int]:
         """Load the newest complete snapshot. The last result is the highest zxid of an unfinished snapshot, or 0."""
         unfinished: list[int] = []
         warnings: list[str] = []
         for zxid, name in self._snapshots:
             try:
-                found, fuzz = self._read_one(zxid, name)
-            except NotFinished:
+                found, fuzzy_end = self._read_one(zxid, name)
+            except IncompleteSnapshot:
                 warnings.append(f"{self.directory / name} was not finished and is passed over, as ZooKeeper does")
                 unfinished.append(zxid)
                 continue
-            except NotWhatZooKeeperWrites as error:
+            except MalformedFile as error:
                 raise DamagedFile(str(self.directory), name, error.offset, f"{error.what}: {REMEDY}") from None
             found.warnings += warnings
-            return found, fuzz, max(unfinished, default=0)
+            return found, fuzzy_end, max(unfinished, default=0)
         raise BootstrapError(f"{self.directory}: no snapshot was ever finished; {REMEDY}")
 
-    def _read_one(self, zxid: int, name: str) -> tuple[Found, Fuzz | None]:
+    def _read_one(self, zxid: int, name: str) -> tuple[LoadedTree, FuzzyEnd | None]:
         path = self.directory / name
         if name.endswith(".snappy"):
             raise BootstrapError(
@@ -120,10 +120,10 @@ class ServerFiles:
             )
         content = unpack(path.read_bytes(), name.endswith(".gz"))
         tree = OldTree()
-        fuzz = read_snapshot(content, tree)
-        return Found(tree, zxid, path, hashlib.sha256(content)), fuzz
+        fuzzy_end = read_snapshot(content, tree)
+        return LoadedTree(tree, zxid, path, hashlib.sha256(content)), fuzzy_end
 
-    def _read_logs(self, found: Found) -> tuple[int, int | None]:
+    def _read_logs(self, found: LoadedTree) -> tuple[int, int | None]:
         """Apply the transactions after the snapshot.
 
         Returns the zxid of the last transaction that may have changed the tree (0 if there is none), and its digest if
@@ -142,13 +142,13 @@ class ServerFiles:
                         continue
                     if not _follows(transaction.zxid, found.zxid):
                         what = f"zxid {transaction.zxid:#x} after {found.zxid:#x}: what is between them is missing"
-                        raise NotWhatZooKeeperWrites(offset, what)
+                        raise MalformedFile(offset, what)
                     noted = transaction.apply_to(found.tree)
                     if transaction.type != Type.ERROR:  # errors have no digest
                         changed, digest = transaction.zxid, noted
                     found.zxid = transaction.zxid
                     found.transactions += 1
-            except NotWhatZooKeeperWrites as error:
+            except MalformedFile as error:
                 what = f"{error.what}: {REMEDY}"
                 raise DamagedFile(str(self.log_directory), name, error.offset, what) from None
             if log.torn_at is not None:

@@ -15,7 +15,7 @@ _INT: Final = Struct(">i")
 _LONG: Final = Struct(">q")
 
 
-class NotWhatZooKeeperWrites(Exception):
+class MalformedFile(Exception):
     """The file is invalid at this offset; everything before it is readable."""
 
     def __init__(self, offset: int, what: str) -> None:
@@ -25,7 +25,7 @@ class NotWhatZooKeeperWrites(Exception):
 
 
 class Fields:
-    """Reads `content[offset:end]`. All methods raise `NotWhatZooKeeperWrites`."""
+    """Reads `content[offset:end]`. All methods raise `MalformedFile`."""
 
     __slots__ = ("content", "end", "offset")
 
@@ -42,7 +42,7 @@ class Fields:
         """Skip `size` bytes and return the offset of the first one."""
         begin = self.offset
         if not 0 <= size <= self.end - begin:
-            raise NotWhatZooKeeperWrites(begin, f"{size} bytes should follow, and there are {self.end - begin}")
+            raise MalformedFile(begin, f"{size} bytes should follow, and there are {self.end - begin}")
         self.offset = begin + size
         return begin
 
@@ -72,7 +72,7 @@ class Fields:
         try:
             return (self.buffer() or b"").decode()
         except UnicodeDecodeError as error:
-            raise NotWhatZooKeeperWrites(begin, f"no UTF-8: {error}") from None
+            raise MalformedFile(begin, f"no UTF-8: {error}") from None
 
     def texts(self) -> list[str]:
         return [self.text() for _ in range(max(0, self.int32()))]
@@ -82,7 +82,7 @@ class Fields:
         try:
             acl, self.offset = decode_acls(self.content, begin)
         except MarshallingError as error:
-            raise NotWhatZooKeeperWrites(begin, str(error)) from None
+            raise MalformedFile(begin, str(error)) from None
         if self.offset > self.end:
-            raise NotWhatZooKeeperWrites(begin, "an ACL that does not end")
+            raise MalformedFile(begin, "an ACL that does not end")
         return without_passwords(acl)  # as in a request, or the entries would not match the identities of clients

@@ -16,7 +16,7 @@ from struct import Struct
 from typing import Final
 from zlib import adler32
 
-from coord.zookeeper_import.jute import Fields, NotWhatZooKeeperWrites
+from coord.zookeeper_import.jute import Fields, MalformedFile
 from coord.zookeeper_import.transaction import LoggedTransaction, read_transaction
 
 MAGIC: Final = b"ZKLG"
@@ -38,7 +38,7 @@ class LogFile:
     """Offset of an unfinished last entry, if any."""
 
     def transactions(self) -> Iterator[tuple[int, LoggedTransaction]]:
-        """The transactions with their offsets. Raises `NotWhatZooKeeperWrites`."""
+        """The transactions with their offsets. Raises `MalformedFile`."""
         content = self.content
         written = len(content.rstrip(b"\0"))
         if not written:
@@ -50,7 +50,7 @@ class LogFile:
             end = _end_of(content, offset, written)
             if end is None:
                 if _hides_an_entry(content[:written], offset):
-                    raise NotWhatZooKeeperWrites(offset, "a transaction whose length is wrong")
+                    raise MalformedFile(offset, "a transaction whose length is wrong")
                 self.torn_at = offset
                 return
             yield offset, read_transaction(Fields(content, offset + ENTRY_HEAD.size, end - len(END)))
@@ -59,17 +59,17 @@ class LogFile:
 
 def _check_header(content: bytes) -> None:
     if len(content) < FILE_HEADER.size:
-        raise NotWhatZooKeeperWrites(0, "a file of a few bytes, which is no transaction log")
+        raise MalformedFile(0, "a file of a few bytes, which is no transaction log")
     magic, version, _ = FILE_HEADER.unpack_from(content)
     if magic != MAGIC:
-        raise NotWhatZooKeeperWrites(0, f"no transaction log: it begins with {magic!r}, not with {MAGIC!r}")
+        raise MalformedFile(0, f"no transaction log: it begins with {magic!r}, not with {MAGIC!r}")
     if version != VERSION:
-        raise NotWhatZooKeeperWrites(4, f"a transaction log of version {version}; ZooKeeper 3.4 to 3.9 have {VERSION}")
+        raise MalformedFile(4, f"a transaction log of version {version}; ZooKeeper 3.4 to 3.9 have {VERSION}")
 
 
 def _end_of(content: bytes, offset: int, written: int) -> int | None:
     """End of the entry at `offset`, or None if the entry is unfinished. After `written` there are only zeros. Raises
-    `NotWhatZooKeeperWrites`."""
+    `MalformedFile`."""
     begin = offset + ENTRY_HEAD.size
     if begin > len(content):
         return None
@@ -77,14 +77,14 @@ def _end_of(content: bytes, offset: int, written: int) -> int | None:
     end = begin + length + len(END)
     if length <= 0 and (length < 0 or begin < written):
         what = "zeros, and something after them" if not checksum and not length else f"a length of {length}"
-        raise NotWhatZooKeeperWrites(offset, what)
+        raise MalformedFile(offset, what)
     if end > written:
         return None
     mark = content[end - len(END) : end]
     if mark != END:
-        raise NotWhatZooKeeperWrites(offset, f"a transaction that ends with {mark!r}, not with {END!r}")
+        raise MalformedFile(offset, f"a transaction that ends with {mark!r}, not with {END!r}")
     if adler32(memoryview(content)[begin : begin + length]) != checksum:
-        raise NotWhatZooKeeperWrites(offset, "the checksum of a transaction differs")
+        raise MalformedFile(offset, "the checksum of a transaction differs")
     return end
 
 

@@ -100,7 +100,7 @@ class OldTree:
                 return False
             parent.children.add(path)
         self.znodes[path] = znode
-        self._own(path, znode.owner)
+        self._index_ephemeral(path, znode.owner)
         return True
 
     def create(
@@ -114,8 +114,20 @@ class OldTree:
             parent.pzxid = zxid
         self._remove(path)
         parent.children.add(path)
-        self.znodes[path] = OldZnode(data, acl, zxid, zxid, time_ms, time_ms, 0, 0, 0, owner, zxid)
-        self._own(path, owner)
+        self.znodes[path] = OldZnode(
+            data=data,
+            acl=acl,
+            czxid=zxid,
+            mzxid=zxid,
+            ctime=time_ms,
+            mtime=time_ms,
+            version=0,
+            cversion=0,
+            aversion=0,
+            owner=owner,
+            pzxid=zxid,
+        )
+        self._index_ephemeral(path, owner)
 
     def delete(self, path: str, zxid: int) -> None:
         parent = self.znodes.get(parent_of(path))
@@ -164,6 +176,6 @@ class OldTree:
                 if is_session(znode.owner):
                     self.ephemerals.get(znode.owner, {}).pop(path, None)
 
-    def _own(self, path: str, owner: int) -> None:
+    def _index_ephemeral(self, path: str, owner: int) -> None:
         if is_session(owner):
             self.ephemerals.setdefault(owner, {})[path] = None

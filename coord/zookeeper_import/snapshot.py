@@ -21,7 +21,7 @@ from typing import Final
 from zlib import adler32
 
 from coord.tree.acl import OPEN, Acl, shared
-from coord.zookeeper_import.jute import Fields, NotWhatZooKeeperWrites
+from coord.zookeeper_import.jute import Fields, MalformedFile
 from coord.zookeeper_import.old_tree import OldTree, OldZnode
 
 MAGIC: Final = b"ZKSN"
@@ -37,12 +37,12 @@ _STAT: Final = Struct(">qqqqqiiiqq")
 """Number of the ACL, then the persisted fields of a Stat."""
 
 
-class NotFinished(Exception):
+class IncompleteSnapshot(Exception):
     """The snapshot is incomplete, because the server died while it wrote it."""
 
 
 @dataclass(frozen=True, slots=True)
-class Fuzz:
+class FuzzyEnd:
     """The last transaction that the snapshot may partly contain, and the tree's digest at that transaction."""
 
     zxid: int
@@ -51,29 +51,29 @@ class Fuzz:
 
 
 def unpack(stored: bytes, is_gzip: bool) -> bytes:
-    """The content of a snapshot file. Raises `NotFinished`, and `NotWhatZooKeeperWrites` if it is damaged."""
+    """The content of a snapshot file. Raises `IncompleteSnapshot`, and `MalformedFile` if it is damaged."""
     content = stored
     if is_gzip:
         try:
             content = gzip.decompress(stored)
         except EOFError:
-            raise NotFinished from None
+            raise IncompleteSnapshot from None
         except (OSError, zlib.error) as error:
-            raise NotWhatZooKeeperWrites(0, f"no sound gzip file: {error}") from None
+            raise MalformedFile(0, f"no sound gzip file: {error}") from None
     if not content.endswith(SEAL_END):
-        raise NotFinished
+        raise IncompleteSnapshot
     return content
 
 
-def read_snapshot(content: bytes, tree: OldTree) -> Fuzz | None:
+def read_snapshot(content: bytes, tree: OldTree) -> FuzzyEnd | None:
     """Load the snapshot into the empty `tree`. Returns None if it does not say how far it is fuzzy.
 
-    Raises `NotFinished` and `NotWhatZooKeeperWrites`.
+    Raises `IncompleteSnapshot` and `MalformedFile`.
     """
     fields = Fields(content)
     magic, version, _ = FILE_HEADER.unpack_from(content, fields.take(FILE_HEADER.size))
     if magic != MAGIC or version != VERSION:
-        raise NotWhatZooKeeperWrites(0, f"no snapshot: it begins with {magic!r} and version {version}")
+        raise MalformedFile(0, f"no snapshot: it begins with {magic!r} and version {version}")
     for _ in range(fields.int32()):
         session = fields.int64()
         tree.sessions[session] = fields.int32()
@@ -83,19 +83,19 @@ def read_snapshot(content: bytes, tree: OldTree) -> Fuzz | None:
         acls[number] = shared(fields.acl())
     _read_znodes(fields, acls, tree)
     if not fields.left:
-        raise NotFinished  # the end marker of the znodes looks like the end of a seal
+        raise IncompleteSnapshot  # the end marker of the znodes looks like the end of a seal
     _check_seal(fields)
-    fuzz = None
-    if fields.left > _ZXID_BYTES + _SEAL_BYTES or fields.left not in (0, _ZXID_BYTES + _SEAL_BYTES):
-        fuzz = _read_digest(fields)
+    fuzzy_end = None
+    if fields.left not in (0, _ZXID_BYTES + _SEAL_BYTES):
+        fuzzy_end = _read_digest(fields)
         _check_seal(fields)
     if fields.left:
         last = fields.int64()
         _check_seal(fields)
-        fuzz = fuzz or Fuzz(last, None)
+        fuzzy_end = fuzzy_end or FuzzyEnd(last, None)
     if fields.left:
-        raise NotWhatZooKeeperWrites(fields.offset, f"{fields.left} bytes are left over")
-    return fuzz
+        raise MalformedFile(fields.offset, f"{fields.left} bytes are left over")
+    return fuzzy_end
 
 
 def _read_znodes(fields: Fields, acls: dict[int, Acl], tree: OldTree) -> None:
@@ -103,28 +103,40 @@ def _read_znodes(fields: Fields, acls: dict[int, Acl], tree: OldTree) -> None:
     while (path := fields.text()) != "/":
         data = fields.buffer()
         acl, czxid, mzxid, ctime, mtime, version, cversion, aversion, owner, pzxid = fields.struct(_STAT)
-        numbers = (czxid, mzxid, ctime, mtime, version, cversion, aversion, owner, pzxid)
-        if not tree.load(path or "/", OldZnode(data, acls.get(acl), *numbers)):
-            raise NotWhatZooKeeperWrites(begin, f"{path} comes twice, or before its parent")
+        znode = OldZnode(
+            data=data,
+            acl=acls.get(acl),
+            czxid=czxid,
+            mzxid=mzxid,
+            ctime=ctime,
+            mtime=mtime,
+            version=version,
+            cversion=cversion,
+            aversion=aversion,
+            owner=owner,
+            pzxid=pzxid,
+        )
+        if not tree.load(path or "/", znode):
+            raise MalformedFile(begin, f"{path} comes twice, or before its parent")
         begin = fields.offset
     if "/" not in tree.znodes:
-        raise NotWhatZooKeeperWrites(fields.offset, "there is no root")
+        raise MalformedFile(fields.offset, "there is no root")
 
 
 def _check_seal(fields: Fields) -> None:
     begin = fields.offset
     checksum = fields.int64()
     if checksum != adler32(memoryview(fields.content)[:begin]):
-        raise NotWhatZooKeeperWrites(begin, "the checksum of what comes before it differs")
+        raise MalformedFile(begin, "the checksum of what comes before it differs")
     end = fields.take(len(SEAL_END))
     if fields.content[end : fields.offset] != SEAL_END:
-        raise NotWhatZooKeeperWrites(end, "a seal that does not end with '/'")
+        raise MalformedFile(end, "a seal that does not end with '/'")
 
 
-def _read_digest(fields: Fields) -> Fuzz | None:
+def _read_digest(fields: Fields) -> FuzzyEnd | None:
     zxid, version = fields.int64(), fields.int32()
     if version < 2:
         fields.text()  # hexadecimal, as in early releases
-        return Fuzz(zxid, None) if zxid else None
+        return FuzzyEnd(zxid, None) if zxid else None
     digest = fields.int64() & 0xFFFF_FFFF_FFFF_FFFF
-    return Fuzz(zxid, digest if version == 2 else None) if zxid else None
+    return FuzzyEnd(zxid, digest if version == 2 else None) if zxid else None

@@ -13,7 +13,7 @@ from enum import IntEnum
 from struct import Struct
 from typing import Final
 
-from coord.zookeeper_import.jute import Fields, NotWhatZooKeeperWrites
+from coord.zookeeper_import.jute import Fields, MalformedFile
 from coord.zookeeper_import.old_tree import CONTAINER, OldTree, owner_for
 
 _HEADER: Final = Struct(">qiqqi")
@@ -54,11 +54,11 @@ class LoggedTransaction:
 
     def apply_to(self, tree: OldTree) -> int | None:
         """Apply the transaction. Returns the digest of the tree afterwards, if recorded. Raises
-        `NotWhatZooKeeperWrites`."""
+        `MalformedFile`."""
         self._apply(tree, self.type, self.body)
         left = self.body.left
         if left not in (0, _DIGEST.size):
-            raise NotWhatZooKeeperWrites(self.body.offset, f"{left} bytes are left over")
+            raise MalformedFile(self.body.offset, f"{left} bytes are left over")
         if not left:
             return None
         version, digest = self.body.struct(_DIGEST)
@@ -90,7 +90,7 @@ class LoggedTransaction:
             case Type.MULTI:
                 self._multi(tree, body)
             case _:
-                raise NotWhatZooKeeperWrites(body.offset, f"a transaction of type {type_}, which ZooKeeper 3.9 has not")
+                raise MalformedFile(body.offset, f"a transaction of type {type_}, which ZooKeeper 3.9 has not")
 
     def _create(self, tree: OldTree, type_: int, body: Fields) -> None:
         path, data, acl = body.text(), body.buffer(), body.acl()
@@ -114,14 +114,14 @@ class LoggedTransaction:
             return
         for type_, part in parts:
             if type_ == Type.MULTI:
-                raise NotWhatZooKeeperWrites(part.offset, "a multi within a multi")
+                raise MalformedFile(part.offset, "a multi within a multi")
             self._apply(tree, type_, part)
             if part.left:
-                raise NotWhatZooKeeperWrites(part.offset, f"{part.left} bytes are left over in a part of a multi")
+                raise MalformedFile(part.offset, f"{part.left} bytes are left over in a part of a multi")
 
 
 def read_transaction(fields: Fields) -> LoggedTransaction:
-    """Decode the header of a transaction. Raises `NotWhatZooKeeperWrites`."""
+    """Decode the header of a transaction. Raises `MalformedFile`."""
     session, _, zxid, time_ms, type_ = fields.struct(_HEADER)
     return LoggedTransaction(session, zxid, time_ms, type_, fields)
 

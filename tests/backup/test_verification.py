@@ -39,15 +39,15 @@ def verified(directory: Path) -> str:
 def test_changed_byte_is_found(build: Callable[[Path], Path], tmp_path: Path) -> None:
     directory = build(tmp_path / "data")
     assert "up to zxid 0x2c, " in verified(directory)
-    chance = Random(1)
+    rng = Random(1)
     for file in sorted(directory.rglob("*")):
         if not file.is_file() or file.name == "lock":
             continue
         content = file.read_bytes()
         used = len(content.rstrip(b"\0"))
-        for at in {0, used - 2, *(chance.randrange(used - 1) for _ in range(40))}:
+        for at in {0, used - 2, *(rng.randrange(used - 1) for _ in range(40))}:
             damaged = bytearray(content)
-            damaged[at] ^= 1 << chance.randrange(8)
+            damaged[at] ^= 1 << rng.randrange(8)
             file.write_bytes(damaged)
             with pytest.raises((StorageError, BackupError)):
                 verified(directory)

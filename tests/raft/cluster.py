@@ -294,14 +294,14 @@ class Cluster:
         if raft is not None:
             raft.snapshot_saved(place)
 
-    def compact(self, number: MemberId, chance: float = 1.0) -> None:
+    def compact(self, number: MemberId, fraction: float = 1.0) -> None:
         """Let a member remove log entries from memory, up to a boundary that its newest snapshot contains."""
         raft = self.members[number].raft
         if raft is None:
             return
         boundaries = [run.last for run in raft.log.batches if run.last <= raft.snapshot.index]
         if boundaries:
-            raft.compact(boundaries[int(chance * (len(boundaries) - 1))])
+            raft.compact(boundaries[int(fraction * (len(boundaries) - 1))])
 
     def fetched(self, number: MemberId, place: LogId) -> None:
         """Make a snapshot from the leader durable on a member's disk, without telling the member."""

@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from coord.raft import (
-    UNTOLD,
+    UNKNOWN_MEMBERSHIP,
     Config,
     Configuration,
     EntryBatch,
@@ -50,7 +50,7 @@ def acked(raft: Raft, peer: MemberId, match: int, *, round_: int | None = None, 
     raft.step(peer, AppendReply(raft.term, confirmed, Index(match)), now)
 
 
-def in_office(*voters: int) -> Raft:
+def established_leader(*voters: int) -> Raft:
     """Return member 1 as leader. Its no-op, entry 1, is on all disks and committed."""
     raft = leader(voters=voters)
     for peer in raft.configuration.members:
@@ -70,7 +70,7 @@ def decides(raft: Raft, index: int, *peers: MemberId) -> list[Configuration]:
     return [event.configuration for event in [*earlier, *save(raft).events] if isinstance(event, MembersChanged)]
 
 
-def stored(*carried: EntryBatch, start: str = "0/0", membership: Membership = UNTOLD) -> Stored:
+def stored(*carried: EntryBatch, start: str = "0/0", membership: Membership = UNKNOWN_MEMBERSHIP) -> Stored:
     return Stored(HardState(carried[-1].term, None), list(carried), place(start), place(start), membership)
 
 

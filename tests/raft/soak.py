@@ -3,7 +3,7 @@
 import argparse
 import sys
 
-from .storm import weather_the_storm
+from .storm import run_storm
 
 
 def main() -> int:
@@ -16,7 +16,7 @@ def main() -> int:
     failed = 0
     for seed in range(options.first, options.first + options.count):
         try:
-            weather_the_storm(seed, options.seconds)
+            run_storm(seed, options.seconds)
         except AssertionError as violation:
             failed += 1
             sys.stdout.write(f"seed {seed}: {violation}\n")

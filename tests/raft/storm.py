@@ -11,14 +11,14 @@ from dataclasses import replace
 from heapq import heappop, heappush
 from random import Random
 
-from coord.raft import UNTOLD, Config, Configuration, LogId, MemberId, MemberInfo, Raft
+from coord.raft import UNKNOWN_MEMBERSHIP, Config, Configuration, LogId, MemberId, MemberInfo, Raft
 from coord.raft.configuration import decode_configuration
 from coord.raft.follower import Follower
 from coord.raft.leader import Leader
 from coord.raft.types import Integrity
 
 from .cluster import Cluster, Disk, Letter
-from .weather import CLEAR, NetworkProfile
+from .network_profile import CLEAR, NetworkProfile
 
 NEVER = float("inf")
 MOST_VOTERS = 5
@@ -33,14 +33,14 @@ class Storm:
         self,
         seed: int,
         size: int | None = None,
-        weather: NetworkProfile | None = None,
+        network: NetworkProfile | None = None,
         limits: Config | None = None,
         rates: Mapping[MemberId, float] | None = None,
     ) -> None:
         self.rng = rng = Random(seed)
         size = size or rng.choice((1, 2, 3, 3, 3, 3, 4, 5, 5))
-        self.weather = weather or NetworkProfile.draw(rng)
-        self.cluster = Cluster(size, rng.random, limits or _draw_limits(rng, self.weather), rates=rates)
+        self.network = network or NetworkProfile.draw(rng)
+        self.cluster = Cluster(size, rng.random, limits or _draw_limits(rng, self.network), rates=rates)
         self.members: list[MemberId] = []
         self.stopped: set[MemberId] = set()
         """Removed members that were stopped. They start again, with their old disks, only if they are added again."""
@@ -100,7 +100,7 @@ class Storm:
 
     def clear_up(self) -> None:
         """End all faults. Messages in transit still arrive."""
-        self.weather = CLEAR
+        self.network = CLEAR
         self.cuts.clear()
         for member in self.members:
             self._paused_until[member] = 0.0
@@ -124,7 +124,7 @@ class Storm:
         """Put an event into a member's inbox; its next turn handles it."""
         if self.cluster.members[member].raft is not None:
             self._inboxes[member].append(act)
-            self._wake(member, self.now + self.rng.random() * self.weather.turn)
+            self._wake(member, self.now + self.rng.random() * self.network.turn)
 
     def at(self, time: float, act: Callable[[], None]) -> None:
         """Schedule an event."""
@@ -163,13 +163,13 @@ class Storm:
         self._wake(member, self.cluster.time_of(member, raft.next_deadline()))
 
     def _send(self, letter: Letter) -> None:
-        if (letter.sender, letter.to) in self.cuts or self.rng.random() < self.weather.loss:
+        if (letter.sender, letter.to) in self.cuts or self.rng.random() < self.network.loss:
             return
         copies = 1
-        while self.rng.random() < self.weather.repeats:
+        while self.rng.random() < self.network.repeats:
             copies += 1
         for _ in range(copies):
-            arrival = self.now + self.rng.random() * self.weather.delay
+            arrival = self.now + self.rng.random() * self.network.delay
             self.at(arrival, lambda: self.post(letter.to, lambda: self.cluster.deliver(letter)))
 
     def _work_disk(self, number: MemberId) -> None:
@@ -183,14 +183,14 @@ class Storm:
             if member.config.incarnation == life and member.raft is not None:
                 self._disk_busy[number] = 0
                 self.cluster.write(number)
-                self.at(self.now + self.rng.random() * self.weather.turn, answer)
+                self.at(self.now + self.rng.random() * self.network.turn, answer)
                 self._work_disk(number)
 
         def answer() -> None:
             if member.config.incarnation == life:
                 self.post(number, lambda: self.cluster.answer(number))
 
-        self.at(self.now + self.rng.random() * self.weather.disk, finish)
+        self.at(self.now + self.rng.random() * self.network.disk, finish)
 
     # Snapshots.
 
@@ -205,18 +205,18 @@ class Storm:
         def finish() -> None:
             if member.config.incarnation == life and member.raft is not None:
                 member.disk.save_snapshot(place)
-                self.at(self.now + self.rng.random() * self.weather.turn, answer)
+                self.at(self.now + self.rng.random() * self.network.turn, answer)
 
         def answer() -> None:
             if member.config.incarnation == life:
                 self.post(number, lambda: self.cluster.snapshot_saved(number, place))
 
-        self.at(self.now + self.rng.random() * self.weather.fetch, finish)
+        self.at(self.now + self.rng.random() * self.network.fetch, finish)
 
     def _cut_logs(self) -> None:
         """Let one random member remove log entries from memory, and another from its disk."""
-        number, chance = self.rng.choice(self.members + self._leaders()), self.rng.choice((0.5, 1.0, 1.0))
-        self.post(number, lambda: self.cluster.compact(number, chance))
+        number, fraction = self.rng.choice(self.members + self._leaders()), self.rng.choice((0.5, 1.0, 1.0))
+        self.post(number, lambda: self.cluster.compact(number, fraction))
         self.cluster.members[self.rng.choice(self.members)].disk.cut()
 
     def _fetch(self, number: MemberId, raft: Raft) -> None:
@@ -231,22 +231,22 @@ class Storm:
         def arrive() -> None:
             if self._fetching[number] is not offer:
                 return
-            if (leader, number) in self.cuts or self.rng.random() < self.weather.loss:
+            if (leader, number) in self.cuts or self.rng.random() < self.network.loss:
                 self._fetching[number] = None  # the offer is still valid, or is repeated
                 return
             self.cluster.fetched(number, place)
-            self.at(self.now + self.rng.random() * self.weather.fetch, load)
+            self.at(self.now + self.rng.random() * self.network.fetch, load)
 
         def load() -> None:
             if member.config.incarnation == life and self._fetching[number] is offer:
                 self._fetching[number] = None
-                for _ in range(1 + (self.rng.random() < self.weather.repeats)):
+                for _ in range(1 + (self.rng.random() < self.network.repeats)):
                     self.post(number, install)
 
         def install() -> None:
             self.installed += self.cluster.install(number, place)
 
-        self.at(self.now + self.rng.random() * self.weather.fetch, arrive)
+        self.at(self.now + self.rng.random() * self.network.fetch, arrive)
 
     # Faults.
 
@@ -254,9 +254,9 @@ class Storm:
         """Crash a member. Each of the others is told about the lost connection with a probability of 70 %."""
         self.cluster.crash(number, torn=self.rng.randrange(3))
         self._fetching[number] = None
-        if self.rng.random() < self.weather.damage:
+        if self.rng.random() < self.network.damage:
             self.cluster.members[number].disk.damage_snapshot()
-        if self.weather.losses:
+        if self.network.losses:
             self._lose_data(number)
         self._inboxes[number].clear()
         self._turns[number] = NEVER
@@ -269,7 +269,7 @@ class Storm:
         still decide, some majority has kept its data."""
         disk = self.cluster.members[number].disk
         older = self._copies.get(number, Disk())
-        if self.rng.random() >= self.weather.losses:
+        if self.rng.random() >= self.network.losses:
             self._copies[number] = self.rng.choice((older, disk.copy()))
             return
         lost = {member for member, one in self.cluster.members.items() if one.disk.stored.integrity} | {number}
@@ -319,18 +319,18 @@ class Storm:
                 self._report(number, other, self.cluster.get_connection)
 
     def _report(self, to: MemberId, peer: MemberId, what: Callable[[MemberId, MemberId], None]) -> None:
-        delay = self.rng.random() * self.weather.delay
+        delay = self.rng.random() * self.network.delay
         self.at(self.now + delay, lambda: self.post(to, lambda: what(to, peer)))
 
     def _repeat(self, kind: str, act: Callable[[], None]) -> None:
         """Repeat an event at random times, at the current rate of the profile."""
 
         def once() -> None:
-            if getattr(self.weather, kind):
+            if getattr(self.network, kind):
                 act()
                 self._repeat(kind, act)
 
-        rate: float = getattr(self.weather, kind)
+        rate: float = getattr(self.network, kind)
         if rate:
             self.at(self.now + self.rng.expovariate(rate), once)
 
@@ -418,7 +418,7 @@ class Storm:
     def _retire_somebody(self) -> None:
         """Stop a random member that was removed, if no other member has a configuration with it."""
         decided = self.cluster.witness.newest_membership
-        if decided == UNTOLD:
+        if decided == UNKNOWN_MEMBERSHIP:
             return
         outside = [
             member
@@ -489,12 +489,12 @@ class Storm:
         self._wake(number, self.now)
 
 
-def _draw_limits(rng: Random, weather: NetworkProfile) -> Config:
+def _draw_limits(rng: Random, network: NetworkProfile) -> Config:
     """Draw the settings: windows and slices that are so small that they are always full, or the defaults; a short or a
     long heartbeat interval."""
     me = MemberId(1)
     usual = Config(member=me, voters=(me,), incarnation=0, heartbeat_interval=rng.choice((0.05, 0.05, 0.2)))
-    if rng.random() < 0.5 or weather.proposals > 100:
+    if rng.random() < 0.5 or network.proposals > 100:
         return usual
     return replace(
         usual,
@@ -505,11 +505,11 @@ def _draw_limits(rng: Random, weather: NetworkProfile) -> Config:
     )
 
 
-def weather_the_storm(seed: int, seconds: float = 5.0, storm: Storm | None = None) -> Storm:
+def run_storm(seed: int, seconds: float = 5.0, storm: Storm | None = None) -> Storm:
     """Run the faults, then check that the cluster recovers: one leader, progress, and no further elections."""
     storm = storm or Storm(seed)
     storm.run(seconds)
-    late = storm.weather.delay  # Appends of a failed leader may arrive until then, and prevent elections
+    late = storm.network.delay  # Appends of a failed leader may arrive until then, and prevent elections
     storm.clear_up()
     cluster = storm.cluster
     timeout = cluster.members[storm.members[0]].config.election_timeout

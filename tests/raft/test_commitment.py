@@ -115,7 +115,7 @@ class FigureEight:
                     cluster.answer(number)
                 cluster.end_turn(number)
 
-    def stand(self, number: MemberId, *voters: MemberId) -> Raft:
+    def campaign(self, number: MemberId, *voters: MemberId) -> Raft:
         """Let a member start an election after a long time without a leader. Only `voters` receive its requests."""
         raft = self.cluster.alive[number]
         for _ in range(2):  # the first attempt may only tell it the current term
@@ -146,14 +146,14 @@ def test_figure_8_d_old_entry_on_majority_is_replaced() -> None:
     replaces on all members."""
     play = FigureEight()
 
-    first = play.stand(ONE, TWO, THREE)
+    first = play.campaign(ONE, TWO, THREE)
     assert first.is_leader
     play.beat(first, TWO, THREE, censor=carries_term_4)
     assert play.logs() == ["1/1 2/2 4/3", "1/1 2/2", "1/1 2/2", "1/1", "1/1 3/2"]
     assert first.commit_index == 0
 
     play.cluster.crash(ONE)
-    fifth = play.stand(FIVE, TWO, THREE, FOUR)
+    fifth = play.campaign(FIVE, TWO, THREE, FOUR)
     assert fifth.is_leader
     play.beat(fifth, TWO, THREE, FOUR)
 
@@ -165,12 +165,12 @@ def test_figure_8_e_entry_of_own_term_commits_older_ones() -> None:
     """Figure 8 (e): once 4/3 is on a majority, member 5 cannot win an election any more, and 2/2 is committed."""
     play = FigureEight()
 
-    first = play.stand(ONE, TWO, THREE)
+    first = play.campaign(ONE, TWO, THREE)
     play.beat(first, TWO, THREE)
     assert play.cluster.committed == 3
 
     play.cluster.crash(ONE)
-    fifth = play.stand(FIVE, TWO, THREE, FOUR)
+    fifth = play.campaign(FIVE, TWO, THREE, FOUR)
 
     assert not fifth.is_leader
     assert play.logs() == ["1/1 2/2 4/3", "1/1 2/2 4/3", "1/1", "1/1 3/2"]

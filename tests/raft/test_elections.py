@@ -18,7 +18,17 @@ from coord.raft.messages import (
 from coord.raft.ready import BecameFollower, BecameLeader, QuorumLost, Voted
 from coord.raft.types import BEFORE_FIRST, Index, Round, Term
 
-from .texts import append, elect, follower, leader, member, request_pre_vote, save, save_and_say, say
+from .texts import (
+    append,
+    elect,
+    follower,
+    leader,
+    member,
+    request_pre_vote,
+    save,
+    save_and_take_messages,
+    take_messages,
+)
 
 ONE, TWO, THREE = MemberId(1), MemberId(2), MemberId(3)
 
@@ -39,7 +49,7 @@ def test_starting_member_asks_for_pre_votes_soon() -> None:
 
     raft.advance_time(raft.next_deadline())
 
-    assert say(raft) == ["2: pre-vote? t1 0/0", "3: pre-vote? t1 0/0"]
+    assert take_messages(raft) == ["2: pre-vote? t1 0/0", "3: pre-vote? t1 0/0"]
 
 
 def test_follower_without_heartbeats_asks_for_pre_votes() -> None:
@@ -54,7 +64,7 @@ def test_follower_without_heartbeats_asks_for_pre_votes() -> None:
 
     assert raft.term == 1
     assert raft.leader is None
-    assert say(raft) == ["1: pre-vote? t2 1/1", "3: pre-vote? t2 1/1"]
+    assert take_messages(raft) == ["1: pre-vote? t2 1/1", "3: pre-vote? t2 1/1"]
 
 
 def test_follower_restarts_election_timer_on_append() -> None:
@@ -126,18 +136,18 @@ def test_candidate_waits_for_slow_disk() -> None:
     assert raft.term == 1
     raft.persisted(ready.persist.token, 5.0)
 
-    assert say(raft) == ["2: vote? t1 0/0", "3: vote? t1 0/0"]
+    assert take_messages(raft) == ["2: vote? t1 0/0", "3: vote? t1 0/0"]
 
 
 def test_candidate_asks_connecting_member_at_once() -> None:
     """The first member of a starting cluster sent its requests before the other members were up."""
     raft = member()
     raft.advance_time(0.08)
-    say(raft)
+    take_messages(raft)
 
     raft.peer_up(THREE, 0.08)
 
-    assert say(raft) == ["3: pre-vote? t1 0/0"]
+    assert take_messages(raft) == ["3: pre-vote? t1 0/0"]
 
 
 def test_candidate_asks_no_member_before_its_own_vote_is_durable() -> None:
@@ -148,11 +158,11 @@ def test_candidate_asks_no_member_before_its_own_vote_is_durable() -> None:
 
     raft.peer_up(THREE, 0.08)
 
-    assert say(raft) == ["2: pre-vote? t1 0/0", "3: pre-vote? t1 0/0"]
+    assert take_messages(raft) == ["2: pre-vote? t1 0/0", "3: pre-vote? t1 0/0"]
     raft.persisted(1, 0.09)
-    say(raft)
+    take_messages(raft)
     raft.peer_up(THREE, 0.1)
-    assert say(raft) == ["3: vote? t1 0/0"]
+    assert take_messages(raft) == ["3: vote? t1 0/0"]
 
 
 # Votes.
@@ -168,10 +178,10 @@ def test_follower_votes_once_per_term() -> None:
         Voted(Term(1), ONE),
     ]
     raft.persisted(1, 0.0)
-    assert say(raft) == ["1: vote yes t1"]
+    assert take_messages(raft) == ["1: vote yes t1"]
     raft.step(TWO, request_vote(1), 0.0)
 
-    assert say(raft) == ["2: vote no t1"]
+    assert take_messages(raft) == ["2: vote no t1"]
 
 
 def test_follower_sends_vote_when_it_is_durable() -> None:
@@ -186,7 +196,7 @@ def test_follower_sends_vote_when_it_is_durable() -> None:
     assert ready.persist.hard_state is not None
     assert ready.persist.hard_state.voted_for == ONE
     raft.persisted(ready.persist.token, 0.0)
-    assert say(raft) == ["1: vote yes t1"]
+    assert take_messages(raft) == ["1: vote yes t1"]
 
 
 def test_follower_repeats_vote_for_same_candidate() -> None:
@@ -195,7 +205,7 @@ def test_follower_repeats_vote_for_same_candidate() -> None:
 
     raft.step(ONE, request_vote(4), 0.0)
 
-    assert say(raft) == ["1: vote yes t4"]
+    assert take_messages(raft) == ["1: vote yes t4"]
 
 
 def test_vote_survives_a_restart() -> None:
@@ -204,7 +214,7 @@ def test_vote_survives_a_restart() -> None:
 
     raft.step(TWO, request_vote(4), 0.0)
 
-    assert say(raft) == ["2: vote no t4"]
+    assert take_messages(raft) == ["2: vote no t4"]
 
 
 def test_follower_drops_vote_of_old_term() -> None:
@@ -217,7 +227,7 @@ def test_follower_drops_vote_of_old_term() -> None:
     raft.step(TWO, append(term=2, entries="2/1"), 0.0)
     raft.persisted(first.token, 0.0)
 
-    assert say(raft) == ["2: appended t2 m0 r1"]
+    assert take_messages(raft) == ["2: appended t2 m0 r1"]
 
 
 @pytest.mark.parametrize(
@@ -236,11 +246,11 @@ def test_follower_votes_only_for_up_to_date_log(ours: str, theirs: str, granted:
     raft = member(ours, term=5, me=3)
 
     raft.step(ONE, request_vote(6, theirs), 0.0)
-    assert save_and_say(raft) == [f"1: vote {'yes' if granted else 'no'} t6"]
+    assert save_and_take_messages(raft) == [f"1: vote {'yes' if granted else 'no'} t6"]
 
     raft = member(ours, term=5, me=3)
     raft.step(ONE, request_pre_vote(6, theirs), 0.0)
-    assert say(raft) == [f"1: pre-vote {'yes t6' if granted else 'no t5'}"]
+    assert take_messages(raft) == [f"1: pre-vote {'yes t6' if granted else 'no t5'}"]
 
 
 def test_granted_vote_restarts_election_timer() -> None:
@@ -272,7 +282,7 @@ def test_follower_with_active_leader_refuses_vote() -> None:
     raft.step(TWO, request_pre_vote(7, "1/1"), 0.49)
 
     assert raft.term == 1
-    assert say(raft) == ["2: vote no t1", "2: pre-vote no t1"]
+    assert take_messages(raft) == ["2: vote no t1", "2: pre-vote no t1"]
 
 
 def test_follower_votes_after_minimum_election_timeout() -> None:
@@ -283,7 +293,7 @@ def test_follower_votes_after_minimum_election_timeout() -> None:
     raft.step(TWO, request_pre_vote(2, "1/1"), 0.5)
 
     assert raft.leader == ONE
-    assert say(raft) == ["2: pre-vote yes t2"]
+    assert take_messages(raft) == ["2: pre-vote yes t2"]
 
 
 def test_leader_refuses_vote_and_stays_leader() -> None:
@@ -294,7 +304,7 @@ def test_leader_refuses_vote_and_stays_leader() -> None:
     raft.step(THREE, request_pre_vote(7, "1/1"), 0.1)
 
     assert raft.is_leader
-    assert say(raft) == ["3: vote no t1", "3: pre-vote no t1"]
+    assert take_messages(raft) == ["3: vote no t1", "3: pre-vote no t1"]
 
 
 def test_leader_votes_in_election_it_requested() -> None:
@@ -304,7 +314,7 @@ def test_leader_votes_in_election_it_requested() -> None:
     raft.step(TWO, request_vote(2, "1/1", transfer=True), 0.1)
 
     assert not raft.is_leader
-    assert save_and_say(raft) == ["2: vote yes t2"]
+    assert save_and_take_messages(raft) == ["2: vote yes t2"]
 
 
 def test_follower_starts_election_after_losing_leader_connection() -> None:
@@ -316,7 +326,7 @@ def test_follower_starts_election_after_losing_leader_connection() -> None:
     assert raft.leader is None
     assert raft.next_deadline() <= 0.1 + raft.config.heartbeat_interval
     raft.step(TWO, request_pre_vote(2, "1/1"), 0.11)
-    assert say(raft) == ["2: pre-vote yes t2"]
+    assert take_messages(raft) == ["2: pre-vote yes t2"]
 
 
 def test_follower_ignores_lost_connection_to_other_follower() -> None:
@@ -406,7 +416,7 @@ def test_member_answers_old_request_with_its_term(message: RequestVote, answer: 
 
     raft.step(ONE, message, 0.0)
 
-    assert say(raft) == [answer]
+    assert take_messages(raft) == [answer]
 
 
 @pytest.mark.parametrize(
@@ -424,7 +434,7 @@ def test_member_ignores_answers_of_old_terms(message: AppendReply) -> None:
 
     raft.step(ONE, message, 0.0)
 
-    assert say(raft) == []
+    assert take_messages(raft) == []
     assert raft.term == 5
 
 

@@ -20,9 +20,9 @@ from coord.raft.lease import Promise
 from tests.tiers import seeds
 
 from .cluster import Cluster
+from .network_profile import NetworkProfile
 from .storm import Storm
 from .test_storms import STORMS, USUAL
-from .weather import NetworkProfile
 
 pytestmark = pytest.mark.ci
 
@@ -42,7 +42,7 @@ SEEDS_FOR_A_BUG = 3000
 """Number of seeds tried for each bug. The rarest bugs need one or two hundred."""
 
 
-def weather(rng: Random) -> NetworkProfile:
+def draw_network(rng: Random) -> NetworkProfile:
     """Draw faults that still allow an election before a lease that is too long has expired."""
     return NetworkProfile(
         loss=rng.choice((0.0, 0.0, 0.05)),
@@ -72,28 +72,28 @@ class LeaseStorm(Storm):
         others = [member for member in self.members if raft is not None and member != raft.member]
         if raft is None or not others:
             return
-        number, rates, chance = raft.member, self.cluster.rates, self.rng.random
+        number, rates, random = raft.member, self.cluster.rates, self.rng.random
         slowest = min(others, key=lambda member: rates[member])
-        if rates[slowest] < rates[number] and chance() < 0.7:
+        if rates[slowest] < rates[number] and random() < 0.7:
             self._hand_over(number, slowest)
             return
         start = self.now
-        if chance() < 0.3:
+        if random() < 0.3:
             # This follower may help to elect another leader at any time; if there are few proposals it has the whole
             # log.
             self._part([number], [self.rng.choice(others)], 1.0)
             start += 0.25
-        if chance() < 0.3:
+        if random() < 0.3:
             target = self.rng.choice(others)
             self.at(start, lambda: self._hand_over(number, target))
         friends = self.rng.sample(others, self.rng.randrange(max(1, len(others) // 2)))
         strangers = [member for member in others if member not in friends]
-        self.at(start + chance() * 0.005, lambda: self._part([number, *friends], strangers, 0.2 + chance() * 0.5))
-        if chance() < 0.4:
-            self.at(start + chance() * 0.01, lambda: self._stop(number, 0.2 + chance() * 0.15))
-        if chance() < 0.3:
+        self.at(start + random() * 0.005, lambda: self._part([number, *friends], strangers, 0.2 + random() * 0.5))
+        if random() < 0.4:
+            self.at(start + random() * 0.01, lambda: self._stop(number, 0.2 + random() * 0.15))
+        if random() < 0.3:
             for stranger in strangers:
-                self.at(start + chance() * 0.05, partial(self._crash_for_a_moment, stranger))
+                self.at(start + random() * 0.05, partial(self._crash_for_a_moment, stranger))
 
     def _hand_over(self, number: MemberId, to: MemberId) -> None:
         raft = self.cluster.members[number].raft
@@ -118,7 +118,7 @@ def storm(seed: int, *, drift: float = DRIFT, config: Config = LEASES) -> Storm:
     rng = Random(seed)
     size = rng.choice((2, 3, 3, 5))
     slow = rng.sample(range(1, size + 1), rng.choice((1, 1, 1, size - 1)))
-    return LeaseStorm(seed, size, weather(rng), config, {MemberId(number): 1 - drift for number in slow})
+    return LeaseStorm(seed, size, draw_network(rng), config, {MemberId(number): 1 - drift for number in slow})
 
 
 def is_found(*, seconds: float = 4.0, **how: Any) -> bool:
@@ -138,7 +138,7 @@ def test_reads_are_linearizable_within_clock_drift(seed: int) -> None:
     """After the faults end, the cluster has a leader and answers reads."""
     bad = storm(seed)
     bad.run(3.0)
-    late = bad.weather.delay
+    late = bad.network.delay
     bad.clear_up()
     bad.run(late + 8 * LEASES.election_timeout)
     answered, committed = len(bad.cluster.answers), bad.cluster.committed

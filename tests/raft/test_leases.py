@@ -25,7 +25,7 @@ from coord.raft.messages import (
 )
 from coord.raft.types import Index, Round
 
-from .texts import append, disk, elect, half, save, save_and_say, say
+from .texts import append, disk, elect, half, save, save_and_take_messages, take_messages
 
 ONE, TWO, THREE, FOUR, FIVE = (MemberId(number) for number in range(1, 6))
 T = 0.5
@@ -130,7 +130,7 @@ def test_lease_ends_before_promise_by_clock_drift() -> None:
     raft.now = 0.4
     raft.read_index(8, 0.4)
 
-    assert say(raft) == ["2: append t1 1/1 [] c1 r2", "3: append t1 1/1 [] c1 r2"], "so it needs a round"
+    assert take_messages(raft) == ["2: append t1 1/1 [] c1 r2", "3: append t1 1/1 [] c1 r2"], "so it needs a round"
 
 
 def test_lease_counts_from_start_of_round() -> None:
@@ -237,7 +237,7 @@ def test_leader_uses_no_lease_after_timeout_now() -> None:
     raft = leaseholder()
     raft.now = 0.0
     raft.transfer_leadership(0.0, to=TWO)
-    assert "2: timeout-now t1" in say(raft)
+    assert "2: timeout-now t1" in take_messages(raft)
     assert answers(raft, 0.01) == []
     now = 0.0
     while not raft.can_propose:
@@ -259,7 +259,7 @@ def test_leader_keeps_lease_until_timeout_now() -> None:
     raft = leaseholder()
     raft.propose(b"x", 1, 0.0)
     raft.transfer_leadership(0.0, to=TWO)
-    assert "2: timeout-now t1" not in save_and_say(raft)
+    assert "2: timeout-now t1" not in save_and_take_messages(raft)
 
     assert answers(raft, 0.01) != []
 
@@ -268,9 +268,9 @@ def test_timeout_now_releases_promise() -> None:
     raft = follower()
     raft.step(ONE, TimeoutNow(Term(1)), 0.1)
 
-    assert save_and_say(raft) == ["1: vote? t2 1/1 transfer", "3: vote? t2 1/1 transfer"]
+    assert save_and_take_messages(raft) == ["1: vote? t2 1/1 transfer", "3: vote? t2 1/1 transfer"]
     raft.advance_time(0.4)
-    assert "3: pre-vote? t3 1/1" in say(raft)
+    assert "3: pre-vote? t3 1/1" in take_messages(raft)
     assert not asks_in_vain(raft, 0.45, term=3), "nor when it did not win"
 
 
@@ -279,7 +279,7 @@ def test_member_with_promise_votes_in_leadership_transfer() -> None:
 
     raft.step(THREE, RequestVote(Term(2), Index(1), Term(1), transfer=True), 0.1)
 
-    assert save_and_say(raft) == ["3: vote yes t2"]
+    assert save_and_take_messages(raft) == ["3: vote yes t2"]
 
 
 # Membership changes.
@@ -391,7 +391,7 @@ def test_promise_is_valid_in_next_term() -> None:
 
     for now, answer in ((0.499, "3: vote no t5"), (0.5, "3: vote yes t5")):
         raft.step(THREE, RequestVote(Term(5), Index(1), Term(1), transfer=False), now)
-        assert save_and_say(raft) == [answer]
+        assert save_and_take_messages(raft) == [answer]
 
 
 @pytest.mark.parametrize("what", ["connection", "term"])
@@ -405,7 +405,7 @@ def test_member_with_promise_does_not_become_candidate(what: str) -> None:
     while not said:
         now = raft.next_deadline()
         raft.advance_time(now)
-        said = say(raft)
+        said = take_messages(raft)
 
     assert said == [f"{peer}: pre-vote? t{raft.term + 1} 1/1" for peer in (1, 3)]
     assert 0.5 <= now < 0.55

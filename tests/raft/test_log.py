@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coord.raft.configuration import UNTOLD
+from coord.raft.configuration import UNKNOWN_MEMBERSHIP
 from coord.raft.log import Log
 from coord.raft.types import MAX_BATCHES, EntryBatch, Index, LogId, Term
 
@@ -138,14 +138,14 @@ def test_log_matches_model(steps: list[tuple[str, int]]) -> None:
     log = Log([])
     model = Model()
     token = term = 0
-    for step, chance in steps:
+    for step, choice in steps:
         if step == "append":
-            term += chance % 2
-            count = 1 + chance % 3
-            log.append(EntryBatch(Index(log.last_index + 1), count, Term(term or 1), str(chance).encode()))
+            term += choice % 2
+            count = 1 + choice % 3
+            log.append(EntryBatch(Index(log.last_index + 1), count, Term(term or 1), str(choice).encode()))
             model.entries += [term or 1] * count
         elif step == "truncate" and log.batches:
-            first = log.batches[chance % len(log.batches)].first
+            first = log.batches[choice % len(log.batches)].first
             log.truncate(first)
             del model.entries[first - 1 :]
             term += 1  # entries that replace others are of a later term
@@ -153,7 +153,7 @@ def test_log_matches_model(steps: list[tuple[str, int]]) -> None:
             token += 1
             model.under_way.append((token, *log.hand_out(token)))
         elif step == "save" and model.under_way:
-            done = 1 + chance % len(model.under_way)
+            done = 1 + choice % len(model.under_way)
             for _, new, cut, restart in model.under_way[:done]:
                 if restart is not None:
                     assert cut is None
@@ -167,11 +167,11 @@ def test_log_matches_model(steps: list[tuple[str, int]]) -> None:
             del model.under_way[:done]
 
         elif step == "compact" and len(log.batches) > len(log.unsaved):
-            log.compact(log.batches[chance % (len(log.batches) - len(log.unsaved))].last)
+            log.compact(log.batches[choice % (len(log.batches) - len(log.unsaved))].last)
         elif step == "restart":
             term += 1
-            log.restart(LogId(Index(1 + chance % 20), Term(term)), UNTOLD)
-            model.entries = [term] * (1 + chance % 20)
+            log.restart(LogId(Index(1 + choice % 20), Term(term)), UNKNOWN_MEMBERSHIP)
+            model.entries = [term] * (1 + choice % 20)
 
         assert log.size == sum(len(run.data) for run in log.batches)
         start = log.start.index

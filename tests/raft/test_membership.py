@@ -29,8 +29,8 @@ from coord.raft.messages import (
 from coord.raft.ready import QuorumLost
 from coord.raft.types import BEFORE_FIRST, Index, Round
 
-from .members import acked, brings, decides, entry, in_office, initial_member, of, stored
-from .texts import append, follower, half, leader, place, save, save_and_say, say, show_log
+from .members import acked, brings, decides, entry, established_leader, initial_member, of, stored
+from .texts import append, follower, half, leader, place, save, save_and_take_messages, show_log, take_messages
 
 ONE, TWO, THREE, FOUR, FIVE, SIX, SEVEN = (MemberId(number) for number in range(1, 8))
 
@@ -51,12 +51,12 @@ def test_follower_uses_configuration_before_it_is_committed() -> None:
 def test_leader_uses_configuration_at_once() -> None:
     """The leader also uses it at once (Raft paper, section 6). A new member is probed first, at the end of the leader's
     log."""
-    raft = in_office(1, 2, 3)
+    raft = established_leader(1, 2, 3)
 
     raft.change_members(of(1, 2, 3, learners=(4,)), 0.0)
 
     assert raft.configuration == of(1, 2, 3, learners=(4,))
-    assert say(raft) == [
+    assert take_messages(raft) == [
         "2: append t1 1/1 [1/2] c1 r2",
         "3: append t1 1/1 [1/2] c1 r2",
         "4: append t1 1/2 [] c1 r2",
@@ -91,7 +91,7 @@ def test_restarted_member_uses_newest_configuration(newest: Configuration) -> No
 
 def test_change_of_voters_starts_with_joint_configuration() -> None:
     """Raft paper, section 6: "the cluster first switches to a transitional configuration we call joint consensus"."""
-    raft = in_office(1, 2, 3)
+    raft = established_leader(1, 2, 3)
 
     raft.change_members(of(1, 4, 5), 0.0)
 
@@ -101,7 +101,7 @@ def test_change_of_voters_starts_with_joint_configuration() -> None:
 
 def test_change_of_learners_takes_one_entry() -> None:
     """No joint configuration is needed, because the voters stay the same."""
-    raft = in_office(1, 2, 3)
+    raft = established_leader(1, 2, 3)
     index = raft.change_members(replace(of(1, 2, 3, learners=(4,)), infos=(MemberInfo(FOUR, "h:1"),)), 0.0)
 
     assert decides(raft, index, TWO) == [raft.configuration]  # the requested configuration, and no further one
@@ -112,7 +112,7 @@ def test_change_of_learners_takes_one_entry() -> None:
 def test_commit_needs_majority_of_new_voters() -> None:
     """Raft paper, section 6: "agreement (for elections and entry commitment) requires separate majorities from
     both"."""
-    raft = in_office(1, 2, 3)
+    raft = established_leader(1, 2, 3)
     raft.change_members(of(1, 4, 5), 0.0)
     save(raft)
 
@@ -128,7 +128,7 @@ def test_commit_needs_majority_of_new_voters() -> None:
 
 def test_commit_needs_majority_of_old_voters() -> None:
     """A majority of the old voters alone is not enough either."""
-    raft = in_office(1, 2, 3)
+    raft = established_leader(1, 2, 3)
     raft.change_members(of(1, 4, 5), 0.0)
     save(raft)
 
@@ -143,7 +143,7 @@ def test_election_needs_both_majorities() -> None:
     """Neither set of voters can elect a leader without the other (Raft paper, section 6)."""
     raft = initial_member(stored(entry("1/1", of(2, 4, 5, outgoing=(1, 2, 3)))))
     raft.advance_time(1.0)
-    assert [line.partition(":")[0] for line in say(raft)] == ["1", "3", "4", "5"]
+    assert [line.partition(":")[0] for line in take_messages(raft)] == ["1", "3", "4", "5"]
 
     for voter in (FOUR, FIVE):
         raft.step(voter, PreVoteReply(Term(2), granted=True), 1.0)
@@ -161,7 +161,7 @@ def test_election_needs_both_majorities() -> None:
 
 def test_read_needs_both_majorities() -> None:
     """Either set of voters could have another leader otherwise (Ongaro's thesis, section 6.4)."""
-    raft = in_office(1, 2, 3)
+    raft = established_leader(1, 2, 3)
     raft.change_members(of(1, 4, 5), 0.0)
     raft.read_index(7, 0.0)
     assert save(raft).reads == []
@@ -177,7 +177,7 @@ def test_read_needs_both_majorities() -> None:
 @pytest.mark.parametrize("heard", [(TWO, THREE), (FOUR, FIVE)])
 def test_check_quorum_needs_both_majorities(heard: tuple[MemberId, ...]) -> None:
     """Ongaro's thesis, section 6.2."""
-    raft = in_office(1, 2, 3)
+    raft = established_leader(1, 2, 3)
     raft.change_members(of(1, 4, 5), 0.0)
     save(raft)
     for peer in heard:
@@ -190,7 +190,7 @@ def test_check_quorum_needs_both_majorities(heard: tuple[MemberId, ...]) -> None
 
 def test_leader_completes_committed_joint_configuration() -> None:
     """Raft paper, section 6: "once C-old,new has been committed", the leader creates an entry with C-new."""
-    raft = in_office(1, 2, 3)
+    raft = established_leader(1, 2, 3)
     index = raft.change_members(of(1, 4, 5), 0.0)
 
     assert decides(raft, index, FOUR) == [of(1, 4, 5, outgoing=(1, 2, 3))]
@@ -229,7 +229,7 @@ def elect_jointly(raft: Raft) -> None:
 def test_outgoing_voters_keep_their_addresses() -> None:
     """The leader must reach the outgoing voters. A learner that is removed at the same time has no vote, and its
     address is deleted at once."""
-    raft = in_office(1, 2)
+    raft = established_leader(1, 2)
     infos = tuple(MemberInfo(one, f"h{one}:1") for one in (ONE, TWO, THREE))
     decides(raft, raft.change_members(replace(of(1, 2, learners=(3,)), infos=infos), 0.0), TWO)
 
@@ -258,7 +258,7 @@ def test_change_needs_committed_entry_of_own_term() -> None:
 
 def test_leader_refuses_second_change() -> None:
     """The newest configuration must be committed, and must not be joint (Ongaro's thesis, section 4.1)."""
-    raft = in_office(1, 2, 3)
+    raft = established_leader(1, 2, 3)
     index = raft.change_members(of(1, 2), 0.0)
 
     with pytest.raises(ChangeUnderWay) as caught:
@@ -276,7 +276,7 @@ def test_only_active_leader_changes_members() -> None:
     """The same rule as for proposals."""
     with pytest.raises(CannotPropose):
         follower("1/1").change_members(of(1, 2), 0.0)
-    raft = in_office(1, 2, 3)
+    raft = established_leader(1, 2, 3)
     raft.transfer_leadership(0.0, TWO)
 
     with pytest.raises(CannotPropose):
@@ -304,7 +304,7 @@ def test_learner_does_not_become_candidate() -> None:
 def test_learner_does_not_count_for_majority() -> None:
     """Learners are "not yet counted towards majorities for voting or commitment purposes" (Ongaro's thesis, section
     4.2.1)."""
-    raft = in_office(1, 2, 3)
+    raft = established_leader(1, 2, 3)
     index = raft.change_members(of(1, 2, 3, learners=(4, 5)), 0.0)
     raft.read_index(1, 0.0)
     save(raft)
@@ -326,7 +326,7 @@ def test_learner_votes_for_any_candidate() -> None:
 
     raft.step(TWO, RequestVote(Term(3), Index(4), Term(2), transfer=False), 1.0)
 
-    assert save_and_say(raft) == ["2: vote yes t3"]
+    assert save_and_take_messages(raft) == ["2: vote yes t3"]
 
 
 def test_member_without_configuration_does_not_vote() -> None:
@@ -338,7 +338,7 @@ def test_member_without_configuration_does_not_vote() -> None:
 
     raft.step(TWO, RequestVote(Term(1), Index(0), Term(0), transfer=False), 1.0)
 
-    assert save_and_say(raft) == ["2: vote no t1"]
+    assert save_and_take_messages(raft) == ["2: vote no t1"]
 
 
 def test_votes_of_non_voters_do_not_count() -> None:
@@ -356,11 +356,11 @@ def test_candidate_asks_only_voters() -> None:
     """Neither at the start of an election nor when a connection is established."""
     raft = initial_member(stored(entry("1/1", of(1, 2, 3, learners=(4,)))))
     raft.advance_time(1.0)
-    assert [line.partition(":")[0] for line in say(raft)] == ["1", "3"]
+    assert [line.partition(":")[0] for line in take_messages(raft)] == ["1", "3"]
 
     raft.peer_up(FOUR, 1.0)
 
-    assert say(raft) == []
+    assert take_messages(raft) == []
 
 
 def test_learner_ignores_timeout_now() -> None:
@@ -375,11 +375,11 @@ def test_learner_ignores_timeout_now() -> None:
 
 def test_leader_transfers_only_to_voter() -> None:
     """The learner has the longer log, but cannot win an election (Ongaro's thesis, section 3.10)."""
-    raft = in_office(1, 2)
+    raft = established_leader(1, 2)
     index = raft.change_members(of(1, 2, learners=(3,)), 0.0)
     save(raft)
     acked(raft, THREE, index)
-    say(raft)
+    take_messages(raft)
 
     with pytest.raises(AssertionError, match="3 has no vote"):
         raft.transfer_leadership(0.0, THREE)
@@ -395,7 +395,7 @@ def test_leader_transfers_only_to_voter() -> None:
 
 def test_removed_leader_does_not_count_itself() -> None:
     """Ongaro's thesis, section 4.2.2: "it replicates log entries but does not count itself in majorities"."""
-    raft = in_office(1, 2, 3)
+    raft = established_leader(1, 2, 3)
     index = raft.change_members(of(2, 3), 0.0)
     decides(raft, index, TWO, THREE)
     assert raft.configuration == of(2, 3)
@@ -412,7 +412,7 @@ def test_removed_leader_does_not_count_itself() -> None:
 def test_removed_leader_steps_down_after_commit() -> None:
     """Raft paper, section 6: "the leader steps down … once it has committed the C-new log entry". The successor starts
     an election at once."""
-    raft = in_office(1, 2, 3)
+    raft = established_leader(1, 2, 3)
     index = raft.change_members(of(2, 3), 0.0)
     decides(raft, index, TWO, THREE)
     raft.advance_time(0.1)
@@ -422,7 +422,7 @@ def test_removed_leader_steps_down_after_commit() -> None:
     raft.advance_time(0.2)
 
     assert not raft.is_leader
-    assert "2: timeout-now t1" in say(raft)
+    assert "2: timeout-now t1" in take_messages(raft)
     for _ in range(3):
         raft.advance_time(raft.next_deadline())
         assert isinstance(raft.take_ready().messages, list)
@@ -440,9 +440,9 @@ def test_removed_member_becomes_candidate_until_commit() -> None:
     raft = initial_member(stored(joint, new), me=ONE)
 
     raft.advance_time(1.0)
-    assert say(raft) == ["2: pre-vote? t2 1/2"]
+    assert take_messages(raft) == ["2: pre-vote? t2 1/2"]
     raft.step(TWO, PreVoteReply(Term(2), granted=True), 1.0)
-    assert save_and_say(raft) == ["2: vote? t2 1/2"]
+    assert save_and_take_messages(raft) == ["2: vote? t2 1/2"]
     raft.step(TWO, VoteReply(Term(2), granted=True), 1.0)
     assert raft.is_leader
     save(raft)
@@ -459,7 +459,7 @@ def test_removed_member_becomes_candidate_until_commit() -> None:
 
 def test_leader_ignores_late_answers_of_removed_peer() -> None:
     """The network may deliver them long after the removal."""
-    raft = in_office(1, 2, 3)
+    raft = established_leader(1, 2, 3)
     index = raft.change_members(of(1, 2), 0.0)
     decides(raft, index, TWO, THREE)
     decides(raft, index + 1, TWO)
@@ -478,7 +478,7 @@ def test_leader_ignores_late_answers_of_removed_peer() -> None:
 def test_leader_ignores_answers_of_earlier_membership() -> None:
     """A member that is added again may have another disk: only its answers to this round or a later one refer to that
     disk."""
-    raft = in_office(1, 2, 3)
+    raft = established_leader(1, 2, 3)
     index = raft.change_members(of(1, 2), 0.0)
     decides(raft, index, TWO)
     decides(raft, index + 1, TWO)
@@ -495,24 +495,24 @@ def test_leader_ignores_answers_of_earlier_membership() -> None:
 
 def test_new_member_receives_whole_log() -> None:
     """Its answer to the probe shows that its log is empty."""
-    raft = in_office(1, 2, 3)
+    raft = established_leader(1, 2, 3)
     raft.change_members(of(1, 2, 3, learners=(4,)), 0.0)
     save(raft)
 
     raft.step(FOUR, AppendRejected(raft.term, Round(2), Index(2), BEFORE_FIRST, Term(0)), 0.0)
 
-    assert "4: append t1 0/0 [1/1 1/2] c1 r3" in say(raft)
+    assert "4: append t1 0/0 [1/1 1/2] c1 r3" in take_messages(raft)
 
 
 def test_new_member_is_offered_snapshot() -> None:
     """The snapshot contains the configuration too (Raft paper, sections 6 and 7)."""
-    raft = in_office(1, 2, 3)
+    raft = established_leader(1, 2, 3)
     index = raft.change_members(of(1, 2, 3, learners=(4,)), 0.0)
     decides(raft, index, TWO)
     raft.snapshot_saved(place("1/2"))
     raft.compact(Index(2))
-    say(raft)
+    take_messages(raft)
 
     raft.step(FOUR, AppendRejected(raft.term, Round(2), Index(2), BEFORE_FIRST, Term(0)), 0.0)
 
-    assert "4: offer t1 1/2 r3" in say(raft)
+    assert "4: offer t1 1/2 r3" in take_messages(raft)

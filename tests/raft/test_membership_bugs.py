@@ -5,14 +5,14 @@ from collections.abc import Callable
 import pytest
 from msgspec.structs import replace
 
-from coord.raft import UNTOLD, Configuration, Index, LogId, MemberId, Membership, Raft
+from coord.raft import UNKNOWN_MEMBERSHIP, Configuration, Index, LogId, MemberId, Membership, Raft
 from coord.raft.leader import Leader, Majority
 from coord.raft.log import Log
 from coord.raft.progress import Progress
 
-from .storm import Storm, weather_the_storm
+from .network_profile import NetworkProfile
+from .storm import Storm, run_storm
 from .test_storms import USUAL
-from .weather import NetworkProfile
 
 Bug = Callable[[pytest.MonkeyPatch], None]
 
@@ -142,7 +142,7 @@ def snapshot_brings_no_configuration(patch: pytest.MonkeyPatch) -> None:
     install = Raft.install
 
     def without(self: Raft, place: LogId, membership: Membership) -> bool:
-        return install(self, place, UNTOLD)
+        return install(self, place, UNKNOWN_MEMBERSHIP)
 
     patch.setattr(Raft, "install", without)
 
@@ -174,9 +174,9 @@ BUGS: list[tuple[Bug, int]] = [
 def test_random_schedule_finds_bug(bug: Bug, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """The same seed passes without the bug."""
     storm = Storm(seed, 3, WEATHER, USUAL)
-    weather_the_storm(seed, 3.0, storm)
+    run_storm(seed, 3.0, storm)
 
     bug(monkeypatch)
 
     with pytest.raises(AssertionError):
-        weather_the_storm(seed, 3.0, Storm(seed, 3, WEATHER, USUAL))
+        run_storm(seed, 3.0, Storm(seed, 3, WEATHER, USUAL))

@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from coord.raft import (
-    UNTOLD,
+    UNKNOWN_MEMBERSHIP,
     EntryBatch,
     HardState,
     MalformedMessage,
@@ -44,7 +44,7 @@ def test_snapshot_without_configuration_uses_initial_one() -> None:
     raft = follower("1/1")
     raft.step(ONE, brings("1/1", entry("1/2", of(1, 2))), 0.1)
 
-    assert raft.install(place("2/9"), UNTOLD)
+    assert raft.install(place("2/9"), UNKNOWN_MEMBERSHIP)
 
     assert raft.configuration == of(1, 2, 3)
 

@@ -7,7 +7,7 @@ from coord.raft.messages import PreVoteReply
 from coord.raft.ready import ElectionStarted
 from coord.raft.types import Term
 
-from .texts import member, request_pre_vote, say
+from .texts import member, request_pre_vote, take_messages
 
 ONE, TWO, THREE = MemberId(1), MemberId(2), MemberId(3)
 
@@ -16,12 +16,12 @@ def test_candidate_repeats_pre_votes_soon() -> None:
     """A pre-vote does not disturb the cluster, so the interval can be short."""
     raft = member()
     raft.advance_time(0.08)
-    say(raft)
+    take_messages(raft)
 
     raft.advance_time(raft.next_deadline())
 
     assert raft.next_deadline() - 0.08 <= 4 * raft.config.pre_vote_interval
-    assert say(raft) == ["2: pre-vote? t1 0/0", "3: pre-vote? t1 0/0"]
+    assert take_messages(raft) == ["2: pre-vote? t1 0/0", "3: pre-vote? t1 0/0"]
 
 
 def test_repeated_pre_votes_are_reported_once() -> None:
@@ -40,7 +40,7 @@ def test_majority_of_pre_votes_starts_election() -> None:
     section 9.6)."""
     raft = member()
     raft.advance_time(0.08)
-    say(raft)
+    take_messages(raft)
 
     raft.step(TWO, PreVoteReply(Term(1), granted=True), 0.08)
     ready = raft.take_ready()
@@ -49,7 +49,7 @@ def test_majority_of_pre_votes_starts_election() -> None:
     assert ready.messages == []
     assert ready.persist is not None
     raft.persisted(ready.persist.token, 0.081)
-    assert say(raft) == ["2: vote? t1 0/0", "3: vote? t1 0/0"]
+    assert take_messages(raft) == ["2: vote? t1 0/0", "3: vote? t1 0/0"]
 
 
 def test_candidate_counts_each_pre_vote_once() -> None:
@@ -94,35 +94,35 @@ def test_only_one_of_two_candidates_starts_election() -> None:
     one, two = member("1/1", me=1), member("1/1", me=2)
     for raft in (one, two):
         raft.advance_time(0.08)
-        say(raft)
+        take_messages(raft)
 
     one.step(TWO, request_pre_vote(2, "1/1"), 0.08)
     two.step(ONE, request_pre_vote(2, "1/1"), 0.08)
 
-    assert say(one) == ["2: pre-vote no t1"]
-    assert say(two) == ["1: pre-vote yes t2"]
+    assert take_messages(one) == ["2: pre-vote no t1"]
+    assert take_messages(two) == ["1: pre-vote yes t2"]
 
 
 def test_candidate_that_cannot_win_grants_pre_vote() -> None:
     raft = member("1/1", me=1)
     for _ in range(2):
         raft.advance_time(raft.next_deadline())
-    say(raft)
+    take_messages(raft)
 
     raft.step(TWO, request_pre_vote(2, "1/1"), raft.now)
 
-    assert say(raft) == ["2: pre-vote yes t2"]
+    assert take_messages(raft) == ["2: pre-vote yes t2"]
 
 
 @pytest.mark.parametrize("theirs", ["1/2", "2/1"])
 def test_candidate_grants_pre_vote_to_longer_log(theirs: str) -> None:
     raft = member("1/1", me=1)
     raft.advance_time(0.08)
-    say(raft)
+    take_messages(raft)
 
     raft.step(TWO, request_pre_vote(2, theirs), 0.08)
 
-    assert say(raft) == ["2: pre-vote yes t2"]
+    assert take_messages(raft) == ["2: pre-vote yes t2"]
 
 
 def test_member_refuses_pre_vote_for_current_term() -> None:
@@ -131,19 +131,19 @@ def test_member_refuses_pre_vote_for_current_term() -> None:
 
     raft.step(ONE, request_pre_vote(5), 0.0)
 
-    assert say(raft) == ["1: pre-vote no t5"]
+    assert take_messages(raft) == ["1: pre-vote no t5"]
 
 
 def test_candidate_learns_newer_term_from_refusal() -> None:
     """Otherwise it would ask for an old term for ever (raft-rs #42)."""
     raft = member(term=2)
     raft.advance_time(0.08)
-    say(raft)
+    take_messages(raft)
 
     raft.step(TWO, PreVoteReply(Term(9), granted=False), 0.08)
     raft.advance_time(raft.next_deadline())
 
-    assert say(raft) == ["2: pre-vote? t10 0/0", "3: pre-vote? t10 0/0"]
+    assert take_messages(raft) == ["2: pre-vote? t10 0/0", "3: pre-vote? t10 0/0"]
 
 
 def test_granted_pre_vote_does_not_change_term() -> None:

@@ -5,7 +5,7 @@ from coord.raft.configuration import encode_configuration
 from coord.raft.messages import Append, AppendRejected, AppendReply, ReadIndex, ReadIndexReply
 from coord.raft.types import Index, Round, Term
 
-from .texts import append, follower, half, leader, member, runs, save, say
+from .texts import append, follower, half, leader, member, runs, save, take_messages
 
 ONE, TWO, THREE, FOUR = (MemberId(number) for number in (1, 2, 3, 4))
 
@@ -36,7 +36,7 @@ def test_leader_answers_read_after_majority_confirms_round() -> None:
     raft = settled_leader()
     raft.read_index(7, 0.0)
 
-    assert say(raft) == ["2: append t1 1/1 [] c1 r2", "3: append t1 1/1 [] c1 r2"]
+    assert take_messages(raft) == ["2: append t1 1/1 [] c1 r2", "3: append t1 1/1 [] c1 r2"]
     acked(raft, THREE, 1, round_=2)
 
     assert reads(raft) == [(7, 1)]
@@ -46,7 +46,7 @@ def test_answers_to_older_round_do_not_confirm_read() -> None:
     """The round must have started after the request arrived; otherwise a deposed leader could answer (etcd #20418)."""
     raft = settled_leader()
     raft.advance_time(raft.next_deadline())
-    say(raft)
+    take_messages(raft)
 
     raft.read_index(7, 0.1)
     assert reads(raft) == []
@@ -62,9 +62,9 @@ def test_each_turn_with_reads_starts_new_round() -> None:
     """A read does not join a round that is in progress (etcd #20418)."""
     raft = settled_leader()
     raft.read_index(7, 0.0)
-    say(raft)
+    take_messages(raft)
     raft.read_index(8, 0.0)
-    assert say(raft) == ["2: append t1 1/1 [] c1 r3", "3: append t1 1/1 [] c1 r3"]
+    assert take_messages(raft) == ["2: append t1 1/1 [] c1 r3", "3: append t1 1/1 [] c1 r3"]
 
     acked(raft, TWO, 1, round_=2)
     assert reads(raft) == [(7, 1)]
@@ -78,13 +78,13 @@ def test_leader_answers_no_read_before_no_op_is_committed() -> None:
     1)."""
     raft = leader("1/1 1/2")
     raft.read_index(7, 0.0)
-    assert say(raft) == []
+    assert take_messages(raft) == []
     acked(raft, TWO, 2, round_=1)
     acked(raft, THREE, 2, round_=1)
     assert reads(raft) == []
 
     acked(raft, TWO, 3, round_=1)
-    assert say(raft) == ["2: append t2 2/3 [] c3 r2", "3: append t2 2/3 [] c3 r2"]
+    assert take_messages(raft) == ["2: append t2 2/3 [] c3 r2", "3: append t2 2/3 [] c3 r2"]
     acked(raft, TWO, 3, round_=2)
 
     assert reads(raft) == [(7, 3)]
@@ -94,7 +94,7 @@ def test_deposed_leader_answers_no_read() -> None:
     """The new leader may have committed more entries (etcd #741)."""
     raft = settled_leader()
     raft.read_index(7, 0.0)
-    say(raft)
+    take_messages(raft)
 
     raft.step(TWO, append("1/1", "2/2", term=2, commit=2), 0.0)
     acked(raft, THREE, 1, round_=2)
@@ -108,7 +108,7 @@ def test_reads_of_a_turn_share_a_round() -> None:
     for request in (7, 8, 9):
         raft.read_index(request, 0.0)
 
-    assert len(say(raft)) == 2
+    assert len(take_messages(raft)) == 2
     acked(raft, TWO, 1, round_=2)
 
     assert raft.take_ready().reads == [ReadReady(request, Index(1)) for request in (7, 8, 9)]
@@ -139,7 +139,7 @@ def test_read_round_uses_pending_appends() -> None:
     raft.read_index(7, 0.0)
     raft.propose(b"x", 1, 0.0)
 
-    assert say(raft) == ["2: append t1 1/1 [1/2] c1 r2", "3: append t1 1/1 [1/2] c1 r2"]
+    assert take_messages(raft) == ["2: append t1 1/1 [1/2] c1 r2", "3: append t1 1/1 [1/2] c1 r2"]
 
 
 def test_rejected_append_confirms_leader() -> None:
@@ -148,7 +148,7 @@ def test_rejected_append_confirms_leader() -> None:
     acked(raft, TWO, 1, round_=1)
     raft.take_ready()
     raft.read_index(7, 0.0)
-    say(raft)
+    take_messages(raft)
 
     raft.step(THREE, AppendRejected(Term(1), Round(2), Index(1), Index(0), Term(0)), 0.0)
 
@@ -162,7 +162,7 @@ def test_read_includes_entries_committed_in_same_turn() -> None:
     save(raft)
     raft.read_index(7, 0.0)
     acked(raft, TWO, 2, round_=1)
-    say(raft)
+    take_messages(raft)
 
     acked(raft, TWO, 2, round_=2)
 
@@ -192,9 +192,9 @@ def test_follower_sends_one_request_per_turn() -> None:
     raft.read_index(7, 0.0)
     raft.read_index(8, 0.0)
 
-    assert say(raft) == ["1: read-index? t1 #1"]
+    assert take_messages(raft) == ["1: read-index? t1 #1"]
     raft.read_index(9, 0.0)
-    assert say(raft) == ["1: read-index? t1 #2"]
+    assert take_messages(raft) == ["1: read-index? t1 #2"]
 
 
 def test_follower_returns_index_of_leader() -> None:
@@ -262,11 +262,11 @@ def test_member_drops_reads_without_leader() -> None:
     raft.read_index(7, 0.0)
     raft.advance_time(0.08)
     raft.read_index(8, 0.08)
-    say(raft)
+    take_messages(raft)
 
     raft.step(TWO, append(entries="1/1"), 0.1)
 
-    assert say(raft) == ["2: appended t1 m0 r1"]
+    assert take_messages(raft) == ["2: appended t1 m0 r1"]
 
 
 def test_follower_does_not_answer_read_index() -> None:
@@ -275,7 +275,7 @@ def test_follower_does_not_answer_read_index() -> None:
 
     raft.step(THREE, ReadIndex(Term(1), 5), 0.0)
 
-    assert say(raft) == []
+    assert take_messages(raft) == []
 
 
 # Learner.
@@ -289,7 +289,7 @@ def learner() -> Raft:
     entry = EntryBatch(Index(1), 1, Term(1), data, True)
     raft.step(ONE, Append(Term(1), Index(0), Term(0), Index(1), Round(1), (entry,)), 0.0)
     save(raft)
-    say(raft)
+    take_messages(raft)
     return raft
 
 
@@ -315,10 +315,10 @@ def test_leader_answers_learner_after_voters_confirm() -> None:
     save(raft)
     raft.take_ready()
     raft.step(FOUR, ReadIndex(Term(1), 55), 0.0)
-    say(raft)
+    take_messages(raft)
     acked(raft, FOUR, 2, round_=3)
-    assert say(raft) == []
+    assert take_messages(raft) == []
 
     acked(raft, TWO, 2, round_=3)
 
-    assert "4: read-index t1 #55 1" in say(raft)
+    assert "4: read-index t1 #55 1" in take_messages(raft)

@@ -17,13 +17,13 @@ from coord.raft.messages import (
     VoteReply,
 )
 from coord.raft.ready import IntegrityChanged
-from coord.raft.recovery import FORGOTTEN_VOTES
+from coord.raft.recovery import VOTE_EXPIRY_ELECTION_TIMEOUTS
 from coord.raft.types import Index, Integrity, Round, Term
 from tests.tiers import seeds
 
-from .storm import Storm, weather_the_storm
-from .texts import append, disk, follower, half, leader, member, save, save_and_say, say, sent_in
-from .weather import NetworkProfile
+from .network_profile import NetworkProfile
+from .storm import Storm, run_storm
+from .texts import append, disk, follower, half, leader, member, save, save_and_take_messages, sent_in, take_messages
 
 ONE, TWO, THREE = (MemberId(number) for number in (1, 2, 3))
 LOST, UNSURE, INTACT = Integrity.LOST, Integrity.UNSURE, Integrity.INTACT
@@ -52,7 +52,7 @@ def beat(raft: Raft, until: float) -> list[str]:
     while now < until:
         now = raft.next_deadline()
         raft.advance_time(now)
-        lines = say(raft)
+        lines = take_messages(raft)
         raft.step(TWO, AppendReply(raft.term, raft.role.round, raft.last_index), now)  # type: ignore[union-attr]
     return lines
 
@@ -62,7 +62,7 @@ def test_no_committed_entry_is_lost_with_data_of_minority(seed: int) -> None:
     """Members crash and come back with old copies of their disks. `python -m tests.raft.soak` runs more seeds."""
     storm = Storm(seed, 5 if seed % 3 == 0 else 3, AMNESIA)
 
-    weather_the_storm(seed, 5.0, storm)
+    run_storm(seed, 5.0, storm)
 
     assert storm.losses
 
@@ -182,18 +182,18 @@ def test_leader_finds_member_that_lacks_acknowledged_entry(rejected: int) -> Non
     raft.step(THREE, AppendRejected(Term(1), Round(2), Index(rejected), Index(0), Term(0)), raft.now)
     raft.advance_time(raft.next_deadline())
 
-    assert "3: you-are lost t1 #0" in say(raft)
+    assert "3: you-are lost t1 #0" in take_messages(raft)
 
 
 def test_lagging_member_elects_no_leader_without_committed_entries() -> None:
     """Member 3 had acknowledged entries that its disk did not store. The leader, which could tell, is gone."""
     raft = follower("1/1 1/2", leader=1, me=2)
     raft.step(ONE, append("1/8", commit=8, round_=2), 0.1)
-    assert save_and_say(raft) == ["1: rejected t1 at 8, try 1/2 r2"]
+    assert save_and_take_messages(raft) == ["1: rejected t1 at 8, try 1/2 r2"]
 
     raft.peer_lost(ONE, 0.2)
     raft.advance_time(30.0)
-    assert save_and_say(raft) == [], "it does not ask for votes, as it has too little itself"
+    assert save_and_take_messages(raft) == [], "it does not ask for votes, as it has too little itself"
     for index, term, granted in ((7, 1, False), (8, 1, True), (3, 2, True)):
         raft.step(THREE, RequestPreVote(Term(9), Index(index), Term(term)), 30.0)
         assert sent_in(raft.take_ready()) == [(THREE, PreVoteReply(Term(9 if granted else 1), granted))]
@@ -219,7 +219,7 @@ def test_leader_restores_member_that_has_all_entries() -> None:
     raft.step(THREE, recovering(AppendReply(Term(1), Round(1), Index(0))), 0.0)
     peer = raft.role.progress[THREE]  # type: ignore[union-attr]
 
-    lines = beat(raft, FORGOTTEN_VOTES * TIMEOUT)
+    lines = beat(raft, VOTE_EXPIRY_ELECTION_TIMEOUTS * TIMEOUT)
     assert peer.recovery is not None
     assert peer.recovery.goal is not None
     raft.step(THREE, recovering(AppendReply(Term(1), raft.role.round, Index(0))), raft.now)  # type: ignore[union-attr]
@@ -240,7 +240,7 @@ def test_leader_restores_member_that_loses_data_again_while_it_runs() -> None:
         return AppendReply(Term(1), raft.role.round, Index(1))  # type: ignore[union-attr]
 
     raft.step(THREE, recovering(reply()), 0.0)
-    beat(raft, FORGOTTEN_VOTES * TIMEOUT)
+    beat(raft, VOTE_EXPIRY_ELECTION_TIMEOUTS * TIMEOUT)
     raft.step(THREE, recovering(reply()), raft.now)
     beat(raft, raft.now + 0.1)
     raft.step(THREE, reply(), raft.now)
@@ -270,7 +270,7 @@ def test_recovering_member_says_so_in_each_reply() -> None:
     raft = forgetful("1/1")
     raft.step(TWO, append("1/1", "1/2"), 0.0)
 
-    assert save_and_say(raft)[-1] == "2: lost #7: appended t1 m2 r1"
+    assert save_and_take_messages(raft)[-1] == "2: lost #7: appended t1 m2 r1"
 
 
 def test_member_takes_leaders_word() -> None:

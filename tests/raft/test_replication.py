@@ -10,7 +10,7 @@ from coord.raft.messages import Append, AppendRejected, AppendReply
 from coord.raft.ready import Truncated
 from coord.raft.types import Index, Round, Term
 
-from .texts import append, follower, leader, member, save, say, show_log
+from .texts import append, follower, leader, member, save, show_log, take_messages
 
 ONE, TWO, THREE = MemberId(1), MemberId(2), MemberId(3)
 
@@ -49,7 +49,7 @@ def test_follower_appends_entries() -> None:
     assert ready.persist is not None
     assert ready.persist.truncate_from is None
     raft.persisted(ready.persist.token, 0.0)
-    assert say(raft) == ["1: appended t1 m5 r1"]
+    assert take_messages(raft) == ["1: appended t1 m5 r1"]
 
 
 def test_follower_confirms_round_before_disk_write() -> None:
@@ -58,9 +58,9 @@ def test_follower_confirms_round_before_disk_write() -> None:
 
     raft.step(ONE, append("1/1", "1/2", round_=7), 0.0)
 
-    assert say(raft) == ["1: appended t1 m1 r7"]
+    assert take_messages(raft) == ["1: appended t1 m1 r7"]
     raft.persisted(1, 0.0)
-    assert say(raft) == ["1: appended t1 m2 r7"]
+    assert take_messages(raft) == ["1: appended t1 m2 r7"]
 
 
 def test_follower_sends_one_answer_per_turn() -> None:
@@ -72,7 +72,7 @@ def test_follower_sends_one_answer_per_turn() -> None:
     raft.step(ONE, append("1/2", "1/3", round_=3), 0.0)
     raft.step(ONE, append("1/3", "1/4", round_=4), 0.0)
 
-    assert say(raft) == ["1: appended t1 m2 r4"]
+    assert take_messages(raft) == ["1: appended t1 m2 r4"]
 
 
 def test_follower_does_not_answer_same_round_twice() -> None:
@@ -92,7 +92,7 @@ def test_follower_rejects_append_with_gap() -> None:
 
     raft.step(ONE, append("1/4", "1/5"), 0.0)
 
-    assert say(raft) == ["1: rejected t1 at 4, try 1/2 r1"]
+    assert take_messages(raft) == ["1: rejected t1 at 4, try 1/2 r1"]
     assert show_log(raft) == "1/1 1/2"
 
 
@@ -103,7 +103,7 @@ def test_follower_skips_conflicting_term_in_rejection() -> None:
 
     raft.step(ONE, append("3/5", "6/6", term=6), 0.0)
 
-    assert say(raft) == ["1: rejected t6 at 5, try 2/3 r1"]
+    assert take_messages(raft) == ["1: rejected t6 at 5, try 2/3 r1"]
 
 
 def test_follower_drops_rejection_after_missing_entries_arrive() -> None:
@@ -114,7 +114,7 @@ def test_follower_drops_rejection_after_missing_entries_arrive() -> None:
     raft.step(ONE, append("1/1", "1/2"), 0.0)
     raft.step(ONE, append("1/2", "1/3"), 0.0)
 
-    assert say(raft) == []
+    assert take_messages(raft) == []
     assert show_log(raft) == "1/1 1/2 1/3"
 
 
@@ -144,7 +144,7 @@ def test_late_append_deletes_no_entries(late: Append) -> None:
     raft.step(ONE, late, 0.0)
 
     assert show_log(raft) == "1/1 1/2 1/3 1/4-6"
-    assert say(raft) == []
+    assert take_messages(raft) == []
 
 
 def test_follower_rejects_leader_that_contradicts_committed_entry() -> None:
@@ -174,7 +174,7 @@ def test_follower_acknowledges_only_matching_entries() -> None:
 
     raft.step(THREE, append("1/1", term=2, round_=3), 0.0)
 
-    assert say(raft) == ["3: appended t2 m1 r3"]
+    assert take_messages(raft) == ["3: appended t2 m1 r3"]
 
 
 def test_write_of_deleted_entries_does_not_confirm_new_ones() -> None:
@@ -189,10 +189,10 @@ def test_write_of_deleted_entries_does_not_confirm_new_ones() -> None:
     assert new is not None
 
     raft.persisted(old.token, 0.0)
-    assert say(raft) == []
+    assert take_messages(raft) == []
     raft.persisted(new.token, 0.0)
 
-    assert say(raft) == ["3: appended t2 m3 r1"]
+    assert take_messages(raft) == ["3: appended t2 m3 r1"]
 
 
 def test_unwritten_entries_need_no_truncation_on_disk() -> None:
@@ -254,9 +254,9 @@ def test_leader_pipelines_appends() -> None:
     raft = leader()
 
     raft.propose(b"x", 1, 0.0)
-    assert say(raft)[0] == "2: append t1 1/1 [1/2] c0 r1"
+    assert take_messages(raft)[0] == "2: append t1 1/1 [1/2] c0 r1"
     raft.propose(b"x", 1, 0.0)
-    assert say(raft)[0] == "2: append t1 1/2 [1/3] c0 r1"
+    assert take_messages(raft)[0] == "2: append t1 1/2 [1/3] c0 r1"
 
 
 def test_leader_sends_proposals_of_turn_in_one_append() -> None:
@@ -266,7 +266,7 @@ def test_leader_sends_proposals_of_turn_in_one_append() -> None:
     raft.propose(b"x", 1, 0.0)
     raft.propose(b"y", 2, 0.0)
 
-    assert say(raft) == ["2: append t1 1/1 [1/2 1/3-4] c0 r1", "3: append t1 1/1 [1/2 1/3-4] c0 r1"]
+    assert take_messages(raft) == ["2: append t1 1/1 [1/2 1/3-4] c0 r1", "3: append t1 1/1 [1/2 1/3-4] c0 r1"]
 
 
 def test_leader_splits_appends_at_max_append_bytes() -> None:
@@ -276,7 +276,7 @@ def test_leader_splits_appends_at_max_append_bytes() -> None:
     for _ in range(5):
         raft.propose(b"xx", 1, 0.0)
 
-    assert [line for line in say(raft) if line.startswith("2")] == [
+    assert [line for line in take_messages(raft) if line.startswith("2")] == [
         "2: append t1 1/1 [1/2 1/3] c0 r1",
         "2: append t1 1/3 [1/4 1/5] c0 r1",
         "2: append t1 1/5 [1/6] c0 r1",
@@ -290,7 +290,7 @@ def test_leader_sends_large_entry_batch_alone() -> None:
     raft.propose(b"x" * 99, 1, 0.0)
     raft.propose(b"y", 1, 0.0)
 
-    assert say(raft)[:2] == ["2: append t1 1/1 [1/2] c0 r1", "2: append t1 1/2 [1/3] c0 r1"]
+    assert take_messages(raft)[:2] == ["2: append t1 1/1 [1/2] c0 r1", "2: append t1 1/2 [1/3] c0 r1"]
 
 
 @pytest.mark.parametrize("limits", [{"max_inflight_appends": 2}, {"max_inflight_bytes": 6}])
@@ -299,15 +299,15 @@ def test_window_limits_unacknowledged_entries(limits: dict[str, int]) -> None:
     raft = limited(leader(), **limits)
     for peer in (TWO, THREE):
         acked(raft, peer, 1)
-    say(raft)
+    take_messages(raft)
 
     for _ in range(4):
         raft.propose(b"xxx", 1, 0.0)
-        lines = say(raft)
+        lines = take_messages(raft)
     assert lines == []
     acked(raft, TWO, 2)
 
-    assert "2: append t1 1/3 [1/4 1/5] c1 r1" in say(raft)
+    assert "2: append t1 1/3 [1/4 1/5] c1 r1" in take_messages(raft)
 
 
 def test_full_window_does_not_delay_heartbeats() -> None:
@@ -315,15 +315,15 @@ def test_full_window_does_not_delay_heartbeats() -> None:
     raft = limited(leader(), max_inflight_appends=1)
     for peer in (TWO, THREE):
         acked(raft, peer, 1)
-    say(raft)
+    take_messages(raft)
     raft.propose(b"x", 1, 0.0)
-    say(raft)
+    take_messages(raft)
     raft.propose(b"y", 1, 0.0)
-    assert say(raft) == []
+    assert take_messages(raft) == []
 
     raft.advance_time(raft.next_deadline())
 
-    assert say(raft) == ["2: append t1 1/2 [] c1 r2", "3: append t1 1/2 [] c1 r2"]
+    assert take_messages(raft) == ["2: append t1 1/2 [] c1 r2", "3: append t1 1/2 [] c1 r2"]
 
 
 def test_leader_sends_commit_index_at_once() -> None:
@@ -332,8 +332,8 @@ def test_leader_sends_commit_index_at_once() -> None:
 
     acked(raft, TWO, 1)
 
-    assert say(raft) == ["2: append t1 1/1 [] c1 r1", "3: append t1 1/1 [] c1 r1"]
-    assert say(raft) == []
+    assert take_messages(raft) == ["2: append t1 1/1 [] c1 r1", "3: append t1 1/1 [] c1 r1"]
+    assert take_messages(raft) == []
 
 
 def test_leader_sends_commit_index_with_next_entries() -> None:
@@ -343,7 +343,7 @@ def test_leader_sends_commit_index_with_next_entries() -> None:
     acked(raft, TWO, 1)
     raft.propose(b"x", 1, 0.0)
 
-    assert say(raft) == ["2: append t1 1/1 [1/2] c1 r1", "3: append t1 1/1 [1/2] c1 r1"]
+    assert take_messages(raft) == ["2: append t1 1/1 [1/2] c1 r1", "3: append t1 1/1 [1/2] c1 r1"]
 
 
 def test_heartbeat_starts_new_round() -> None:
@@ -352,7 +352,7 @@ def test_heartbeat_starts_new_round() -> None:
 
     raft.advance_time(0.05)
 
-    assert say(raft) == ["2: append t1 1/1 [] c0 r2", "3: append t1 1/1 [] c0 r2"]
+    assert take_messages(raft) == ["2: append t1 1/1 [] c0 r2", "3: append t1 1/1 [] c0 r2"]
 
 
 def test_leader_steps_back_one_term_per_rejection() -> None:
@@ -361,9 +361,9 @@ def test_leader_steps_back_one_term_per_rejection() -> None:
 
     rejected(raft, TWO, at=5, hint="2/4")
 
-    assert say(raft)[0] == "2: append t5 1/2 [] c0 r2"
+    assert take_messages(raft)[0] == "2: append t5 1/2 [] c0 r2"
     acked(raft, TWO, 2, round_=2)
-    assert say(raft) == ["2: append t5 1/2 [3/3 3/4 4/5 5/6] c0 r2"]
+    assert take_messages(raft) == ["2: append t5 1/2 [3/3 3/4 4/5 5/6] c0 r2"]
 
 
 def test_leader_rounds_hint_down_to_boundary() -> None:
@@ -372,7 +372,7 @@ def test_leader_rounds_hint_down_to_boundary() -> None:
 
     rejected(raft, TWO, at=9, hint="2/5")
 
-    assert say(raft)[0] == "2: append t3 1/1 [] c0 r2"
+    assert take_messages(raft)[0] == "2: append t3 1/1 [] c0 r2"
 
 
 def test_lost_append_causes_one_step_back() -> None:
@@ -380,52 +380,52 @@ def test_lost_append_causes_one_step_back() -> None:
     raft = leader()
     for _ in range(3):
         raft.propose(b"x", 1, 0.0)
-        say(raft)
+        take_messages(raft)
 
     rejected(raft, TWO, at=2, hint="1/1")
-    assert say(raft)[0] == "2: append t1 1/1 [] c0 r2"
+    assert take_messages(raft)[0] == "2: append t1 1/1 [] c0 r2"
     acked(raft, TWO, 1, round_=2)
-    assert "2: append t1 1/1 [1/2 1/3 1/4] c1 r2" in say(raft)
+    assert "2: append t1 1/1 [1/2 1/3 1/4] c1 r2" in take_messages(raft)
     rejected(raft, TWO, at=3, hint="1/1")
     rejected(raft, TWO, at=4, hint="1/1")
 
-    assert say(raft) == []
+    assert take_messages(raft) == []
 
 
 def test_leader_ignores_rejection_below_match_index() -> None:
     """match_index never decreases."""
     raft = leader("1/1 1/2")
     acked(raft, TWO, 3)
-    say(raft)
+    take_messages(raft)
 
     rejected(raft, TWO, at=2, hint="1/1", round_=1)
 
-    assert say(raft) == []
+    assert take_messages(raft) == []
 
 
 def test_step_back_to_match_index_needs_no_probe() -> None:
     """Acknowledged entries are durable, so the entries after them can be sent at once."""
     raft = leader()
     acked(raft, TWO, 1)
-    say(raft)
+    take_messages(raft)
     raft.propose(b"x", 1, 0.0)
     raft.propose(b"y", 1, 0.0)
-    say(raft)
+    take_messages(raft)
 
     rejected(raft, TWO, at=3, hint="1/1")
 
-    assert say(raft)[0] == "2: append t1 1/1 [1/2 1/3] c1 r2"
+    assert take_messages(raft)[0] == "2: append t1 1/1 [1/2 1/3] c1 r2"
 
 
 def test_acknowledgements_of_older_round_do_not_end_probing() -> None:
     """They were sent before the step back."""
     raft = leader("1/1 1/2 3/3")
     rejected(raft, TWO, at=3, hint="2/3")
-    say(raft)
+    take_messages(raft)
 
     acked(raft, TWO, 0, round_=1)
 
-    assert say(raft) == []
+    assert take_messages(raft) == []
 
 
 def test_leader_probes_disconnected_peer_at_last_sent_entry() -> None:
@@ -433,14 +433,14 @@ def test_leader_probes_disconnected_peer_at_last_sent_entry() -> None:
     raft = leader()
     acked(raft, TWO, 1)
     raft.propose(b"x", 1, 0.0)
-    say(raft)
+    take_messages(raft)
 
     raft.peer_lost(TWO, 0.0)
     raft.propose(b"y", 1, 0.0)
 
-    assert say(raft) == ["2: append t1 1/2 [] c1 r2", "3: append t1 1/2 [1/3] c1 r2"]
+    assert take_messages(raft) == ["2: append t1 1/2 [] c1 r2", "3: append t1 1/2 [1/3] c1 r2"]
     acked(raft, TWO, 1, round_=2)
-    assert say(raft) == ["2: append t1 1/2 [1/3] c1 r2"]
+    assert take_messages(raft) == ["2: append t1 1/2 [1/3] c1 r2"]
 
 
 def test_leader_probes_connecting_peer_at_once() -> None:
@@ -449,16 +449,16 @@ def test_leader_probes_connecting_peer_at_once() -> None:
 
     raft.peer_up(TWO, 0.0)
 
-    assert "2: append t1 1/1 [] c0 r2" in say(raft)
+    assert "2: append t1 1/1 [] c0 r2" in take_messages(raft)
 
 
 def test_leader_ignores_repeated_acknowledgement() -> None:
     """The network may deliver an acknowledgement twice, or late."""
     raft = leader()
     raft.propose(b"x", 1, 0.0)
-    say(raft)
+    take_messages(raft)
     acked(raft, TWO, 2)
-    say(raft)
+    take_messages(raft)
     assert raft.is_leader
     commit_index = raft.commit_index
 
@@ -466,7 +466,7 @@ def test_leader_ignores_repeated_acknowledgement() -> None:
     acked(raft, TWO, 1)
 
     assert raft.commit_index == commit_index
-    assert say(raft) == []
+    assert take_messages(raft) == []
 
 
 # Output for the driver.

@@ -17,7 +17,7 @@ from coord.raft.follower import Follower
 from .cluster import Cluster
 
 MEMBERS = st.integers(1, 5)
-CHANCE = st.integers(0, 1 << 30)
+CHOICE = st.integers(0, 1 << 30)
 SCHEDULES = int(os.environ.get("COORD_SCHEDULES", "15"))
 
 
@@ -59,9 +59,9 @@ class Schedule(RuleBasedStateMachine):
                 self.cluster.end_turn(one)
 
     @precondition(lambda self: self.cluster.wire)
-    @rule(chance=CHANCE, stays=st.booleans(), ends_turn=st.booleans())
-    def message_arrives(self, chance: int, stays: bool, ends_turn: bool) -> None:
-        letter = self.cluster.wire[chance % len(self.cluster.wire)]
+    @rule(choice=CHOICE, stays=st.booleans(), ends_turn=st.booleans())
+    def message_arrives(self, choice: int, stays: bool, ends_turn: bool) -> None:
+        letter = self.cluster.wire[choice % len(self.cluster.wire)]
         if not stays:
             self.cluster.wire.remove(letter)
         self.cluster.deliver(letter)
@@ -69,9 +69,9 @@ class Schedule(RuleBasedStateMachine):
             self.cluster.end_turn(letter.to)
 
     @precondition(lambda self: self.cluster.wire)
-    @rule(chance=CHANCE)
-    def message_is_lost(self, chance: int) -> None:
-        self.cluster.wire.pop(chance % len(self.cluster.wire))
+    @rule(choice=CHOICE)
+    def message_is_lost(self, choice: int) -> None:
+        self.cluster.wire.pop(choice % len(self.cluster.wire))
 
     @rule(number=MEMBERS)
     def disk_works(self, number: int) -> None:
@@ -89,13 +89,13 @@ class Schedule(RuleBasedStateMachine):
         else:
             self.cluster.crash(self.member(number), torn)
 
-    @rule(number=MEMBERS, is_told=st.booleans())
-    def member_takes_a_snapshot(self, number: int, is_told: bool) -> None:
+    @rule(number=MEMBERS, is_reported=st.booleans())
+    def member_takes_a_snapshot(self, number: int, is_reported: bool) -> None:
         one = self.member(number)
         if self.cluster.members[one].raft is not None and self.cluster.members[one].applied:
             place = self.cluster.snapshot_log_id(one)
             self.cluster.members[one].disk.save_snapshot(place)
-            if is_told:
+            if is_reported:
                 self.cluster.snapshot_saved(one, place)
 
     @rule(number=MEMBERS, ends_turn=st.booleans(), on_disk=st.booleans())
@@ -116,9 +116,9 @@ class Schedule(RuleBasedStateMachine):
             self.loaded.append((raft.member, place))
 
     @precondition(lambda self: self.loaded)
-    @rule(chance=CHANCE, stays=st.booleans(), ends_turn=st.booleans())
-    def snapshot_is_installed(self, chance: int, stays: bool, ends_turn: bool) -> None:
-        number, place = self.loaded[chance % len(self.loaded)]
+    @rule(choice=CHOICE, stays=st.booleans(), ends_turn=st.booleans())
+    def snapshot_is_installed(self, choice: int, stays: bool, ends_turn: bool) -> None:
+        number, place = self.loaded[choice % len(self.loaded)]
         if not stays:
             self.loaded.remove((number, place))
         self.cluster.install(number, place)

@@ -2,16 +2,16 @@
 
 import pytest
 
-from coord.raft import UNTOLD, MemberId, Raft
+from coord.raft import UNKNOWN_MEMBERSHIP, MemberId, Raft
 from coord.raft.follower import Follower
 from coord.raft.messages import AppendRejected, AppendReply, OfferSnapshot, PreVoteReply, VoteReply
 from coord.raft.types import Index, LogId, Round, Term
 from tests.tiers import seeds
 
+from .network_profile import NetworkProfile
 from .storm import Storm
 from .test_storms import USUAL
-from .texts import append, disk, follower, leader, member, place, save, say, show_log
-from .weather import NetworkProfile
+from .texts import append, disk, follower, leader, member, place, save, show_log, take_messages
 
 ONE, TWO, THREE = MemberId(1), MemberId(2), MemberId(3)
 
@@ -39,7 +39,7 @@ def with_peer_behind() -> Raft:
     snapshot."""
     raft = leader("3/31", start="3/30")
     rejected(raft, TWO, at=31, hint="1/5")
-    assert say(raft) == ["2: offer t4 3/30 r2", "3: append t4 4/32 [] c30 r2"]
+    assert take_messages(raft) == ["2: offer t4 3/30 r2", "3: append t4 4/32 [] c30 r2"]
     return raft
 
 
@@ -116,7 +116,7 @@ def test_late_append_before_start_deletes_no_entries(late: object) -> None:
     raft.step(ONE, late, 0.0)  # type: ignore[arg-type]
 
     assert show_log(raft) == "1/5 1/6"
-    assert say(raft) == ["1: appended t1 m6 r2"]
+    assert take_messages(raft) == ["1: appended t1 m6 r2"]
 
 
 def test_append_before_start_adds_new_entries() -> None:
@@ -127,7 +127,7 @@ def test_append_before_start_adds_new_entries() -> None:
     save(raft)
 
     assert show_log(raft) == "1/5 1/6"
-    assert say(raft) == ["1: appended t1 m6 r2"]
+    assert take_messages(raft) == ["1: appended t1 m6 r2"]
 
 
 def test_append_before_start_commits_only_its_own_entries() -> None:
@@ -149,7 +149,7 @@ def test_follower_answers_each_offer_once() -> None:
 
     raft.step(ONE, offer("1/9"), 0.3)
 
-    assert say(raft) == ["1: appended t1 m1 r2"]
+    assert take_messages(raft) == ["1: appended t1 m1 r2"]
     assert offered_to(raft) == (ONE, place("1/9"))
     assert raft.next_deadline() > 0.3 + 0.5
 
@@ -161,7 +161,7 @@ def test_follower_with_matching_log_needs_no_snapshot() -> None:
     raft.step(ONE, offer("1/4"), 0.0)
 
     assert offered_to(raft) is None
-    assert say(raft) == ["1: appended t1 m4 r2"]
+    assert take_messages(raft) == ["1: appended t1 m4 r2"]
 
 
 def test_follower_acknowledges_snapshot_after_log_restart() -> None:
@@ -170,9 +170,9 @@ def test_follower_acknowledges_snapshot_after_log_restart() -> None:
     raft.step(ONE, append("1/1", "1/2-3"), 0.0)
     old = raft.take_ready().persist
     raft.step(ONE, offer("1/9"), 0.0)
-    say(raft)
+    take_messages(raft)
 
-    assert raft.install(place("1/9"), UNTOLD)
+    assert raft.install(place("1/9"), UNKNOWN_MEMBERSHIP)
     ready = raft.take_ready()
 
     assert old is not None
@@ -182,9 +182,9 @@ def test_follower_acknowledges_snapshot_after_log_restart() -> None:
     assert (raft.commit_index, raft.last_index, show_log(raft)) == (9, 9, "")
     assert offered_to(raft) is None
     raft.persisted(old.token, 0.0)
-    assert say(raft) == []
+    assert take_messages(raft) == []
     raft.persisted(ready.persist.token, 0.0)
-    assert say(raft) == ["1: appended t1 m9 r2"]
+    assert take_messages(raft) == ["1: appended t1 m9 r2"]
 
 
 def test_install_deletes_entries_of_same_turn() -> None:
@@ -192,7 +192,7 @@ def test_install_deletes_entries_of_same_turn() -> None:
     raft = follower("1/1")
     raft.step(ONE, append("1/1", "1/2-3"), 0.0)
 
-    assert raft.install(place("1/9"), UNTOLD)
+    assert raft.install(place("1/9"), UNKNOWN_MEMBERSHIP)
     ready = raft.take_ready()
 
     assert ready.persist is not None
@@ -202,7 +202,7 @@ def test_install_deletes_entries_of_same_turn() -> None:
 def test_entries_after_snapshot_are_written_after_restart() -> None:
     """One write. Each prefix of it is a log that continues from the snapshot."""
     raft = follower("1/1")
-    assert raft.install(place("1/9"), UNTOLD)
+    assert raft.install(place("1/9"), UNKNOWN_MEMBERSHIP)
 
     raft.step(ONE, append("1/9", "1/10-12", commit=12), 0.0)
     ready = raft.take_ready()
@@ -217,7 +217,7 @@ def test_install_keeps_matching_log() -> None:
     """Entries after the snapshot may be acknowledged already, so they must be kept."""
     raft = follower("1/1 1/2 1/3")
 
-    assert raft.install(place("1/2"), UNTOLD)
+    assert raft.install(place("1/2"), UNKNOWN_MEMBERSHIP)
     ready = raft.take_ready()
 
     assert ready.persist is None
@@ -228,7 +228,7 @@ def test_install_deletes_conflicting_log() -> None:
     """The old log is longer, but conflicts with the leader's."""
     raft = follower("1/1 1/2-9", term=3)
 
-    assert raft.install(place("2/5"), UNTOLD)
+    assert raft.install(place("2/5"), UNKNOWN_MEMBERSHIP)
 
     assert (raft.last_index, raft.log.last_term, show_log(raft)) == (5, 2, "")
 
@@ -240,7 +240,7 @@ def test_member_does_not_install_old_snapshot(at: str) -> None:
     raft.step(ONE, append("1/3", commit=3), 0.0)
     raft.take_ready()
 
-    assert not raft.install(place(at), UNTOLD)
+    assert not raft.install(place(at), UNKNOWN_MEMBERSHIP)
     assert raft.take_ready().persist is None
 
 
@@ -249,7 +249,7 @@ def test_leader_does_not_install_snapshot() -> None:
     were committed."""
     raft = leader("1/1 1/2")
 
-    assert not raft.install(place("1/2"), UNTOLD)
+    assert not raft.install(place("1/2"), UNKNOWN_MEMBERSHIP)
     assert raft.commit_index == 0
 
 
@@ -271,7 +271,7 @@ def test_offer_ends_when_leader_sends_entries() -> None:
     raft.step(ONE, offer("1/9"), 0.0)
     assert offered_to(raft) == (ONE, place("1/20"))
 
-    raft.install(place("1/9"), UNTOLD)
+    raft.install(place("1/9"), UNKNOWN_MEMBERSHIP)
 
     assert offered_to(raft) is None
 
@@ -283,12 +283,12 @@ def test_candidate_becomes_follower_after_install() -> None:
     raft.advance_time(raft.next_deadline())
     raft.step(THREE, PreVoteReply(Term(2), granted=True), 2.0)
 
-    assert raft.install(place("1/9"), UNTOLD)
+    assert raft.install(place("1/9"), UNKNOWN_MEMBERSHIP)
     save(raft)
     raft.step(THREE, VoteReply(Term(2), granted=True), 2.0)
 
     assert not raft.is_leader
-    assert not any("vote?" in line for line in say(raft))
+    assert not any("vote?" in line for line in take_messages(raft))
 
 
 # Leaders.
@@ -299,10 +299,10 @@ def test_leader_offers_snapshot_once_per_round() -> None:
     raft = with_peer_behind()
 
     raft.propose(b"x", 1, 0.0)
-    assert say(raft) == ["3: append t4 4/32 [4/33] c30 r2"]
+    assert take_messages(raft) == ["3: append t4 4/32 [4/33] c30 r2"]
     raft.advance_time(raft.next_deadline())
 
-    assert say(raft)[0] == "2: offer t4 3/30 r3"
+    assert take_messages(raft)[0] == "2: offer t4 3/30 r3"
 
 
 def test_peer_stays_behind_after_confirming_offer() -> None:
@@ -315,7 +315,7 @@ def test_peer_stays_behind_after_confirming_offer() -> None:
     acked(raft, TWO, 17, round_=2)
     raft.advance_time(raft.next_deadline())
 
-    assert say(raft)[0] == "2: offer t4 3/30 r3"
+    assert take_messages(raft)[0] == "2: offer t4 3/30 r3"
 
 
 def test_leader_sends_entries_after_installed_snapshot() -> None:
@@ -324,7 +324,7 @@ def test_leader_sends_entries_after_installed_snapshot() -> None:
 
     acked(raft, TWO, 30, round_=2)
 
-    assert say(raft) == ["2: append t4 3/30 [3/31 4/32] c30 r2"]
+    assert take_messages(raft) == ["2: append t4 3/30 [3/31 4/32] c30 r2"]
 
 
 def test_leader_offers_newest_snapshot_after_old_one() -> None:
@@ -338,7 +338,7 @@ def test_leader_offers_newest_snapshot_after_old_one() -> None:
     acked(raft, TWO, 30, round_=2)
     raft.advance_time(raft.next_deadline())
 
-    assert say(raft)[0] == "2: offer t4 4/32 r3"
+    assert take_messages(raft)[0] == "2: offer t4 4/32 r3"
 
 
 def test_leader_offers_newest_snapshot_if_log_starts_earlier() -> None:
@@ -351,7 +351,7 @@ def test_leader_offers_newest_snapshot_if_log_starts_earlier() -> None:
 
     raft.advance_time(raft.next_deadline())
 
-    assert say(raft)[0] == "2: offer t4 4/32 r3"
+    assert take_messages(raft)[0] == "2: offer t4 4/32 r3"
 
 
 def test_peer_continues_from_older_snapshot() -> None:
@@ -360,11 +360,11 @@ def test_peer_continues_from_older_snapshot() -> None:
     acked(raft, THREE, 32, round_=2)
     raft.take_ready()
     raft.snapshot_saved(place("4/32"))
-    say(raft)
+    take_messages(raft)
 
     acked(raft, TWO, 30, round_=2)
 
-    assert say(raft) == ["2: append t4 3/30 [3/31 4/32] c32 r2"]
+    assert take_messages(raft) == ["2: append t4 3/30 [3/31 4/32] c32 r2"]
 
 
 def test_compaction_leads_to_snapshot_offer() -> None:
@@ -378,7 +378,7 @@ def test_compaction_leads_to_snapshot_offer() -> None:
 
     raft.compact(Index(2))
 
-    assert "2: offer t2 1/2 r4" in say(raft)
+    assert "2: offer t2 1/2 r4" in take_messages(raft)
 
 
 def test_leader_repeats_offer_after_lost_connection() -> None:
@@ -386,10 +386,10 @@ def test_leader_repeats_offer_after_lost_connection() -> None:
     raft = with_peer_behind()
 
     raft.peer_lost(TWO, 0.0)
-    assert say(raft) == ["2: offer t4 3/30 r3", "3: append t4 4/32 [] c30 r3"]
+    assert take_messages(raft) == ["2: offer t4 3/30 r3", "3: append t4 4/32 [] c30 r3"]
     raft.peer_up(TWO, 0.0)
 
-    assert say(raft)[0] == "2: offer t4 3/30 r4"
+    assert take_messages(raft)[0] == "2: offer t4 3/30 r4"
 
 
 def test_leader_ignores_old_rejection_of_peer_behind() -> None:
@@ -397,11 +397,11 @@ def test_leader_ignores_old_rejection_of_peer_behind() -> None:
     raft = with_peer_behind()
 
     rejected(raft, TWO, at=32, hint="1/5", round_=1)
-    assert say(raft) == []
+    assert take_messages(raft) == []
     acked(raft, TWO, 30, round_=2)
     rejected(raft, TWO, at=31, hint="1/5", round_=1)
 
-    assert say(raft) == ["2: append t4 3/30 [3/31 4/32] c30 r2"]
+    assert take_messages(raft) == ["2: append t4 3/30 [3/31 4/32] c30 r2"]
 
 
 def test_peer_with_older_term_at_start_is_behind() -> None:
@@ -410,7 +410,7 @@ def test_peer_with_older_term_at_start_is_behind() -> None:
 
     rejected(raft, TWO, at=31, hint="2/30")
 
-    assert say(raft)[0] == "2: offer t4 3/30 r2"
+    assert take_messages(raft)[0] == "2: offer t4 3/30 r2"
 
 
 def test_leader_probes_peer_at_start_of_log() -> None:
@@ -419,7 +419,7 @@ def test_leader_probes_peer_at_start_of_log() -> None:
 
     rejected(raft, TWO, at=31, hint="3/30")
 
-    assert say(raft)[0] == "2: append t4 3/30 [] c30 r2"
+    assert take_messages(raft)[0] == "2: append t4 3/30 [] c30 r2"
 
 
 def test_peer_behind_counts_for_reads_and_quorum() -> None:
@@ -435,7 +435,7 @@ def test_peer_behind_counts_for_reads_and_quorum() -> None:
     storm.post(leader_now.member, lambda: _compact(storm, leader_now.member))
     storm.run(0.1)
     storm.crash(down)
-    storm.weather = NetworkProfile(proposals=50.0, reads=50.0, fetch=1e9)
+    storm.network = NetworkProfile(proposals=50.0, reads=50.0, fetch=1e9)
     storm.restart(late)
     term, answered = leader_now.term, len(storm.cluster.answers)
 

@@ -7,8 +7,8 @@ import pytest
 from coord.raft import Config, MemberId, Raft
 from tests.tiers import seeds
 
-from .storm import Storm, weather_the_storm
-from .weather import CLEAR, NetworkProfile
+from .network_profile import CLEAR, NetworkProfile
+from .storm import Storm, run_storm
 
 USUAL = Config(member=MemberId(1), voters=(MemberId(1),), incarnation=0)
 STORMS = 12
@@ -18,13 +18,13 @@ STORMS = 12
 def test_cluster_recovers_from_random_faults(seed: int) -> None:
     """Checks the invariants after every turn. After the faults end: a leader soon, progress, and no further
     elections."""
-    weather_the_storm(seed, seconds=3.0)
+    run_storm(seed, seconds=3.0)
 
 
 @pytest.mark.ci
 def test_same_seed_gives_same_schedule() -> None:
     """A failure is reproducible: nothing depends on hashes, object ids or the real clock."""
-    storms = [weather_the_storm(4, seconds=2.0) for _ in range(2)]
+    storms = [run_storm(4, seconds=2.0) for _ in range(2)]
 
     assert storms[0].cluster.events == storms[1].cluster.events
     assert storms[0].cluster.witness.history == storms[1].cluster.witness.history

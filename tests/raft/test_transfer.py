@@ -8,7 +8,7 @@ from coord.raft.messages import AppendReply, TimeoutNow
 from coord.raft.ready import DiskStalled, TransferAborted, TransferStarted
 from coord.raft.types import Index, Round, Term
 
-from .texts import follower, leader, member, save, save_and_say, say
+from .texts import follower, leader, member, save, save_and_take_messages, take_messages
 
 ONE, TWO, THREE = MemberId(1), MemberId(2), MemberId(3)
 
@@ -21,7 +21,7 @@ def test_leader_transfers_to_up_to_date_target_at_once() -> None:
     """The leader sends TimeoutNow at once if the target's log is up-to-date (step 3)."""
     raft = leader()
     acked(raft, THREE, 1)
-    say(raft)
+    take_messages(raft)
 
     raft.transfer_leadership(0.1)
     ready = raft.take_ready()
@@ -37,12 +37,12 @@ def test_leader_replicates_to_target_first() -> None:
     save(raft)
 
     raft.transfer_leadership(0.0, to=TWO)
-    assert say(raft) == []
+    assert take_messages(raft) == []
     acked(raft, TWO, 1)
-    assert "2: timeout-now t1" not in say(raft)
+    assert "2: timeout-now t1" not in take_messages(raft)
     acked(raft, TWO, 2)
 
-    assert "2: timeout-now t1" in say(raft)
+    assert "2: timeout-now t1" in take_messages(raft)
 
 
 def test_leader_refuses_proposals_during_transfer() -> None:
@@ -63,12 +63,12 @@ def test_leader_repeats_timeout_now_with_each_heartbeat() -> None:
     raft = leader()
     acked(raft, TWO, 1)
     raft.transfer_leadership(0.0, to=TWO)
-    assert "2: timeout-now t1" in say(raft)
-    assert say(raft) == []
+    assert "2: timeout-now t1" in take_messages(raft)
+    assert take_messages(raft) == []
 
     raft.advance_time(raft.next_deadline())
 
-    assert "2: timeout-now t1" in say(raft)
+    assert "2: timeout-now t1" in take_messages(raft)
 
 
 def test_leader_aborts_transfer_after_election_timeout() -> None:
@@ -96,7 +96,7 @@ def test_leader_chooses_reachable_target_with_longest_log() -> None:
     for peer, match in ((TWO, 1), (THREE, 2), (MemberId(4), 1), (MemberId(5), 2)):
         acked(raft, peer, match)
     raft.peer_lost(THREE, 0.0)
-    say(raft)
+    take_messages(raft)
 
     raft.transfer_leadership(0.0)
 
@@ -110,7 +110,7 @@ def test_target_starts_election_at_once() -> None:
     raft.step(ONE, TimeoutNow(Term(1)), 0.1)
 
     assert raft.term == 2
-    assert save_and_say(raft) == ["1: vote? t2 1/1 transfer", "3: vote? t2 1/1 transfer"]
+    assert save_and_take_messages(raft) == ["1: vote? t2 1/1 transfer", "3: vote? t2 1/1 transfer"]
 
 
 def test_member_rejects_timeout_now_of_non_leader() -> None:
@@ -139,7 +139,7 @@ def test_follower_and_single_member_ignore_transfer_request() -> None:
     """A server that is stopping calls this in any role."""
     lagging = follower("1/1")
     lagging.transfer_leadership(0.0)
-    assert say(lagging) == []
+    assert take_messages(lagging) == []
 
     alone = member(voters=(1,))
     save(alone)

@@ -181,12 +181,12 @@ def sent_in(ready: Ready) -> list[Outgoing]:
     return ready.messages + ready.notices
 
 
-def say(raft: Raft) -> list[str]:
+def take_messages(raft: Raft) -> list[str]:
     """End the turn; return its messages as texts such as "2: vote yes t1", with the receiver first."""
     return [f"{to}: {render(message)}" for to, message in sent_in(raft.take_ready())]
 
 
-def save_and_say(raft: Raft) -> list[str]:
-    """Like `say`, including the messages after the disk write of this turn is complete."""
+def save_and_take_messages(raft: Raft) -> list[str]:
+    """Like `take_messages`, including the messages after the disk write of this turn is complete."""
     ready = save(raft)
-    return [f"{to}: {render(message)}" for to, message in sent_in(ready)] + say(raft)
+    return [f"{to}: {render(message)}" for to, message in sent_in(ready)] + take_messages(raft)

@@ -9,10 +9,10 @@ import pytest
 
 from coord.frontend import listings as module
 from coord.frontend.listings import (
+    ATTEMPTS_PER_SPEEDUP,
     CHUNK,
     MAX_CACHED_BYTES,
     MAX_ENCODED,
-    PATIENCE,
     Listing,
     Listings,
     encode_names,
@@ -121,7 +121,7 @@ def test_listing_is_completed_while_children_change() -> None:
     children = children_of("/a", [f"{number}" for number in range(5 * MAX_ENCODED)])
     listings = Listings()
     listing = listings.of("/a")
-    for attempt in range(10 * PATIENCE):
+    for attempt in range(10 * ATTEMPTS_PER_SPEEDUP):
         if listings.update(listing, parent(children, attempt), attempt):
             break
         for path in random.sample(list(children), MAX_ENCODED // CHUNK * 2):

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from coord.raft.leader import Leader
 from coord.raft.types import MemberId
 from coord.replica.events import MembersKnown
-from coord.replica.leadership.membership_changes import ALL_PATIENCE
+from coord.replica.leadership.membership_changes import CATCH_UP_TIMEOUT_FACTOR
 from coord.replica.restart import AddedAgain
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
@@ -251,7 +251,7 @@ def test_member_that_never_catches_up_is_given_up() -> None:
     world.cut_off.add(MemberId(4))
     world.pass_time(1.0)
     newcomer = proposer._changes._newcomers[MemberId(4)]
-    for _ in range(3 * ALL_PATIENCE):
+    for _ in range(3 * CATCH_UP_TIMEOUT_FACTOR):
         newcomer.moved_at = world.now
         world.pass_time(MEMBER_CHANGE_TIMEOUT / 2)
     assert parts(world) == ([1, 2, 3], [])
@@ -304,7 +304,7 @@ def test_removed_leader_transfers_leadership_first() -> None:
 def test_leader_without_vote_leaves_the_next_change_to_its_successor(monkeypatch: pytest.MonkeyPatch) -> None:
     """Regression test (seed 260): it steps down with its next heartbeat, which is held up here. Until then, it took
     itself for a new member whose progress it had to measure, and stopped with a KeyError."""
-    monkeypatch.setattr("coord.replica.leadership.membership_changes.HAND_OVERS", 0)
+    monkeypatch.setattr("coord.replica.leadership.membership_changes.LEADERSHIP_TRANSFER_ATTEMPTS", 0)
     leave = Leader._leave
     monkeypatch.setattr(Leader, "_leave", lambda self, raft, now: setattr(self, "deadline", now + 0.1))
     world = World(3)

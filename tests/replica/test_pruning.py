@@ -3,7 +3,7 @@
 import pytest
 
 from coord.frontend.events import ReplyTooLong
-from coord.replica.leadership.expiry import MAX_LOOKED_AT
+from coord.replica.leadership.expiry import MAX_CHECKED_ZNODES
 from coord_protocol.errors import Code, FrameTooLarge
 from coord_protocol.multi import decode_multi_response, encode_multi_request
 from coord_protocol.records import OPEN_ACL_UNSAFE
@@ -69,7 +69,7 @@ def test_many_expired_znodes_are_deleted_in_parts() -> None:
     """Otherwise the duration of a turn would grow with the number of znodes."""
     world = World()
     client = connected(world)
-    for number in range(2 * MAX_LOOKED_AT + 1):
+    for number in range(2 * MAX_CHECKED_ZNODES + 1):
         client.request(OpCode.CREATE_TTL, create_ttl(f"/{number}", 1))
     world.settle()
     expirable = world.leader.machine.tree.expirable
@@ -80,7 +80,7 @@ def test_many_expired_znodes_are_deleted_in_parts() -> None:
         if len(expirable) != sizes[-1]:
             sizes.append(len(expirable))
 
-    assert sizes == [2 * MAX_LOOKED_AT + 1, MAX_LOOKED_AT + 1, 1, 0]
+    assert sizes == [2 * MAX_CHECKED_ZNODES + 1, MAX_CHECKED_ZNODES + 1, 1, 0]
 
 
 @pytest.mark.parametrize(

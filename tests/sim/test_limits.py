@@ -94,7 +94,7 @@ NOT_DRAWN = {
     ),
     "an upper bound for a share of a limit that is drawn": ("tree.watches.RESERVED_WATCH_BYTES",),
     "the default of a field of `Profile`": ("config.RETAINED_LOG_BYTES", "storage.wal.SEGMENT_BYTES"),
-    "a guarantee: a server can start from the older of two snapshots": ("storage.snapshot_files.KEPT",),
+    "a guarantee: a server can start from the older of two snapshots": ("storage.snapshot_files.KEPT_SNAPSHOTS",),
     "a limit of the handshake between members, of which the simulator runs only the decisions": (
         "transport.authentication._TAG_BYTES",
         "transport.credentials._RECORD_HEAD_BYTES",

@@ -5,7 +5,7 @@ import pytest
 from coord.raft.types import MemberId
 from coord.replica.snapshots.disk_work import ChunkRead, SnapshotReceived
 from coord.storage import CorruptIdentity, CorruptSnapshot, NewerFormat, Store
-from coord.storage.history import NOTHING
+from coord.storage.history import EMPTY_SUMMARY
 from coord.storage.snapshot_format import PIECE_HEAD
 from tests.storage.building import append
 from tests.storage.lives import (
@@ -119,7 +119,7 @@ def test_snapshot_of_newer_release_is_refused(monkeypatch: pytest.MonkeyPatch) -
 def test_unfinished_snapshot_is_deleted_at_start() -> None:
     files = two_snapshots()
     store = live_store(files)
-    store.snapshots.begin(place(7), CLUSTER, NOTHING)
+    store.snapshots.begin(place(7), CLUSTER, EMPTY_SUMMARY)
 
     live_store(files)
 

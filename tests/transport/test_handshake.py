@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coord.raft.configuration import UNTOLD, Configuration, MemberInfo, Membership
+from coord.raft.configuration import UNKNOWN_MEMBERSHIP, Configuration, MemberInfo, Membership
 from coord.raft.types import Index, MemberId
 from coord.transport import handshake
 from coord.transport.handshake import (
@@ -209,11 +209,13 @@ def test_lagging_member_accepts_replaced_directory() -> None:
 
 def test_joining_member_accepts_any_member() -> None:
     """A joining member does not know the members yet, and learns them from one of them."""
-    assert_linked(standpoint(FOUR, known=UNTOLD), standpoint(NINE, known=membership(9, Configuration((FOUR, NINE)))))
+    assert_linked(
+        standpoint(FOUR, known=UNKNOWN_MEMBERSHIP), standpoint(NINE, known=membership(9, Configuration((FOUR, NINE))))
+    )
 
 
 def test_joining_member_can_dial_unknown_member() -> None:
-    new = standpoint(FOUR, known=UNTOLD)
+    new = standpoint(FOUR, known=UNKNOWN_MEMBERSHIP)
     old = standpoint(TWO, cluster=7, known=membership(9, Configuration((ONE, TWO), learners=(FOUR,))))
 
     asked, _ = follow(accepting(old), new.hello_to(ANY_MEMBER).encode())
@@ -225,7 +227,7 @@ def test_joining_member_can_dial_unknown_member() -> None:
 @pytest.mark.parametrize(
     ("ours", "theirs", "text"),
     [
-        (9, UNTOLD, "member 4 is not in the cluster's configuration: run `coord member add 4 HOST:PORT`"),
+        (9, UNKNOWN_MEMBERSHIP, "member 4 is not in the cluster's configuration: run `coord member add 4 HOST:PORT`"),
         (9, membership(9), r"member 4 was removed from the cluster \(configuration 9\).*directory is no longer needed"),
         (9, membership(7, Configuration((FOUR,))), "was removed .*`coord member add 4 HOST:PORT` .* an empty one"),
         (0, membership(0, Configuration((FOUR,))), r"member 4 is not in \[members\], which are 1, 2, 3: .* the same"),
@@ -251,7 +253,7 @@ def test_member_with_same_directory_is_linked(known: Membership, announced: Mapp
 @pytest.mark.parametrize(
     ("known", "announced"), [(membership(4, seated((ONE, 6))), {ONE: 8}), (membership(4), {ONE: 6})]
 )
-@pytest.mark.parametrize("theirs", [UNTOLD, membership(4)])
+@pytest.mark.parametrize("theirs", [UNKNOWN_MEMBERSHIP, membership(4)])
 def test_member_with_other_directory_is_refused(
     known: Membership, announced: Mapping[MemberId, int], theirs: Membership
 ) -> None:

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 import pytest
 import trio
 
-from coord.raft.configuration import UNTOLD, Configuration, MemberInfo, Membership
+from coord.raft.configuration import UNKNOWN_MEMBERSHIP, Configuration, MemberInfo, Membership
 from coord.raft.messages import NewerTerm
 from coord.raft.types import BEFORE_FIRST, Index, MemberId, Term
 from coord.replica.messages import Forward, PeerMessage
@@ -115,7 +115,7 @@ class Member:
         self.listener = listener
         self.cluster = cluster
         self.incarnation = 5
-        self.membership = UNTOLD
+        self.membership = UNKNOWN_MEMBERSHIP
         self.credentials = Credentials()
         self.links: list[Link] = []
         self.directories: dict[MemberId, int] = {}

@@ -33,7 +33,7 @@ def main() -> int:
     began = time.monotonic()
     failed = znodes = snapshots = 0
     for seed in range(options.first, options.first + options.rounds):
-        directory = Path(tempfile.mkdtemp(prefix=f"moving-{seed}-"))  # kept if the round ends with an error
+        directory = Path(tempfile.mkdtemp(prefix=f"zookeeper-import-{seed}-"))  # kept if the round ends with an error
         done = (crash_ensemble if options.ensemble else crash)(directory, seed)
         znodes, snapshots = znodes + done.znodes, snapshots + done.snapshots
         if not done.differences:

@@ -8,8 +8,8 @@ from pathlib import Path
 from coord.backup.errors import BootstrapError
 from coord.backup.validation import validate
 from coord.storage.errors import DamagedFile
-from coord.zookeeper_import.arrival import arrive
-from coord.zookeeper_import.files import Found, ServerFiles
+from coord.zookeeper_import.conversion import convert
+from coord.zookeeper_import.files import LoadedTree, ServerFiles
 
 
 @contextmanager
@@ -24,15 +24,15 @@ def damaged(path: Path, offset: int, mask: int = 0xFF) -> Iterator[None]:
             os.pwrite(file.fileno(), byte, offset)
 
 
-def state_of(found: Found) -> bytes:
+def state_of(found: LoadedTree) -> bytes:
     """Digest of the imported state. The tree itself cannot be compared, because quota usage is in snapshots but in no
     log."""
-    machine, _ = arrive(found.tree, found.zxid, b"")
+    machine, _ = convert(found.tree, found.zxid, b"")
     validate(machine)  # it counts the usage again
     return machine.digest()
 
 
-def is_refused(directory: Path, name: str, sound: Found) -> bool:
+def is_refused(directory: Path, name: str, sound: LoadedTree) -> bool:
     """Whether the damage is detected. If the import succeeds, its result must be the same as without damage."""
     try:
         found = ServerFiles(directory, None).read()

@@ -18,7 +18,7 @@ from tests.bench.kinds import ZOOKEEPER_JAR
 from tests.conftest import serving
 from tests.java import SHORT_LIVED
 
-PATIENCE = 60.0  # seconds; a JVM on a busy machine
+JVM_TIMEOUT = 60.0  # seconds; a JVM on a busy machine
 
 Tree = dict[str, tuple[bytes, ZnodeStat, list[tuple[int, str, str]]]]
 """Data, Stat and ACL of each znode."""
@@ -56,7 +56,7 @@ class CreateTTL(Create):  # type: ignore[misc]
 def create_special(client: KazooClient, request: Create) -> None:
     result = client.handler.async_result()
     client._call(request, result)
-    result.get(PATIENCE)
+    result.get(JVM_TIMEOUT)
 
 
 @dataclass(frozen=True)
@@ -91,7 +91,7 @@ def zookeeper(
 @contextlib.contextmanager
 def client_of(address: str, **options: Any) -> Iterator[KazooClient]:
     client = KazooClient(address, **options)
-    client.start(timeout=PATIENCE)
+    client.start(timeout=JVM_TIMEOUT)
     try:
         yield client
     finally:
@@ -145,8 +145,8 @@ def tree_of(client: KazooClient) -> Tree:
         ]
         level = []
         for path, got, acls, children in asked:
-            data, stat = got.get(timeout=PATIENCE)
-            entries = [(acl.perms, acl.id.scheme, acl.id.id) for acl in acls.get(timeout=PATIENCE)[0]]
+            data, stat = got.get(timeout=JVM_TIMEOUT)
+            entries = [(acl.perms, acl.id.scheme, acl.id.id) for acl in acls.get(timeout=JVM_TIMEOUT)[0]]
             found[path] = (data, stat, entries)
-            level += [f"{path.rstrip('/')}/{child}" for child in children.get(timeout=PATIENCE)]
+            level += [f"{path.rstrip('/')}/{child}" for child in children.get(timeout=JVM_TIMEOUT)]
     return found

@@ -1,4 +1,4 @@
-"""Conversion of ZooKeeper's tree to the state of a new cluster. `test_arrival` tests the clients' view."""
+"""Conversion of ZooKeeper's tree to the state of a new cluster. `test_real_zookeeper` tests the clients' view."""
 
 from pathlib import Path
 
@@ -13,7 +13,7 @@ from coord.tree.acl import OPEN
 from coord.tree.machine import Machine
 from coord.tree.restore import RestoredCluster
 from coord.tree.znode import CONTAINER_TTL
-from coord.zookeeper_import.arrival import arrive
+from coord.zookeeper_import.conversion import convert
 from coord.zookeeper_import.old_tree import CONTAINER, OldTree, OldZnode, owner_for
 from tests.backup.building import new_member
 from tests.tree.invariants import check_invariants
@@ -35,8 +35,8 @@ def tree_with(znodes: dict[str, OldZnode], sessions: dict[int, int] | None = Non
 def new_cluster(
     tree: OldTree, zxid: int, directory: Path, fingerprint: bytes = FINGERPRINT
 ) -> tuple[Machine, RestoredCluster]:
-    machine, arrived = arrive(tree, zxid, fingerprint)
-    return machine, bootstrap_member(machine, arrived, new_member(), RealFiles(str(directory)))
+    machine, log_end = convert(tree, zxid, fingerprint)
+    return machine, bootstrap_member(machine, log_end, new_member(), RealFiles(str(directory)))
 
 
 @pytest.mark.parametrize("epoch", [0, 3000, 1 << 20, 1 << 28])
@@ -51,7 +51,7 @@ def test_zxids_continue_above_highest_epoch(tmp_path: Path, epoch: int) -> None:
 
 def test_impossible_epoch_is_refused() -> None:
     with pytest.raises(BootstrapError, match="no ensemble comes to"):
-        arrive(tree_with({}), 1 << 62, FINGERPRINT)
+        convert(tree_with({}), 1 << 62, FINGERPRINT)
 
 
 def test_znode_without_known_acl_is_refused(tmp_path: Path) -> None:
@@ -60,7 +60,7 @@ def test_znode_without_known_acl_is_refused(tmp_path: Path) -> None:
     lost.acl = None
 
     with pytest.raises(BootstrapError, match="the ACL of /a is neither in the snapshot nor in a log"):
-        arrive(tree_with({"/a": lost}), 9, FINGERPRINT)
+        convert(tree_with({"/a": lost}), 9, FINGERPRINT)
 
 
 def test_only_sessions_and_their_znodes_end(tmp_path: Path) -> None:
@@ -102,12 +102,12 @@ def test_other_files_give_other_cluster_id_and_secret(tmp_path: Path) -> None:
 
 def test_written_directory_is_verified(tmp_path: Path) -> None:
     """The command must not report success for a directory that a server cannot load."""
-    machine, arrived = arrive(tree_with({"/a": old()}), 9, FINGERPRINT)
+    machine, log_end = convert(tree_with({"/a": old()}), 9, FINGERPRINT)
     root = machine.znodes["/"]
     machine.znodes["/"] = replace(root, child_count=root.child_count + 1)
 
     with pytest.raises(BootstrapError, match="/ should have 2 children"):
-        Plan(new_member(), tmp_path / "new").carry_out(machine, arrived, [])
+        Plan(new_member(), tmp_path / "new").carry_out(machine, log_end, [])
 
 
 def test_quota_usage_is_counted_again(tmp_path: Path) -> None:
@@ -128,6 +128,6 @@ def test_quota_usage_is_counted_again(tmp_path: Path) -> None:
 
 
 def test_overflowed_child_counter_continues() -> None:
-    machine, _ = arrive(tree_with({"/a": old(cversion=-(2**31))}), 9, FINGERPRINT)
+    machine, _ = convert(tree_with({"/a": old(cversion=-(2**31))}), 9, FINGERPRINT)
 
     assert machine.znodes["/a"].creates == 2**31

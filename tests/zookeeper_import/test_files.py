@@ -7,7 +7,7 @@ import pytest
 
 from coord.backup.errors import BootstrapError
 from coord.storage.errors import DamagedFile
-from coord.zookeeper_import.files import Found, ServerFiles
+from coord.zookeeper_import.files import LoadedTree, ServerFiles
 from coord.zookeeper_import.old_tree import CONTAINER, ttl_of
 from tests.zookeeper_import.damage import damaged, is_refused
 from tests.zookeeper_import.writing import (
@@ -49,11 +49,11 @@ def written(directory: Path, files: dict[str, bytes]) -> Path:
     return directory
 
 
-def read(directory: Path, logs: Path | None = None) -> Found:
+def read(directory: Path, logs: Path | None = None) -> LoadedTree:
     return ServerFiles(directory, logs).read()
 
 
-def after(directory: Path, *entries: bytes, base: bytes | None = None) -> Found:
+def after(directory: Path, *entries: bytes, base: bytes | None = None) -> LoadedTree:
     base = snapshot().finished() if base is None else base
     return read(written(directory, {"snapshot.0": base, "log.1": log_file(*entries)}))
 

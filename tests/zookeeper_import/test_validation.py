@@ -17,7 +17,7 @@ from coord.tree.acl import ADMIN, READ, SUPER, Acl, permits
 from coord.tree.machine import Machine
 from coord.tree.quotas import LIMITS, QUOTA_PATH, STATS
 from coord.tree.tree import CONFIG_PATH, Tree
-from coord.zookeeper_import.arrival import arrive
+from coord.zookeeper_import.conversion import convert
 from coord.zookeeper_import.old_tree import CONTAINER, OldZnode, owner_for
 from coord_protocol.extensions import EXTENSIONS_PATH
 from coord_protocol.paths import MAX_DEPTH, MAX_PATH_LENGTH, parent_of
@@ -41,7 +41,7 @@ def validated(znodes: Mapping[str, OldZnode]) -> tuple[Machine, list[Dropped]]:
     tree = tree_with({path: znodes.get(path) or old() for path in sorted(paths, key=len)})
     for znode in tree.znodes.values():
         znode.cversion = len(znode.children)
-    machine, _ = arrive(tree, 9, FINGERPRINT)
+    machine, _ = convert(tree, 9, FINGERPRINT)
     dropped = validate(machine)
     check_invariants(machine)
     assert validate(machine) == [], "what is left is valid"
@@ -129,7 +129,7 @@ def test_oldest_policies_stay_if_there_are_too_many(monkeypatch: pytest.MonkeyPa
 
     for seed in range(3):
         tree = tree_with({POLICY_PATH: old(), **dict(Random(seed).sample(policies, len(policies)))})
-        machine, _ = arrive(tree, 9, FINGERPRINT)
+        machine, _ = convert(tree, 9, FINGERPRINT)
         assert [one.path for one in validate(machine)] == [f"{POLICY_PATH}/a", f"{POLICY_PATH}/b"]
         digests.add(machine.digest())
 

@@ -23,7 +23,7 @@ from coord.tree.znode import Znode, wrap32
 from coord_protocol.paths import parent_of
 from coord_protocol.policies import DataType
 
-_LEVELS_PER_WORK_UNIT: Final = 16
+_ANCESTORS_PER_WORK_UNIT: Final = 16
 """Number of ancestors whose sizes take as long to update as the rest of a refresh."""
 
 _NO_ENTRIES: Final[dict[DeltaId, Entry]] = {}
@@ -121,7 +121,7 @@ class View:
 
     def work_for(self, path: str) -> int:
         """Return the time that a refresh of this znode takes, in multiples of the time for a small znode."""
-        return work_for(self._machine.znodes.get(path)) + path.count("/") // _LEVELS_PER_WORK_UNIT
+        return work_for(self._machine.znodes.get(path)) + path.count("/") // _ANCESTORS_PER_WORK_UNIT
 
     def type_of(self, path: str) -> DataType | None:
         policies = self._machine.tree.policies

@@ -9,7 +9,7 @@ import click
 from rich.console import Console
 
 from coord.backup.archive import Archive
-from coord.backup.download import Done, back_up
+from coord.backup.download import BackupResult, back_up
 from coord.backup.errors import DATA_ERRORS
 from coord.backup.manifest import Manifest
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
@@ -70,7 +70,7 @@ def _saved_at(manifest: Manifest) -> str:
     return datetime.fromtimestamp(manifest.saved_ms / 1000, UTC).isoformat(timespec="seconds")
 
 
-def _summary(done: Done) -> str:
+def _summary(done: BackupResult) -> str:
     manifest = done.manifest
     where = f"cluster {manifest.cluster:016x} up to zxid {manifest.end.index:#x}"
     if not done.size:

@@ -15,7 +15,7 @@ from typing import Any, Final, TypeVar
 import click
 from rich.console import Console
 
-from coord.backup.bootstrap import Ending, NewMember, bootstrap_member, load
+from coord.backup.bootstrap import LogEnd, NewMember, bootstrap_member, load
 from coord.backup.errors import BootstrapError
 from coord.backup.survivors import Survivor
 from coord.backup.validation import Dropped
@@ -73,7 +73,7 @@ class Plan:
     drops_invalid: bool = False
     """Whether invalid znodes outside /zookeeper may be dropped."""
 
-    def carry_out(self, machine: Machine, saved: Ending, command_line: Sequence[str]) -> None:
+    def carry_out(self, machine: Machine, saved: LogEnd, command_line: Sequence[str]) -> None:
         """Write the data directory, verify it, and print what to do next. Raises `StorageError` and `BootstrapError`.
 
         `command_line`: the command line for the other members, without the options of `bootstrap_options`.

@@ -9,8 +9,8 @@ from coord.backup.errors import DATA_ERRORS
 from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.recovery.bootstrap import Plan, bootstrap_options
 from coord.tree.machine import Machine
-from coord.zookeeper_import.arrival import arrive
-from coord.zookeeper_import.files import Found, ServerFiles
+from coord.zookeeper_import.conversion import convert
+from coord.zookeeper_import.files import LoadedTree, ServerFiles
 from coord_protocol.printable import printable
 
 
@@ -46,11 +46,11 @@ def import_(plan: Plan, *, data_dir: Path, log_dir: Path | None) -> None:
     with errors_as_exit_codes(*DATA_ERRORS):
         with Console(stderr=True).status("loading"):
             found = ServerFiles(data_dir, log_dir).read()
-        machine, arrived = arrive(found.tree, found.zxid, found.fingerprint.digest())
+        machine, log_end = convert(found.tree, found.zxid, found.fingerprint.digest())
         for warning in found.warnings:
             click.echo(f"Warning: {printable(warning)}", err=True)
         click.echo(_summary(found, machine), err=plan.as_json)
-        plan.carry_out(machine, arrived, command_line)
+        plan.carry_out(machine, log_end, command_line)
         _warn_of_policies(machine)
 
 
@@ -66,7 +66,7 @@ def _warn_of_policies(machine: Machine) -> None:
         )
 
 
-def _summary(found: Found, machine: Machine) -> str:
+def _summary(found: LoadedTree, machine: Machine) -> str:
     data_bytes = sum(len(znode.data or b"") for znode in machine.znodes.values())
     sound = "; ZooKeeper's digest of it is the same" if found.digest else ""
     return (

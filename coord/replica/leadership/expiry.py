@@ -12,10 +12,10 @@ from typing import Final
 from coord.tree import commands
 from coord.tree.machine import Machine
 
-MAX_LOOKED_AT: Final = 100
+MAX_CHECKED_ZNODES: Final = 100
 """Number of znodes checked in one turn. With paths of the maximum length they make a command of 1.6 MB."""
 
-PAUSE: Final = 0.001
+TURN_INTERVAL: Final = 0.001
 """Seconds between two such turns."""
 
 
@@ -26,27 +26,27 @@ class Expiry:
         """`interval`: seconds from the end of one search to the start of the next."""
         self._machine = machine
         self._interval = interval
-        self._look_at = now + interval
-        self._rest = 0
+        self._check_at = now + interval
+        self._unchecked = 0
         """Number of znodes that the current search has not checked yet. They come first in `Tree.expirable`."""
 
     def next_deadline(self) -> float:
-        return self._look_at if self._rest or self._machine.tree.expirable else inf
+        return self._check_at if self._unchecked or self._machine.tree.expirable else inf
 
     def tick(self, now: float, clock_ms: int) -> bytes | None:
         """Return the command that deletes the znodes that have expired, or None if there are none. Called in each turn.
         `clock_ms`: lease clock.
         """
-        if now < self._look_at:
+        if now < self._check_at:
             return None
         # Not a copy of the paths: for a million of them, it would take longer than a turn may.
         expirable = self._machine.tree.expirable
-        rest = min(self._rest or len(expirable), len(expirable))
-        paths = list(islice(expirable, min(rest, MAX_LOOKED_AT)))
+        rest = min(self._unchecked or len(expirable), len(expirable))
+        paths = list(islice(expirable, min(rest, MAX_CHECKED_ZNODES)))
         for path in paths:
             expirable.move_to_end(path)
-        self._rest = rest - len(paths)
-        self._look_at = now + (PAUSE if self._rest else self._interval)
+        self._unchecked = rest - len(paths)
+        self._check_at = now + (TURN_INTERVAL if self._unchecked else self._interval)
         znodes = self._machine.znodes
-        over = [path for path in paths if znodes[path].is_over(clock_ms)]
-        return commands.prune(over) if over else None
+        expired = [path for path in paths if znodes[path].is_over(clock_ms)]
+        return commands.prune(expired) if expired else None

@@ -31,11 +31,11 @@ from coord.tree.configuration import NOTHING_ANNOUNCED
 from coord.tree.machine import Machine
 from coord.tree.members import Desired, Members
 
-ALL_PATIENCE = 10
+CATCH_UP_TIMEOUT_FACTOR = 10
 """Multiple of `member_change_timeout` after which a new member is given up that makes progress, but slower than the log
 grows."""
 
-HAND_OVERS = 3
+LEADERSHIP_TRANSFER_ATTEMPTS = 3
 """Number of attempts to transfer leadership before the leader removes its own vote; it then steps down when that change
 is committed."""
 
@@ -52,13 +52,13 @@ class _Newcomer:
         self.round_since = now
         self.is_ready = False
 
-    def tick(self, peer: Progress, committed: int, now: float, fast: float) -> None:
+    def tick(self, peer: Progress, committed: int, now: float, max_round_seconds: float) -> None:
         if peer.match_index > self.match_index:
             self.match_index = peer.match_index
             self.moved_at = now
         assert committed >= self.goal, "the commit index never decreases"
         if peer.match_index >= self.goal:
-            self.is_ready = now - self.round_since <= fast
+            self.is_ready = now - self.round_since <= max_round_seconds
             self.goal, self.round_since = committed, now
 
 
@@ -66,19 +66,19 @@ class MembershipChanges:
     """Membership changes during one leadership."""
 
     def __init__(self, config: ReplicaConfig, raft: Raft, machine: Machine, snapshots: SnapshotWriter) -> None:
-        self._patience = config.member_change_timeout
+        self._change_timeout = config.member_change_timeout
         self._link_problem = config.link_problem
         self._pause = config.raft.heartbeat_interval
         self._raft = raft
         self._machine = machine
         self._snapshots = snapshots
-        self._look_at = float("-inf")
+        self._next_step_at = float("-inf")
         self._newcomers: dict[MemberId, _Newcomer] = {}
-        self._of = 0
+        self._change_index = 0
         """Log index of the change that `_newcomers` belong to."""
         self._given_up = 0
         """Log index of the newest change that was given up."""
-        self._hand_overs = 0
+        self._leadership_transfers = 0
         self._waits_since = inf
         """Time since which the change waits only for the unmerged writes of leaving members."""
 
@@ -88,9 +88,9 @@ class MembershipChanges:
         newest = raft.log.memberships[-1]
         # A new cluster writes its first configuration without the pause, so that its first clients find it complete.
         is_bootstrap_complete = not newest.index and members.announced.keys() >= set(newest.configuration.members)
-        if now < self._look_at and not is_bootstrap_complete:
+        if now < self._next_step_at and not is_bootstrap_complete:
             return None
-        self._look_at = now + self._pause
+        self._next_step_at = now + self._pause
         if newest.index != members.membership.index or newest.configuration.is_joint or not raft.can_propose:
             return None  # the last step is not committed yet
         if not newest.configuration.has_vote(raft.member):
@@ -107,11 +107,11 @@ class MembershipChanges:
 
     def _advance(self, desired: Desired, present: Configuration, now: float) -> bytes | None:
         assert not present.is_joint, "the last step is committed"
-        assert desired.index >= self._of, "changes are made one after another"
-        if desired.index != self._of:
-            self._of = desired.index
+        assert desired.index >= self._change_index, "changes are made one after another"
+        if desired.index != self._change_index:
+            self._change_index = desired.index
             self._newcomers = {}
-            self._hand_overs = 0
+            self._leadership_transfers = 0
             self._waits_since = inf
         if desired.needs_hand_over:
             if self._given_up == desired.index:
@@ -131,7 +131,7 @@ class MembershipChanges:
                 raft.change_members(prepared, now)
                 return None
             if not self._are_ready(newcomers, now):
-                return self._lose_patience(desired, now)
+                return self._give_up_on_newcomers(desired, now)
         infos = _infos(desired.infos, present, (*desired.voters, *desired.learners), members)
         final = Configuration(desired.voters, learners=desired.learners, infos=infos)
         if final == present:
@@ -142,7 +142,11 @@ class MembershipChanges:
             return None  # wait until they have restored their data
         if not self._have_left(desired, present, now):
             return None
-        if raft.member in desired.voters or self._hand_overs >= HAND_OVERS or not self._hand_over(desired, now):
+        if (
+            raft.member in desired.voters
+            or self._leadership_transfers >= LEADERSHIP_TRANSFER_ATTEMPTS
+            or not self._transfer_leadership(desired, now)
+        ):
             raft.change_members(final, now)
         return None
 
@@ -155,7 +159,7 @@ class MembershipChanges:
             return True
         self._waits_since = min(self._waits_since, now)
         is_silent = min(silences) >= self._raft.config.election_timeout
-        return not desired.needs_hand_over and (is_silent or now - self._waits_since >= self._patience)
+        return not desired.needs_hand_over and (is_silent or now - self._waits_since >= self._change_timeout)
 
     def _unmerged(self, desired: Desired, present: Configuration, now: float) -> dict[MemberId, float]:
         """Return the leaving members that may have unmerged writes, with the seconds since their last answer."""
@@ -172,17 +176,17 @@ class MembershipChanges:
     def _failed_hand_over(self, desired: Desired, present: Configuration, now: float) -> str:
         """Return why a leaving member cannot hand over its writes, or ""."""
         # Giving up also removes the new members, which may have received much data by now.
-        patience = self._patience if self._newcomers else self._raft.config.election_timeout
+        timeout = self._change_timeout if self._newcomers else self._raft.config.election_timeout
         for member, silence in self._unmerged(desired, present, now).items():
-            if silence >= patience:
+            if silence >= timeout:
                 return (
                     f"member {member} is down or cut off, and may have writes to CRDT subtrees that no other member"
                     " has: start it first, or give up these writes with `coord member remove|replace --force`"
                 )
-            if now - self._waits_since >= self._patience:
+            if now - self._waits_since >= self._change_timeout:
                 return (
-                    f"member {member} has writes to CRDT subtrees that were not merged within {self._patience:g} s:"
-                    " start the members that are down and check its disk, or use `--force`"
+                    f"member {member} has writes to CRDT subtrees that were not merged within"
+                    f" {self._change_timeout:g} s: start the members that are down and check its disk, or use `--force`"
                 )
         return ""
 
@@ -201,15 +205,15 @@ class MembershipChanges:
             for member in newcomers
         )
 
-    def _lose_patience(self, desired: Desired, now: float) -> bytes | None:
+    def _give_up_on_newcomers(self, desired: Desired, now: float) -> bytes | None:
         if self._given_up == desired.index:
             return None
         assert self._given_up < desired.index, "changes are made one after another"
         for member, newcomer in self._newcomers.items():
-            lent_at = self._snapshots.lent_at.get(member, float("-inf"))
+            fetched_at = self._snapshots.fetched_at.get(member, float("-inf"))
             shortcoming = self._machine.feature_levels.shortcoming(member)
-            still = now - max(newcomer.moved_at, lent_at) >= self._patience
-            if shortcoming or still or now - newcomer.since >= ALL_PATIENCE * self._patience:
+            is_stalled = now - max(newcomer.moved_at, fetched_at) >= self._change_timeout
+            if shortcoming or is_stalled or now - newcomer.since >= CATCH_UP_TIMEOUT_FACTOR * self._change_timeout:
                 self._given_up = desired.index
                 return commands.give_up_change(desired.index, shortcoming or self._reason(member, newcomer, now))
         return None
@@ -233,7 +237,7 @@ class MembershipChanges:
             " entries; see its log, and whether its disk and network keep up"
         )
 
-    def _hand_over(self, desired: Desired, now: float) -> bool:
+    def _transfer_leadership(self, desired: Desired, now: float) -> bool:
         """Transfer leadership to a voter that stays. Return False if there is none."""
         role = self._raft.role
         assert isinstance(role, Leader)
@@ -242,7 +246,7 @@ class MembershipChanges:
         if not staying:
             return False
         assert self._raft.member not in desired.voters, "a leader that stays completes the change itself"
-        self._hand_overs += 1
+        self._leadership_transfers += 1
         best = max(staying, key=lambda peer: (peer.is_reachable, peer.match_index, peer.contact))
         self._raft.transfer_leadership(now, best.member)
         return True
@@ -253,12 +257,12 @@ def _infos(
 ) -> tuple[MemberInfo, ...]:
     """Return the `MemberInfo` of each of `members`: the requested address or else the present or announced one, and the
     directory that the member announced."""
-    wishes = {info.member: info for info in wanted}
+    requested = {info.member: info for info in wanted}
     infos = []
     for member in sorted(set(members)):
         info = present.info_of(member) or MemberInfo(member, "")
-        wish = wishes.get(member, info)
+        target = requested.get(member, info)
         announced = known.announced.get(member, NOTHING_ANNOUNCED)
-        address = wish.address or info.address or announced.peer
-        infos.append(replace(wish, address=address, directory=announced.directory or info.directory))
+        address = target.address or info.address or announced.peer
+        infos.append(replace(target, address=address, directory=announced.directory or info.directory))
     return tuple(infos)

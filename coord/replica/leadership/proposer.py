@@ -18,9 +18,10 @@ keep-alive command in each tick.
 """
 
 from collections.abc import Collection
+from math import inf
 
 from coord.config import MAX_BATCH_BYTES, ReplicaConfig
-from coord.raft import Raft
+from coord.raft import MemberId, Raft
 from coord.raft.leader import Leader
 from coord.replica.leadership.expiry import Expiry
 from coord.replica.leadership.membership_changes import MembershipChanges
@@ -29,8 +30,6 @@ from coord.replica.leadership.upgrades import Upgrades
 from coord.replica.snapshots.writer import SnapshotWriter
 from coord.tree import commands
 from coord.tree.machine import Machine
-
-_NEVER = float("inf")
 
 MAX_HELD_BYTES = 128 * 1024
 """Bytes of held blocks at which they are proposed at once: a larger batch saves nothing."""
@@ -58,13 +57,13 @@ class Proposer:
         self._state_limit = StateLimit(machine, config.max_state_bytes)
         self._expiry = Expiry(machine, now, config.prune_interval)
         self._clock = machine.clock_ms / 1000
-        self._looked_at = now
+        self._advanced_at = now
         self._blocks: list[tuple[bytes, int]] = []
         self._bytes = 0
-        self._proposed_at = -_NEVER
+        self._proposed_at = -inf
         self._burst_score = 0.0
         """Rises by 1 with each proposal within `burst_gap` of the previous one, up to twice `MIN_BURST`."""
-        self.held_until = _NEVER
+        self.held_until = inf
         """Latest time at which held blocks are proposed, or held messages are sent; infinity if none are held."""
         self.is_disk_full = False
         """Whether to refuse commands that need space (`coord.replica.integrity.disk_space`)."""
@@ -74,10 +73,9 @@ class Proposer:
         """The newest proposed clock value. An expiry before it needs no entry of its own."""
 
     def advance_time(self, now: float) -> None:
-        step = now - self._looked_at
-        if step > 0.0:
-            self._clock += step if step < self._max_step else self._max_step
-        self._looked_at = now
+        step = max(now - self._advanced_at, 0.0)
+        self._clock += min(step, self._max_step)
+        self._advanced_at = now
 
     def commands_due(self, now: float) -> list[bytes]:
         """Run the periodic tasks, and return the commands that they need."""
@@ -98,7 +96,7 @@ class Proposer:
         """Return the time at which an entry is needed so that a lease ends on time."""
         ends_ms = self._machine.leases.next_deadline_ms
         if ends_ms is None or self._machine.clock_ms <= ends_ms < self._clock_in_flight:
-            return _NEVER  # nothing can expire, or an entry that is already proposed will end it
+            return inf  # nothing can expire, or an entry that is already proposed will end it
         return now + max(0.0, (ends_ms + 1) / 1000 - self._clock)
 
     def members_are(self, members: Collection[int]) -> None:
@@ -115,7 +113,7 @@ class Proposer:
         if incarnation < known_incarnation or first != last + 1:
             return
         self._last_taken[member] = (incarnation, first + count - 1)
-        self._leader.on_activity(member, self._looked_at)  # type: ignore[arg-type]  # saves the call of the NewType
+        self._leader.on_activity(MemberId(member), self._advanced_at)
         if self.is_disk_full:
             block = commands.without_growth(block)
         self._blocks.append((block, count))
@@ -125,7 +123,7 @@ class Proposer:
         """Propose all accepted blocks, in entry batches of bounded size, or an empty batch if a lease is due. They wait
         while this is not possible."""
         leader = self._leader
-        self.held_until = leader.notices_at if now < leader.notices_at else _NEVER
+        self.held_until = leader.notices_at if now < leader.notices_at else inf
         if not (self._blocks or self._is_lease_due) or not self._raft.can_propose:
             return
         until = self._proposed_at + self._max_hold

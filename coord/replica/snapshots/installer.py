@@ -38,12 +38,10 @@ REFUSAL_PAUSE = 10.0  # seconds; a whole file was transferred in vain, and the n
 class SnapshotInstaller:
     def __init__(self, config: ReplicaConfig, raft: Raft, on_event: Callable[[Event], None]) -> None:
         self._on_event = on_event
-        self._level = config.feature_level
+        self._feature_level = config.feature_level
         self._chunk_bytes = config.snapshot_piece_bytes
-        self._patience = config.resend_after
+        self._resend_timeout = config.resend_after
         self._raft = raft
-        self.is_under_way = False
-        """Whether a snapshot is being received. Not a property: each turn asks twice."""
         self.log_id = BEGINNING
         """Place of the snapshot that is being received; BEGINNING if there is none."""
         self.source = MemberId(0)
@@ -61,12 +59,17 @@ class SnapshotInstaller:
         """Time of the last progress."""
         self._asked_at = 0.0
         """Time when chunks were last requested again because there was no progress."""
-        self._rests_until = float("-inf")
+        self._paused_until = float("-inf")
         """No offer is accepted before this time, because a snapshot was refused."""
         self._loader: Loader | None = None
         self.is_read = False
         """Whether the loader has all pieces."""
         self._work: list[SnapshotWork] = []
+
+    @property
+    def is_under_way(self) -> bool:
+        """Whether a snapshot is being received or loaded."""
+        return self.log_id != BEGINNING
 
     # -- called in each turn
 
@@ -76,14 +79,13 @@ class SnapshotInstaller:
         offer = role.offer if isinstance(role, Follower) else None
         if self.is_under_way:
             if self.log_id.index <= self._raft.commit_index:
-                self._forget()  # the log caught up without the snapshot
-            elif self._loader is not None or now < self._moved_at + 2 * self._patience:
+                self._reset()  # the log caught up without the snapshot
+            elif self._loader is not None or now < self._moved_at + 2 * self._resend_timeout:
                 return
-        if offer is None or now < self._rests_until:
+        if offer is None or now < self._paused_until:
             return
-        self._forget()
+        self._reset()
         self.source, self.log_id = offer
-        self.is_under_way = True
         self._moved_at = now
         self._work.append(BeginReceive(self.log_id))
 
@@ -91,7 +93,7 @@ class SnapshotInstaller:
         """Return the requests to send to `source`."""
         if not self._is_fetching:
             return []
-        if now >= max(self._asked_at, self._moved_at) + self._patience:
+        if now >= max(self._asked_at, self._moved_at) + self._resend_timeout:
             self._asked = self._arrived  # requests or answers were lost
             self._asked_at = now
         assert self.written <= self._arrived <= self._asked, "bytes are requested, arrive, and are written"
@@ -111,7 +113,7 @@ class SnapshotInstaller:
         return bool(self._work) or self.is_read
 
     def next_deadline(self) -> float:
-        return max(self._asked_at, self._moved_at) + self._patience if self._is_fetching else float("inf")
+        return max(self._asked_at, self._moved_at) + self._resend_timeout if self._is_fetching else float("inf")
 
     def take_state(self) -> ReplicatedState | None:
         """Return the state at `log_id` once it is loaded; this ends the installation. Called once per turn while
@@ -119,7 +121,7 @@ class SnapshotInstaller:
         assert self._loader is not None, "it has all pieces"
         state = self._loader.finish_some()
         if state is not None:
-            self._forget()
+            self._reset()
         return state
 
     # -- answers
@@ -130,13 +132,13 @@ class SnapshotInstaller:
             return
         if received.refusal:
             self._on_event(ContentRefused(self.source, received.refusal))
-            self._rests_until = now + REFUSAL_PAUSE
-            self._forget()
+            self._paused_until = now + REFUSAL_PAUSE
+            self._reset()
             return
         if received.is_whole:
             self._is_fetching = False
             self._moved_at = now
-            self._loader = Loader(self._level)
+            self._loader = Loader(self._feature_level)
             self._work.append(ReadPieces(self.log_id, 0))
         elif received.is_start:
             self._is_fetching = True
@@ -154,7 +156,7 @@ class SnapshotInstaller:
         if sender != self.source or chunk.log_id != self.log_id or not self._is_fetching:
             return
         if not chunk.size:
-            self._forget()  # the source has deleted the file; there will be another offer
+            self._reset()  # the source has deleted the file; there will be another offer
             return
         if chunk.id != self._id:
             if chunk.offset:
@@ -181,8 +183,8 @@ class SnapshotInstaller:
         else:
             self.is_read = True
 
-    def _forget(self) -> None:
-        self.log_id, self.is_under_way = BEGINNING, False
+    def _reset(self) -> None:
+        self.log_id = BEGINNING
         self._is_fetching = self.is_read = False
         self._loader = None
         self._id = self.size = self.written = self._arrived = self._asked = 0

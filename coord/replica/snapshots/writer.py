@@ -40,16 +40,16 @@ from coord.tree.snapshots import Frozen
 
 PIECES_UNDER_WAY = 8  # pieces not yet written by the disk; limits the memory for a snapshot
 
-BATCHES_FORGOTTEN = 5000  # entry batches dropped per turn: a millisecond
+MAX_COMPACTED_BATCHES = 5000  # entry batches dropped per turn: a millisecond
 
-LENDING_PATIENCE = 2.0  # seconds after a member's last request for a chunk until the transfer counts as aborted
-GROWN = 4
+TRANSFER_TIMEOUT = 2.0  # seconds after a member's last request for a chunk until the transfer counts as aborted
+MAX_LOG_GROWTH_FACTOR = 4
 RETRY_AFTER = 5.0  # seconds after a snapshot that did not fit on the disk
 
 _SECTOR = 512  # bytes that the shortest write takes in the files of the log
 
 CLIENTS = MemberId(0)
-"""Key for clients in `lent_at`; no member has this id."""
+"""Key for clients in `fetched_at`; no member has this id."""
 
 Waiter = Callable[[LogId], None]
 """Callback for a durable snapshot that contains everything applied before it was requested."""
@@ -84,7 +84,7 @@ class SnapshotWriter:
         self._is_ending = False
         self._retry_at = -inf
         """Time before which no snapshot begins, because the disk was full."""
-        self._forget_until = newest.index
+        self._compact_until = newest.index
         """Index up to which the log in memory may be dropped; BEFORE_FIRST if nothing is to be dropped. The stored log
         begins before the newest snapshot."""
         self._kept_bytes = config.retained_log_bytes
@@ -92,11 +92,11 @@ class SnapshotWriter:
         self._waiting: list[Waiter] = []
         self._served: list[Waiter] = []
         """Waiters that the snapshot being written will serve."""
-        self.lent_at: dict[MemberId, float] = {}
+        self.fetched_at: dict[MemberId, float] = {}
         """Time when each member last requested a chunk of a snapshot. All clients share the key `CLIENTS`."""
         self._work: list[SnapshotWork] = []
         self.chunks: list[tuple[MemberId, SnapshotChunk]] = []
-        self._before = newest
+        self._previous = newest
         """Place of the snapshot before the newest, which is also kept; that of the newest if no other is known."""
 
     def applied(self, size: int) -> None:
@@ -120,14 +120,14 @@ class SnapshotWriter:
 
     def lend(self, member: MemberId, fetch: FetchSnapshot, now: float) -> None:
         """Send bytes of a snapshot file to a member as soon as the disk has read them."""
-        self.lent_at[member] = now
+        self.fetched_at[member] = now
         self._work.append(ReadChunk(member, fetch.log_id, fetch.id, fetch.offset, fetch.length))
 
     def read(self, index: int, id_: int, offset: int, length: int, reader: Reader, now: float) -> None:
         """Read bytes of the newest snapshot file, or the one before it, for a client. While clients read, no new
         snapshot replaces these, as with `lend`."""
-        self.lent_at[CLIENTS] = now
-        log_id = next((log_id for log_id in (self.newest, self._before) if log_id.index == index), BEGINNING)
+        self.fetched_at[CLIENTS] = now
+        log_id = next((log_id for log_id in (self.newest, self._previous) if log_id.index == index), BEGINNING)
         self._work.append(ReadChunk(reader, log_id, id_, offset, length))
 
     def on_read(self, read: ChunkRead) -> None:
@@ -145,7 +145,7 @@ class SnapshotWriter:
 
     def has_work(self, now: float) -> bool:
         """Whether the next turn has something to do even without input."""
-        if self._work or self._forget_until:
+        if self._work or self._compact_until:
             return True
         if self._frozen is not None:
             return self.is_freezing or now >= self.next_deadline()
@@ -162,14 +162,12 @@ class SnapshotWriter:
                 self._begun_at = now
                 self._begin()
         elif self.is_freezing:
-            self._freeze_on(self._frozen)
+            self._continue_freezing(self._frozen)
         elif now >= self.next_deadline():
             self._next_piece_at = now + self._config.snapshot_piece_pause
             self._write_next_piece(self._frozen)
-        if self._forget_until:
-            self._forget_some()
-        if not self._work:
-            return []
+        if self._compact_until:
+            self._compact_log()
         work, self._work = self._work, []
         return work
 
@@ -178,13 +176,11 @@ class SnapshotWriter:
             return False
         if self._waiting:
             return True
-        if self._log_bytes < self._config.snapshot_log_bytes:  # the usual case
-            return False
         due = max(self._config.snapshot_log_bytes, self.size)
         if self._log_bytes < due or self._machine.applied_index == self.newest.index:
             return False
-        lent_at = max(self.lent_at.values(), default=-inf)
-        return now >= lent_at + LENDING_PATIENCE or self._log_bytes >= GROWN * due
+        fetched_at = max(self.fetched_at.values(), default=-inf)
+        return now >= fetched_at + TRANSFER_TIMEOUT or self._log_bytes >= MAX_LOG_GROWTH_FACTOR * due
 
     def _begin(self) -> None:
         assert not self._pieces_under_way, "one snapshot is written at a time"
@@ -192,13 +188,13 @@ class SnapshotWriter:
         index = Index(machine.applied_index)
         self._log_id = LogId(index, self._raft.log.term_at(index))
         self._frozen = Frozen(machine)
-        self._freeze_on(self._frozen)
+        self._continue_freezing(self._frozen)
         self._log_bytes_frozen = self._log_bytes
         self._served, self._waiting = self._waiting, []
         cluster = machine.cluster
         self._work.append(BeginSnapshot(self._log_id, cluster.id if cluster is not None else 0))
 
-    def _freeze_on(self, frozen: Frozen) -> None:
+    def _continue_freezing(self, frozen: Frozen) -> None:
         frozen.copy_some()
         self.is_freezing = not frozen.is_whole
 
@@ -251,36 +247,36 @@ class SnapshotWriter:
         """Handle the installation of another member's snapshot. The snapshot being written is dropped."""
         assert log_id.index > self.newest.index, "only a newer snapshot is installed"
         self._drop()
-        self._forget_until = BEFORE_FIRST
+        self._compact_until = BEFORE_FIRST
         self._log_bytes = 0
         self.size = 0
-        self._before = self.newest
+        self._previous = self.newest
         self.newest = self._log_id = log_id
 
     def _become_newest(self, saved: SnapshotSaved) -> None:
         assert saved.keeps_from.index <= saved.log_id.index, "the log after the newest snapshot is kept"
         assert saved.log_id.index <= self._machine.applied_index, "a snapshot contains only what is applied"
         assert saved.log_id.index >= self.newest.index, "snapshots are saved in the order of the log"
-        self._before = self.newest
+        self._previous = self.newest
         self.newest = saved.log_id
         self.size = saved.size
         self._raft.snapshot_saved(saved.log_id)
-        self._forget_until = saved.log_id.index
+        self._compact_until = saved.log_id.index
         self._kept_bytes = self._config.retained_log_bytes + self._log_bytes
         self._work.append(CutLog(saved.keeps_from.index))
 
-    def _forget_some(self) -> None:
+    def _compact_log(self) -> None:
         """Drop the oldest batches of the log in memory while more than `_kept_bytes` are kept."""
         log = self._raft.log
         surplus = log.size - self._kept_bytes
         index = log.start.index
-        for batch in islice(log.batches, BATCHES_FORGOTTEN):
-            if surplus <= 0 or batch.last > self._forget_until:
+        for batch in islice(log.batches, MAX_COMPACTED_BATCHES):
+            if surplus <= 0 or batch.last > self._compact_until:
                 break
             surplus -= len(batch.data)
             index = batch.last
-        assert index <= max(self._forget_until, log.start.index), "the newest snapshot contains what is dropped"
+        assert index <= max(self._compact_until, log.start.index), "the newest snapshot contains what is dropped"
         if index > log.start.index:
             self._raft.compact(index)
         else:
-            self._forget_until = BEFORE_FIRST
+            self._compact_until = BEFORE_FIRST

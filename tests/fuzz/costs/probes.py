@@ -11,7 +11,7 @@ from typing import Final
 
 from coord.crdt.delta import Delta, DeltaId
 from coord.crdt.entries import Sum
-from coord.replica.leadership.expiry import MAX_LOOKED_AT, Expiry
+from coord.replica.leadership.expiry import MAX_CHECKED_ZNODES, Expiry
 from coord.tree import commands
 from coord.tree.chain import LeaseRequest
 from coord.tree.commands import CommandKind
@@ -163,7 +163,7 @@ def _search_expired_znodes(scene: Scene) -> None:
     for _ in range(REPEATS):
         Expiry(scene.machine, 0.0, 1.0).tick(1.0, scene.machine.clock_ms)
         # The next step looks at the same znodes. Otherwise only the small scene would fit in the processor's cache.
-        for path in list(islice(reversed(expirable), MAX_LOOKED_AT)):
+        for path in list(islice(reversed(expirable), MAX_CHECKED_ZNODES)):
             expirable.move_to_end(path, last=False)
 
 

@@ -8,7 +8,7 @@ from itertools import count
 from typing import Final
 
 from coord.frontend.connection import Slot
-from coord.replica.leadership.expiry import MAX_LOOKED_AT
+from coord.replica.leadership.expiry import MAX_CHECKED_ZNODES
 from coord.replica.replica import MAX_SUBTREES
 from coord.tree import commands
 from coord.tree.leases import Lease
@@ -98,7 +98,7 @@ class Scene:
         policies = {**_POLICIES, EMPTY: b"reads=session"}
         self.apply([*map(own.create, paths), *(own.create(POLICY_PATH + one, text) for one, text in policies.items())])
         # As many as one step of the leader's search and one status contain, so that no state makes these longer.
-        self.apply(own.create(f"/container-{number}", mode=commands.CONTAINER) for number in range(MAX_LOOKED_AT))
+        self.apply(own.create(f"/container-{number}", mode=commands.CONTAINER) for number in range(MAX_CHECKED_ZNODES))
         self.apply(own.create(f"{POLICY_PATH}/listed-{number}", b"reads=any") for number in range(MAX_SUBTREES))
 
     def new_session(self) -> Session:

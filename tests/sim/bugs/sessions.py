@@ -128,8 +128,8 @@ def lease_clock_jumps_after_a_pause(patch: pytest.MonkeyPatch) -> None:
     """A leader that was suspended lets sessions expire whose clients could not reach it."""
 
     def advance_time(self: Proposer, now: float) -> None:
-        self._clock += max(now - self._looked_at, 0.0)
-        self._looked_at = now
+        self._clock += max(now - self._advanced_at, 0.0)
+        self._advanced_at = now
 
     patch.setattr(Proposer, "advance_time", advance_time)
 

@@ -37,7 +37,7 @@ def failed_sync_is_ignored(patch: pytest.MonkeyPatch) -> None:
             write(self, persists)
         except DiskFailed:
             self._failure = None
-            self._is_sound = True
+            self._is_consistent = True
 
     patch.setattr(Store, "write", write_anyway)
 

@@ -28,7 +28,13 @@ from itertools import pairwise
 from operator import attrgetter
 from types import MappingProxyType
 
-from coord.raft.configuration import UNTOLD, Configuration, Membership, decode_configuration, encode_configuration
+from coord.raft.configuration import (
+    UNKNOWN_MEMBERSHIP,
+    Configuration,
+    Membership,
+    decode_configuration,
+    encode_configuration,
+)
 from coord.raft.leader import Leader
 from coord.raft.messages import AppendReply, Message, OfferSnapshot, RecoveringReply, RequestVote, VoteReply
 from coord.raft.quorum import is_majority
@@ -77,7 +83,7 @@ class InvariantChecker:
         self._beginning = beginning
         self._position: dict[Index, int] = {beginning.index: 0}
         """For each boundary: number of entry batches in `history` that end at or before that index."""
-        self._memberships = [UNTOLD]
+        self._memberships = [UNKNOWN_MEMBERSHIP]
         """Committed configurations, after the initial one."""
         self._committed_in = Term(0)
         """Term in which the newest entry of `history` was committed."""
@@ -286,7 +292,7 @@ class InvariantChecker:
                     "one change at a time",
                     f"member {raft.member} appended configuration {after.index} before {before.index} was committed",
                 )
-            if before != UNTOLD and not _is_step(before.configuration, after.configuration):
+            if before != UNKNOWN_MEMBERSHIP and not _is_step(before.configuration, after.configuration):
                 raise Violation(
                     "one change at a time",
                     f"majorities of {before.configuration} and {after.configuration} need not overlap",

@@ -54,7 +54,7 @@ def has_several(directory: Path) -> bool:
 @pytest.fixture(scope="module")
 def left(tmp_path_factory: pytest.TempPathFactory) -> Left:
     """A server that was killed after several snapshots and logs."""
-    directory = tmp_path_factory.mktemp("moving") / "zookeeper"
+    directory = tmp_path_factory.mktemp("import") / "zookeeper"
     return killed(directory)
 
 
@@ -174,7 +174,7 @@ async def test_three_imported_members_serve_together(left: Left, new_cluster: Lo
 
 @pytest.fixture(scope="module", params=["gz", "snappy"])
 def compressed(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> tuple[str, Left]:
-    directory = tmp_path_factory.mktemp("moving") / "zookeeper"
+    directory = tmp_path_factory.mktemp("import") / "zookeeper"
     properties = {"zookeeper.snapshot.compression.method": request.param}
     return request.param, killed(directory, properties)
 

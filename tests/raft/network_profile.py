@@ -34,8 +34,8 @@ class NetworkProfile:
     def draw(cls, rng: Random) -> "NetworkProfile":
         """Draw a profile. Each kind of fault is on or off, with a random strength."""
 
-        def some(chance: float, strongest: float) -> float:
-            return rng.random() * strongest if rng.random() < chance else 0.0
+        def some(probability: float, strongest: float) -> float:
+            return rng.random() * strongest if rng.random() < probability else 0.0
 
         return cls(
             loss=some(0.5, 0.3),

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from coord.backup.bootstrap import machine_without_clients
 from coord.backup.errors import BootstrapError
+from coord.frontend.passwords import SECRET_BYTES
 from coord.raft.types import Index, LogId, Term
 from coord.storage.records import LOG_HASH_BYTES
 from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
@@ -30,12 +31,9 @@ from coord_protocol.paths import parent_of
 MAX_ZXID_BITS: Final = 61
 """Highest accepted zxid in bits. The new cluster continues above it, and one bit remains in reserve."""
 
-SECRET_BYTES: Final = 32
-"""Length of the secret, the same as when the first leader of a new cluster creates it."""
-
 
 @dataclass(slots=True)
-class Arrived:
+class VirtualLogEnd:
     """Position and hash of a virtual log that ends with the imported state."""
 
     end: LogId
@@ -43,7 +41,7 @@ class Arrived:
     is_final: bool = True
 
 
-def arrive(tree: OldTree, zxid: int, fingerprint: bytes) -> tuple[Machine, Arrived]:
+def convert(tree: OldTree, zxid: int, fingerprint: bytes) -> tuple[Machine, VirtualLogEnd]:
     """Return the state at the transaction `zxid`, and the end of its virtual log. Raises `BootstrapError`.
 
     `fingerprint`: hash of the files from which the tree was read.
@@ -77,7 +75,7 @@ def arrive(tree: OldTree, zxid: int, fingerprint: bytes) -> tuple[Machine, Arriv
     state.tree.sizes = Sizes.of(znodes)
     machine = machine_without_clients()
     machine.adopt(state)
-    return machine, Arrived(LogId(Index(zxid), Term(0)), _derived("chain", fingerprint)[:LOG_HASH_BYTES])
+    return machine, VirtualLogEnd(LogId(Index(zxid), Term(0)), _derived("chain", fingerprint)[:LOG_HASH_BYTES])
 
 
 def _znode(path: str, old: OldZnode, paths: dict[str, str], owner: int) -> Znode:
@@ -89,20 +87,20 @@ def _znode(path: str, old: OldZnode, paths: dict[str, str], owner: int) -> Znode
         )
     children = {paths[child]: None for child in sorted(old.children)}
     return Znode(
-        old.data,
-        old.acl,
-        old.czxid,
-        old.mzxid,
-        old.pzxid,
-        old.ctime,
-        old.mtime,
-        old.version,
-        old.aversion,
-        old.cversion & 0xFFFF_FFFF,  # undo the overflow of Java's int
-        owner,
-        CONTAINER_TTL if old.owner == CONTAINER else ttl_of(old.owner) or 0,
-        children or None,
-        len(children),
+        data=old.data,
+        acl=old.acl,
+        czxid=old.czxid,
+        mzxid=old.mzxid,
+        pzxid=old.pzxid,
+        ctime_ms=old.ctime,
+        mtime_ms=old.mtime,
+        version=old.version,
+        aversion=old.aversion,
+        creates=old.cversion & 0xFFFF_FFFF,  # undo the overflow of Java's int
+        owner=owner,
+        ttl_ms=CONTAINER_TTL if old.owner == CONTAINER else ttl_of(old.owner) or 0,
+        children=children or None,
+        child_count=len(children),
     )
 
 
