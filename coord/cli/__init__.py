@@ -87,6 +87,11 @@ OTHER_NAMES = {
 class LazyGroup(click.Group):
     """A click group that knows the names of all commands and imports only the one that is called."""
 
+    def __init__(self, *args: Any, offered: Sequence[str] = tuple(COMMANDS), **options: Any) -> None:
+        """`offered`: the names in `COMMANDS` that this group has. All other arguments are passed to `click.Group`."""
+        super().__init__(*args, **options)
+        self._offered = offered
+
     def main(self, args: Sequence[str] | None = None, *others: Any, **options: Any) -> Any:
         """Run a command, or answer a shell's completion request (click's own completion scripts do not quote names)."""
         shell = os.environ.get("_COORD_COMPLETE")
@@ -96,10 +101,10 @@ class LazyGroup(click.Group):
         return None
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        return list(COMMANDS)
+        return list(self._offered)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        if cmd_name not in COMMANDS:
+        if cmd_name not in self._offered:
             return None
         module, name, _ = COMMANDS[cmd_name]
         if cmd_name == "serve":

@@ -29,18 +29,6 @@ ENDINGS: Final = ("exit", "quit")
 OFFERED: Final = (*SECTIONS["Look and change"], "status", "member", "snapshot", "backup", "prove", "exit-codes")
 
 
-class ShellCommands(LazyGroup):
-    """The commands that run inside the shell."""
-
-    def list_commands(self, ctx: click.Context) -> list[str]:
-        return list(OFFERED)
-
-    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        if cmd_name in COMMANDS and cmd_name not in OFFERED:
-            raise Failure(f"{cmd_name} needs its own process: run `coord {cmd_name}` outside", ExitCode.USAGE)
-        return super().get_command(ctx, cmd_name)
-
-
 @click.command()
 @click.argument("script", type=click.File("rb"), required=False)
 @cluster_options
@@ -63,7 +51,8 @@ def shell(cluster: ClusterOptions, *, script: IO[bytes] | None) -> None:
         ) as client,
     ):
         shared = replace(cluster, session=SharedSession(portal, client))
-        commands = ShellCommands(
+        commands = LazyGroup(
+            offered=OFFERED,
             help="`help COMMAND` explains a command, `exit` ends the shell.",
             context_settings={"obj": shared, "help_option_names": ["-h", "--help"]},
         )
@@ -133,7 +122,10 @@ def _run_line(commands: click.Group, line: str) -> int:
     """Run one command, which prints its own errors. Return its exit code."""
     try:
         if words := _split(line):
-            commands.main([*words[1:], "--help"] if words[0] == "help" else words, prog_name="coord")
+            arguments = [*words[1:], "--help"] if words[0] == "help" else words
+            if (name := arguments[0]) in COMMANDS and name not in OFFERED:
+                raise Failure(f"{name} needs its own process: run `coord {name}` outside", ExitCode.USAGE)
+            commands.main(arguments, prog_name="coord")
     except Failure as failure:
         failure.show()
         return failure.exit_code

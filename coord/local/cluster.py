@@ -13,6 +13,7 @@ import signal
 import sys
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager, nullcontext
+from functools import cached_property
 from pathlib import Path
 from secrets import token_hex
 from tempfile import TemporaryDirectory
@@ -87,9 +88,6 @@ class LocalCluster:
         self.environments: dict[int, Mapping[str, str]] = {}
         """Additional environment variables by member, for example to run another release in a test. If the first
         started member has any, the cluster has no secret, because that release may not support it."""
-        self._secret: str | None = None
-        """Secret with which the members authenticate each other, so that other processes on this machine cannot pose as
-        members. "" for none, None before the first start."""
         self._client_ports = dict(enumerate(client_ports, 1))
         self._peer_ports = dict(enumerate(peer_ports, 1))
         self._network = network
@@ -155,8 +153,6 @@ class LocalCluster:
         """Start a member without waiting. It logs to its file, or to `output` (as in `subprocess`)."""
         assert member not in self.processes, f"member {member} was started before"
         self.directory.mkdir(parents=True, exist_ok=True)
-        if self._secret is None:
-            self._secret = "" if self.environments else os.environ.get("COORD_PEER_SECRET") or token_hex(32)
         environment = {**NOT_INHERITED, "COORD_PEER_SECRET": self._secret, **self.environments.get(member, {})}
         if self._temporary is not None:
             environment.setdefault("TMPDIR", self._temporary.name)
@@ -235,6 +231,14 @@ class LocalCluster:
         """The last lines of the member's log; empty if it logs elsewhere or was never started."""
         log = self.log(member)
         return "\n".join(log.read_text(errors="replace").splitlines()[-lines:]) if log.exists() else ""
+
+    @cached_property
+    def _secret(self) -> str:
+        """Secret with which the members authenticate each other, or "" for none. It is chosen at the first start.
+
+        Without a secret, other processes on this machine could pose as members.
+        """
+        return "" if self.environments else os.environ.get("COORD_PEER_SECRET") or token_hex(32)
 
     def _take(self, member: int) -> trio.Process:
         self._paused.discard(member)

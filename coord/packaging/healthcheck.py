@@ -15,7 +15,7 @@ from coord_protocol.address import Address
 
 
 def main() -> None:
-    address = Address.parse(os.environ.get("COORD_ADMIN") or translate(os.environ)[0]["admin"])
+    address = Address.parse(os.environ.get("COORD_ADMIN") or translate(os.environ).settings["admin"])
     try:
         with closing(HTTPConnection(*address)) as connection:  # Linux connects a wildcard address to loopback
             connection.request("GET", "/health/live")

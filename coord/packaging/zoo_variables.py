@@ -8,7 +8,7 @@ import re
 import socket
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from coord.admin.four_letter_words import WORDS
 from coord.server.configuration.environment import parse_setting
@@ -51,8 +51,18 @@ SESSION_TICKS: Final = {"min": 2, "max": 20}  # ZooKeeper's default range of ses
 UNLIMITED: Final = 2**31 - 1
 
 
-def translate(environment: Mapping[str, str]) -> tuple[dict[str, Any], list[Path]]:
-    """Return the image's settings by dotted key, and ZooKeeper's two data directories. Raises `ConfigError`."""
+class Translation(NamedTuple):
+    """The configuration of ZooKeeper's image, in coord's terms."""
+
+    settings: dict[str, Any]
+    """coord's settings by dotted key, such as "timing.min_session"."""
+
+    zookeeper_directories: list[Path]
+    """ZooKeeper's dataDir and dataLogDir, which may contain data that must be imported."""
+
+
+def translate(environment: Mapping[str, str]) -> Translation:
+    """Translate the variables of ZooKeeper's image, and the files `zoo.cfg` and `myid`. Raises `ConfigError`."""
     variables = {name: text for name, text in environment.items() if text and not SERVICE_LINK.match(f"{name}={text}")}
     entries = _entries(variables)
     data, logs = Path(entries.pop("dataDir", "/data")), Path(entries.pop("dataLogDir", "/datalog"))
@@ -74,7 +84,7 @@ def translate(environment: Mapping[str, str]) -> tuple[dict[str, Any], list[Path
             f"{', '.join(sorted(unknown))}: cannot be translated for coord; remove it from the variables or zoo.cfg,"
             " and use a setting of `coord serve --help`"
         )
-    return settings, [data, logs]
+    return Translation(settings, [data, logs])
 
 
 def _entries(variables: Mapping[str, str]) -> dict[str, str]:

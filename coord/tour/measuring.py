@@ -35,8 +35,8 @@ class Plan(NamedTuple):
     """Whether to measure also without a leader."""
 
 
-FULL: Final = Plan((0.0, 0.05), 4.0, True)
-QUICK: Final = Plan((0.0,), 0.7, False)
+FULL: Final = Plan(delays=(0.0, 0.05), seconds=4.0, includes_no_leader=True)
+QUICK: Final = Plan(delays=(0.0,), seconds=0.7, includes_no_leader=False)
 
 
 @dataclass(slots=True)

@@ -3,7 +3,7 @@
 from typing import Final
 
 from coord.tui.frame import DOT, SELECTED, Line, shortened
-from coord.tui.holdings import WITH_QUEUE, Holding, HoldingKind, QueuedZnode
+from coord.tui.holdings import LEASE_ID_PREFIX, WITH_QUEUE, Holding, HoldingKind, QueuedZnode
 from coord.tui.layout import NARROW, Column, heading, row, ruled, visible, widths_of
 from coord.tui.model import ClusterView
 from coord.tui.screen import Screen, contender_position, opened
@@ -21,7 +21,7 @@ def details(model: ClusterView, screen: Screen, width: int, room: int | None) ->
     holding = opened(model.holdings, screen)
     if holding is None:
         id_ = screen.opened_id
-        what = f"session or lease {int(id_[1:]):#x}" if id_.startswith("#") else id_
+        what = f"session or lease {int(id_[1:]):#x}" if id_.startswith(LEASE_ID_PREFIX) else id_
         gone: list[Line] = [[(printable(what), TITLE)], [], [("  not held any more", TROUBLE)]]
         return gone[:room]
     contenders = holding.contenders

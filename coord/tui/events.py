@@ -31,7 +31,7 @@ class Events:
         for position, other in enumerate(known):
             # A term has only one leader, so all reports of its election are the same event, however late they are.
             if event.what == EventKind.ELECTION or abs(other.at_ms - event.at_ms) <= SAME_WITHIN_MS:
-                known[position] = ClusterEvent(min(other.at_ms, event.at_ms), *event[1:3], other.why or event.why)
+                known[position] = event._replace(at_ms=min(other.at_ms, event.at_ms), why=other.why or event.why)
                 return
         known.append(event)
 

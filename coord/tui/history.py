@@ -4,10 +4,11 @@ A server reports counters since its start. Rates are the differences between two
 earlier sample, or if the server has restarted in between.
 """
 
+import math
 from collections import deque
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Final
+from typing import Final, NamedTuple
 
 from coord.tui.events import Events, hand_overs
 from coord.tui.holdings import Holding, holdings_of
@@ -20,6 +21,15 @@ NEVER_SEEN: Final = "never seen"
 """Excuse of a member that is in the configuration, but has not started yet."""
 
 
+class Activity(NamedTuple):
+    """Work of one server between two samples."""
+
+    requests_per_second: float
+    writes: int
+    write_ms: float
+    """Sum of the latencies of the writes."""
+
+
 @dataclass(slots=True)
 class Rates:
     """Recent request rates of a server."""
@@ -29,21 +39,22 @@ class Rates:
     readers: dict[int, float] = field(default_factory=dict)
     """Newest rate of each reader, by its number."""
 
-    def add(self, status: ServerStatus | None) -> tuple[float | None, int, float]:
-        """Return the requests per second (None if unknown), the writes, and their total milliseconds since the last
-        sample."""
+    def add(self, status: ServerStatus | None) -> Activity | None:
+        """Record the server's newest status, and return the server's activity since the previous status.
+
+        Returns None if either status is missing, or if the server has restarted in between.
+        """
         last, self.last = self.last, status
-        rate, writes, write_ms = None, 0, 0.0
-        if last is not None and status is not None and status.uptime_s > last.uptime_s:
-            self._add_readers(last, status)
-            rate = (_own_requests(status) - _own_requests(last)) / (status.uptime_s - last.uptime_s)
-            rate += sum(self.readers.values())
-            writes = status.latency.samples - last.latency.samples
-            write_ms = status.latency.total_ms - last.latency.total_ms
-        else:
+        if last is None or status is None or status.uptime_s <= last.uptime_s:
             self.readers.clear()
+            self.requests.append(None)
+            return None
+        self._add_readers(last, status)
+        rate = (_own_requests(status) - _own_requests(last)) / (status.uptime_s - last.uptime_s)
+        rate += sum(self.readers.values())
         self.requests.append(rate)
-        return rate, writes, write_ms
+        writes = status.latency.samples - last.latency.samples
+        return Activity(rate, writes, status.latency.total_ms - last.latency.total_ms)
 
     def _add_readers(self, last: ServerStatus, status: ServerStatus) -> None:
         """Use the times of the readers' reports: their varying age would make a constant rate jump."""
@@ -121,17 +132,14 @@ class SampleHistory:
         )
 
     def _add_rates(self, answers: Sequence[ServerAnswer]) -> None:
-        rates: list[float] = []
-        writes, write_ms = 0, 0.0
+        activities = []
         for answer in answers:
             status = None if answer.why_silent else answer.status
-            rate, more_writes, more_ms = self._rates.setdefault(answer.address, Rates()).add(status)
-            if rate is not None:
-                rates.append(rate)
-                writes += more_writes
-                write_ms += more_ms
-        self._requests.append(sum(rates) if rates else None)
-        self._latency_ms.append(write_ms / writes if writes else None)
+            if (activity := self._rates.setdefault(answer.address, Rates()).add(status)) is not None:
+                activities.append(activity)
+        writes = sum(each.writes for each in activities)
+        self._requests.append(sum(each.requests_per_second for each in activities) if activities else None)
+        self._latency_ms.append(sum(each.write_ms for each in activities) / writes if writes else None)
 
     def _members(self, sample: Sample) -> list[MemberView]:
         """Return one entry for each member, by number. If a member has several addresses, use the one that answers."""
@@ -146,7 +154,7 @@ class SampleHistory:
                 members[number or answer.address] = self._member(answer, number, committed, round_trips, sample.at)
         for unseen in _unseen_members(answers) - members.keys():
             members[unseen] = MemberView(unseen, "", NEVER_SEEN)
-        return sorted(members.values(), key=lambda member: (member.number or 1 << 32, member.address))
+        return sorted(members.values(), key=lambda member: (member.number or math.inf, member.address))
 
     def _member(
         self,

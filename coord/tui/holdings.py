@@ -36,6 +36,9 @@ _is_curator_permit = re.compile(rf"{_WORD}lease-{_NUMBER}").search
 _is_party_member = re.compile(rf"[0-9a-f]{{32}}(?:{PARTY_PATTERN}|-)").match
 _is_permit_count = re.compile(rb"[0-9]{1,9}").fullmatch
 
+LEASE_ID_PREFIX: Final = "#"
+"""First character of the `Holding.id` of a session or lease without znodes. All other ids are paths."""
+
 NO_GROUPS: Final = frozenset({"", "taken"})
 """Names of parents whose children are unrelated: the root, and the items that consumers of a queue have taken."""
 
@@ -95,7 +98,7 @@ class Holding(NamedTuple):
     @property
     def id(self) -> str:
         """Identifier that is unique in a list, and stays the same in later lists."""
-        return self.path or f"#{self.holders[0].lease.lease_id}"
+        return self.path or f"{LEASE_ID_PREFIX}{self.holders[0].lease.lease_id}"
 
     @property
     def first_to_expire(self) -> LeaseInfo:

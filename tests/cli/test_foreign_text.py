@@ -9,7 +9,7 @@ import pytest
 from rich.console import Console
 
 from coord.cli.common.exit_codes import ExitCode, Failure
-from coord.cli.common.tables import plain_table
+from coord.cli.common.tables import PlainTable
 from coord_client.sync import connect
 from coord_protocol.errors import ConnectionLost, NoNode
 from tests.cli.commands import ON_A_TERMINAL, TEST_TIMEOUT, Shell
@@ -61,7 +61,7 @@ def test_error_message_is_one_printable_line() -> None:
 
 def test_table_ignores_markup_in_cells() -> None:
     console = Console(force_terminal=True, width=120)
-    table = plain_table("name")
+    table = PlainTable("name")
     table.add_row(HOSTILE)
 
     with console.capture() as captured:

@@ -26,7 +26,7 @@ def volumes(directory: Path) -> dict[str, str]:
 
 
 def translated(directory: Path, **variables: str) -> Settings:
-    return load_settings(None, {}, translate(volumes(directory) | variables)[0])
+    return load_settings(None, {}, translate(volumes(directory) | variables).settings)
 
 
 def write(file: Path, content: bytes) -> None:

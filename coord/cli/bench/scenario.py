@@ -26,7 +26,7 @@ from coord_client.four_letter_words import open_socket
 from coord_protocol.address import Address
 from coord_protocol.errors import Code
 from coord_protocol.policies import POLICY_PATH, Policy, policy_path
-from coord_protocol.requests import AuthPacket, DeleteRequest, OpCode
+from coord_protocol.requests import ANY_VERSION, AuthPacket, DeleteRequest, OpCode
 
 SPARE_FILES = 64  # file descriptors for everything but sessions
 REPLY_TIMEOUT = 30.0  # seconds without any reply
@@ -128,7 +128,7 @@ class ZnodeFixture:
 
     def delete(self, paths: Iterable[str]) -> None:
         """Delete the znodes that exist."""
-        bodies = (DeleteRequest(path, -1).encode() for path in paths)
+        bodies = (DeleteRequest(path, ANY_VERSION).encode() for path in paths)
         self.ask(OpCode.DELETE, bodies, allowed={Code.OK, Code.NO_NODE})
 
     def close(self) -> None:

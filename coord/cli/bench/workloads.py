@@ -13,6 +13,7 @@ from typing import Protocol
 from coord_protocol.frames import LENGTH
 from coord_protocol.records import OPEN_ACL_UNSAFE
 from coord_protocol.requests import (
+    ANY_VERSION,
     CreateMode,
     CreateRequest,
     GetDataRequest,
@@ -139,7 +140,7 @@ def build(mix: str, root: str, keys: int, data: bytes) -> Workload:
     if mix == "create":
         return Creates(root, data)
     paths = [key_path(root, key) for key in range(keys)]
-    sets = [template(OpCode.SET_DATA, SetDataRequest(path, data, -1).encode()) for path in paths]
+    sets = [template(OpCode.SET_DATA, SetDataRequest(path, data, ANY_VERSION).encode()) for path in paths]
     gets = [template(OpCode.GET_DATA, GetDataRequest(path, False).encode()) for path in paths]
     syncs = [template(OpCode.SYNC, SyncRequest(path).encode()) for path in paths]
     rng = random.Random(mix)  # the same requests in every run

@@ -2,9 +2,12 @@
 
 import re
 from collections.abc import Callable
-from typing import Final, TypeVar, cast
+from typing import TYPE_CHECKING, Final, TypeVar, cast
 
 import click
+
+if TYPE_CHECKING:
+    from click.shell_completion import CompletionItem
 
 T = TypeVar("T")
 
@@ -33,13 +36,27 @@ class TakesNegativeValue(click.Command):
 
 
 class Parsed(click.ParamType[T]):
-    """A text that a function parses. If it raises one of `errors`, the user gets the message."""
+    """A parameter type whose text is parsed by a function."""
 
-    def __init__(self, form: str, parse: Callable[[str], T], *errors: type[Exception]) -> None:
-        """`form`: what `--help` shows as the value. `errors`: ValueError if none are given."""
+    def __init__(
+        self,
+        form: str,
+        parse: Callable[[str], T],
+        *errors: type[Exception],
+        complete: Callable[[click.Context, str], list["CompletionItem"]] | None = None,
+    ) -> None:
+        """Create the type. `form` is the placeholder that `--help` shows for the value.
+
+        If `parse` raises one of `errors` (by default `ValueError`), the user gets its message as a usage error.
+        `complete` returns the shell's candidates for an incomplete value.
+        """
         self.name = form
         self._parse = parse
         self._errors = errors or (ValueError,)
+        self._complete = complete
+
+    def shell_complete(self, ctx: click.Context, param: click.Parameter, incomplete: str) -> list["CompletionItem"]:
+        return [] if self._complete is None else self._complete(ctx, incomplete)
 
     def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> T:
         if not isinstance(value, str):  # click also converts values that were converted before

@@ -1,6 +1,6 @@
 """Tables for terminal output, with the same style in all commands."""
 
-from typing import Any, Final
+from typing import Final
 
 import click
 from rich import box
@@ -15,28 +15,36 @@ WIDTH: Final = 120  # columns; on a narrower terminal lines wrap, because trunca
 MAX_LAID_OUT_ROWS: Final = 500  # rich takes a millisecond for each row, and clients can create 400,000 sessions
 
 
-class PlainTable(Table):
-    """Shows cells as plain text. rich's `Table` would interpret markup such as `[link=…]` in a name."""
+class PlainTable:
+    """A table that shows its cells as plain text. rich's `Table` would interpret markup such as `[link=…]` in names."""
 
-    def add_row(self, *cells: RenderableType | None, **options: Any) -> None:
-        shown = (Text(printable(cell)) if isinstance(cell, str) else cell for cell in cells)
-        super().add_row(*shown, **options)
+    def __init__(self, *headings: str, numbers: int = 0, caption: str | None = None) -> None:
+        """Create a table without rows. The first `numbers` columns are aligned to the right."""
+        self._table = Table(box=box.SIMPLE_HEAD, padding=(0, 1, 0, 0), caption=caption)
+        for position, heading in enumerate(headings):
+            self._table.add_column(heading, justify="right" if position < numbers else "left")
 
+    def __rich__(self) -> Table:
+        return self._table
 
-def plain_table(*headings: str, numbers: int = 0) -> PlainTable:
-    """Create a table. The first `numbers` columns are aligned to the right."""
-    shown = PlainTable(box=box.SIMPLE_HEAD, padding=(0, 1, 0, 0))
-    for position, heading in enumerate(headings):
-        shown.add_column(heading, justify="right" if position < numbers else "left")
-    return shown
+    @property
+    def row_count(self) -> int:
+        return self._table.row_count
 
+    def add_number_columns(self, *headings: str) -> None:
+        """Append columns that are aligned to the right."""
+        for heading in headings:
+            self._table.add_column(heading, justify="right")
 
-def print_table(table: Table) -> None:
-    """Print a table on stdout. A long table is printed as lines whose cells are separated by tabs."""
-    if table.row_count > MAX_LAID_OUT_ROWS:
-        rows = zip(*([column.header, *column.cells] for column in table.columns), strict=True)
-        click.echo("\n".join("\t".join(map(str, row)) for row in rows))
-        return
-    console = Console(highlight=False)
-    console.width = max(console.width, WIDTH)
-    console.print(table)
+    def add_row(self, *cells: RenderableType) -> None:
+        self._table.add_row(*(Text(printable(cell)) if isinstance(cell, str) else cell for cell in cells))
+
+    def print(self) -> None:
+        """Print the table on stdout. A long table is printed as lines whose cells are separated by tabs."""
+        if self.row_count > MAX_LAID_OUT_ROWS:
+            rows = zip(*([column.header, *column.cells] for column in self._table.columns), strict=True)
+            click.echo("\n".join("\t".join(map(str, row)) for row in rows))
+            return
+        console = Console(highlight=False)
+        console.width = max(console.width, WIDTH)
+        console.print(self._table)

@@ -30,18 +30,17 @@ def parse_path(text: str) -> str:
     return path
 
 
-class ZnodePath(Parsed[str]):
-    """A path that the shell completes."""
+def znode_path(parse: Callable[[str], str] = parse_path) -> Parsed[str]:
+    """Return the parameter type of a znode path, which the shell completes."""
+    return Parsed("PATH", parse, BadArguments, complete=_complete)
 
-    def __init__(self, parse: Callable[[str], str] = parse_path) -> None:
-        super().__init__("PATH", parse, BadArguments)
 
-    def shell_complete(self, ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:
-        try:
-            paths = replace(cluster_of(ctx), timeout=COMPLETION_TIMEOUT).run(partial(paths_like, incomplete=incomplete))
-        except Failure:
-            return []
-        return [CompletionItem(path) for path in paths]
+def _complete(context: click.Context, incomplete: str) -> list[CompletionItem]:
+    try:
+        paths = replace(cluster_of(context), timeout=COMPLETION_TIMEOUT).run(partial(paths_like, incomplete=incomplete))
+    except Failure:
+        return []
+    return [CompletionItem(path) for path in paths]
 
 
 async def paths_like(client: Client, incomplete: str) -> list[str]:
@@ -63,4 +62,4 @@ async def _children(client: Client, path: str, beginning: str) -> list[str]:
     return [join(path, name) for name in sorted(names) if name.startswith(beginning)]
 
 
-path_argument = click.argument("path", type=ZnodePath())
+path_argument = click.argument("path", type=znode_path())

@@ -78,6 +78,8 @@ class CommandGuard:
         self._received = b""
         self._run: CommandRun | None = None
         self._terminal = _open_terminal() if is_interactive else None
+        self._was_ignored: set[signal.Signals] = set()
+        """Signals that were already ignored when the guard started, as under nohup. The command ignores them, too."""
 
     def serve(self) -> None:
         """Run until `coord lock` has ended and no process of the command is left."""

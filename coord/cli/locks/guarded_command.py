@@ -21,7 +21,7 @@ from typing import Final
 import trio
 
 from coord.cli.common.exit_codes import ExitCode, Failure
-from coord.cli.locks.command_guard import SLACK, CommandGuard, has_processes, signal_group
+from coord.cli.locks.command_guard import RECEIVE_BYTES, SLACK, CommandGuard, has_processes, signal_group
 
 RENEWAL_SHARE: Final = 0.05  # share of the remaining time after which the guard's deadline is renewed
 FALLBACK_SLACK: Final = (
@@ -29,7 +29,6 @@ FALLBACK_SLACK: Final = (
 )  # seconds; the guard should have killed the group by then, otherwise this process does
 ORPHANS_POLL: Final = 0.05  # seconds
 ORPHANS_TIMEOUT: Final = 1.0  # seconds; some systems do not reap orphans, so dead processes stay visible for ever
-RECEIVE_BYTES: Final = 1 << 16
 
 
 class GuardDied(Failure):

@@ -1,6 +1,5 @@
 """`coord recover`: create a new cluster from the remaining members after the loss of a majority."""
 
-import sys
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from datetime import UTC, datetime
@@ -15,6 +14,7 @@ from coord.backup.errors import DATA_ERRORS
 from coord.backup.survivors import Survivor, losses, most_up_to_date
 from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.recovery.bootstrap import Plan, bootstrap_options, policy_warnings
+from coord.cli.recovery.options import directories_argument, require_terminal_or_yes, yes_option
 from coord.raft.types import MemberId
 from coord.storage.files import StoppedFiles
 from coord.tree.machine import Machine
@@ -22,11 +22,8 @@ from coord_protocol.printable import printable
 
 
 @click.command()
-@click.argument(
-    "directories", metavar="DIRECTORY…", nargs=-1, required=True,
-    type=click.Path(exists=True, file_okay=False, path_type=Path),
-)  # fmt: skip
-@click.option("-y", "--yes", is_flag=True, help="Do not ask; required without a terminal.")
+@directories_argument
+@yes_option
 @bootstrap_options
 def recover(plan: Plan, *, directories: tuple[Path, ...], yes: bool) -> None:
     """Create the data directory of one member of a new cluster from the directories of the remaining members.
@@ -40,8 +37,7 @@ def recover(plan: Plan, *, directories: tuple[Path, ...], yes: bool) -> None:
 
     Exits with 1 if a directory is in use or damaged, and names it: leave it out if necessary.
     """
-    if not yes and not sys.stdin.isatty():
-        raise click.UsageError("--yes is required without a terminal")
+    require_terminal_or_yes(yes)
     with errors_as_exit_codes(*DATA_ERRORS), _opened(directories) as survivors:
         best = most_up_to_date(survivors)
         with Console(stderr=True).status("loading"):

@@ -1,6 +1,5 @@
 """`coord repair`: let a single server go on although it has lost data."""
 
-import sys
 from contextlib import closing
 from pathlib import Path
 
@@ -11,6 +10,7 @@ from coord.backup.errors import DATA_ERRORS, BootstrapError
 from coord.backup.survivors import Survivor, losses
 from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.common.lines import print_lines
+from coord.cli.recovery.options import require_terminal_or_yes, yes_option
 from coord.raft.ready import Persist
 from coord.raft.types import Integrity, MemberId
 from coord.storage.files import RealFiles, StoppedFiles
@@ -20,7 +20,7 @@ from coord.storage.store import Store
 @click.command()
 @click.argument("directory", type=click.Path(exists=True, file_okay=False, path_type=Path))
 @click.option("--id", "member", type=click.IntRange(min=1), default=1, show_default=True, help="Id of the server.")
-@click.option("-y", "--yes", is_flag=True, help="Do not ask; required without a terminal.")
+@yes_option
 def repair(*, directory: Path, member: int, yes: bool) -> None:
     """Let a server without other members go on from the intact beginning of its damaged log.
 
@@ -29,8 +29,7 @@ def repair(*, directory: Path, member: int, yes: bool) -> None:
 
     A member of a cluster is left as it is: it repairs itself, and restores the lost data from the other members.
     """
-    if not yes and not sys.stdin.isatty():
-        raise click.UsageError("--yes is required without a terminal")
+    require_terminal_or_yes(yes)
     files = RealFiles(str(directory))
     with errors_as_exit_codes(*DATA_ERRORS):
         with closing(Store.open(files, MemberId(member), repairs=True)) as store:
@@ -50,4 +49,4 @@ def repair(*, directory: Path, member: int, yes: bool) -> None:
         if not yes:
             click.confirm("Go on without what is lost?", abort=True, err=True)
         with closing(Store.open(files, MemberId(member))) as store:
-            store.write([Persist(1, None, None, [], integrity=Integrity.INTACT)])
+            store.write([Persist(token=1, hard_state=None, truncate_from=None, batches=[], integrity=Integrity.INTACT)])

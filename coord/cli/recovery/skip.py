@@ -1,6 +1,5 @@
 """`coord skip`: restart members without a log entry that they cannot apply."""
 
-import sys
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -9,6 +8,7 @@ import click
 from coord.backup.errors import DATA_ERRORS
 from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes
 from coord.cli.common.lines import print_lines
+from coord.cli.recovery.options import directories_argument, require_terminal_or_yes, yes_option
 from coord.storage.files import RealFiles
 from coord.storage.identity import read_identity
 from coord.storage.recovery import Recovery
@@ -18,11 +18,8 @@ from coord.tree.commands import describe
 
 @click.command()
 @click.argument("index", type=click.IntRange(min=1))
-@click.argument(
-    "directories", metavar="DIRECTORY…", nargs=-1, required=True,
-    type=click.Path(exists=True, file_okay=False, path_type=Path),
-)  # fmt: skip
-@click.option("-y", "--yes", is_flag=True, help="Do not ask; required without a terminal.")
+@directories_argument
+@yes_option
 def skip(*, index: int, directories: tuple[Path, ...], yes: bool) -> None:
     """Have stopped members start again without the command at INDEX of the log.
 
@@ -33,8 +30,7 @@ def skip(*, index: int, directories: tuple[Path, ...], yes: bool) -> None:
 
     Exits with 1 if a directory is in use or damaged, or its log has no command at INDEX; then none is changed.
     """
-    if not yes and not sys.stdin.isatty():
-        raise click.UsageError("--yes is required without a terminal")
+    require_terminal_or_yes(yes)
     with errors_as_exit_codes(*DATA_ERRORS), ExitStack() as stack:
         opened = []
         for directory in directories:

@@ -10,14 +10,12 @@ from coord.backup.errors import DATA_ERRORS
 from coord.backup.verification import verify as verify_directory
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.lines import print_lines
+from coord.cli.recovery.options import directories_argument
 from coord.storage.files import StoppedFiles
 
 
 @click.command()
-@click.argument(
-    "directories", metavar="DIRECTORY…", nargs=-1, required=True,
-    type=click.Path(exists=True, file_okay=False, path_type=Path),
-)  # fmt: skip
+@directories_argument
 def verify(*, directories: tuple[Path, ...]) -> None:
     """Read backups, and the data directories of stopped servers, and report the first damaged place of each.
 

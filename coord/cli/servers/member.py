@@ -6,14 +6,13 @@ from typing import Final
 import click
 import trio
 from rich.console import Console
-from rich.table import Table
 from rich.text import Text
 
 from coord.cli.common.cluster import ClusterOptions, cluster_options, connection_options, json_option
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.lines import print_lines
 from coord.cli.common.parameters import Parsed
-from coord.cli.common.tables import plain_table, print_table
+from coord.cli.common.tables import PlainTable
 from coord.cli.servers.status import ask_cluster, leader_of, statuses_of
 from coord_client import Client
 from coord_client.members import member_addresses
@@ -61,7 +60,7 @@ def list_members(cluster: ClusterOptions, *, as_json: bool) -> None:
     if as_json:
         click.echo(encode_json({"leader": leader, "members": status.members, "change": status.change}))
         return
-    print_table(_table(status, leader))
+    _table(status, leader).print()
     print_lines(_link_problems(status).values())
     if status.change.doing:
         print_lines([f"under way: {status.change.doing}"])
@@ -78,9 +77,9 @@ def _link_problems(status: ServerStatus) -> dict[int, str]:
     }
 
 
-def _table(status: ServerStatus, leader: int | None) -> Table:
-    shown = plain_table("member", "part", "members reach it at", "clients at")
-    shown.add_column("lag", justify="right")
+def _table(status: ServerStatus, leader: int | None) -> PlainTable:
+    shown = PlainTable("member", "part", "members reach it at", "clients at")
+    shown.add_number_columns("lag")
     for number, known in status.members.items():
         is_leader = number == leader
         part = Text("leader" if is_leader else known.part, style="bold cyan" if is_leader else "")
@@ -132,7 +131,7 @@ def replace(cluster: ClusterOptions, *, old: int, new: int, address: str, no_wai
     Start NEW with an empty data directory and --join, as for `coord member add`. OLD may be down: see --force.
     """
     done = f"member {new} has taken the place of member {old}"
-    _change(cluster, [JoiningMember(new, address, False)], [old], no_wait=no_wait, force=force, done=done)
+    _change(cluster, [JoiningMember(new, address, is_learner=False)], [old], no_wait=no_wait, force=force, done=done)
 
 
 @member.command()

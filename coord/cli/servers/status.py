@@ -9,12 +9,12 @@ from typing import Any, Final
 import click
 import trio
 from rich.console import RenderableType
-from rich.table import Table
 from rich.text import Text
 
 from coord.cli.common.cluster import ClusterOptions, connection_options
+from coord.cli.common.exit_codes import ExitCode
 from coord.cli.common.lines import print_lines
-from coord.cli.common.tables import plain_table, print_table
+from coord.cli.common.tables import PlainTable
 from coord.cli.common.unfiltered import read_unfiltered
 from coord.tui.readers import state_of
 from coord.tui.subtrees import subtree_rows
@@ -54,14 +54,14 @@ def status(cluster: ClusterOptions, *, as_json: bool) -> None:
     if as_json:
         click.echo(encode_json({"leader": leader, "servers": [_document(answer) for answer in answers]}))
     else:
-        print_table(table(answers))
+        table(answers).print()
         print_readers(statuses_of(answers))
         print_subtrees(statuses_of(answers))
         print_lines(answer.problem for answer in answers if answer.problem)
         if unfinished := unfinished_upgrade(answers):
             click.echo(unfinished)
     if leader is None or any(answer.why_no_status == OTHER_CLUSTER for answer in answers):
-        raise SystemExit(1)
+        raise SystemExit(ExitCode.NO)
 
 
 async def ask_cluster(cluster: ClusterOptions) -> list[StatusAnswer]:
@@ -139,27 +139,25 @@ def statuses_of(answers: Iterable[StatusAnswer]) -> list[ServerStatus]:
 
 def print_readers(statuses: Sequence[ServerStatus]) -> None:
     """Print the reader processes, if there are any."""
-    shown = plain_table("member", "reader", "state")
-    shown.caption = "up to 250 ms old; the numbers of a member include these"
-    for heading in ("pid", "applied", "connections", "watches", "requests", "restarts"):
-        shown.add_column(heading, justify="right")
+    shown = PlainTable("member", "reader", "state", caption="up to 250 ms old; the numbers of a member include these")
+    shown.add_number_columns("pid", "applied", "connections", "watches", "requests", "restarts")
     for member, readers in sorted({status.member: status.readers for status in statuses}.items()):
         for each in readers:
             state = Text(state_of(each), style="" if each.state is ReaderState.SERVING else "bold red")
             numbers = each.pid or "", each.applied_index, each.connections, each.watches, each.requests, each.restarts
             shown.add_row(str(member), str(each.number), state, *map(str, numbers))
     if shown.row_count:
-        print_table(shown)
+        shown.print()
 
 
 def print_subtrees(statuses: Sequence[ServerStatus]) -> None:
     """Print the subtrees with a policy, if there are any."""
     rows, more = subtree_rows(statuses)
     if rows:
-        shown = plain_table("subtree", "policy", "state")
+        shown = PlainTable("subtree", "policy", "state")
         for row in rows:
             shown.add_row(row.path, row.policy, Text(row.state, style="bold red" if row.has_trouble else ""))
-        print_table(shown)
+        shown.print()
     if more:
         click.echo(f"and {more} more subtrees with a policy: see `coord policy list`")
 
@@ -177,16 +175,15 @@ def unfinished_upgrade(answers: Iterable[StatusAnswer]) -> str:
     return ""
 
 
-def table(answers: Sequence[StatusAnswer]) -> Table:
+def table(answers: Sequence[StatusAnswer]) -> PlainTable:
     """A row for each server, sorted by member. The lag is the number of log entries behind the highest commit index;
     the level is the highest that the server's release supports."""
     statuses = {answer.address: answer.status for answer in answers if answer.status is not None}
     committed = max((status.commit_index for status in statuses.values()), default=0)
     members = {address: member for member, address in member_addresses(statuses_of(answers)).items()}
     members |= {address: status.member for address, status in statuses.items()}
-    shown = plain_table("member", "address", "role", "release")
-    for heading in ("level", "term", "commit", "applied", "lag", "sessions", "leases", "connections"):
-        shown.add_column(heading, justify="right")
+    shown = PlainTable("member", "address", "role", "release")
+    shown.add_number_columns("level", "term", "commit", "applied", "lag", "sessions", "leases", "connections")
     for answer in sorted(answers, key=lambda answer: members.get(answer.address, math.inf)):
         member = str(members.get(answer.address, "?"))
         shown.add_row(member, str(answer.address), *_cells(answer, committed))

@@ -6,11 +6,10 @@ from pathlib import Path
 
 import click
 import trio
-from rich.table import Table
 
 from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.common.signals import cancelled_by_signals
-from coord.cli.common.tables import plain_table, print_table
+from coord.cli.common.tables import PlainTable
 from coord.local.cluster import MemberEnded, NoLeader, running
 from coord.local.ports import NoFreePorts
 from coord.tour.histories import replay
@@ -39,7 +38,7 @@ def tour(*, quick: bool, svg: Path | None) -> None:
         rows = trio.run(_run, Path(directory), plan)
     if rows is None:
         raise click.Abort
-    print_table(_table(rows))
+    _table(rows).print()
     if len(plan.delays) > 1:
         delays = joined(f"{delay * 1000:.0f}" for delay in plan.delays)
         click.echo(f"Figures with a slash are for {delays} ms of delay between the servers.\n")
@@ -63,8 +62,8 @@ async def _run(directory: Path, plan: Plan) -> Rows | None:
     return None
 
 
-def _table(rows: Rows) -> Table:
-    table = plain_table(
+def _table(rows: Rows) -> PlainTable:
+    table = PlainTable(
         "choice", "client", "writes", "ms", "reads", "ms", "stale reads", "lost writes", "converged after"
     )
     for (choice, place), results in rows.items():

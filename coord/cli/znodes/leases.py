@@ -10,7 +10,7 @@ import click
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.parameters import Parsed
-from coord.cli.common.tables import plain_table, print_table
+from coord.cli.common.tables import PlainTable
 from coord.cli.common.unfiltered import HIDDEN_BY_ACLS, read_unfiltered
 from coord.cli.common.znode_documents import data_document, format_id
 from coord.tui.words import duration
@@ -73,7 +73,7 @@ def show(cluster: ClusterOptions, *, lease_id: int, as_json: bool) -> None:
     if as_json:
         click.echo(json.dumps(_document(info)))
         return
-    table = plain_table("field", "value")
+    table = PlainTable("field", "value")
     table.add_row("id", format_id(info.lease_id))
     table.add_row("kind", info.kind)
     table.add_row("name", info.name)
@@ -85,7 +85,7 @@ def show(cluster: ClusterOptions, *, lease_id: int, as_json: bool) -> None:
         table.add_row("meta", info.meta.decode(errors="backslashreplace"))
     for position, path in enumerate(info.znodes):
         table.add_row("" if position else "znodes", path)
-    print_table(table)
+    table.print()
 
 
 @lease.command()
@@ -156,12 +156,12 @@ def _print_all(infos: Sequence[LeaseInfo], kind: Kind, *, as_json: bool) -> None
         headings = ["id", "ttl", "remaining", "znodes", "name", "address"]
         if kind == "lease":
             headings.pop()  # only clients have an address
-        table = plain_table(*headings, numbers=4)
+        table = PlainTable(*headings, numbers=4)
         for info in infos:
             times = [duration(info.ttl_ms / 1000), duration(info.remaining_ms / 1000)]
             cells = [format_id(info.lease_id), *times, str(info.znode_count), info.name, info.address]
             table.add_row(*cells[: len(headings)])
-        print_table(table)
+        table.print()
 
 
 def _document(info: LeaseInfo) -> dict[str, Any]:

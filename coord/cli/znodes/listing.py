@@ -8,21 +8,20 @@ from functools import partial
 from typing import Final
 
 import click
-from rich.table import Table
 
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.concurrency import for_each
 from coord.cli.common.lines import print_lines
-from coord.cli.common.tables import plain_table, print_table
+from coord.cli.common.tables import PlainTable
 from coord.cli.common.znode_documents import format_id, iso_time, stat_document
-from coord.cli.common.znode_paths import ZnodePath
+from coord.cli.common.znode_paths import znode_path
 from coord_client import Client, Stat
 from coord_protocol.errors import NoAuth, NoNode
 from coord_protocol.paths import join
 
 
 @click.command()
-@click.argument("path", type=ZnodePath(), default="/")
+@click.argument("path", type=znode_path(), default="/")
 @click.option(
     "-l", "--long", "is_long", is_flag=True, help="Also show version, size, children, owner and time of change."
 )
@@ -41,7 +40,7 @@ def ls(cluster: ClusterOptions, *, path: str, is_long: bool, as_json: bool) -> N
     if as_json:
         click.echo(json.dumps([{"name": name, **(stat_document(stat) if stat else {})} for name, stat in children]))
     else:
-        print_table(_table(children))
+        _table(children).print()
 
 
 async def _children_with_stats(client: Client, path: str) -> list[tuple[str, Stat | None]]:
@@ -59,8 +58,8 @@ async def _children_with_stats(client: Client, path: str) -> list[tuple[str, Sta
     return sorted(found.items())
 
 
-def _table(children: list[tuple[str, Stat | None]]) -> Table:
-    shown = plain_table("version", "bytes", "children", "owner", "modified", "name", numbers=3)
+def _table(children: list[tuple[str, Stat | None]]) -> PlainTable:
+    shown = PlainTable("version", "bytes", "children", "owner", "modified", "name", numbers=3)
     for name, stat in children:
         if stat is None:
             shown.add_row("?", "?", "?", "?", "(not permitted)", name)
@@ -72,6 +71,8 @@ def _table(children: list[tuple[str, Stat | None]]) -> Table:
 
 
 MAX_DEPTH: Final = 100  # levels that `tree` shows; more is unreadable, and Python's recursion depth is limited
+NOT_PERMITTED: Final = -1
+"""Value of `Branch.hidden`, also in the output of `--json`, if the ACL forbids listing the znode's children."""
 
 
 @dataclass(slots=True)
@@ -82,11 +83,11 @@ class Branch:
     path: str
     children: list["Branch"] = field(default_factory=list)
     hidden: int = 0
-    """Number of children that are not shown, because of --depth or --max; -1 if the ACL forbids listing them."""
+    """Number of children that are not shown, because of --depth or --max; or `NOT_PERMITTED`."""
 
 
 @click.command()
-@click.argument("path", type=ZnodePath(), default="/")
+@click.argument("path", type=znode_path(), default="/")
 @click.option(
     "--depth",
     type=click.IntRange(1, MAX_DEPTH),
@@ -140,7 +141,7 @@ async def _add_children(client: Client, branch: Branch, most: int) -> None:
         with suppress(NoNode):
             names = sorted(await client.list_children(branch.path))
     except NoAuth:  # older ZooKeepers show the `Stat` to all clients
-        branch.hidden = -1
+        branch.hidden = NOT_PERMITTED
         return
     branch.children = [Branch(name, join(branch.path, name)) for name in names[:most]]
     branch.hidden = len(names) - len(branch.children)
@@ -151,11 +152,11 @@ async def _count_children(client: Client, branch: Branch) -> None:
         stat = await client.exists(branch.path)
         branch.hidden = 0 if stat is None else stat.num_children
     except NoAuth:
-        branch.hidden = -1
+        branch.hidden = NOT_PERMITTED
 
 
 def _lines(branch: Branch, indent: str) -> Iterator[str]:
-    more = {0: [], -1: ["(not permitted)"]}.get(branch.hidden, [f"… {branch.hidden} more"])
+    more = {0: [], NOT_PERMITTED: ["(not permitted)"]}.get(branch.hidden, [f"… {branch.hidden} more"])
     count = len(branch.children) + len(more)
     for position, child in enumerate(branch.children, 1):
         is_last = position == count

@@ -6,7 +6,7 @@ import click
 
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.exit_codes import ExitCode, Failure
-from coord.cli.common.tables import plain_table, print_table
+from coord.cli.common.tables import PlainTable
 from coord.cli.common.znode_paths import path_argument
 from coord_client import Client
 from coord_protocol.errors import LocalProtocolError, NoNode
@@ -69,10 +69,10 @@ def list_(cluster: ClusterOptions, *, as_json: bool) -> None:
     if as_json:
         click.echo(json.dumps([{"path": path, **_settings_of(text)} for path, text in found]))
     elif found:
-        table = plain_table("subtree", "policy")
+        table = PlainTable("subtree", "policy")
         for row in found:
             table.add_row(*row)
-        print_table(table)
+        table.print()
 
 
 @policy.command()

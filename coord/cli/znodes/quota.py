@@ -3,13 +3,13 @@
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from typing import Final
+from typing import Final, NamedTuple
 
 import click
 
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.exit_codes import ExitCode, Failure
-from coord.cli.common.tables import plain_table, print_table
+from coord.cli.common.tables import PlainTable
 from coord.cli.common.unfiltered import read_unfiltered
 from coord.cli.common.znode_paths import path_argument
 from coord.tree.quotas import LIMITS, QUOTA_PATH, STATS, parse_quota
@@ -20,6 +20,18 @@ from coord_protocol.paths import parent_of
 
 LIMIT: Final = click.IntRange(0, 2**63 - 1)  # a Java long, as in ZooKeeper
 COLUMNS: Final = ("path", "znodes", "warn_znodes", "max_znodes", "bytes", "warn_bytes", "max_bytes")
+NO_LIMIT: Final = -1  # ZooKeeper's value for a limit that is not set
+
+
+class Quotas(NamedTuple):
+    """The quotas of a cluster, as far as the client may read them."""
+
+    rows: list[tuple[str, list[int | None]]]
+    """Each subtree's path and its values for the other `COLUMNS`, sorted by path. None means that a limit is not set,
+    or that the usage is not counted."""
+
+    refusals: list[NoAuth]
+    """One error for each znode of a quota that an ACL hides."""
 
 
 @click.group()
@@ -47,7 +59,7 @@ def set_(cluster: ClusterOptions, *, path: str, **limits: int | None) -> None:
     if all(limit is None for limit in limits.values()):
         raise click.UsageError("give a limit, such as --max-znodes 1000; `coord quota clear` removes a quota")
     form = "count={warn_znodes},bytes={warn_bytes}=;byteHardLimit={max_bytes};countHardLimit={max_znodes}"
-    text = form.format_map({name: -1 if limit is None else limit for name, limit in limits.items()}).encode()
+    text = form.format_map({name: NO_LIMIT if limit is None else limit for name, limit in limits.items()}).encode()
 
     async def write(client: Client) -> None:
         if await client.exists(path) is None:
@@ -72,7 +84,7 @@ def list_(cluster: ClusterOptions, *, as_json: bool) -> None:
     """List the subtrees that have a quota, with their use and their limits."""
     _refuse_chroot(cluster)
     rows, refusals = cluster.run(
-        lambda client: read_unfiltered(client, _read_all, lambda found: bool(found[1])),
+        lambda client: read_unfiltered(client, _read_all, lambda found: bool(found.refusals)),
         is_list=True,
         or_as_operator=True,
     )
@@ -81,10 +93,10 @@ def list_(cluster: ClusterOptions, *, as_json: bool) -> None:
     if as_json:
         click.echo(json.dumps([dict(zip(COLUMNS, (path, *numbers), strict=True)) for path, numbers in rows]))
     elif rows:
-        table = plain_table(*(column.replace("_", " ") for column in COLUMNS))
+        table = PlainTable(*(column.replace("_", " ") for column in COLUMNS))
         for path, numbers in rows:
             table.add_row(path, *("-" if number is None else f"{number:,}" for number in numbers))
-        print_table(table)
+        table.print()
 
 
 @quota.command()
@@ -133,9 +145,7 @@ def _needing_admin(path: str) -> Iterator[None]:
         raise NoAuth(path, needs) from None
 
 
-async def _read_all(client: Client) -> tuple[list[tuple[str, list[int | None]]], list[NoAuth]]:
-    """Return the values of `COLUMNS` for each quota, in the order of the paths, and the errors for the quotas that
-    ACLs hide. None: no limit, or not counted."""
+async def _read_all(client: Client) -> Quotas:
     rows, refusals = {}, []
     directories = [QUOTA_PATH]
     while directories:
@@ -157,4 +167,4 @@ async def _read_all(client: Client) -> tuple[list[tuple[str, list[int | None]]],
         znodes = (used.znodes, limits.znodes, limits.hard_znodes)
         sizes = (used.data_bytes, limits.data_bytes, limits.hard_data_bytes)
         rows[directory.removeprefix(QUOTA_PATH)] = [None if number < 0 else number for number in (*znodes, *sizes)]
-    return sorted(rows.items()), refusals
+    return Quotas(sorted(rows.items()), refusals)

@@ -114,7 +114,7 @@ def stat(cluster: ClusterOptions, *, path: str, as_json: bool) -> None:
 
     Exits with 1 if the znode does not exist.
     """
-    from coord.cli.common.tables import plain_table, print_table  # noqa: PLC0415  (`get` starts 25 ms sooner without rich)
+    from coord.cli.common.tables import PlainTable  # noqa: PLC0415  (`get` starts 25 ms sooner without rich)
 
     async def read(client: Client) -> Stat:
         if (found := await client.exists(path)) is None:
@@ -125,10 +125,10 @@ def stat(cluster: ClusterOptions, *, path: str, as_json: bool) -> None:
     if as_json:
         click.echo(json.dumps({"path": path, **stat_document(found)}))
         return
-    shown = plain_table("field", "value", "meaning")
+    shown = PlainTable("field", "value", "meaning")
     for row in _explained(found):
         shown.add_row(*row)
-    print_table(shown)
+    shown.print()
 
 
 def _explained(stat: Stat) -> list[tuple[str, str, str]]:

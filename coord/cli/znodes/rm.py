@@ -9,7 +9,7 @@ import click
 
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.concurrency import for_each
-from coord.cli.common.znode_paths import ZnodePath
+from coord.cli.common.znode_paths import znode_path
 from coord_client import Client, Delete
 from coord_client.transaction import Op
 from coord_protocol.errors import NoNode, NotEmpty
@@ -22,7 +22,7 @@ MAX_ATTEMPTS: Final = 10  # retries when other clients create or delete znodes m
 
 
 @click.command()
-@click.argument("paths", type=ZnodePath(), nargs=-1, required=True, metavar="PATH…")
+@click.argument("paths", type=znode_path(), nargs=-1, required=True, metavar="PATH…")
 @click.option(
     "-r", "--recursive", is_flag=True, help="Also delete everything below; asks for confirmation on a terminal."
 )

@@ -19,8 +19,8 @@ from coord_client import Client, SessionState, WatchEvent
 from coord_protocol.errors import SessionExpired, WatchOverflow
 from coord_protocol.printable import printable
 
-Report = Callable[[str, str, int], Awaitable[None]]
-"""Handler of an event's type, path and zxid; the zxid is -1 if it is not known."""
+Report = Callable[[str, str, int | None], Awaitable[None]]
+"""Function that reports one event, given its type, its path and its zxid. The zxid is None if it is not known."""
 
 
 @click.command()
@@ -70,11 +70,11 @@ async def _follow(client: Client, path: str, recursive: bool, initial: bool, lef
                     if is_first:
                         click.echo(f"watching {path}", err=True)
                     if initial or not is_first:
-                        await report("INITIAL" if is_first else "GAP", path, -1)
+                        await report("INITIAL" if is_first else "GAP", path, None)
                         left -= 1
                     is_first = False
                     while left and (event := await anext(events, None)) is not None:
-                        await report(_kind(event), event.path, event.zxid)
+                        await report(_kind(event), event.path, event.zxid if event.zxid >= 0 else None)
                         left -= 1
             except (SessionExpired, WatchOverflow):
                 continue  # set a new watch, and report a gap for the events in between
@@ -93,18 +93,17 @@ def _kind(event: WatchEvent) -> str:
     return "GAP" if event.is_gap else event.type.name
 
 
-async def _print_event(as_json: bool, kind: str, path: str, zxid: int) -> None:
+async def _print_event(as_json: bool, kind: str, path: str, zxid: int | None) -> None:
     time = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%S.%f}"[:-3] + "Z"
-    if as_json:
-        line = json.dumps({"time": time, "type": kind, "path": path, "zxid": zxid if zxid >= 0 else None})
-    else:
-        line = f"{time} {kind} {path}"
-    print_lines([line])
+    document = {"time": time, "type": kind, "path": path, "zxid": zxid}
+    print_lines([json.dumps(document) if as_json else f"{time} {kind} {path}"])
 
 
-async def _run_command(cluster: ClusterOptions, command: tuple[str, ...], kind: str, path: str, zxid: int) -> None:
+async def _run_command(
+    cluster: ClusterOptions, command: tuple[str, ...], kind: str, path: str, zxid: int | None
+) -> None:
     """Run the command until it ends. Other clients choose the path, so it never becomes a part of the command line."""
-    event = {"COORD_EVENT_TYPE": kind, "COORD_EVENT_PATH": path, "COORD_EVENT_ZXID": str(zxid) if zxid >= 0 else ""}
+    event = {"COORD_EVENT_TYPE": kind, "COORD_EVENT_PATH": path, "COORD_EVENT_ZXID": "" if zxid is None else str(zxid)}
     environment = {**os.environ, **cluster.environment, **event}
     try:
         ended = await trio.run_process(command, stdin=subprocess.DEVNULL, env=environment, check=False)

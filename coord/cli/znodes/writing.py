@@ -12,7 +12,7 @@ from coord.cli.common.cluster import ClusterOptions, cluster_options, json_optio
 from coord.cli.common.lines import print_lines
 from coord.cli.common.parameters import TakesNegativeValue
 from coord.cli.common.znode_documents import stat_document
-from coord.cli.common.znode_paths import ZnodePath, path_argument
+from coord.cli.common.znode_paths import path_argument, znode_path
 from coord_client import ACL, OPEN_ACL_UNSAFE, Client, Stat
 from coord_client.policies import crdt_type
 from coord_protocol.errors import NoNode, NotReadOnly
@@ -99,7 +99,7 @@ def set_(
 
 
 @click.command(cls=TakesNegativeValue)
-@click.argument("path", type=ZnodePath(parse_new_path))
+@click.argument("path", type=znode_path(parse_new_path))
 @click.argument("value", required=False)
 @file_option
 @click.option("-p", "--parents", is_flag=True, help="Also create missing parents.")

@@ -8,7 +8,7 @@ from typing import Final
 import click
 import trio
 
-from coord.cli.common.cluster import ClusterOptions, connection_options
+from coord.cli.common.cluster import ClusterOptions, connection_options, json_option
 from coord.cli.common.exit_codes import ExitCode, errors_as_exit_codes
 from coord.cli.servers.doctor.acls import check_acls
 from coord.cli.servers.doctor.configuration import check_configuration
@@ -30,7 +30,7 @@ COLOURS: Final = {Verdict.OK: "green", Verdict.UNKNOWN: "white", Verdict.WARN: "
 @click.option(
     "--data", type=click.Path(path_type=Path), help="Check this existing or future data directory of a server."
 )
-@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+@json_option
 @connection_options
 def doctor(cluster: ClusterOptions, *, config: Path | None, data: Path | None, as_json: bool) -> None:
     """Check a cluster from here, or a machine on which a server is to run, and suggest remedies.
