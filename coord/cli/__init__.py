@@ -10,70 +10,58 @@ import click
 
 from coord.version import __version__
 
-# Section → command → (module, name of the click command in it, summary for `coord --help`).
+# Section of `coord --help` → command → (location, summary). The location is MODULE:ATTRIBUTE, relative to this package.
 SECTIONS = {
     "Servers": {
-        "serve": ("coord.cli.servers.serve", "serve", "Run one server; without options, a cluster of one."),
-        "dev": ("coord.cli.tryout.dev", "dev", "Run three servers on this machine until Ctrl-C."),
-        "demo": ("coord.cli.tryout.demo", "demo", "Watch a cluster elect leaders and survive their failures."),
-        "status": (
-            "coord.cli.servers.status",
-            "status",
-            "Show the members of a cluster: roles, indexes, sessions, leases.",
-        ),
-        "top": ("coord.cli.servers.top", "top", "Watch a cluster: locks, their holders, waiting clients, events."),
-        "doctor": (
-            "coord.cli.servers.doctor.command",
-            "doctor",
-            "Check servers, configuration and machine; suggest remedies.",
-        ),
+        "serve": ("servers.serve:serve", "Run one server; without options, a cluster of one."),
+        "dev": ("tryout.dev:dev", "Run three servers on this machine until Ctrl-C."),
+        "demo": ("tryout.demo:demo", "Watch a cluster elect leaders and survive their failures."),
+        "status": ("servers.status:status", "Show the members of a cluster: roles, indexes, sessions, leases."),
+        "top": ("servers.top:top", "Watch a cluster: locks, their holders, waiting clients, events."),
+        "doctor": ("servers.doctor.command:doctor", "Check servers, configuration and machine; suggest remedies."),
     },
     "Operate": {
-        "member": ("coord.cli.servers.member", "member", "List, add, remove, replace members; transfer leadership."),
-        "snapshot": ("coord.cli.servers.snapshot", "snapshot", "Have a server write a snapshot now."),
-        "backup": ("coord.cli.recovery.backup", "backup", "Save a cluster while it serves, whole or incrementally."),
-        "restore": ("coord.cli.recovery.restore", "restore", "Create a new cluster from a backup."),
-        "recover": ("coord.cli.recovery.recover", "recover", "Create a new cluster after the loss of a majority."),
-        "verify": ("coord.cli.recovery.verify", "verify", "Check backups and data directories for damage."),
-        "prove": ("coord.cli.servers.prove", "prove", "Verify that the history of a cluster was not changed."),
-        "repair": ("coord.cli.recovery.repair", "repair", "Start a single server without its damaged data."),
-        "skip": ("coord.cli.recovery.skip", "skip", "Skip a log entry that no member can apply."),
-        "digest": (
-            "coord.cli.servers.digest",
-            "digest",
-            "Print the digest of a password, for the super user or an ACL.",
-        ),
-        "import": ("coord.cli.recovery.zookeeper_import", "import_", "Create a new cluster from ZooKeeper's data."),
+        "member": ("servers.member:member", "List, add, remove, replace members; transfer leadership."),
+        "snapshot": ("servers.snapshot:snapshot", "Have a server write a snapshot now."),
+        "backup": ("recovery.backup:backup", "Save a cluster while it serves, whole or incrementally."),
+        "restore": ("recovery.restore:restore", "Create a new cluster from a backup."),
+        "recover": ("recovery.recover:recover", "Create a new cluster after the loss of a majority."),
+        "verify": ("recovery.verify:verify", "Check backups and data directories for damage."),
+        "prove": ("servers.prove:prove", "Verify that the history of a cluster was not changed."),
+        "repair": ("recovery.repair:repair", "Start a single server without its damaged data."),
+        "skip": ("recovery.skip:skip", "Skip a log entry that no member can apply."),
+        "digest": ("servers.digest:digest", "Print the digest of a password, for the super user or an ACL."),
+        "import": ("recovery.zookeeper_import:import_", "Create a new cluster from ZooKeeper's data."),
     },
     "Look and change": {
-        "ls": ("coord.cli.znodes.listing", "ls", "List the children of a znode."),
-        "tree": ("coord.cli.znodes.listing", "tree", "Show a znode and its descendants."),
-        "get": ("coord.cli.znodes.reading", "get", "Write a znode's data to stdout."),
-        "stat": ("coord.cli.znodes.reading", "stat", "Show a znode's metadata."),
-        "set": ("coord.cli.znodes.writing", "set_", "Write a znode's data, optionally only at a given version."),
-        "create": ("coord.cli.znodes.writing", "create", "Create a znode."),
-        "put": ("coord.cli.znodes.writing", "put", "Write a znode's data, and create the znode if necessary."),
-        "rm": ("coord.cli.znodes.rm", "rm", "Delete znodes, optionally with all descendants."),
-        "acl": ("coord.cli.znodes.acl", "acl", "Show or replace a znode's ACL."),
-        "policy": ("coord.cli.znodes.policy", "policy", "Choose how a subtree is read and replicated: chain, crdt."),
-        "quota": ("coord.cli.znodes.quota", "quota", "Limit the znodes and bytes of a subtree."),
-        "watch": ("coord.cli.znodes.watch", "watch", "Print changes as they happen, or run a command for each."),
-        "lease": ("coord.cli.znodes.leases", "lease", "List, show and revoke leases."),
-        "session": ("coord.cli.znodes.leases", "session", "List sessions, and close any of them."),
+        "ls": ("znodes.listing:ls", "List the children of a znode."),
+        "tree": ("znodes.listing:tree", "Show a znode and its descendants."),
+        "get": ("znodes.reading:get", "Write a znode's data to stdout."),
+        "stat": ("znodes.reading:stat", "Show a znode's metadata."),
+        "set": ("znodes.writing:set_", "Write a znode's data, optionally only at a given version."),
+        "create": ("znodes.writing:create", "Create a znode."),
+        "put": ("znodes.writing:put", "Write a znode's data, and create the znode if necessary."),
+        "rm": ("znodes.rm:rm", "Delete znodes, optionally with all descendants."),
+        "acl": ("znodes.acl:acl", "Show or replace a znode's ACL."),
+        "policy": ("znodes.policy:policy", "Choose how a subtree is read and replicated: chain, crdt."),
+        "quota": ("znodes.quota:quota", "Limit the znodes and bytes of a subtree."),
+        "watch": ("znodes.watch:watch", "Print changes as they happen, or run a command for each."),
+        "lease": ("znodes.leases:lease", "List, show and revoke leases."),
+        "session": ("znodes.leases:session", "List sessions, and close any of them."),
     },
     "Use": {
-        "shell": ("coord.cli.shell", "shell", "Run commands in one session, at a prompt or from a script."),
-        "lock": ("coord.cli.locks.lock", "lock", "Run a command while holding a lock."),
-        "elect": ("coord.cli.locks.elect", "elect", "Keep a command running on exactly one machine."),
-        "once": ("coord.cli.locks.once", "once", "Run a command on one machine per period."),
+        "shell": ("shell:shell", "Run commands in one session, at a prompt or from a script."),
+        "lock": ("locks.lock:lock", "Run a command while holding a lock."),
+        "elect": ("locks.elect:elect", "Keep a command running on exactly one machine."),
+        "once": ("locks.once:once", "Run a command on one machine per period."),
     },
     "Measure": {
-        "tour": ("coord.cli.tryout.tour", "tour", "Compare the ways to replicate data, healthy and partitioned."),
-        "bench": ("coord.cli.bench.command", "bench", "Measure any servers that speak ZooKeeper's protocol."),
+        "tour": ("tryout.tour:tour", "Compare the ways to replicate data, healthy and partitioned."),
+        "bench": ("bench.command:bench", "Measure any servers that speak ZooKeeper's protocol."),
     },
     "Help": {
-        "completion": ("coord.cli.completion", "completion", "Print the completion script for a shell."),
-        "exit-codes": ("coord.cli.common.exit_codes", "exit_codes", "Explain the exit codes."),
+        "completion": ("completion:completion", "Print the completion script for a shell."),
+        "exit-codes": ("common.exit_codes:exit_codes", "Explain the exit codes."),
     },
 }
 COMMANDS = {name: command for section in SECTIONS.values() for name, command in section.items()}
@@ -106,10 +94,11 @@ class LazyGroup(click.Group):
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         if cmd_name not in self._offered:
             return None
-        module, name, _ = COMMANDS[cmd_name]
+        location, _ = COMMANDS[cmd_name]
+        module, _, name = location.partition(":")
         if cmd_name == "serve":
             _import_shutil_without_compression()
-        command = getattr(import_module(module), name)
+        command = getattr(import_module(f"{__name__}.{module}"), name)
         assert isinstance(command, click.Command)
         return command
 
@@ -129,7 +118,7 @@ class LazyGroup(click.Group):
         names = self.list_commands(ctx)
         width = max(map(len, names))
         for section, commands in SECTIONS.items():
-            if rows := [(name.ljust(width), text) for name, (_, _, text) in commands.items() if name in names]:
+            if rows := [(name.ljust(width), text) for name, (_, text) in commands.items() if name in names]:
                 with formatter.section(section):
                     formatter.write_dl(rows)
 

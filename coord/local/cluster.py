@@ -11,7 +11,7 @@ Leaving the scope always stops all members.
 import os
 import signal
 import sys
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, nullcontext
 from functools import cached_property
 from pathlib import Path
@@ -69,6 +69,10 @@ async def running(directory: Path, size: int = 3, options: Sequence[str] = ()) -
                 process.kill()
 
 
+def _coord_serve(member: int) -> Sequence[str]:
+    return [sys.executable, "-m", "coord", "serve"]
+
+
 class LocalCluster:
     """Members 1, 2, …, not yet started. Data and logs are below `directory`."""
 
@@ -79,8 +83,13 @@ class LocalCluster:
         peer_ports: Sequence[int],
         network: Network | None = None,
         options: Sequence[str] = (),
+        program: Callable[[int], Sequence[str]] = _coord_serve,
     ) -> None:
-        """`network`: the network between the members; None for direct connections. `options`: as in `running`."""
+        """Describe the cluster, without starting a member.
+
+        `network` connects the members; with None they connect directly. `options` are more flags of `coord serve`, for
+        all members. `program` returns the command that runs a given member, without the flags of `coord serve`.
+        """
         assert len(client_ports) == len(peer_ports), "each member has two ports"
         self.directory = directory
         self.processes: dict[int, trio.Process] = {}
@@ -92,6 +101,7 @@ class LocalCluster:
         self._peer_ports = dict(enumerate(peer_ports, 1))
         self._network = network
         self._options = options
+        self._program = program
         self._paused: set[int] = set()
         self._joined: set[int] = set()
         """Members that were added later, not initial members."""
@@ -256,10 +266,6 @@ class LocalCluster:
         end = f"does not serve after {START_TIMEOUT:g} s" if code is None else f"ended with exit code {code}"
         return f"member {member} {end}\n{self.log_tail(member)}".rstrip()
 
-    def program(self, member: int) -> list[str]:
-        """Return the command that runs the member, without its flags."""
-        return [sys.executable, "-m", "coord", "serve"]
-
     def _command(self, member: int) -> list[str]:
         initial_members = [other for other in self.members if other not in self._joined]
         if member in initial_members:
@@ -267,7 +273,7 @@ class LocalCluster:
         else:
             membership = ("--join", self.peer_address(next(iter(self.processes), initial_members[0])))
         return [
-            *(*self.program(member), "--id", str(member), *membership),
+            *(*self._program(member), "--id", str(member), *membership),
             *("--data", str(self.directory / f"member-{member}")),
             *("--client", self.address(member), "--peer", f"{LOOPBACK}:{self._peer_ports[member]}"),
             *self._options,

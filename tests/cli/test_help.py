@@ -4,7 +4,6 @@ import inspect
 import subprocess
 import sys
 from collections.abc import Iterator
-from importlib import import_module
 
 import click
 import pytest
@@ -44,8 +43,10 @@ def options(command: click.Command) -> Iterator[tuple[str, click.Option]]:
 
 
 def test_every_option_has_help_text() -> None:
-    for module, name, _ in COMMANDS.values():
-        for option, parameter in options(getattr(import_module(module), name)):
+    for name in COMMANDS:
+        command = main.get_command(click.Context(main), name)
+        assert command is not None
+        for option, parameter in options(command):
             assert parameter.help or parameter.hidden, f"{name} {option}"
 
 

@@ -1,6 +1,7 @@
 """Members that lose data which they have acknowledged restore it from the others, and no write is lost meanwhile."""
 
 import shutil
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -69,18 +70,21 @@ main()
 """
 
 
-class FaultyMemory(LocalCluster):
-    """Cluster in which the memory of member 2 changes a value."""
+VICTIM = 2
 
-    victim = 2
-    changes_log = False
-    """Whether the value changes on its way to the disk, and not in the state."""
 
-    def _command(self, member: int) -> list[str]:
-        python, _, _, *arguments = super()._command(member)
-        flag = str(self.directory / "changed")
-        program = FAULTY_MEMORY.format(is_faulty=member == self.victim, flag=flag, changes_log=self.changes_log)
-        return [python, "-c", program, *arguments]
+def with_faulty_memory(directory: Path, *, changes_log: bool) -> LocalCluster:
+    """Return a cluster in which the memory of member `VICTIM` changes a value.
+
+    `changes_log`: the value changes on its way to the disk, and not in the state.
+    """
+
+    def program(member: int) -> list[str]:
+        flag = str(directory / "changed")
+        source = FAULTY_MEMORY.format(is_faulty=member == VICTIM, flag=flag, changes_log=changes_log)
+        return [sys.executable, "-c", source, "serve"]
+
+    return LocalCluster(directory, free_ports(3), free_ports(3), program=program)
 
 
 def wipe(data: Path, copy: Path) -> None:
@@ -243,11 +247,9 @@ async def test_byte_changed_between_members_is_noticed(tmp_path: Path, monkeypat
 @pytest.mark.parametrize("changes_log", [False, True])
 async def test_member_with_other_data_restores_it(tmp_path: Path, changes_log: bool) -> None:
     """The server starts again by itself."""
-    faulty = FaultyMemory(tmp_path, free_ports(3), free_ports(3))
-    faulty.changes_log = changes_log
-    async with faulty as cluster:
+    async with with_faulty_memory(tmp_path, changes_log=changes_log) as cluster:
         await cluster.start()
-        log = cluster.log(cluster.victim)
+        log = cluster.log(VICTIM)
         async with connect(cluster.address(1)) as client:
             await client.create("/account", b"balance=100")
             with trio.fail_after(60):
@@ -255,5 +257,5 @@ async def test_member_with_other_data_restores_it(tmp_path: Path, changes_log: b
                     await client.create("/tick-", sequence=True)
                     await trio.sleep(0.05)
         assert "the data of this member differs from that of the others at index" in log.read_text()
-        async with connect(cluster.address(cluster.victim), connect_timeout=20) as client:
+        async with connect(cluster.address(VICTIM), connect_timeout=20) as client:
             assert (await client.get("/account")).data == b"balance=100"

@@ -48,7 +48,7 @@ _QUOTA: Final = {"": b"", "/zookeeper_limits": b"count=9,bytes=-1", "/zookeeper_
 def storm(addresses: Sequence[Address], seed: int) -> Load:
     """Create the load. It survives expired sessions and killed servers."""
     requests = Drawer(Random(seed)).requests()
-    workload = Rotation("all kinds of writes", [[next(requests)] for _ in range(STOCK)], is_writing=True)
+    workload = Rotation([[next(requests)] for _ in range(STOCK)])
     return Load(addresses, workload, sessions=CLIENTS, outstanding=OUTSTANDING, survives_loss=True)
 
 

@@ -4,7 +4,7 @@ connection."""
 import resource
 import secrets
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from itertools import islice
@@ -20,7 +20,7 @@ from coord.cli.bench.load import (
     Meter,
     nothing,
 )
-from coord.cli.bench.workloads import Timed, build, child_path, create_request, key_path, parent_path
+from coord.cli.bench.workloads import Workload, build, child_path, create_request, key_path, parent_path
 from coord_client.connection import Connection, Fate, Hello, Phase, Request
 from coord_client.four_letter_words import open_socket
 from coord_protocol.address import Address
@@ -57,11 +57,12 @@ def run_scenario(
     meter: Meter = nothing,
     actions: Sequence[Action] = (),
     access: Access = ANONYMOUS,
-    starts: list[int] | None = None,
+    wrap: Callable[[Workload], Workload] = lambda workload: workload,
 ) -> Measured:
-    """Run a scenario. `warmup`, `meter` and `actions` are those of `Load.run`; `starts` is that of `Timed`.
+    """Run a scenario, and return the measurements. Raises `LoadError`.
 
-    Raises `LoadError`.
+    `warmup`, `duration`, `meter` and `actions` are passed to `Load.run`. `wrap` may replace the scenario's workload,
+    for example to observe its requests.
     """
     _allow_files(scenario.sessions + SPARE_FILES)
     root = f"{access.chroot}/coord-bench-{secrets.token_hex(4)}"
@@ -69,7 +70,7 @@ def run_scenario(
     workload = build(scenario.mix, root, scenario.keys, value)
     load = Load(
         addresses,
-        workload if starts is None else Timed(workload, starts),
+        wrap(workload),
         sessions=scenario.sessions,
         outstanding=scenario.outstanding,
         survives_loss=survives_loss,

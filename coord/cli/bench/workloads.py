@@ -5,7 +5,6 @@ A workload lives below its own znode, `/coord-bench-â€¦`: `k00000`, `k00001`, â€
 """
 
 import random
-import time
 from collections.abc import Iterator, Sequence
 from itertools import chain, count, islice, repeat
 from typing import Protocol
@@ -33,12 +32,8 @@ Template = tuple[bytes, bytes]
 class Workload(Protocol):
     """The requests that the sessions of a load send."""
 
-    name: str
     requests_per_operation: int
     """An operation is complete when the last of its requests is answered."""
-
-    is_writing: bool
-    """Whether every operation changes the tree. Only such operations prove that the cluster has a quorum."""
 
     def requests(self, session: int) -> Iterator[Template]:
         """Endless requests of one session."""
@@ -74,11 +69,9 @@ def create_request(path: str, data: bytes) -> bytes:
 class Rotation:
     """Operations on a fixed set of keys, drawn at random once and then repeated."""
 
-    def __init__(self, name: str, operations: Sequence[Sequence[Template]], is_writing: bool) -> None:
+    def __init__(self, operations: Sequence[Sequence[Template]]) -> None:
         """All operations must have the same number of requests."""
-        self.name = name
         self.requests_per_operation = len(operations[0])
-        self.is_writing = is_writing
         self._requests = [request for operation in operations for request in operation]
 
     def requests(self, session: int) -> Iterator[Template]:
@@ -90,9 +83,7 @@ class Rotation:
 class Creates:
     """Every operation creates a new znode below the session's parent."""
 
-    name = "create"
     requests_per_operation = 1
-    is_writing = True
 
     def __init__(self, root: str, data: bytes) -> None:
         self._root = root
@@ -104,22 +95,6 @@ class Creates:
         stem = self._opcode + f"{parent_path(self._root, session)}/n".encode()
         for number in count():
             yield self._before, b"%b%010d%b" % (stem, number, self._after)
-
-
-class Timed:
-    """A workload that appends the time at which each request starts to a list, in nanoseconds."""
-
-    def __init__(self, workload: Workload, starts: list[int]) -> None:
-        self.name = workload.name
-        self.requests_per_operation = workload.requests_per_operation
-        self.is_writing = workload.is_writing
-        self._workload = workload
-        self._starts = starts
-
-    def requests(self, session: int) -> Iterator[Template]:
-        for request in self._workload.requests(session):
-            self._starts.append(time.perf_counter_ns())
-            yield request
 
 
 def is_mix(text: str) -> bool:
@@ -146,9 +121,9 @@ def build(mix: str, root: str, keys: int, data: bytes) -> Workload:
     rng = random.Random(mix)  # the same requests in every run
     drawn = [rng.randrange(keys) for _ in range(ROTATION)]
     if mix == "sync+get":
-        return Rotation(mix, [(syncs[key], gets[key]) for key in drawn], is_writing=False)
+        return Rotation([(syncs[key], gets[key]) for key in drawn])
     reads = {"set": 0, "get": 100}.get(mix)
     if reads is None:
         reads = int(mix.partition("/")[0])
     operations = [[gets[key] if rng.random() * 100 < reads else sets[key]] for key in drawn]
-    return Rotation(mix, operations, is_writing=reads == 0)
+    return Rotation(operations)

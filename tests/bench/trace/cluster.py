@@ -14,6 +14,7 @@ from anyio.from_thread import start_blocking_portal
 
 from coord.cli.bench.load import LoadError, Measured
 from coord.cli.bench.scenario import Scenario, run_scenario
+from coord.cli.bench.workloads import Template, Workload
 from coord.local.cluster import LocalCluster, MemberEnded, NoLeader
 from coord.local.ports import NoFreePorts, free_ports
 from coord.local.processes import end
@@ -48,12 +49,13 @@ class TracedCluster(LocalCluster):
     def __init__(self, directory: Path, mode: str) -> None:
         """`mode`: the first argument of PROGRAM."""
         ports = free_ports(2 * MEMBERS)
-        super().__init__(directory, ports[:MEMBERS], ports[MEMBERS:])
+        super().__init__(
+            directory,
+            ports[:MEMBERS],
+            ports[MEMBERS:],
+            program=lambda member: [*PROGRAM, mode, str(self._marks(member))],
+        )
         self.environments = dict.fromkeys(self.members, ENVIRONMENT)
-        self._mode = mode
-
-    def program(self, member: int) -> list[str]:
-        return [*PROGRAM, self._mode, str(self._marks(member))]
 
     def describe(self, member: int) -> Member:
         return Member(parse_hosts(self.address(member))[0][0], self.processes[member].pid, self._marks(member))
@@ -106,11 +108,30 @@ def trace_write(scenario: Scenario, warmup: float, duration: float) -> dict[str,
     }
 
 
+class Timed:
+    """A workload that appends the time at which each request starts to a list, in nanoseconds."""
+
+    def __init__(self, workload: Workload, starts: list[int]) -> None:
+        self.requests_per_operation = workload.requests_per_operation
+        self._workload = workload
+        self._starts = starts
+
+    def requests(self, session: int) -> Iterator[Template]:
+        for request in self._workload.requests(session):
+            self._starts.append(perf_counter_ns())
+            yield request
+
+
 def _starts(address: Address, scenario: Scenario, warmup: float, duration: float) -> list[int]:
     """Run the load, and return the times at which its requests started after the warm-up."""
     starts: list[int] = []
     measured = run_scenario(
-        [address], scenario, warmup=warmup, duration=duration, actions=[(0.0, starts.clear)], starts=starts
+        [address],
+        scenario,
+        warmup=warmup,
+        duration=duration,
+        actions=[(0.0, starts.clear)],
+        wrap=lambda workload: Timed(workload, starts),
     )
     if measured.errors or measured.out_of_order or measured.went_back or measured.unanswered:
         raise LoadError("writes to the local cluster failed: check that the disk of TMPDIR has room")
