@@ -32,8 +32,8 @@ async def granted(client: Client) -> tuple[LeaseInfo, str]:
     """Grant the only lease. Return it and the id of the cluster."""
     async with client.lease(600.0, name="maintenance") as lease:
         lease.detach()
-    (lease,) = await client.leases("lease")
-    return lease, (await client.status()).cluster_id or ""
+    (info,) = await client.leases("lease")
+    return info, (await client.status()).cluster_id or ""
 
 
 async def test_lease_is_revoked_once(coord_address: str) -> None:
