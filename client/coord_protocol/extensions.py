@@ -96,8 +96,12 @@ class LeaseKeepAliveRequest(Record):
     leases: list[LeaseAndSecret]
 
 
+LEASE_ENDED: Final = -1
+"""Value in `LeaseKeepAliveResponse.remaining_ms` for a lease that has ended, or whose secret is wrong."""
+
+
 class LeaseKeepAliveResponse(Record):
-    """Remaining times in the order of the request; -1 if the lease has ended or the secret is wrong."""
+    """Remaining time of each lease, or `LEASE_ENDED`, in the order of the request."""
 
     remaining_ms: list[int64]
 

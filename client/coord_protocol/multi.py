@@ -36,18 +36,14 @@ from coord_protocol.requests import (
 )
 
 _HEADER: Final = Struct(">i?i")
-_pack_header: Final = _HEADER.pack
-_unpack_header: Final = _HEADER.unpack_from
-_HEADER_BYTES: Final = _HEADER.size
-_pack_code: Final = Struct(">i").pack
+_CODE: Final = Struct(">i")
 END: Final = _HEADER.pack(-1, True, -1)
 
 MAX_OPERATIONS: Final = 10_000
 """Maximum of operations in one request, counting additional ACL entries; decoding them takes about 30 ms."""
 
-# Keys are plain numbers: in Python 3.11, a lookup in the Enum takes a third of the time of decoding a record.
 _WRITES: Final[dict[int, tuple[OpCode, type[Record]]]] = {
-    int(opcode): (opcode, record)
+    opcode: (opcode, record)
     for opcode, record in (
         (OpCode.CREATE, CreateRequest),
         (OpCode.CREATE2, CreateRequest),
@@ -59,7 +55,7 @@ _WRITES: Final[dict[int, tuple[OpCode, type[Record]]]] = {
     )
 }
 _READS: Final[dict[int, tuple[OpCode, type[Record]]]] = {
-    int(opcode): (opcode, record)
+    opcode: (opcode, record)
     for opcode, record in ((OpCode.GET_DATA, GetDataRequest), (OpCode.GET_CHILDREN, GetChildrenRequest))
 }
 _RESULTS: Final[dict[int, type[Record] | None]] = {
@@ -72,10 +68,8 @@ _RESULTS: Final[dict[int, type[Record] | None]] = {
     OpCode.GET_DATA: GetDataResponse,
     OpCode.GET_CHILDREN: GetChildrenResponse,
 }
-_FLAGS: Final = frozenset(map(int, CreateMode))
-_TTL_FLAGS: Final = frozenset(map(int, (CreateMode.PERSISTENT_WITH_TTL, CreateMode.PERSISTENT_SEQUENTIAL_WITH_TTL)))
-_CONTAINER: Final = int(CreateMode.CONTAINER)
-_CREATE2: Final = OpCode.CREATE2
+_FLAGS: Final = frozenset(CreateMode)
+_TTL_FLAGS: Final = frozenset({CreateMode.PERSISTENT_WITH_TTL, CreateMode.PERSISTENT_SEQUENTIAL_WITH_TTL})
 
 Operation = tuple[OpCode, Record]
 Result = tuple[OpCode, Record | None]
@@ -104,25 +98,25 @@ def _decode_operations(
 ) -> Iterator[Operation]:
     items = 0
     while True:
-        if offset + _HEADER_BYTES > len(frame):
+        if offset + _HEADER.size > len(frame):
             raise MarshallingError(detail="a multi without its end")
-        number, done, _ = _unpack_header(frame, offset)
+        number, done, _ = _HEADER.unpack_from(frame, offset)
         if done:
             return
         if number not in allowed:
             raise MarshallingError(detail=f"opcode {number} is not allowed in a multi")
         opcode, record = allowed[number]
-        request, offset = record.decode_from(frame, offset + _HEADER_BYTES)
+        request, offset = record.decode_from(frame, offset + _HEADER.size)
         items += 1
         if isinstance(request, (CreateRequest, CreateTTLRequest)):
             items += max(0, len(request.acl) - 1)
-            opcode, request = _as_zookeeper_sees_it(opcode, request)
+            opcode, request = _normalize_create(opcode, request)
         if items > MAX_OPERATIONS:
             raise TooManyItems(f"MAX_OPERATIONS = {MAX_OPERATIONS}")
         yield opcode, request
 
 
-def _as_zookeeper_sees_it(opcode: OpCode, create: CreateRequest | CreateTTLRequest) -> Operation:
+def _normalize_create(opcode: OpCode, create: CreateRequest | CreateTTLRequest) -> Operation:
     flags = create.flags
     if isinstance(create, CreateTTLRequest):
         if flags in _TTL_FLAGS:
@@ -132,9 +126,9 @@ def _as_zookeeper_sees_it(opcode: OpCode, create: CreateRequest | CreateTTLReque
         raise MarshallingError(create.path, "a create with a TTL flag, but without a ttl")
     elif flags not in _FLAGS:
         raise MarshallingError(create.path, f"no create has flags {flags}")
-    if flags == _CONTAINER:
+    if flags == CreateMode.CONTAINER:
         return OpCode.CREATE_CONTAINER, create
-    return (opcode if opcode is _CREATE2 else OpCode.CREATE), create
+    return (opcode if opcode is OpCode.CREATE2 else OpCode.CREATE), create
 
 
 def encode_multi_request(operations: Iterable[Operation]) -> bytes:
@@ -155,12 +149,12 @@ def encode_multi_response(results: Iterable[Result]) -> bytes:
 
 def encode_result(opcode: int, body: bytes = b"") -> bytes:
     """Return the encoded result of one operation; `body` is its encoded record. `END` follows the last result."""
-    return _pack_header(opcode, False, 0) + body
+    return _HEADER.pack(opcode, False, 0) + body
 
 
 def encode_error_result(code: int) -> bytes:
     """Return the encoded result of an operation that was refused, or not applied because another one was refused."""
-    return _pack_header(-1, False, code) + _pack_code(code)
+    return _HEADER.pack(-1, False, code) + _CODE.pack(code)
 
 
 def encode_multi_failure(count: int, culprit: int, code: int) -> bytes:
@@ -183,10 +177,10 @@ def decode_multi_response(frame: bytes, offset: int) -> list[Result]:
     """Return the results of a multi or multiRead, as in `encode_multi_response`. Raises `MarshallingError`."""
     results: list[Result] = []
     while True:
-        if offset + _HEADER_BYTES > len(frame):
+        if offset + _HEADER.size > len(frame):
             raise MarshallingError(detail="a multi without its end")
-        opcode, done, _ = _unpack_header(frame, offset)
-        offset += _HEADER_BYTES
+        opcode, done, _ = _HEADER.unpack_from(frame, offset)
+        offset += _HEADER.size
         if done:
             return results
         if opcode not in _RESULTS:

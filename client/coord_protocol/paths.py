@@ -100,7 +100,7 @@ def with_sequence(path: str, counter: int) -> str:
     """
     if counter > 0x7FFF_FFFF:
         counter = (counter + 0x8000_0000) % 0x1_0000_0000 - 0x8000_0000
-    return path + str(counter).zfill(SEQUENCE_DIGITS)  # takes half the time of a format string
+    return path + str(counter).zfill(SEQUENCE_DIGITS)
 
 
 def sequence_of(path: str) -> int | None:

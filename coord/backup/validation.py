@@ -28,7 +28,7 @@ from coord.tree.machine import Machine
 from coord.tree.policies import is_policy_path, policy_in
 from coord.tree.quotas import STATS
 from coord.tree.tree import CONFIG_PATH, ROOT, SYSTEM_PATHS, SYSTEM_ROOT, Tree
-from coord.tree.znode import AUTOMATIC_TTL, Znode
+from coord.tree.znode import AUTOMATIC_EXPIRY, NO_EXPIRY, Znode
 from coord_protocol.errors import Code
 from coord_protocol.extensions import EXTENSIONS_PATH
 from coord_protocol.paths import MAX_DEPTH, MAX_PATH_LENGTH, is_valid_path, parent_of
@@ -144,7 +144,7 @@ class _Validation:
         if znode.owner:
             self._machine.leases.remove_znode(self._machine.leases.table[znode.owner], path)
         self._tree.expirable.pop(path, None)
-        self._replace(path, owner=0, ttl_ms=0, renewed_ms=0)
+        self._replace(path, owner=0, expiry=NO_EXPIRY, renewed_ms=0)
         data = znode.data or b""
         is_configuration = path == CONFIG_PATH and data.startswith((b"server.", b"version="))  # it is replaced anyway
         if path != ROOT and data != fresh.data and not is_configuration:
@@ -156,13 +156,13 @@ class _Validation:
         """Check a system znode that a client has created. Return whether the znode stays."""
         znode = self._znodes[path]
         remedy = _COPY_ELSEWHERE if system.subtree_of(path) is None else _SET_AGAIN
-        if znode.owner or znode.ttl_ms not in (0, AUTOMATIC_TTL):
-            code = int(Code.BAD_ARGUMENTS)
+        if znode.owner or znode.expiry not in (NO_EXPIRY, AUTOMATIC_EXPIRY):
+            code: Code | None = Code.BAD_ARGUMENTS
         else:
             code = self._refusal(path, znode.data)
             if code and (znode.child_count or path.endswith(STATS)) and not self._refusal(path, None):
                 self._drop_data(path, reason_for(code, path), remedy)
-                code = 0
+                code = None
         if code:
             self._drop_subtree(path, reason_for(code, path), remedy)
             return False
@@ -171,8 +171,8 @@ class _Validation:
         self._accepted.add(path, childless, parent_path, self._accepted.znodes[parent_path], 0)
         return True
 
-    def _refusal(self, path: str, data: bytes | None) -> int:
-        """Return the error code that an operator's create of a system znode would get; 0 if it would succeed.
+    def _refusal(self, path: str, data: bytes | None) -> Code | None:
+        """Return the error code that an operator's create of a system znode would get; None if it would succeed.
 
         The rules of a policy look at the root of its subtree, so that root is first copied to `_accepted`.
         """
@@ -191,7 +191,7 @@ class _Validation:
             return False
         znodes = [self._znodes[path] for path in self._walk(subtree)]
         return all(
-            not one.owner and not one.ttl_ms and is_value_of(policy.type, Value(one.data, one.siblings))
+            not one.owner and not one.expiry and is_value_of(policy.type, Value(one.data, one.siblings))
             for one in znodes
         )
 

@@ -100,7 +100,7 @@ def _create_ttl(connection: Connection, frame: bytes) -> bytes:
 
 def _with_ttl(session: int, epoch: int, request: CreateTTLRequest) -> bytes:
     mode = request.flags if request.flags in commands.TTL_MODES else commands.NO_SUCH_MODE
-    return commands.create(session, epoch, request.path, request.data, request.acl, mode, request.ttl_ms)
+    return commands.create(session, epoch, request.path, request.data, request.acl, mode, ttl_ms=request.ttl_ms)
 
 
 def _delete(connection: Connection, frame: bytes) -> bytes:

@@ -37,7 +37,7 @@ from coord.replica.inputs import ReplicaReady
 from coord.replica.replica import Replica
 from coord.tree.acl import Acl
 from coord.tree.machine import Machine, Origin
-from coord.tree.snapshots import ReplicatedState
+from coord.tree.state import ReplicatedState
 from coord.tree.watches import Watches
 
 INSTALLED: Final = "its member installed a snapshot"

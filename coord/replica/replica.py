@@ -99,7 +99,8 @@ from coord.tree.admission import Inadmissible, admit
 from coord.tree.configuration import NOTHING_ANNOUNCED
 from coord.tree.machine import Machine, Origin
 from coord.tree.origins import CLUSTER_SENDER
-from coord.tree.snapshots import Loader, ReplicatedState
+from coord.tree.snapshots import Loader
+from coord.tree.state import ReplicatedState
 from coord.tree.watches import Watches
 from coord.version import __version__
 from coord_protocol.policies import policy_path

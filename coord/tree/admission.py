@@ -35,11 +35,8 @@ _MAX_NUMBER: Final = (1 << 63) - 1
 _unpack_head: Final = struct.Struct("<BI16xii").unpack_from
 """`HEAD` without session and epoch, which may have any value."""
 
-_HEAD_BYTES: Final = HEAD.size
-
-_ON_PATHS: Final = frozenset(map(int, (CommandKind.CREATE, CommandKind.DELETE, CommandKind.SET_DATA)))
-_CREATE: Final = int(CommandKind.CREATE)
-_IN_MULTI: Final = _ON_PATHS | {int(CommandKind.CHECK)}
+_ON_PATHS: Final = frozenset({CommandKind.CREATE, CommandKind.DELETE, CommandKind.SET_DATA})
+_IN_MULTI: Final = _ON_PATHS | {CommandKind.CHECK}
 
 
 _ERRORS: Final = (
@@ -75,7 +72,7 @@ def admit(block: bytes, sender: int) -> tuple[bytes, str]:
         raise _inadmissible(block, sender, "its head is wrong")
     reason = ""
     try:
-        found = _count(block, BLOCK_HEAD.size, len(block), sender)
+        found = _check_commands(block, BLOCK_HEAD.size, len(block), sender)
     except _ERRORS as error:
         reason = f"{type(error).__name__}: {error}"[:200]
         encoded = _with_refusals(block, sender)
@@ -103,10 +100,10 @@ def _with_refusals(block: bytes, sender: int) -> list[bytes]:
         except struct.error:
             size = 0
         end = offset + size
-        if size < _HEAD_BYTES or end > len(block):
+        if size < HEAD.size or end > len(block):
             raise _inadmissible(block, sender, f"a command at byte {offset} is cut off")
         try:
-            _count(block, offset, end, sender)
+            _check_commands(block, offset, end, sender)
             encoded.append(block[offset:end])
         except _ERRORS:
             encoded.append(commands.refused(session, epoch))
@@ -114,7 +111,7 @@ def _with_refusals(block: bytes, sender: int) -> list[bytes]:
     return encoded
 
 
-def _count(block: bytes, offset: int, end: int, sender: int, *, is_multi: bool = False) -> int:
+def _check_commands(block: bytes, offset: int, end: int, sender: int, *, is_multi: bool = False) -> int:
     """Return the number of commands in block[offset:end]. Raises one of `_ERRORS` if a command is not admitted."""
     count = 0
     on_paths = _IN_MULTI if is_multi else _ON_PATHS
@@ -122,9 +119,9 @@ def _count(block: bytes, offset: int, end: int, sender: int, *, is_multi: bool =
         if is_multi:
             offset += OPCODE.size
         kind, size, number, path_length = _unpack_head(block, offset)
-        body = offset + _HEAD_BYTES
+        body = offset + HEAD.size
         offset += size
-        if kind in on_paths and (number < EXTRAS or kind != _CREATE):
+        if kind in on_paths and (number < EXTRAS or kind != CommandKind.CREATE):
             # Nearly all commands are of this kind. They are not encoded again: they contain only a path and arbitrary
             # data.
             if path_length < 0:  # -1 - its length: no data follows
@@ -134,17 +131,17 @@ def _count(block: bytes, offset: int, end: int, sender: int, *, is_multi: bool =
             if body + path_length > offset:
                 raise ValueError(f"a path of {path_length} bytes")
             block[body : body + path_length].decode()
-        elif size < _HEAD_BYTES or offset > end:
+        elif size < HEAD.size or offset > end:
             raise ValueError(f"a command of {size} bytes")
         elif kind == CommandKind.MULTI and not is_multi:
             if path_length:
                 raise ValueError("a multi with a path of its own")
-            _count(block, body, offset, sender, is_multi=True)
+            _check_commands(block, body, offset, sender, is_multi=True)
         elif is_multi and kind != CommandKind.CREATE:
             raise ValueError(f"kind {kind} in a multi")
         else:
-            again = _made_again(kind, block, body, offset, number, path_length, sender)
-            if path_length != _unpack_head(again)[-1] or not block.startswith(again[_HEAD_BYTES:], body, offset):
+            again = _encode_again(kind, block, body, offset, number, path_length, sender)
+            if path_length != _unpack_head(again)[-1] or not block.startswith(again[HEAD.size :], body, offset):
                 raise ValueError(f"kind {kind} with values that no server gives it")
         count += 1
     if offset != end:
@@ -152,12 +149,12 @@ def _count(block: bytes, offset: int, end: int, sender: int, *, is_multi: bool =
     return count
 
 
-def _made_again(kind: int, data: bytes, body: int, end: int, number: int, path_length: int, sender: int) -> bytes:
+def _encode_again(kind: int, data: bytes, body: int, end: int, number: int, path_length: int, sender: int) -> bytes:
     """Return the command that a server would encode from these values. Of its head, only the path length matters."""
     match kind:
         case CommandKind.CREATE:
-            path, content, acl, mode, lease = commands.decode_create(data, body, end, number, path_length)
-            return commands.create(0, 0, path, content, acl, mode, lease)
+            path, content, acl, mode, lease, ttl_ms = commands.decode_create(data, body, end, number, path_length)
+            return commands.create(0, 0, path, content, acl, mode, lease, ttl_ms=ttl_ms)
         case CommandKind.SET_ACL:
             path, acl = commands.decode_set_acl(data, body, end, path_length)
             return commands.set_acl(0, 0, path, acl, 0)

@@ -96,12 +96,6 @@ class CommandKind(IntEnum):
     HAND_OVER = 43
 
 
-# The most frequent kinds as ints: in Python 3.11 an Enum look-up takes as long as building the rest of a command.
-_CREATE: Final = int(CommandKind.CREATE)
-_DELETE: Final = int(CommandKind.DELETE)
-_SET_DATA: Final = int(CommandKind.SET_DATA)
-_CHECK: Final = int(CommandKind.CHECK)
-
 _KINDS_IN_MULTI: Final = frozenset({CommandKind.CREATE, CommandKind.DELETE, CommandKind.SET_DATA, CommandKind.CHECK})
 
 _GROWING: Final = frozenset(
@@ -129,9 +123,6 @@ _LEASE_REQUEST: Final = struct.Struct("<IqqI")
 _LEVEL: Final = struct.Struct("<I")
 _PERMS: Final = struct.Struct("<i")
 _LENGTH: Final = struct.Struct("<I")
-
-_HEAD_BYTES: Final = HEAD.size
-_pack_head: Final = HEAD.pack
 
 PERSISTENT: Final = 0
 CONTAINER: Final = 4
@@ -266,20 +257,27 @@ def create(
     acl: Sequence[tuple[int, str, str]],
     mode: int,
     lease: int = 0,
+    *,
+    ttl_ms: int = 0,
 ) -> bytes:
-    """Return a create command. `mode` holds the flags; an unknown mode is encoded as 255 and refused. `lease` is the
-    owner or 0, and for modes with a TTL the TTL in milliseconds."""
+    """Return a create command.
+
+    `mode` holds ZooKeeper's flags. An unknown mode is encoded as `NO_SUCH_MODE`, and is refused when it is applied.
+    `lease` is the id of the lease that will own the znode, or 0. `ttl_ms` is the TTL for the `TTL_MODES`.
+    """
+    assert not (lease and ttl_ms), "a create has a lease or a TTL, because both are stored in the same field"
+    lease_or_ttl = lease or ttl_ms
     number = mode if 0 <= mode <= TTL_MODES[-1] or mode == AUTOMATIC else NO_SUCH_MODE
     raw_acl = _encode_acl(acl)
-    if not lease and not raw_acl:
-        return _on_path(_CREATE, session, epoch, number, path, data)
-    extras = _EXTRAS.pack(lease, len(raw_acl)) + raw_acl
-    return _on_path(_CREATE, session, epoch, number | EXTRAS, path, data, extras)
+    if not lease_or_ttl and not raw_acl:
+        return _on_path(CommandKind.CREATE, session, epoch, number, path, data)
+    extras = _EXTRAS.pack(lease_or_ttl, len(raw_acl)) + raw_acl
+    return _on_path(CommandKind.CREATE, session, epoch, number | EXTRAS, path, data, extras)
 
 
 def refused(session: int, epoch: int, reason: int = NO_SUCH_MODE) -> bytes:
     """Return a command without effect. Its outcome is BAD_ARGUMENTS, or QUOTA_EXCEEDED if the reason is `NO_SPACE`."""
-    return _on_path(_CREATE, session, epoch, reason, "/", b"")
+    return _on_path(CommandKind.CREATE, session, epoch, reason, "/", b"")
 
 
 def kinds_and_paths(data: bytes) -> Iterator[tuple[int, str]]:
@@ -324,24 +322,24 @@ def _has_growing_operation(multi: bytes) -> bool:
 
 def delete(session: int, epoch: int, path: str, version: int) -> bytes:
     """Return a delete command. `version` -1 matches any version."""
-    return _on_path(_DELETE, session, epoch, version, path, b"")
+    return _on_path(CommandKind.DELETE, session, epoch, version, path, b"")
 
 
 def check(session: int, epoch: int, path: str, version: int) -> bytes:
     """Return a version check. Allowed only as part of a multi."""
-    return _on_path(_CHECK, session, epoch, version, path, b"")
+    return _on_path(CommandKind.CHECK, session, epoch, version, path, b"")
 
 
 def set_data(session: int, epoch: int, path: str, data: bytes | None, version: int) -> bytes:
     """Return a set_data command. `version` -1 matches any version; `data` None means null."""
-    return _on_path(_SET_DATA, session, epoch, version, path, data)
+    return _on_path(CommandKind.SET_DATA, session, epoch, version, path, data)
 
 
 def on_ascii_path(kind: int, session: int, epoch: int, path: bytes, data: bytes, number: int) -> bytes:
     """Return a set_data or delete command with the version `number`, or a create command with the open ACL and the mode
     `number`, which has no lease or TTL."""
     length = len(path)
-    return _pack_head(kind, _HEAD_BYTES + length + len(data), session, epoch, number, length) + path + data
+    return HEAD.pack(kind, HEAD.size + length + len(data), session, epoch, number, length) + path + data
 
 
 def set_acl(session: int, epoch: int, path: str, acl: Sequence[tuple[int, str, str]], version: int) -> bytes:
@@ -489,13 +487,13 @@ def _on_path(
 ) -> bytes:
     raw_path = path.encode()
     length = path_length = len(raw_path)
-    length += _HEAD_BYTES + len(extras)
+    length += HEAD.size + len(extras)
     if data is None:
         path_length = -1 - path_length
         data = b""
     else:
         length += len(data)
-    return _pack_head(kind, length, session, epoch, number, path_length) + raw_path + extras + data
+    return HEAD.pack(kind, length, session, epoch, number, path_length) + raw_path + extras + data
 
 
 def _text(text: str) -> bytes:
@@ -535,23 +533,24 @@ def decode_set_data(data: bytes, body: int, end: int, path_length: int) -> tuple
 
 def decode_create(
     data: bytes, body: int, end: int, number: int, path_length: int
-) -> tuple[str, bytes | None, Acl, int, int]:
-    """Return path, data, requested ACL, mode, and lease."""
+) -> tuple[str, bytes | None, Acl, int, int, int]:
+    """Return the path, data, requested ACL, mode, lease id and TTL in ms of a create. Lease id and TTL may be 0."""
     is_null = path_length < 0
     if is_null:
         path_length = -1 - path_length
     middle = body + path_length
     path = data[body:middle].decode()
     acl = OPEN
-    lease = 0
+    lease = ttl_ms = 0
     if number >= EXTRAS:
         number -= EXTRAS
-        lease, acl_length = _EXTRAS.unpack_from(data, middle)
+        lease_or_ttl, acl_length = _EXTRAS.unpack_from(data, middle)
+        lease, ttl_ms = (0, lease_or_ttl) if number in TTL_MODES else (lease_or_ttl, 0)
         middle += _EXTRAS.size
         if acl_length:
             acl = decode_acl(data[middle : middle + acl_length])
             middle += acl_length
-    return path, None if is_null else data[middle:end], acl, number, lease
+    return path, None if is_null else data[middle:end], acl, number, lease, ttl_ms
 
 
 def decode_set_acl(data: bytes, body: int, end: int, path_length: int) -> tuple[str, Acl]:

@@ -7,17 +7,12 @@ is the data of /zookeeper/ext, which depends on the server's version and not on 
 
 from collections.abc import Sequence
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
-from coord.tree.feature_levels import CRDT_FEATURE_LEVEL
-from coord.tree.members import encode_members
 from coord.tree.znode import Znode
 from coord_protocol.extensions import EXTENSIONS_PATH
-
-if TYPE_CHECKING:
-    from coord.tree.machine import Machine
 
 DIGEST_BYTES: Final = 16
 
@@ -51,7 +46,7 @@ class StateDigest:
                 znode.aversion,
                 znode.creates,
                 znode.owner,
-                znode.ttl_ms,
+                znode.expiry,
                 znode.child_count,
                 znode.renewed_ms,
                 *(() if znode.siblings is None else (znode.siblings,)),
@@ -64,30 +59,3 @@ class StateDigest:
 
     def _add(self, part: object) -> None:
         self._sum += int.from_bytes(blake2b(_encode(part), digest_size=DIGEST_BYTES).digest(), "big")
-
-
-def begin_digest(machine: "Machine") -> StateDigest:
-    """Return a digest that contains everything except leases and znodes."""
-    cluster, level = machine.cluster, machine.feature_levels.in_force
-    return StateDigest(
-        (
-            machine.applied_index,
-            machine.clock_ms,
-            (cluster.id, cluster.secret) if cluster is not None else None,
-            encode_members(machine.members),
-            level,
-            [(member, taken.incarnation, taken.last_seq) for member, taken in sorted(machine.origins.items())],
-            *([machine.merging.encode(), machine.chain, machine.tree.max_bytes] if level >= CRDT_FEATURE_LEVEL else []),
-        )
-    )
-
-
-def digest_of(machine: "Machine") -> bytes:
-    """Return 16 bytes over the whole replicated state, equal on all members at the same applied_index. Slow."""
-    digest = begin_digest(machine)
-    for lease in machine.leases.table.values():
-        row = lease.id, lease.ttl_ms, lease.deadline_ms, lease.name, lease.meta, lease.epoch, lease.identities
-        digest.add_lease(row, lease.znodes_in_order())
-    for path, znode in machine.znodes.items():
-        digest.add_znode(path, znode)
-    return digest.result()

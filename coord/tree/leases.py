@@ -63,7 +63,7 @@ clients cannot prevent all others from having sessions and leases."""
 MAX_IDENTITIES: Final = 16
 """Maximum number of identities of a session. Each is compared with each entry of an ACL."""
 
-MAX_LOOKED_AT: Final = 500
+MAX_HEAP_ENTRIES_PER_STEP: Final = 500
 """Number of entries of the heap that are handled between two pauses: a millisecond of work."""
 
 MAX_SORTED: Final = 5000
@@ -109,7 +109,7 @@ class Lease:
     znodes_made: int = 0
     """Number of znodes ever created, which is the creation number of the next one."""
 
-    noted_ms: int = field(default=NEVER_MS, compare=False, repr=False)
+    heap_deadline_ms: int = field(default=NEVER_MS, compare=False, repr=False)
     """Time of its valid entry in the heap of deadlines; never later than `deadline_ms`. Not replicated."""
 
     is_shuffled: bool = False
@@ -134,13 +134,13 @@ class Lease:
         paths = list(self.znodes)
         if not self.is_shuffled:
             paths.reverse()
-            return self._removed(_taken(paths))
+            return self._removed(_drain(paths))
         order = self.znodes.__getitem__
         chunks = []
         for start in range(0, len(paths), MAX_SORTED):
             chunks.append(sorted(paths[start : start + MAX_SORTED], key=order, reverse=True))
             yield
-        return self._removed(merge(*map(_taken, chunks), key=order))
+        return self._removed(merge(*map(_drain, chunks), key=order))
 
     def _removed(self, paths: Iterable[str]) -> Iterator[str]:
         for path in paths:
@@ -207,6 +207,14 @@ ZNODES_NAMED: Final = 2
 """Number of paths that are kept of an ended lease, to identify it in logs."""
 
 
+class LeaseCount(NamedTuple):
+    """Number of sessions, of plain leases, and of the znodes that both kinds own."""
+
+    sessions: int
+    leases: int
+    znodes: int
+
+
 class Leases:
     """All sessions and leases by id."""
 
@@ -221,10 +229,11 @@ class Leases:
         """Lower bound of all deadlines. Not replicated: members may have different bounds."""
 
         self._deadlines: list[tuple[int, int]] = []
-        """Heap of (deadline, id). Entries other than (`noted_ms`, id) of a lease are obsolete. Not replicated."""
+        """Heap of (deadline, id). Entries other than (`heap_deadline_ms`, id) of a lease are obsolete. Not
+        replicated."""
 
-        self.held = {True: 0, False: 0}
-        """Memory of all sessions (True), and of all plain leases (False)."""
+        self.bytes_by_kind = {"session": 0, "lease": 0}
+        """Memory of all sessions, and of all plain leases, by `Lease.kind`."""
 
         self._sessions = 0
         self._znodes = 0
@@ -237,7 +246,7 @@ class Leases:
     @property
     def plain_bytes(self) -> int:
         """Memory of all plain leases, which counts for the limit of the state."""
-        return self.held[False]
+        return self.bytes_by_kind["lease"]
 
     def session(self, session_id: int) -> Session | None:
         lease = self.table.get(session_id)
@@ -253,9 +262,8 @@ class Leases:
         ids = merge(*(ids.after(lease_id) for its_kind, ids in self._ids.items() if kind in ("", its_kind)))
         return map(self.table.__getitem__, ids)
 
-    def count(self) -> tuple[int, int, int]:
-        """Return the number of sessions, of plain leases, and of the znodes of both."""
-        return self._sessions, len(self.table) - self._sessions, self._znodes
+    def count(self) -> LeaseCount:
+        return LeaseCount(self._sessions, len(self.table) - self._sessions, self._znodes)
 
     def add_znode(self, lease: Lease, path: str) -> None:
         """Add a new znode that is deleted when the lease ends."""
@@ -290,7 +298,7 @@ class Leases:
         """Add a new lease. Return False if the memory limit is reached (`MAX_SESSIONS_BYTES`, `MAX_LEASES_BYTES`)."""
         assert lease.id not in self.table, "ids are zxids, which never repeat"
         assert lease.epoch in (0, lease.id), "a session is created with its first connection"
-        if not self._takes(lease, lease.size):
+        if not self._reserve(lease, lease.size):
             return False
         self.table[lease.id] = lease
         self._ids[lease.kind].add(lease.id)
@@ -300,7 +308,7 @@ class Leases:
 
     def rename(self, session: Session, name: str) -> bool:
         """Rename a session. Return False if the memory limit is reached."""
-        if not self._takes(session, _size_of(name) - _size_of(session.name)):
+        if not self._reserve(session, _size_of(name) - _size_of(session.name)):
             return False
         session.name = name
         return True
@@ -313,12 +321,13 @@ class Leases:
         """
         more = _size_of_identities(identities) - _size_of_identities(session.identities)
         if identities[1:] in ((), (SUPER,)):
-            # Not always `held[True]`: a faulty member can name a plain lease, with epoch 0, as a command's session.
-            self.held[session.is_session] += more
-        elif len(identities) > MAX_IDENTITIES or not self._takes(session, more):
+            # The kind is not always "session": a faulty member can name a plain lease, with epoch 0, as a command's
+            # session.
+            self.bytes_by_kind[session.kind] += more
+        elif len(identities) > MAX_IDENTITIES or not self._reserve(session, more):
             return False
         session.identities = identities
-        assert self.held[session.is_session] >= session.size, "the memory of all sessions includes that of each"
+        assert self.bytes_by_kind[session.kind] >= session.size, "the memory of all sessions includes that of each"
         return True
 
     def restore(self, lease: Lease, deadline_ms: int) -> None:
@@ -330,10 +339,10 @@ class Leases:
         lease.is_shuffled = not all(map(lt, orders, islice(orders, 1, None)))
         self.table[lease.id] = lease
         self._ids[lease.kind].add(lease.id)
-        self.held[lease.is_session] += lease.size
+        self.bytes_by_kind[lease.kind] += lease.size
         self._sessions += lease.is_session
         self._znodes += len(lease.znodes)
-        self._note(lease)
+        self._push_deadline(lease)
         self.bound_ms = min(self.bound_ms, deadline_ms)
 
     def remove(self, lease: Lease) -> None:
@@ -342,18 +351,18 @@ class Leases:
         del self.table[lease.id]
         compact(self.table)
         self._ids[lease.kind].remove(lease.id)
-        self.held[lease.is_session] -= lease.size
+        self.bytes_by_kind[lease.kind] -= lease.size
         self._sessions -= lease.is_session
         self._znodes -= len(lease.znodes)
-        assert min(self.held[lease.is_session], self._sessions, self._znodes) >= 0, "more ended than was added"
+        assert min(self.bytes_by_kind[lease.kind], self._sessions, self._znodes) >= 0, "more ended than was added"
 
     def renew(self, lease: Lease, ttl_ms: int, clock_ms: int) -> None:
         """Renew a lease, possibly with another TTL. If the TTL is the same, callers may just set deadline_ms."""
         lease.ttl_ms = ttl_ms
         lease.span_ms = ttl_ms + grace_ms(ttl_ms)
         lease.deadline_ms = clock_ms + lease.span_ms
-        if lease.deadline_ms < lease.noted_ms:
-            self._note(lease)
+        if lease.deadline_ms < lease.heap_deadline_ms:
+            self._push_deadline(lease)
         self.bound_ms = min(self.bound_ms, lease.deadline_ms)
         if self._needs_rebuild():
             self.bound_ms = min(self.bound_ms, clock_ms)  # a batch with a later clock calls `overdue`, which can pause
@@ -367,31 +376,31 @@ class Leases:
             yield from self._rebuild()
         heap = self._deadlines
         ended: dict[int, Lease] = {}
-        looked_at = 0
+        handled = 0
         while heap:
-            noted_ms, id_ = heap[0]
-            looked_at += 1
-            if looked_at % MAX_LOOKED_AT == 0:
-                if noted_ms >= clock_ms:
+            heap_deadline_ms, id_ = heap[0]
+            handled += 1
+            if handled % MAX_HEAP_ENTRIES_PER_STEP == 0:
+                if heap_deadline_ms >= clock_ms:
                     break  # the rest would only improve the bound
                 yield
             lease = self.table.get(id_)
-            if lease is None or lease.noted_ms != noted_ms:
+            if lease is None or lease.heap_deadline_ms != heap_deadline_ms:
                 heappop(heap)
-            elif lease.deadline_ms != noted_ms:
-                lease.noted_ms = lease.deadline_ms
+            elif lease.deadline_ms != heap_deadline_ms:
+                lease.heap_deadline_ms = lease.deadline_ms
                 heapreplace(heap, (lease.deadline_ms, id_))
-            elif noted_ms < clock_ms:
+            elif heap_deadline_ms < clock_ms:
                 heappop(heap)
                 ended[id_] = lease
             else:
                 break
         self.bound_ms = heap[0][0] if heap else NEVER_MS
         assert self.bound_ms >= clock_ms, "a lease that is alive ends later"
-        return _taken(list(reversed(ended.values())))
+        return _drain(list(reversed(ended.values())))
 
-    def _note(self, lease: Lease) -> None:
-        lease.noted_ms = lease.deadline_ms
+    def _push_deadline(self, lease: Lease) -> None:
+        lease.heap_deadline_ms = lease.deadline_ms
         heappush(self._deadlines, (lease.deadline_ms, lease.id))
 
     def _needs_rebuild(self) -> bool:
@@ -401,27 +410,27 @@ class Leases:
     def _rebuild(self) -> Iterator[None]:
         heap = self._deadlines
         while heap:
-            del heap[-MAX_LOOKED_AT:]
+            del heap[-MAX_HEAP_ENTRIES_PER_STEP:]
             yield
         for lease in self.table.values():
-            self._note(lease)
-            if len(heap) % MAX_LOOKED_AT == 0:
+            self._push_deadline(lease)
+            if len(heap) % MAX_HEAP_ENTRIES_PER_STEP == 0:
                 yield
 
-    def _takes(self, lease: Lease, more: int) -> bool:
+    def _reserve(self, lease: Lease, more: int) -> bool:
         """Reserve `more` bytes for a lease. Return False if its kind would exceed the memory limit. A negative `more`
         always succeeds."""
-        size = self.held[lease.is_session] + more
+        size = self.bytes_by_kind[lease.kind] + more
         limit = MAX_SESSIONS_BYTES if lease.is_session else MAX_LEASES_BYTES
         own_size = lease.size + more if lease.id in self.table else more
         if more > 0 and size > (limit if own_size <= SMALL_BYTES else limit // 2):
             return False
         assert size >= 0, "memory is released once"
-        self.held[lease.is_session] = size
+        self.bytes_by_kind[lease.kind] = size
         return True
 
 
-def _taken(items: list[_Item]) -> Iterator[_Item]:
+def _drain(items: list[_Item]) -> Iterator[_Item]:
     """Remove and yield the items from last to first. Freeing 400,000 leases or paths at once takes 0.1 s."""
     while items:
         yield items.pop()

@@ -23,19 +23,17 @@ Measured: 2.6 µs for a set_data, 5.3 µs for a create, and 3 µs for each batch
 from collections.abc import Callable, Generator, Iterable, Iterator
 from itertools import islice
 from types import GeneratorType
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
 from coord.crdt.delta import decode_delta
 from coord.raft.configuration import Membership, decode_configuration
 from coord.raft.types import EntryBatch, MemberId
-from coord.tree.acl import OPEN, SUPER
+from coord.tree.acl import SUPER
 from coord.tree.chain import Chain
 from coord.tree.commands import (
     BATCH_HEAD,
     BLOCK_HEAD,
-    EXTRAS,
     FIRST_WITHOUT_SESSION,
     HEAD,
     LENGTH_OF_COMMAND,
@@ -52,19 +50,20 @@ from coord.tree.commands import (
     decode_number,
     decode_numbers,
     decode_pairs,
+    decode_path,
     decode_set_acl,
     decode_set_data,
     decode_text,
     decode_texts,
 )
 from coord.tree.configuration import Addresses, configuration_text
-from coord.tree.digest import digest_of
-from coord.tree.feature_levels import LATEST_FEATURE_LEVEL, FeatureLevels
+from coord.tree.digest import StateDigest
+from coord.tree.feature_levels import CRDT_FEATURE_LEVEL, LATEST_FEATURE_LEVEL, FeatureLevels
 from coord.tree.leases import ZNODES_NAMED, End, EndedLease, Lease, Leases, Session
-from coord.tree.members import ClusterIdentity, Members, decode_change
+from coord.tree.members import ClusterIdentity, Members, decode_change, encode_members
 from coord.tree.merging import HandOver, Merging
 from coord.tree.multi import Multi
-from coord.tree.origins import Origin, Taken
+from coord.tree.origins import LastApplied, Origin
 from coord.tree.outcomes import (
     MAX_EVENTS_PER_STEP,
     READ_LEASE_REFUSED,
@@ -76,16 +75,15 @@ from coord.tree.outcomes import (
     Outcome,
     Steps,
 )
+from coord.tree.state import ReplicatedState
 from coord.tree.system import is_system_path
 from coord.tree.transactions import create, delete, set_acl, set_data
 from coord.tree.tree import CONFIG_PATH, ROOT, Tree
 from coord.tree.watches import Watches
 from coord.tree.znode import Znode
 from coord_protocol.errors import Code, CoordError
+from coord_protocol.extensions import LEASE_ENDED
 from coord_protocol.paths import parent_of
-
-if TYPE_CHECKING:
-    from coord.tree.snapshots import ReplicatedState
 
 __all__ = [
     "ClusterIdentity",
@@ -96,7 +94,6 @@ __all__ = [
     "OnOutcome",
     "Origin",
     "Outcome",
-    "Taken",
 ]
 
 OnOutcome = Callable[[int, Outcome], None]
@@ -138,7 +135,7 @@ class Machine:
         self.feature_levels = FeatureLevels(level)
         self.merging = Merging()
         self.chain = Chain()
-        self.origins: dict[int, Taken] = {}
+        self.origins: dict[int, LastApplied] = {}
         """Last applied command by member. Keys are plain ints, like `applied_index`: calling a NewType costs 0.15
         µs."""
 
@@ -169,37 +166,6 @@ class Machine:
         self.wall_ms = 0
         """The leader's wall clock when it created the current entry batch. Used only for ctime and mtime."""
 
-        self._all_handlers: dict[int, Handler] = {
-            CommandKind.CREATE: self._create,
-            CommandKind.DELETE: self._delete,
-            CommandKind.SET_DATA: self._set_data,
-            CommandKind.SET_ACL: self._set_acl,
-            CommandKind.MULTI: self._multi,
-            CommandKind.CLOSE_SESSION: self._close_session,
-            CommandKind.ADD_AUTH: self._add_auth,
-            CommandKind.NAME_SESSION: self._name_session,
-            CommandKind.LEASE_GRANT: self._lease_grant,
-            CommandKind.LEASE_KEEP_ALIVE: self._lease_keep_alive,
-            CommandKind.LEASE_REVOKE: self._lease_revoke,
-            CommandKind.END_LEASE: self._end_lease,
-            CommandKind.CHANGE_MEMBERS: self._change_members,
-        }
-        self._all_handlers_without_session: dict[int, HandlerWithoutSession] = {
-            CommandKind.CREATE_SESSION: self._create_session,
-            CommandKind.ATTACH_SESSION: self._attach_session,
-            CommandKind.KEEP_ALIVE: self._keep_alive,
-            CommandKind.INIT_CLUSTER: self._init_cluster,
-            CommandKind.ANNOUNCE: self._announce,
-            CommandKind.GIVE_UP_CHANGE: self._give_up_change,
-            CommandKind.RAISE_FEATURE_LEVEL: self._raise_feature_level,
-            CommandKind.PRUNE: self._prune,
-            CommandKind.MERGE: self._merge,
-            CommandKind.HAND_OVER: self._hand_over,
-            CommandKind.RENEW_READ_LEASE: self._renew_read_lease,
-            CommandKind.LIMIT_STATE: self._limit_state,
-        }
-        assert max(self._all_handlers) < FIRST_WITHOUT_SESSION, "these commands need a session"
-        assert min(self._all_handlers_without_session) >= FIRST_WITHOUT_SESSION, "these commands need no session"
         self._handlers: list[Handler] = [_refuse] * _KINDS
         self._handlers_without_session: list[HandlerWithoutSession] = [_refuse] * _KINDS
         """Handlers by kind, as the active level defines them."""
@@ -224,9 +190,9 @@ class Machine:
         unexpectedly, and `UnreadableLog` if the log needs a later release.
         """
         for _ in self._steps(batch, origin, on_outcome):
-            self.tree.sizes.settle_many()
+            self.tree.sizes.propagate_if_many()
             yield
-        self.tree.sizes.settle_many()
+        self.tree.sizes.propagate_if_many()
 
     def _steps(self, batch: EntryBatch, origin: Origin, on_outcome: OnOutcome) -> Iterator[None]:
         zxid: int = batch.first
@@ -254,7 +220,7 @@ class Machine:
                 assert zxid == batch.first + batch.count, "an entry batch has an index for each command"
         self.applied_index = batch.first + batch.count - 1
 
-    def adopt(self, state: "ReplicatedState") -> None:
+    def adopt(self, state: ReplicatedState) -> None:
         """Replace the state by that of a snapshot. No watch fires."""
         self.tree, self.znodes, self.leases = state.tree, state.tree.znodes, state.leases
         self.cluster, self.members, self.origins = state.cluster, state.members, state.origins
@@ -279,25 +245,46 @@ class Machine:
 
     def digest(self) -> bytes:
         """Return 16 bytes over the whole replicated state, equal on all members at the same applied_index. Slow."""
-        return digest_of(self)
+        digest = self.begin_digest()
+        for lease in self.leases.table.values():
+            row = lease.id, lease.ttl_ms, lease.deadline_ms, lease.name, lease.meta, lease.epoch, lease.identities
+            digest.add_lease(row, lease.znodes_in_order())
+        for path, znode in self.znodes.items():
+            digest.add_znode(path, znode)
+        return digest.result()
+
+    def begin_digest(self) -> StateDigest:
+        """Return a digest of the replicated state without the leases and znodes, which the caller adds."""
+        cluster, level = self.cluster, self.feature_levels.in_force
+        return StateDigest(
+            (
+                self.applied_index,
+                self.clock_ms,
+                (cluster.id, cluster.secret) if cluster is not None else None,
+                encode_members(self.members),
+                level,
+                [(member, last.incarnation, last.last_seq) for member, last in sorted(self.origins.items())],
+                *([self.merging.encode(), self.chain, self.tree.max_bytes] if level >= CRDT_FEATURE_LEVEL else []),
+            )
+        )
 
     def _take_block(self, member: int, incarnation: int, first_seq: int, count: int) -> int:
         """Return how many commands to skip at the start of the block. The others are recorded as applied."""
-        taken = self.origins.get(member)
-        if taken is None:
+        last = self.origins.get(member)
+        if last is None:
             if not self.members.knows(member):
                 return count  # it was removed, and may have sent these commands while it was still a member
-            taken = self.origins[member] = Taken(incarnation, 0)
-        elif incarnation > taken.incarnation:
-            taken.incarnation = incarnation
-            taken.last_seq = 0
-        elif incarnation < taken.incarnation:
+            last = self.origins[member] = LastApplied(incarnation, 0)
+        elif incarnation > last.incarnation:
+            last.incarnation = incarnation
+            last.last_seq = 0
+        elif incarnation < last.incarnation:
             return count
-        seen = taken.last_seq + 1 - first_seq
+        seen = last.last_seq + 1 - first_seq
         if seen < 0:
             return count
         if seen < count:
-            taken.last_seq = first_seq + count - 1
+            last.last_seq = first_seq + count - 1
         return seen
 
     def _apply_blocks(
@@ -379,12 +366,10 @@ class Machine:
     def _create(
         self, data: bytes, body: int, end: int, session: Session, zxid: int, number: int, path_length: int
     ) -> Outcome:
-        if path_length < 0 or number >= EXTRAS:
-            path, content, acl, mode, lease_id = decode_create(data, body, end, number, path_length)
-        else:  # as in `_set_data`
-            middle = body + path_length
-            path, content, acl, mode, lease_id = data[body:middle].decode(), data[middle:end], OPEN, number, 0
-        outcome = create(self.tree, self.leases, session, path, content, acl, mode, lease_id, zxid, self.wall_ms)
+        path, content, acl, mode, lease_id, ttl_ms = decode_create(data, body, end, number, path_length)
+        outcome = create(
+            self.tree, self.leases, session, path, content, acl, mode, lease_id, ttl_ms, zxid, self.wall_ms
+        )
         if not isinstance(outcome, Created):
             if outcome == Code.NO_NODE and is_system_path(path):
                 # The missing parents of a system znode are created with it, which needs the undo of a multi.
@@ -399,9 +384,9 @@ class Machine:
     def _delete(
         self, data: bytes, body: int, end: int, session: Session, zxid: int, version: int, path_length: int
     ) -> Outcome:
-        path = data[body : body + path_length].decode()
+        path = decode_path(data, body, path_length)
         outcome = delete(self.tree, self.leases, session, path, version, zxid)
-        if not isinstance(outcome, Znode):  # a check that succeeds is faster than one that fails
+        if not isinstance(outcome, Znode):
             return outcome
         if self._watching:
             parent = parent_of(path)
@@ -411,11 +396,7 @@ class Machine:
     def _set_data(
         self, data: bytes, body: int, end: int, session: Session, zxid: int, version: int, path_length: int
     ) -> Outcome:
-        if path_length < 0:
-            path, content = decode_set_data(data, body, end, path_length)
-        else:  # the same, without a call: most writes are of this kind
-            middle = body + path_length
-            path, content = data[body:middle].decode(), data[middle:end]
+        path, content = decode_set_data(data, body, end, path_length)
         outcome = set_data(self.tree, self.leases, session, path, content, version, zxid, self.wall_ms)
         if self._watching and type(outcome) is Znode:
             self.watches.fire_data_changed(path, zxid, outcome.acl)
@@ -501,7 +482,7 @@ class Machine:
             lease = self.leases.lease(lease_id)
             if lease is not None:
                 lease.deadline_ms = self.clock_ms + lease.span_ms
-            remaining.append(-1 if lease is None else lease.ttl_ms)
+            remaining.append(LEASE_ENDED if lease is None else lease.ttl_ms)
         return remaining
 
     def _lease_revoke(
@@ -535,7 +516,7 @@ class Machine:
     def _prune(self, data: bytes, offset: int, end: int, zxid: int) -> Steps:
         znodes, clock_ms = self.znodes, self.clock_ms
         paths = decode_texts(data, offset, end)
-        return self._remove_all((path for path in paths if path in znodes and znodes[path].is_over(clock_ms)), zxid)
+        return self._remove_all((path for path in paths if path in znodes and znodes[path].is_expired(clock_ms)), zxid)
 
     def _remove_all(self, paths: Iterable[str], zxid: int) -> Steps:
         for path in paths:
@@ -621,7 +602,7 @@ class Machine:
             self.watches.fire_data_changed(CONFIG_PATH, zxid, old.acl)
 
     def _change_members(self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int) -> Outcome:
-        return self.members.ask(decode_change(data[offset:end]), zxid)
+        return self.members.request_change(decode_change(data[offset:end]), zxid)
 
     def _give_up_change(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
         index, offset = decode_number(data, offset)
@@ -642,11 +623,42 @@ class Machine:
     def _enable_active_features(self) -> None:
         """Allow the commands and modes of the active level. Changes the tables in place, because this may run in the
         middle of a block."""
+        with_session: dict[int, Handler] = {
+            CommandKind.CREATE: self._create,
+            CommandKind.DELETE: self._delete,
+            CommandKind.SET_DATA: self._set_data,
+            CommandKind.SET_ACL: self._set_acl,
+            CommandKind.MULTI: self._multi,
+            CommandKind.CLOSE_SESSION: self._close_session,
+            CommandKind.ADD_AUTH: self._add_auth,
+            CommandKind.NAME_SESSION: self._name_session,
+            CommandKind.LEASE_GRANT: self._lease_grant,
+            CommandKind.LEASE_KEEP_ALIVE: self._lease_keep_alive,
+            CommandKind.LEASE_REVOKE: self._lease_revoke,
+            CommandKind.END_LEASE: self._end_lease,
+            CommandKind.CHANGE_MEMBERS: self._change_members,
+        }
+        without_session: dict[int, HandlerWithoutSession] = {
+            CommandKind.CREATE_SESSION: self._create_session,
+            CommandKind.ATTACH_SESSION: self._attach_session,
+            CommandKind.KEEP_ALIVE: self._keep_alive,
+            CommandKind.INIT_CLUSTER: self._init_cluster,
+            CommandKind.ANNOUNCE: self._announce,
+            CommandKind.GIVE_UP_CHANGE: self._give_up_change,
+            CommandKind.RAISE_FEATURE_LEVEL: self._raise_feature_level,
+            CommandKind.PRUNE: self._prune,
+            CommandKind.MERGE: self._merge,
+            CommandKind.HAND_OVER: self._hand_over,
+            CommandKind.RENEW_READ_LEASE: self._renew_read_lease,
+            CommandKind.LIMIT_STATE: self._limit_state,
+        }
+        assert max(with_session) < FIRST_WITHOUT_SESSION, "these commands need a session"
+        assert min(without_session) >= FIRST_WITHOUT_SESSION, "these commands need no session"
         kinds, self.tree.modes = self.feature_levels.kinds, self.feature_levels.modes
         self.tree.allow_types(is_allowed=CommandKind.MERGE in kinds)
-        for kind, handler in self._all_handlers.items():
+        for kind, handler in with_session.items():
             self._handlers[kind] = handler if kind in kinds else _refuse
-        for kind, handler_without in self._all_handlers_without_session.items():
+        for kind, handler_without in without_session.items():
             self._handlers_without_session[kind] = handler_without if kind in kinds else _refuse
 
 

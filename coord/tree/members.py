@@ -168,7 +168,7 @@ class Members:
         is_new = member in desired.newcomers(self.membership.configuration) and member not in desired.learners_before
         return is_new or bool(self.leaves_at(member))
 
-    def ask(self, change: MembersChange, index: int) -> Code | Refusal | None:
+    def request_change(self, change: MembersChange, index: int) -> Code | Refusal | None:
         """Start a change. Return an error if it is refused."""
         present = self.membership.configuration
         if self.membership == UNKNOWN_MEMBERSHIP:
@@ -177,7 +177,7 @@ class Members:
             return Refusal(Code.RECONFIG_IN_PROGRESS, f"one change at a time, and {self.doing()}")
         if change.version not in (-1, self.membership.index):
             return Code.BAD_VERSION
-        refusal = _flaw(change, present)
+        refusal = _find_problem(change, present)
         if refusal:
             return Refusal(Code.BAD_ARGUMENTS, refusal)
         joining = {one.member: one for one in change.joining}
@@ -194,7 +194,7 @@ class Members:
         known = {info.member: info for info in present.infos}
         infos = [_info_of(member, joining.get(member), known.get(member)) for member in sorted(voters | learners)]
         target = tuple(sorted(voters)), tuple(sorted(learners)), tuple(infos)
-        self._want(Desired(index, *target, present.learners, change.needs_hand_over))
+        self._set_desired(Desired(index, *target, present.learners, change.needs_hand_over))
         self.failure = ""
         return None
 
@@ -208,7 +208,7 @@ class Members:
         learners = [member for member in present.learners if member not in newcomers or member in before]
         members = {*present.voters, *learners}
         infos = tuple([info for info in present.infos if info.member in members])
-        self._want(Desired(index, present.voters, tuple(learners), infos))
+        self._set_desired(Desired(index, present.voters, tuple(learners), infos))
         self.failure = reason
 
     def doing(self) -> str:
@@ -227,13 +227,13 @@ class Members:
         ]
         return " and ".join(parts) if parts else "changing addresses or roles of members"
 
-    def _want(self, desired: Desired) -> None:
+    def _set_desired(self, desired: Desired) -> None:
         assert desired.voters, "without a voter the cluster could not commit anything"
         assert not set(desired.voters) & set(desired.learners), "a learner has no vote"
         self.desired = None if desired.is_met_by(self.membership.configuration) else desired
 
 
-def _flaw(change: MembersChange, present: Configuration) -> str:
+def _find_problem(change: MembersChange, present: Configuration) -> str:
     if len(change.joining) + len(change.leaving) > 2 * MAX_MEMBERS:
         return f"{len(change.joining)} members join and {len(change.leaving)} leave; there are {MAX_MEMBERS} at most"
     joining = [one.member for one in change.joining]

@@ -162,7 +162,7 @@ def work_for(znode: Znode | None) -> int:
 
 def new_znode(acl: Acl, zxid: int, wall_ms: int) -> Znode:
     """Return a CRDT znode before its first write, which makes its version 0."""
-    return Znode(b"", acl, zxid, zxid, zxid, wall_ms, wall_ms, -1, 0, 0, 0, 0, None, 0, 0)
+    return replace(Znode.new(b"", acl, zxid, wall_ms), version=-1)
 
 
 def _create(tree: Tree, watches: Watches | None, path: str, zxid: int, wall_ms: int) -> None:

@@ -21,10 +21,10 @@ from coord.tree.commands import (
     decode_set_data,
 )
 from coord.tree.leases import Leases, Session
-from coord.tree.outcomes import MAX_EVENTS_PER_STEP, STEP, MultiDone, MultiFailed, Outcome, Steps
+from coord.tree.outcomes import MAX_EVENTS_PER_STEP, STEP, Created, MultiDone, MultiFailed, Outcome, Steps
 from coord.tree.tree import Tree
 from coord.tree.watches import Watches
-from coord.tree.znode import AUTOMATIC_TTL, Znode
+from coord.tree.znode import AUTOMATIC_EXPIRY, Znode
 from coord_protocol.errors import Code
 from coord_protocol.paths import parent_of
 
@@ -78,25 +78,24 @@ class Multi:
         return outcome
 
     def _create(self, data: bytes, body: int, end: int, number: int, path_length: int) -> Outcome:
-        path, content, acl, mode, lease_id = decode_create(data, body, end, number, path_length)
+        path, content, acl, mode, lease_id, ttl_ms = decode_create(data, body, end, number, path_length)
         tree, session = self._tree, self._session
         if parent_of(path) not in tree.znodes:
             for missing in system.missing_parents(tree.znodes, session.identities, path):
                 self._create_parent(missing)
         parent = tree.znodes.get(parent_of(path))
         outcome = transactions.create(
-            tree, self._leases, session, path, content, acl, mode, lease_id, self._zxid, self._wall_ms
+            tree, self._leases, session, path, content, acl, mode, lease_id, ttl_ms, self._zxid, self._wall_ms
         )
-        if type(outcome) is not Code:
+        if isinstance(outcome, Created):
             assert parent is not None, "what was created has a parent"
             self._created(outcome.path, outcome.znode, parent)  # a sequential znode now has its number
         return outcome
 
     def _create_parent(self, path: str) -> None:
-        zxid, wall_ms = self._zxid, self._wall_ms
         parent = self._tree.znodes[parent_of(path)]
-        znode = Znode(b"", parent.acl, zxid, zxid, zxid, wall_ms, wall_ms, 0, 0, 0, 0, AUTOMATIC_TTL, None, 0)
-        self._tree.add(path, znode, parent_of(path), parent, zxid)
+        znode = Znode.new(b"", parent.acl, self._zxid, self._wall_ms, expiry=AUTOMATIC_EXPIRY)
+        self._tree.add(path, znode, parent_of(path), parent, self._zxid)
         self._created(path, znode, parent)
 
     def _created(self, path: str, znode: Znode, parent: Znode) -> None:
@@ -116,7 +115,7 @@ class Multi:
         holder = self._leases.table[znode.owner] if znode is not None and znode.owner else None
         order = holder.znodes[path] if holder is not None else 0
         outcome = transactions.delete(tree, self._leases, self._session, path, version, zxid)
-        if type(outcome) is Code:
+        if not isinstance(outcome, Znode):
             return outcome
         assert parent is not None, "what was deleted had a parent"
         assert outcome is znode, "an undo restores the znode that was deleted"
@@ -133,7 +132,7 @@ class Multi:
         tree, zxid = self._tree, self._zxid
         old = tree.znodes.get(path)
         outcome = transactions.set_data(tree, self._leases, self._session, path, content, version, zxid, self._wall_ms)
-        if type(outcome) is Code:
+        if not isinstance(outcome, Znode):
             return outcome
         assert old is not None, "what was written existed"
         self._undo.append((tree.undo_set_data, (path, old)))

@@ -19,7 +19,7 @@ class Origin(NamedTuple):
 
 
 @dataclass(slots=True)
-class Taken:
+class LastApplied:
     """The last applied command of a member."""
 
     incarnation: int

@@ -10,7 +10,7 @@ A chain subtree consists of ordinary znodes, so its policy can be set and cleare
 below its root, also those with a nearer policy for reads.
 """
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
@@ -67,10 +67,8 @@ class Policies:
         """Roots of the CRDT subtrees that accept no writes, each with the zxid at which its policy was written."""
         self.latest_close = 0
         """Upper bound for these zxids. Never decreases."""
-        self._linearizable: Counter[str] = Counter()
-        """Number of linearizable subtrees and chain subtrees below each path that has any."""
-        self._crdt: Counter[str] = Counter()
-        """Number of CRDT subtrees below each path that has any."""
+        self._below: defaultdict[str, Counter[Policy]] = defaultdict(Counter)
+        """For each path that has subtrees with a policy below it: how many of these subtrees have each policy."""
         self._last_asked = "", False
         """Argument and result of the last call of `is_in_chain`. A watch event asks once for each of its clients."""
         self.plans: dict[bytes, Plan] = {}
@@ -88,22 +86,25 @@ class Policies:
         old_type = self.types.get(subtree)
         if old_type not in (None, policy.type) and self.closed.get(subtree, inf) > handed_over:
             return Code.NOT_EMPTY  # also if it is empty here: another server may have accepted writes
-        if policy.type is None and not policy.is_chain:
-            if policy.reads is SubtreeConsistency.LINEARIZABLE and self.is_crdt(parent_of(subtree)):
-                return Code.BAD_ARGUMENTS  # CRDT data has no linearizable reads
-            return Code.BAD_ARGUMENTS if policy.reads is SubtreeConsistency.ANY and not self.allows_types else None
-        if not self.allows_types:
-            return Code.BAD_ARGUMENTS  # a member of an earlier release would not know how to merge it
-        if policy.is_chain:
-            return Code.BAD_ARGUMENTS if self.is_crdt(parent_of(subtree)) or subtree in self._crdt else None
+        needs_crdt_level = policy.type is not None or policy.is_chain or policy.reads is SubtreeConsistency.ANY
+        if needs_crdt_level and not self.allows_types:
+            return Code.BAD_ARGUMENTS  # a member of the previous release does not know this policy
+        if policy.type is None:
+            return None if self._nests(subtree, policy) else Code.BAD_ARGUMENTS
         if root is None:
             return Code.NO_NODE
         if old_type == policy.type:
             return None
-        parent = parent_of(subtree)
-        if self.is_crdt(parent) or self.is_in_chain(parent) or subtree in self._linearizable:
+        if not self._nests(subtree, policy):
             return Code.BAD_ARGUMENTS
-        return None if _is_empty(root) and not root.owner and not root.ttl_ms else Code.NOT_EMPTY
+        return None if _is_empty(root) and not root.owner and not root.expiry else Code.NOT_EMPTY
+
+    def _nests(self, subtree: str, policy: Policy) -> bool:
+        """Return whether the policies above and below a subtree allow it to have `policy` (`Policy.may_contain`)."""
+        above = [self.policy_of(outer) for outer in _nearest_first(self.reads, parent_of(subtree))]
+        # A CRDT subtree below a new CRDT subtree is left to `conflict`, whose error for it is NOT_EMPTY.
+        below = [inner for inner in self._below.get(subtree, ()) if inner.type is None or policy.type is None]
+        return all(outer.may_contain(policy) for outer in above) and all(map(policy.may_contain, below))
 
     def changed(self, path: str, data: bytes | None) -> bool:
         """Update the index after a change of the znode `path`. `data` is None if it was deleted. Return whether the
@@ -137,12 +138,13 @@ class Policies:
         """Add a subtree's policy to the counts (`change` is 1), or remove it (-1)."""
         if policy.reads is SubtreeConsistency.ANY:
             self.stale_count += change
-        elif policy.reads is SubtreeConsistency.LINEARIZABLE or policy.is_chain or policy.type is not None:
-            counts = self._linearizable if policy.type is None else self._crdt
-            while (subtree := parent_of(subtree)) != "/":
-                counts[subtree] += change
-                if not counts[subtree]:
-                    del counts[subtree]
+        while (subtree := parent_of(subtree)) != "/":
+            counts = self._below[subtree]
+            counts[policy] += change
+            if not counts[policy]:
+                del counts[policy]
+            if not counts:
+                del self._below[subtree]
 
     def plan(self, paths: Sequence[str]) -> Plan:
         """Return how to answer a read of these znodes."""

@@ -22,11 +22,12 @@ import msgspec
 from msgspec.structs import replace
 
 from coord.raft.configuration import Configuration, encode_configuration
-from coord.raft.types import MAX_NUMBER, EntryBatch, Index, LogId, MemberId, Term
+from coord.raft.types import MAX_NUMBER, EntryBatch, Index, LogId, Term
 from coord.tree import commands
 from coord.tree.chain import Chain
 from coord.tree.machine import Machine, Origin, Outcome
 from coord.tree.members import ClusterIdentity, Members
+from coord.tree.origins import CLUSTER_SENDER
 from coord.tree.znode import MAX_INT32, NEAR_OVERFLOW
 
 INDEX_JUMP = 1 << 40
@@ -40,7 +41,8 @@ from."""
 SEQUENCE_JUMP = 1_000_000
 """Minimum number of skipped sequence numbers for the children of each znode."""
 
-_NOBODY = Origin(MemberId(0), 0)
+_NO_ORIGIN = Origin(CLUSTER_SENDER, 0)
+"""Origin for `Machine.apply`. The two entries of a restore contain no commands, so it matches none."""
 
 
 class NoCluster(Exception):
@@ -89,10 +91,12 @@ def restore_cluster(
     clock_ms = max([machine.clock_ms, *(lease.deadline_ms + 1 for lease in leases)])
     first, term = first_index(end.index, bootstrap_ms), Term(end.term + 1)
     machine.applied_index = first - 1
-    machine.apply(EntryBatch(first, 1, term, commands.batch_data(clock_ms, bootstrap_ms, [])), _NOBODY, _nobody_asked)
+    machine.apply(
+        EntryBatch(first, 1, term, commands.batch_data(clock_ms, bootstrap_ms, [])), _NO_ORIGIN, _ignore_outcome
+    )
     assert machine.clock_ms == clock_ms, "the deadlines of all leases have passed"
     last = Index(first + 1)
-    machine.apply(EntryBatch(last, 1, term, encoded, is_configuration=True), _NOBODY, _nobody_asked)
+    machine.apply(EntryBatch(last, 1, term, encoded, is_configuration=True), _NO_ORIGIN, _ignore_outcome)
     assert machine.applied_index == last, "both entries are applied"
     assert machine.members.membership.index == last, "the cluster has its new members"
     assert not machine.leases.table, "all leases of the old cluster have ended"
@@ -115,12 +119,12 @@ def first_index(saved: int, bootstrap_ms: int) -> Index:
     return Index(index)
 
 
-def raised(creates: int) -> int:
+def raised_sequence(creates: int) -> int:
     """Return the new value of a znode's `creates`. It increases by `creates` itself, but at most by half of the
     remaining numbers, and at least by `SEQUENCE_JUMP`. So it is above the value in the old cluster, unless that has
     more than doubled since the state was saved.
 
-    >>> raised(0), raised(30_000_000), raised(2_000_000_000)
+    >>> raised_sequence(0), raised_sequence(30_000_000), raised_sequence(2_000_000_000)
     (1000000, 60000000, 2073741823)
     """
     return creates + max(SEQUENCE_JUMP, min(creates, (MAX_INT32 - creates) // 2))
@@ -129,7 +133,7 @@ def raised(creates: int) -> int:
 def _raise_sequences(machine: Machine) -> list[str]:
     znodes, near_overflow = machine.znodes, []
     for path, znode in znodes.items():
-        creates = raised(znode.creates)
+        creates = raised_sequence(znode.creates)
         znodes[path] = replace(znode, creates=creates, body=None)
         if creates > NEAR_OVERFLOW:
             near_overflow.append(path)
@@ -140,5 +144,5 @@ def _derived(what: str, seed: bytes) -> bytes:
     return sha256(what.encode() + b"\0" + seed).digest()
 
 
-def _nobody_asked(zxid: int, outcome: Outcome) -> None:
+def _ignore_outcome(zxid: int, outcome: Outcome) -> None:
     """Ignore the outcome: no client requested these entries."""

@@ -2,9 +2,9 @@
 
 `getAllChildrenNumber` and quotas need the size of a whole subtree. Counting takes time in proportion to the
 subtree, and a client could request it thousands of times a second, or make all members do it while they apply the log.
-So the sizes are maintained. A change is first recorded at the parent only, which is one addition. `settle` later adds
-all changes below the same parent to the ancestors at once: when a size is requested, or when more than `MAX_NOTED`
-parents have changes.
+So the sizes are maintained. A change is first recorded at the parent only, which is one addition. `propagate` later
+adds all changes below the same parent to the ancestors at once: when a size is requested, or when more than
+`MAX_PENDING_PARENTS` parents have changes.
 
 Each sum refers to the sum of the parent. So adding to an ancestor costs 50 ns, however long its path is.
 
@@ -34,8 +34,8 @@ DATA_BYTE: Final = 1 << _BITS
 ZNODE: Final = 1 << 2 * _BITS
 """Values of one byte of data and of one znode in the sums. A byte of overhead has the value 1."""
 
-MAX_NOTED: Final = 200
-"""Number of parents whose changes may wait for `settle`: a millisecond of work at the greatest depth."""
+MAX_PENDING_PARENTS: Final = 200
+"""Number of parents whose changes may wait for `propagate`: a millisecond of work at the greatest depth."""
 
 _SPARSE_ENTRY_BYTES: Final = 128
 """Memory per entry from which a dictionary is rebuilt. A dictionary without deleted entries needs less than half."""
@@ -62,7 +62,7 @@ class Size(NamedTuple):
 
 class Sizes:
     def __init__(self) -> None:
-        self.noted: defaultdict[str, int] = defaultdict(int)
+        self.pending: defaultdict[str, int] = defaultdict(int)
         """Changes by parent that are not yet added to the ancestors."""
 
         self._below: dict[str, _Sum] = {}
@@ -75,21 +75,21 @@ class Sizes:
         for path, znode in znodes.items():
             children = znode.children
             if children:
-                sizes.noted[path] = sum([size_of(child, znodes[child]) for child in children])
-        sizes.settle()
+                sizes.pending[path] = sum([size_of(child, znodes[child]) for child in children])
+        sizes.propagate()
         assert sizes.below("/").znodes == len(znodes) - 1, "each znode but the root is the child of one other"
         return sizes
 
-    def settle_many(self) -> None:
-        """Call `settle` if more than `MAX_NOTED` parents have changes."""
-        if len(self.noted) > MAX_NOTED:
-            self.settle()
+    def propagate_if_many(self) -> None:
+        """Call `propagate` if more than `MAX_PENDING_PARENTS` parents have changes."""
+        if len(self.pending) > MAX_PENDING_PARENTS:
+            self.propagate()
 
-    def settle(self) -> None:
+    def propagate(self) -> None:
         """Add the recorded changes to all ancestors."""
-        noted, self.noted = self.noted, defaultdict(int)
+        pending, self.pending = self.pending, defaultdict(int)
         emptied: list[str] = []
-        for parent, change in noted.items():
+        for parent, change in pending.items():
             if change:
                 one: _Sum | None = self._sum_of(parent)
                 if change < 0:
@@ -108,8 +108,8 @@ class Sizes:
 
     def sum_below(self, path: str) -> int:
         """Return the same as `below`, as a sum of values of `size_of`."""
-        if self.noted:
-            self.settle()
+        if self.pending:
+            self.propagate()
         found = self._below.get(path)
         return 0 if found is None else found.total
 

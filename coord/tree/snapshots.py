@@ -22,7 +22,6 @@ order. The data of /zookeeper/ext is always that of the version that loads the s
 
 from collections.abc import Iterator, Sequence
 from ctypes import py_object, pythonapi
-from dataclasses import dataclass, field
 from itertools import groupby, islice
 from types import GenericAlias
 from typing import Annotated, Any, Final
@@ -33,14 +32,15 @@ from msgspec.structs import force_setattr
 from coord.crdt.entries import Value, is_value_of
 from coord.tree.acl import Acl, Identity, shared
 from coord.tree.chain import Chain
-from coord.tree.digest import begin_digest
 from coord.tree.feature_levels import CRDT_FEATURE_LEVEL, FIRST_FEATURE_LEVEL, LATEST_FEATURE_LEVEL, NewerFeatureLevel
-from coord.tree.leases import Lease, Leases
-from coord.tree.machine import Machine, Taken
-from coord.tree.members import ClusterIdentity, Members, decode_members, encode_members
+from coord.tree.leases import Lease
+from coord.tree.machine import Machine
+from coord.tree.members import ClusterIdentity, decode_members, encode_members
+from coord.tree.origins import LastApplied
 from coord.tree.sizes import DATA_BYTE, ZNODE, Sizes, overhead_of
-from coord.tree.tree import MAX_STATE_BYTES, ROOT, SYSTEM_PATHS, Tree
-from coord.tree.znode import AUTOMATIC_TTL, MAX_INT32, MAX_TTL_MS, MIN_INT32, NEAR_OVERFLOW, Znode
+from coord.tree.state import ReplicatedState
+from coord.tree.tree import MAX_STATE_BYTES, ROOT, SYSTEM_PATHS
+from coord.tree.znode import AUTOMATIC_EXPIRY, MAX_INT32, MAX_TTL_MS, MIN_INT32, NEAR_OVERFLOW, Znode
 from coord_protocol.errors import CoordError
 from coord_protocol.extensions import EXTENSIONS_PATH, extensions_document
 from coord_protocol.paths import parent_of
@@ -73,7 +73,7 @@ _Int32 = Annotated[int, msgspec.Meta(ge=MIN_INT32, le=MAX_INT32)]
 _Int64 = Annotated[int, msgspec.Meta(ge=-(2**63), le=2**63 - 1)]
 _Count = Annotated[int, msgspec.Meta(ge=0, lt=2**61)]
 """A number of items or of milliseconds, with room to grow."""
-_Ttl = Annotated[int, msgspec.Meta(ge=AUTOMATIC_TTL, le=MAX_TTL_MS)]
+_Expiry = Annotated[int, msgspec.Meta(ge=AUTOMATIC_EXPIRY, le=MAX_TTL_MS)]
 
 _NUMBERS: Final = {
     "czxid": _Int64,
@@ -85,7 +85,7 @@ _NUMBERS: Final = {
     "aversion": _Int32,
     "creates": _Count,
     "owner": _Int64,
-    "ttl_ms": _Ttl,
+    "expiry": _Expiry,
     "child_count": _Count,
     "renewed_ms": _Count,
 }
@@ -146,7 +146,7 @@ class Frozen:
         self.index = machine.applied_index
         self.is_whole = False
         """Whether the whole state is copied."""
-        self._digest = begin_digest(machine)
+        self._digest = machine.begin_digest()
         self._copying = self._copy(machine)
         self._head: list[Any] | None = None
         self._leases: list[_LeaseRow] = []
@@ -171,7 +171,7 @@ class Frozen:
             machine.wall_ms,
             None if cluster is None else (cluster.id, cluster.secret),
             encode_members(machine.members),
-            [(member, taken.incarnation, taken.last_seq) for member, taken in machine.origins.items()],
+            [(member, last.incarnation, last.last_seq) for member, last in machine.origins.items()],
             len(machine.leases.table),
             self._count,
         ]
@@ -249,24 +249,6 @@ def freeze(machine: Machine) -> Frozen:
     return frozen
 
 
-@dataclass(slots=True)
-class ReplicatedState:
-    """The whole replicated state, as `Machine.adopt` takes it."""
-
-    level: int = FIRST_FEATURE_LEVEL
-    applied_index: int = 0
-    clock_ms: int = 0
-    wall_ms: int = 0
-    cluster: ClusterIdentity | None = None
-    members: Members = field(default_factory=Members)
-    merging: bytes = b""
-    """Encoded state of `Merging`; empty below its level."""
-    chain: Chain = field(default_factory=Chain)
-    origins: dict[int, Taken] = field(default_factory=dict)
-    leases: Leases = field(default_factory=Leases)
-    tree: Tree = field(default_factory=Tree)
-
-
 class Loader:
     """Build a state from its pieces, which must be added in their order."""
 
@@ -279,8 +261,8 @@ class Loader:
         self._children: dict[str, dict[str, None]] = {}
         self._owned: dict[str, str] = {}
         """The leases' objects for the paths of their znodes. The tree takes these, so that each path is held once."""
-        self._lease_count = -1
-        self._znode_count = -1
+        self._expected: tuple[int, int] | None = None
+        """Number of leases and of znodes that the head announces; None until the head is added."""
         self._child_count = 0
         """Sum of the numbers of children that the znodes claim to have."""
 
@@ -288,20 +270,19 @@ class Loader:
         """Add the next piece. Raises `DamagedState`, and `NewerFeatureLevel` if a later release wrote it."""
         try:
             start = _decode_start(piece)
-            if (self._znode_count < 0) != (start.kind == HEAD):
+            if (self._expected is None) != (start.kind == HEAD):
                 raise DamagedState("the head of a state comes first, and once")
-            match start.kind:
-                case 0:
-                    if (level := _decode_level(start.level)) > self._known:
-                        raise NewerFeatureLevel("a snapshot", level, self._known)
-                    self._take_head(_decode_head(piece))
-                case 1:
-                    for row in _decode_leases(piece)[1]:
-                        self._take_lease(*row)
-                case 2:
-                    self._take_znodes(*_decode_znodes(piece)[1:])
-                case _:
-                    raise DamagedState(f"a piece of kind {start.kind}")
+            if start.kind == HEAD:
+                if (level := _decode_level(start.level)) > self._known:
+                    raise NewerFeatureLevel("a snapshot", level, self._known)
+                self._take_head(_decode_head(piece))
+            elif start.kind == LEASES:
+                for row in _decode_leases(piece)[1]:
+                    self._take_lease(*row)
+            elif start.kind == ZNODES:
+                self._take_znodes(*_decode_znodes(piece)[1:])
+            else:
+                raise DamagedState(f"a piece of kind {start.kind}")
         # A RecursionError comes from the sizes of a path that is many times too deep.
         except (msgspec.MsgspecError, ValueError, TypeError, IndexError, RecursionError) as error:
             raise DamagedState(f"a piece of a state is not what a server writes: {error}") from error
@@ -316,9 +297,11 @@ class Loader:
         """Do a millisecond of the work of `finish`. Return None if there is more to do."""
         state = self._state
         found = (len(state.leases.table), len(self._znodes))
-        if found != (self._lease_count, self._znode_count):
+        if self._expected is None:
+            raise DamagedState("the head of a state comes first, and once")
+        if found != self._expected:
             raise DamagedState(
-                f"{found[0]} leases and {found[1]} znodes where {self._lease_count} and {self._znode_count} should be"
+                f"{found[0]} leases and {found[1]} znodes where {self._expected[0]} and {self._expected[1]} should be"
             )
         if not self._znodes.keys() >= SYSTEM_PATHS:
             raise DamagedState(f"there is no {min(SYSTEM_PATHS - self._znodes.keys())}")
@@ -343,8 +326,8 @@ class Loader:
         state.members = decode_members(head.members)
         state.merging, state.chain = head.merging, head.chain
         state.tree.max_bytes = head.max_bytes
-        state.origins = {member: Taken(incarnation, last_seq) for member, incarnation, last_seq in head.origins}
-        self._lease_count, self._znode_count = head.lease_count, head.znode_count
+        state.origins = {member: LastApplied(incarnation, last_seq) for member, incarnation, last_seq in head.origins}
+        self._expected = head.lease_count, head.znode_count
 
     def _take_lease(
         self,
@@ -381,7 +364,9 @@ class Loader:
         if EXTENSIONS_PATH in paths:
             datas[paths.index(EXTENSIONS_PATH)] = extensions_document()
         none = [None] * len(paths)
-        czxids, mzxids, pzxids, ctimes, mtimes, versions, aversions, creates, owners, ttls, counts, renewals = columns
+        czxids, mzxids, pzxids, ctimes, mtimes, versions, aversions, creates, owners, expiries, counts, renewals = (
+            columns
+        )
         own_acls = [known[place] for place in places]
         mine = map(
             Znode,
@@ -396,7 +381,7 @@ class Loader:
             aversions,
             creates,
             owners,
-            ttls,
+            expiries,
             none,
             counts,
             renewals,
@@ -412,7 +397,7 @@ class Loader:
             force_setattr(znodes[paths[row]], "siblings", encoded)
         self._child_count += sum(counts)
         # rare; checking each of a million znodes takes 0.1 s
-        if any(ttls) or max(*creates, *versions) >= NEAR_OVERFLOW:
+        if any(expiries) or max(*creates, *versions) >= NEAR_OVERFLOW:
             for path in paths:
                 self._state.tree.index(path, znodes[path])
         self._add_to_parents(paths, [len(data or b"") for data in datas], own_acls)
@@ -430,8 +415,8 @@ class Loader:
             if parent is not None:
                 self._children.setdefault(parent, {}).update(children)
                 size = ZNODE * len(children) + DATA_BYTE * sum(lengths[start:end]) + sum(overheads[start:end])
-                tree.sizes.noted[parent] += size
-        tree.sizes.settle()
+                tree.sizes.pending[parent] += size
+        tree.sizes.propagate()
 
 
 def _untracked_list() -> list[Any]:

@@ -25,11 +25,21 @@ from coord.tree.outcomes import Created
 from coord.tree.sizes import overhead_of
 from coord.tree.system import is_system_path
 from coord.tree.tree import ROOT, SYSTEM_PATHS, SYSTEM_ROOT, Tree
-from coord.tree.znode import AUTOMATIC_TTL, CONTAINER_TTL, MAX_INT32, MAX_TTL_MS, MIN_INT32, NEAR_OVERFLOW, Znode
+from coord.tree.znode import (
+    AUTOMATIC_EXPIRY,
+    CONTAINER_EXPIRY,
+    MAX_INT32,
+    MAX_TTL_MS,
+    MIN_INT32,
+    NEAR_OVERFLOW,
+    NO_EXPIRY,
+    Expiry,
+    Znode,
+    wrap32,
+)
 from coord_protocol.errors import Code
 from coord_protocol.paths import MAX_DEPTH, is_valid_path, with_sequence
-
-ANY_VERSION: Final = -1
+from coord_protocol.requests import ANY_VERSION
 
 _LAST_PLAIN_MODE: Final = SEQUENTIAL | EPHEMERAL
 
@@ -43,23 +53,28 @@ def create(
     acl: Acl,
     mode: int,
     lease_id: int,
+    ttl_ms: int,
     zxid: int,
     wall_ms: int,
 ) -> Created | Code:
-    """Apply create, create2, createContainer, createTTL and createWithLease. A lease becomes the owner, whatever the
-    mode is. For modes with a TTL, `lease_id` is the TTL in milliseconds."""
+    """Apply create, create2, createContainer, createTTL or createWithLease.
+
+    If `lease_id` is not 0, that lease owns the znode, also if the mode is ephemeral. Containers and znodes with a TTL
+    have no owner. `ttl_ms` is used only by the modes with a TTL.
+    """
     if tree.policies is not None:
         tree.note_access(path)
-    owner = ttl_ms = renewed_ms = 0
+    owner = renewed_ms = 0
+    expiry = NO_EXPIRY
     if mode > _LAST_PLAIN_MODE:
         if mode not in tree.modes:
             return Code.QUOTA_EXCEEDED if mode == NO_SPACE else Code.BAD_ARGUMENTS
         if mode == CONTAINER:
-            ttl_ms = CONTAINER_TTL
+            expiry = CONTAINER_EXPIRY
         elif mode == AUTOMATIC:
-            ttl_ms = AUTOMATIC_TTL
-        elif 0 < lease_id <= MAX_TTL_MS:
-            ttl_ms = lease_id
+            expiry = AUTOMATIC_EXPIRY
+        elif 0 < ttl_ms <= MAX_TTL_MS:
+            expiry = Expiry(ttl_ms)
             renewed_ms = tree.clock_ms
         else:
             return Code.BAD_ARGUMENTS
@@ -102,7 +117,7 @@ def create(
         if acl is OPEN or not system.administers(znodes, ROOT, session.identities):
             acl = parent.acl
         refusal = _system_refusal(tree, leases, session, path, data, acl)
-        if refusal or holder is not None or ttl_ms:
+        if refusal or holder is not None or expiry:
             return refusal or Code.BAD_ARGUMENTS
     elif tree.refuses(path, leases.plain_bytes, 1, len(data or b""), overhead_of(path, acl)):
         return Code.QUOTA_EXCEEDED
@@ -111,7 +126,7 @@ def create(
     if holder is not None:
         owner = holder.id
         leases.add_znode(holder, path)
-    znode = Znode(data, acl, zxid, zxid, zxid, wall_ms, wall_ms, 0, 0, 0, owner, ttl_ms, None, 0, renewed_ms)
+    znode = Znode.new(data, acl, zxid, wall_ms, owner, expiry, renewed_ms)
     tree.add(path, znode, parent_path, parent, zxid)
     return Created(path, znode)
 
@@ -183,29 +198,15 @@ def set_data(
         return Code.QUOTA_EXCEEDED
     elif tree.policies is not None and tree.policies.is_crdt(path):
         return Code.BAD_ARGUMENTS
-    old_version = old.version
-    if version != ANY_VERSION and version != old_version:  # noqa: PLR1714  # in half the time of a chain
+    if ANY_VERSION != version != old.version:
         return Code.BAD_VERSION
-    version = old_version + 1 if old_version != MAX_INT32 else MIN_INT32
-    znode = Znode(  # in two thirds of the time of `replace`
-        data,
-        acl,
-        old.czxid,
-        zxid,
-        old.pzxid,
-        old.ctime_ms,
-        wall_ms,
-        version,
-        old.aversion,
-        old.creates,
-        old.owner,
-        old.ttl_ms,
-        old.children,
-        old.child_count,
-        tree.clock_ms if old.ttl_ms else 0,
+    version = old.version + 1 if old.version != MAX_INT32 else MIN_INT32
+    renewed_ms = tree.clock_ms if old.expiry else 0
+    znode = replace(
+        old, data=data, mzxid=zxid, mtime_ms=wall_ms, version=version, renewed_ms=renewed_ms, body=None, siblings=None
     )
     tree.znodes[path] = znode
-    # Called only if needed: the call costs a tenth of the whole function.
+    # `Tree.changed` takes 1.1 µs, a tenth of a pipelined write (measured), and most writes change no derived value.
     if growth or is_system or version == NEAR_OVERFLOW:
         tree.changed(path, old, znode)
     return znode
@@ -233,7 +234,7 @@ def set_acl(tree: Tree, leases: Leases, session: Session, path: str, acl: Acl, v
         return Code.QUOTA_EXCEEDED
     if ANY_VERSION != version != old.aversion:
         return Code.BAD_VERSION
-    aversion = old.aversion + 1 if old.aversion != MAX_INT32 else MIN_INT32
+    aversion = wrap32(old.aversion + 1)
     znode = replace(old, acl=fixed, aversion=aversion, body=None)
     znodes[path] = znode
     tree.changed(path, old, znode)

@@ -99,7 +99,7 @@ class Tree:
 
     def index(self, path: str, znode: Znode) -> None:
         """Add a znode that was not added by `add` to the derived indexes."""
-        if znode.ttl_ms:
+        if znode.expiry:
             self.expirable[path] = None
         if max(znode.creates, znode.version) >= NEAR_OVERFLOW:
             self.near_overflow[path] = None
@@ -204,24 +204,8 @@ class Tree:
         znodes = self.znodes
         znodes[path] = znode
         creates = parent.creates + 1
-        znodes[parent_path] = Znode(  # in two thirds of the time of `replace`
-            parent.data,
-            parent.acl,
-            parent.czxid,
-            parent.mzxid,
-            zxid,
-            parent.ctime_ms,
-            parent.mtime_ms,
-            parent.version,
-            parent.aversion,
-            creates,
-            parent.owner,
-            parent.ttl_ms,
-            children,
-            parent.child_count + 1,
-            parent.renewed_ms,
-            None,
-            parent.siblings,
+        znodes[parent_path] = replace(
+            parent, pzxid=zxid, creates=creates, children=children, child_count=parent.child_count + 1, body=None
         )
         if creates == NEAR_OVERFLOW:
             self._runs_out(parent_path, "sequence numbers of its children")
@@ -239,8 +223,7 @@ class Tree:
         znodes[parent_path] = replace(
             parent, pzxid=zxid, children=children or None, child_count=parent.child_count - 1, body=None
         )
-        if self.near_overflow:
-            self.near_overflow.pop(path, None)
+        self.near_overflow.pop(path, None)
         self._removed(path, znode, parent_path)
 
     def changed(self, path: str, old: Znode, znode: Znode) -> None:
@@ -297,9 +280,8 @@ class Tree:
         """Add a znode to the derived values."""
         length = len(znode.data or b"")
         self._count(parent_path, 1, length, overhead_of(path, znode.acl))
-        if length > self.longest_data:
-            self.longest_data = length
-        if znode.ttl_ms:
+        self.longest_data = max(self.longest_data, length)
+        if znode.expiry:
             self.expirable[path] = None
         if self.quotas is not None:
             self.quotas.changed(path)
@@ -313,7 +295,7 @@ class Tree:
     def _removed(self, path: str, znode: Znode, parent_path: str) -> None:
         """Remove a znode from the derived values."""
         self._count(parent_path, -1, -len(znode.data or b""), -overhead_of(path, znode.acl))
-        if znode.ttl_ms:
+        if znode.expiry:
             del self.expirable[path]
         if self.quotas is not None:
             self.quotas.changed(path)
@@ -323,7 +305,7 @@ class Tree:
             self.touches_chain |= self.policies.changed(path, None)
 
     def _count(self, parent_path: str, znodes: int, data_bytes: int, overhead_bytes: int) -> None:
-        self.sizes.noted[parent_path] += ZNODE * znodes + DATA_BYTE * data_bytes + overhead_bytes
+        self.sizes.pending[parent_path] += ZNODE * znodes + DATA_BYTE * data_bytes + overhead_bytes
         self.memory += data_bytes + overhead_bytes
 
     def _runs_out(self, path: str, what: str) -> None:
@@ -334,4 +316,5 @@ class Tree:
 def _system_znode(
     children: dict[str, None] | None = None, acl: Acl = OPEN, data: bytes = b"", aversion: int = 0
 ) -> Znode:
-    return Znode(data, acl, 0, 0, 0, 0, 0, 0, aversion, 0, 0, 0, children, len(children or ()))
+    znode = Znode.new(data, acl, zxid=0, wall_ms=0)
+    return replace(znode, aversion=aversion, children=children, child_count=len(children or ()))

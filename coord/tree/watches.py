@@ -17,7 +17,8 @@ of the change, so that the server can withhold it from connections that may not 
 """
 
 from collections import OrderedDict, deque
-from collections.abc import Callable, Container, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
+from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final, NamedTuple
 
@@ -35,7 +36,7 @@ The function may drop watches, also those of connections that are still to get t
 """
 
 
-# Indexes in `_tables`. Not an enum: they are parts of keys, and hashing an enum member costs 0.3 µs.
+# Numbers of the tables: their indexes in `Watches._tables`.
 _DATA: Final = 0
 _CHILD: Final = 1
 _PERSISTENT: Final = 2
@@ -48,11 +49,6 @@ _TABLES_OF: Final = {
     WatcherType.PERSISTENT_RECURSIVE: (_RECURSIVE,),
     WatcherType.ANY: (_DATA, _CHILD, _PERSISTENT, _RECURSIVE),
 }
-
-_CREATED: Final = EventType.CREATED
-_DELETED: Final = EventType.DELETED
-_DATA_CHANGED: Final = EventType.DATA_CHANGED
-_CHILDREN_CHANGED: Final = EventType.CHILDREN_CHANGED
 
 _NO_WATCHERS: dict[int, None] = {}
 
@@ -80,14 +76,15 @@ class TooManyWatches(Exception):
         self.limit = limit
 
 
-class _Own(dict[tuple[int, str], None]):
-    """Watches of one connection, as pairs (table, path)."""
+@dataclass(slots=True)
+class ConnectionWatches:
+    """The watches of one connection."""
 
-    __slots__ = ("size",)
+    keys: dict[tuple[int, str], None] = field(default_factory=dict)
+    """Table number and path of each watch, in the order in which the watches were added."""
 
-    def __init__(self) -> None:
-        self.size = 0
-        """Memory of these watches in bytes."""
+    size: int = 0
+    """Memory of these watches in bytes."""
 
 
 class WatchCount(NamedTuple):
@@ -122,10 +119,10 @@ class Watches:
         """Events for more than `MAX_EVENTS_PER_STEP` connections, and those after them: the arguments of `deliver`. Not
         empty only while `events_since_pause` exceeds `MAX_EVENTS_PER_STEP`."""
 
-        self.connections: dict[int, _Own] = {}
+        self.connections: dict[int, ConnectionWatches] = {}
         """Watches by connection. Always this same dict object; empty if there are no watches."""
 
-        self.dropped: OrderedDict[int, _Own] = OrderedDict()
+        self.dropped: OrderedDict[int, ConnectionWatches] = OrderedDict()
         """Watches of closed connections that are still in the tables. They do not fire; `drop_some` removes them."""
 
     def add_data(self, connection: int, path: str) -> None:
@@ -144,13 +141,11 @@ class Watches:
 
     def contains(self, connection: int, path: str, watcher_type: WatcherType) -> bool:
         """Return whether the connection has such a watch (checkWatches)."""
-        own: Container[tuple[int, str]] = self.connections.get(connection, ())
-        return any((table, path) in own for table in _TABLES_OF[watcher_type])
+        return any((table, path) in self._keys_of(connection) for table in _TABLES_OF[watcher_type])
 
     def remove(self, connection: int, path: str, watcher_type: WatcherType) -> bool:
         """Remove a watch (removeWatches). Return False if the connection has no such watch."""
-        own: Container[tuple[int, str]] = self.connections.get(connection, ())
-        found = [table for table in _TABLES_OF[watcher_type] if (table, path) in own]
+        found = [table for table in _TABLES_OF[watcher_type] if (table, path) in self._keys_of(connection)]
         for table in found:
             self._forget(table, connection, path)
             self._remove(table, connection, path)
@@ -160,37 +155,38 @@ class Watches:
         """Disable all watches of a closed connection at once. `drop_some` frees their memory."""
         own = self.connections.pop(connection, None)
         if own is not None:
-            assert own, "a connection without watches is not in the table"
+            assert own.keys, "a connection without watches is not in the table"
             assert connection not in self.dropped, "connection ids never repeat"
             self.dropped[connection] = own
-            self._count -= len(own)
+            self._count -= len(own.keys)
 
-    def drop_some(self, most: int = 0) -> None:
-        """Remove the next `most` watches of closed connections; 0 means `MAX_DROPPED`."""
-        most = most or MAX_DROPPED
+    def drop_some(self, most: int | None = None) -> None:
+        """Remove up to `most` watches of closed connections from the tables; by default `MAX_DROPPED`."""
+        if most is None:
+            most = MAX_DROPPED
         while self.dropped and most:
             connection, own = next(iter(self.dropped.items()))
-            while own and most:
-                (table, path), _ = own.popitem()
+            while own.keys and most:
+                (table, path), _ = own.keys.popitem()
                 self._remove(table, connection, path)
                 self._size -= _size_of(path)
                 most -= 1
-            if not own:
+            if not own.keys:
                 del self.dropped[connection]
         assert self._size >= 0, "a watch is removed once"
 
     def fire_created(self, path: str, parent_path: str, zxid: int, acl: Acl, parent_acl: Acl) -> None:
         if path in self._data or path in self._persistent or self._recursive:
-            self._emit(self._take_watchers(path), _CREATED, path, zxid, acl)
+            self._emit(self._take_watchers(path), EventType.CREATED, path, zxid, acl)
         self._fire_children_changed(parent_path, zxid, parent_acl)
 
     def fire_deleted(self, path: str, parent_path: str, zxid: int, acl: Acl, parent_acl: Acl) -> None:
-        self._emit(self._take_watchers(path) | self._take_child_watchers(path), _DELETED, path, zxid, acl)
+        self._emit(self._take_watchers(path) | self._take_child_watchers(path), EventType.DELETED, path, zxid, acl)
         self._fire_children_changed(parent_path, zxid, parent_acl)
 
     def fire_data_changed(self, path: str, zxid: int, acl: Acl) -> None:
         if path in self._data or path in self._persistent or self._recursive:
-            self._emit(self._take_watchers(path), _DATA_CHANGED, path, zxid, acl)
+            self._emit(self._take_watchers(path), EventType.DATA_CHANGED, path, zxid, acl)
 
     def pause_and_deliver(self) -> Iterator[None]:
         """Pause, then deliver the waiting events, with pauses. Call this when `events_since_pause` exceeds
@@ -262,7 +258,7 @@ class Watches:
     def paths_of(self, connection: int) -> Iterator[str]:
         """Yield the paths that the connection watches, each once. Scans lazily."""
         seen = set[str]()
-        for _, path in self.connections.get(connection, {}):
+        for _, path in self._keys_of(connection):
             if path not in seen:
                 seen.add(path)
                 yield path
@@ -271,8 +267,8 @@ class Watches:
         """Add a watch to the table with this number. All other methods that add watches call this one."""
         own = self.connections.get(connection)
         if own is None:
-            own = _Own()
-        elif (table, path) in own:
+            own = ConnectionWatches()
+        elif (table, path) in own.keys:
             return
         size = _size_of(path)
         while self._size + size > self._max_bytes and self.dropped:
@@ -284,10 +280,14 @@ class Watches:
         self._size += size
         own.size += size
         assert own.size <= self._size, "the memory of all watches includes that of each connection"
-        own[table, path] = None
+        own.keys[table, path] = None
         self._count += 1
         self.connections[connection] = own
         self._tables[table].setdefault(path, {})[connection] = None
+
+    def _keys_of(self, connection: int) -> Collection[tuple[int, str]]:
+        own = self.connections.get(connection)
+        return () if own is None else own.keys
 
     def _remove(self, table: int, connection: int, path: str) -> None:
         watchers = self._tables[table][path]
@@ -300,13 +300,13 @@ class Watches:
         is_dropped = own is None
         if own is None:
             own = self.dropped[connection]
-        del own[table, path]
+        del own.keys[table, path]
         self._count -= not is_dropped
         size = _size_of(path)
         self._size -= size
         own.size -= size
         assert min(self._size, own.size) >= 0, "a watch is removed once"
-        if not own and not is_dropped:
+        if not own.keys and not is_dropped:
             del self.connections[connection]
 
     def _without_dropped(self, watchers: dict[int, None]) -> dict[int, None]:
@@ -365,7 +365,7 @@ class Watches:
 
     def _fire_children_changed(self, path: str, zxid: int, acl: Acl) -> None:
         if path in self._child or path in self._persistent:
-            self._emit(self._take_child_watchers(path), _CHILDREN_CHANGED, path, zxid, acl)
+            self._emit(self._take_child_watchers(path), EventType.CHILDREN_CHANGED, path, zxid, acl)
 
 
 def _size_of(path: str) -> int:

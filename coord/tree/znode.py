@@ -11,7 +11,7 @@ ignores these (`gc=False`).
 """
 
 import struct
-from typing import Final
+from typing import Final, NewType
 
 import msgspec
 from msgspec.structs import force_setattr
@@ -21,8 +21,6 @@ from coord_protocol.records import STAT_STRUCT, Stat
 
 _LENGTH: Final = struct.Struct(">i")
 _NULL: Final = _LENGTH.pack(-1)
-_pack_length: Final = _LENGTH.pack
-_pack_stat: Final = STAT_STRUCT.pack
 
 MAX_INT32: Final = 2**31 - 1
 MIN_INT32: Final = -(2**31)
@@ -31,11 +29,21 @@ NEAR_OVERFLOW: Final = MAX_INT32 // 2
 """Half of the range of a Java int. A znode with so many versions or sequence numbers is reported as running out of
 them."""
 
-AUTOMATIC_TTL: Final = -2
-"""Value of `Znode.ttl_ms` for a parent that a recipe has created: a container until a client stores something in it."""
+Expiry = NewType("Expiry", int)
+"""The rule by which the cluster deletes a znode that has no children: a TTL in ms, or one of the three constants below.
 
-CONTAINER_TTL: Final = -1
-"""`Znode.ttl_ms` of a container. The cluster deletes a container some time after its last child is deleted."""
+A TTL is the time without a set_data after which the znode is deleted. Snapshots and digests contain this number.
+"""
+
+NO_EXPIRY: Final = Expiry(0)
+"""The znode stays until a client deletes it or its owner ends. This is the only `Expiry` that is false."""
+
+CONTAINER_EXPIRY: Final = Expiry(-1)
+"""The znode is a container: the cluster deletes it some time after its last child is deleted."""
+
+AUTOMATIC_EXPIRY: Final = Expiry(-2)
+"""The znode is an automatic parent, created for its children by a recipe or by the create of a system znode. It expires
+like a container, unless a client has written data or an ACL to it."""
 
 MAX_TTL_MS: Final = 2**40 - 1  # about 34 years, as in ZooKeeper
 
@@ -81,9 +89,8 @@ class Znode(msgspec.Struct, frozen=True, gc=False):
     owner: int
     """Id of the session or lease whose end deletes this znode; 0 for none."""
 
-    ttl_ms: int
-    """Time without a set_data after which the cluster deletes this znode, if it has no children; 0 for no such time.
-    `CONTAINER_TTL` or `AUTOMATIC_TTL` for a container."""
+    expiry: Expiry
+    """When the cluster deletes this znode: never, after a TTL, or as an empty container."""
 
     children: dict[str, None] | None
     """Paths of the children: the same string objects as the keys of the tree. None without children, to save memory.
@@ -106,16 +113,33 @@ class Znode(msgspec.Struct, frozen=True, gc=False):
     """For a CRDT register: the write that each line of the data comes from (`coord.crdt.entries.Texts`). Clients never
     see it. After the policy has ended, the next set_data drops it."""
 
-    def is_over(self, clock_ms: int) -> bool:
-        """Return whether the cluster should delete this znode when the lease clock is at `clock_ms`. True for a
-        container whose children were all deleted (not for one that never had any), and for a znode with a TTL and no
-        children whose data has not been written for longer than the TTL."""
-        ttl_ms = self.ttl_ms
-        if not ttl_ms or self.child_count:
+    @classmethod
+    def new(
+        cls,
+        data: bytes | None,
+        acl: Acl,
+        zxid: int,
+        wall_ms: int,
+        owner: int = 0,
+        expiry: Expiry = NO_EXPIRY,
+        renewed_ms: int = 0,
+    ) -> "Znode":
+        """Return a znode as the command with this zxid creates it: with version 0, and without children."""
+        # In the order of the fields above. Keywords would add 0.2 µs, 2 % of a pipelined write (measured).
+        return cls(data, acl, zxid, zxid, zxid, wall_ms, wall_ms, 0, 0, 0, owner, expiry, None, 0, renewed_ms)
+
+    def is_expired(self, clock_ms: int) -> bool:
+        """Return whether the cluster should delete this znode when the lease clock is at `clock_ms` (see `Expiry`).
+
+        A container that has never had a child does not expire.
+        """
+        if self.expiry == NO_EXPIRY or self.child_count:
             return False
-        if ttl_ms == AUTOMATIC_TTL:
+        if self.expiry == AUTOMATIC_EXPIRY:
             return self.creates > 0 and not self.aversion and not (self.version and self.data)
-        return self.creates > 0 if ttl_ms == CONTAINER_TTL else clock_ms - self.renewed_ms > ttl_ms
+        if self.expiry == CONTAINER_EXPIRY:
+            return self.creates > 0
+        return clock_ms - self.renewed_ms > self.expiry
 
     def stat_bytes(self) -> bytes:
         """Return the Stat in the format of the client protocol: 68 bytes."""
@@ -123,9 +147,9 @@ class Znode(msgspec.Struct, frozen=True, gc=False):
         children = self.child_count
         # Creating a child adds one, and so does deleting it.
         cversion = 2 * self.creates - children
-        if cversion > MAX_INT32:
+        if cversion > MAX_INT32:  # the call would add 0.13 µs, 4 % of a pipelined exists (measured)
             cversion = wrap32(cversion)
-        return _pack_stat(
+        return STAT_STRUCT.pack(
             self.czxid,
             self.mzxid,
             self.ctime_ms,
@@ -152,7 +176,7 @@ class Znode(msgspec.Struct, frozen=True, gc=False):
         if data is None:
             body = _NULL + self.stat_bytes()
         else:
-            body = b"".join((_pack_length(len(data)), data, self.stat_bytes()))
+            body = b"".join((_LENGTH.pack(len(data)), data, self.stat_bytes()))
         if len(body) <= MAX_CACHED_DATA_BYTES:
             force_setattr(self, "body", body)
         return body

@@ -22,9 +22,9 @@ from coord.tree.leases import Lease
 from coord.tree.machine import Machine
 from coord.tree.members import ClusterIdentity
 from coord.tree.sizes import Sizes
-from coord.tree.snapshots import ReplicatedState
+from coord.tree.state import ReplicatedState
 from coord.tree.tree import SYSTEM_PATHS, Tree
-from coord.tree.znode import CONTAINER_TTL, Znode
+from coord.tree.znode import CONTAINER_EXPIRY, NO_EXPIRY, Expiry, Znode
 from coord.zookeeper_import.old_tree import CONTAINER, OldTree, OldZnode, ttl_of
 from coord_protocol.paths import parent_of
 
@@ -98,7 +98,7 @@ def _znode(path: str, old: OldZnode, paths: dict[str, str], owner: int) -> Znode
         aversion=old.aversion,
         creates=old.cversion & 0xFFFF_FFFF,  # undo the overflow of Java's int
         owner=owner,
-        ttl_ms=CONTAINER_TTL if old.owner == CONTAINER else ttl_of(old.owner) or 0,
+        expiry=CONTAINER_EXPIRY if old.owner == CONTAINER else Expiry(ttl_of(old.owner) or NO_EXPIRY),
         children=children or None,
         child_count=len(children),
     )

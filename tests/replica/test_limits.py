@@ -402,7 +402,7 @@ def test_memory_of_sessions_is_limited(monkeypatch: pytest.MonkeyPatch, is_opera
     """The connection is closed without an answer, so that the client tries another server, or tries again later."""
     world = World()
     client = connected(world, version=EXTENSIONS_VERSION)
-    monkeypatch.setattr(f"{LIMITS}.MAX_SESSIONS_BYTES", world.leader.machine.leases.held[True] + 100)
+    monkeypatch.setattr(f"{LIMITS}.MAX_SESSIONS_BYTES", world.leader.machine.leases.bytes_by_kind["session"] + 100)
 
     assert client.ask(OpCode.NAME_SESSION, NameSessionRequest("a" * 50))[0] == Code.QUOTA_EXCEEDED
     newcomer = world.client(is_operator=is_operator)
@@ -418,7 +418,7 @@ def test_memory_of_sessions_is_limited(monkeypatch: pytest.MonkeyPatch, is_opera
 def test_operator_can_use_the_last_room_for_a_session(monkeypatch: pytest.MonkeyPatch) -> None:
     world = World()
     connected(world)
-    monkeypatch.setattr(f"{LIMITS}.MAX_SESSIONS_BYTES", 2 * world.leader.machine.leases.held[True])
+    monkeypatch.setattr(f"{LIMITS}.MAX_SESSIONS_BYTES", 2 * world.leader.machine.leases.bytes_by_kind["session"])
 
     assert world.client(is_operator=True).connect().session_id
 

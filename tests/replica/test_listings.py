@@ -6,6 +6,7 @@ from time import process_time
 from timeit import repeat
 
 import pytest
+from msgspec.structs import replace
 
 from coord.frontend import listings as module
 from coord.frontend.listings import (
@@ -24,7 +25,8 @@ from tests.tiers import seeds
 
 
 def parent(children: dict[str, None], zxid: int = 1) -> Znode:
-    return Znode(b"", OPEN, 0, 0, zxid, 0, 0, 0, 0, len(children), 0, 0, children or None, len(children))
+    empty = Znode.new(b"", OPEN, zxid=0, wall_ms=0)
+    return replace(empty, pzxid=zxid, creates=len(children), children=children or None, child_count=len(children))
 
 
 def children_of(path: str, names: list[str]) -> dict[str, None]:

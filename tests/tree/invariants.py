@@ -23,7 +23,7 @@ def check_invariants(machine: Machine) -> None:
             children_of[parent_of(path)].add(path)
     for path, znode in znodes.items():
         _check_znode(machine, path, znode, children_of[path])
-    assert set(machine.tree.expirable) == {path for path, znode in znodes.items() if znode.ttl_ms}
+    assert set(machine.tree.expirable) == {path for path, znode in znodes.items() if znode.expiry}
     _check_quotas(machine)
     _check_policies(machine)
     assert machine.tree.longest_data >= max(len(znode.data or b"") for znode in znodes.values())
@@ -82,12 +82,12 @@ def _check_leases(machine: Machine) -> None:
     sessions = [lease for lease in leases.table.values() if lease.is_session]
     keys = [path for lease in leases.table.values() for path in lease.znodes]
     assert leases.count() == (len(sessions), len(leases.table) - len(sessions), len(keys))
-    assert leases.held[True] == sum(session.size for session in sessions)
-    assert sum(leases.held.values()) == sum(lease.size for lease in leases.table.values())
+    assert leases.bytes_by_kind["session"] == sum(session.size for session in sessions)
+    assert sum(leases.bytes_by_kind.values()) == sum(lease.size for lease in leases.table.values())
     noted = set(leases._deadlines)
     for lease in leases.table.values():
-        assert (lease.noted_ms, lease.id) in noted
-        assert lease.noted_ms <= lease.deadline_ms
+        assert (lease.heap_deadline_ms, lease.id) in noted
+        assert lease.heap_deadline_ms <= lease.deadline_ms
         assert lease.deadline_ms >= machine.clock_ms, f"{lease.kind} {lease.id} should have ended"
         assert leases.bound_ms <= lease.deadline_ms
         assert lease.znodes_in_order() == sorted(lease.znodes, key=lambda path: lease.znodes[path])

@@ -7,8 +7,9 @@ from coord.raft.types import EntryBatch, Index, MemberId, Term
 from coord.tree import commands
 from coord.tree.commands import UnreadableLog
 from coord.tree.configuration import Addresses
-from coord.tree.machine import Machine, Origin, Outcome, Taken
+from coord.tree.machine import Machine, Origin, Outcome
 from coord.tree.members import ClusterIdentity
+from coord.tree.origins import LastApplied
 from coord.tree.watches import Watches
 from coord.tree.znode import Znode
 from coord_protocol.records import EventType
@@ -320,7 +321,7 @@ def test_digest_covers_rest_of_state() -> None:
     digests.append(machine.digest())
     machine.members.announced[MemberId(7)] = Addresses("a:1")
     digests.append(machine.digest())
-    machine.origins[7] = Taken(1, 1)
+    machine.origins[7] = LastApplied(1, 1)
     digests.append(machine.digest())
     machine.znodes["/a"] = machine.znodes["/"]
     digests.append(machine.digest())

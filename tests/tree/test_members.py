@@ -14,7 +14,7 @@ ONE, TWO, THREE = MemberId(1), MemberId(2), MemberId(3)
 def test_change_is_given_up_before_all_addresses_are_known(infos: tuple[MemberInfo, ...]) -> None:
     """A faulty member may propose this at any time. It must not stop the members, which all apply it."""
     members = Members(Membership(Index(1), Configuration((ONE, TWO), infos=infos)))
-    assert members.ask(MembersChange((Joining(THREE, "c:1"),)), 5) is None
+    assert members.request_change(MembersChange((Joining(THREE, "c:1"),)), 5) is None
 
     members.give_up(5, "no answer")
 
@@ -28,7 +28,7 @@ def test_hand_over_is_encoded_only_if_it_is_needed(needs_hand_over: bool) -> Non
     members = Members(Membership(Index(1), Configuration((ONE, TWO))))
     change = MembersChange(leaving=(TWO,), needs_hand_over=needs_hand_over)
 
-    assert members.ask(change, 5) is None
+    assert members.request_change(change, 5) is None
 
     assert len(msgspec.msgpack.decode(encode_change(change))) == 4 + needs_hand_over
     assert len(msgspec.msgpack.decode(encode_members(members))[2]) == 5 + needs_hand_over

@@ -30,8 +30,10 @@ Store = Callable[[Client, str], list[bytes]]
 """Returns commands that store something under a new path."""
 
 
-def create(client: Client, path: str, data: bytes = b"", acl: AclList = ANYONE, mode: int = 0, lease: int = 0) -> bytes:
-    return commands.create(client.session, client.epoch, path, data, acl, mode, lease)
+def create(
+    client: Client, path: str, data: bytes = b"", acl: AclList = ANYONE, mode: int = 0, lease: int = 0, ttl_ms: int = 0
+) -> bytes:
+    return commands.create(client.session, client.epoch, path, data, acl, mode, lease, ttl_ms=ttl_ms)
 
 
 def multi(client: Client, *operations: bytes) -> bytes:
@@ -58,7 +60,7 @@ STORES: dict[str, tuple[CommandKind, Store]] = {
         lambda client, path: [create(client, path + "x" * 3000 + "/x" * n) for n in range(10)],
     ),
     "ephemeral znodes": (CommandKind.CREATE, lambda client, path: [create(client, path, mode=EPHEMERAL)]),
-    "znodes with a TTL": (CommandKind.CREATE, lambda client, path: [create(client, path, mode=TTL, lease=10**9)]),
+    "znodes with a TTL": (CommandKind.CREATE, lambda client, path: [create(client, path, mode=TTL, ttl_ms=10**9)]),
     "short ACLs": (CommandKind.CREATE, lambda client, path: [create(client, path, acl=acl_of(path, 1))]),
     "long ACLs": (CommandKind.CREATE, lambda client, path: [create(client, path, acl=acl_of(path, 50))]),
     "wide ids": (CommandKind.CREATE, lambda client, path: [create(client, path, acl=acl_of(path, 1, "😀" * 1000))]),
@@ -148,7 +150,7 @@ def fill(world: World, client: Client, store: Store) -> int:
                 break
         for znode in machine.znodes.values():
             znode.get_data_body()
-        machine.tree.sizes.settle()
+        machine.tree.sizes.propagate()
         frozen = freeze(machine)  # encoding a text outside ASCII leaves a copy of it in memory
         while frozen.next_piece(100, 1 << 20):
             pass

@@ -43,7 +43,7 @@ def test_container_without_earlier_child_is_kept(world: World, client: Client) -
 
 
 def test_znode_is_deleted_after_its_ttl(world: World, client: Client) -> None:
-    client.create("/t", mode=TTL, lease=1_000)
+    client.create("/t", mode=TTL, ttl_ms=1_000)
     world.clock_ms += 900
     client.set_data("/t")
     world.clock_ms += 1_000
@@ -58,7 +58,7 @@ def test_znode_is_deleted_after_its_ttl(world: World, client: Client) -> None:
 
 def test_step_of_wall_clock_deletes_nothing(world: World, client: Client) -> None:
     """TTLs are counted by the lease clock."""
-    client.create("/t", mode=TTL, lease=3_600_000)
+    client.create("/t", mode=TTL, ttl_ms=3_600_000)
     world.wall_ms += 86_400_000
 
     world.do(commands.prune(["/t"]))
@@ -67,7 +67,7 @@ def test_step_of_wall_clock_deletes_nothing(world: World, client: Client) -> Non
 
 
 def test_znode_with_ttl_is_kept_while_it_has_children(world: World, client: Client) -> None:
-    client.create("/t", mode=TTL, lease=1)
+    client.create("/t", mode=TTL, ttl_ms=1)
     client.create("/t/child")
     world.clock_ms += 100
 
@@ -91,7 +91,7 @@ def test_prune_ignores_other_znodes(world: World, client: Client) -> None:
 def test_prune_fires_watches(world: World, client: Client) -> None:
     """The events are those of a delete."""
     client.create("/p")
-    client.create("/p/t", mode=TTL, lease=1)
+    client.create("/p/t", mode=TTL, ttl_ms=1)
     world.watches.add_data(1, "/p/t")
     world.watches.add_child(1, "/p")
     world.clock_ms += 2
@@ -105,13 +105,13 @@ def test_prune_fires_watches(world: World, client: Client) -> None:
 def test_stat_shows_no_owner(world: World, client: Client) -> None:
     """Curator takes a znode with any other ephemeral_owner for ephemeral."""
     client.create("/c", mode=CONTAINER)
-    client.create("/t", mode=TTL, lease=5_000)
+    client.create("/t", mode=TTL, ttl_ms=5_000)
 
     assert world.stat("/c").ephemeral_owner == world.stat("/t").ephemeral_owner == 0
 
 
 def test_znode_with_ttl_can_be_sequential(world: World, client: Client) -> None:
-    outcome = client.create("/t-", mode=SEQUENTIAL_TTL, lease=5_000)
+    outcome = client.create("/t-", mode=SEQUENTIAL_TTL, ttl_ms=5_000)
 
     assert isinstance(outcome, Created)
     assert outcome.path == "/t-0000000000"
@@ -119,7 +119,7 @@ def test_znode_with_ttl_can_be_sequential(world: World, client: Client) -> None:
 
 @pytest.mark.parametrize("ttl_ms", [0, -1, 2**40])
 def test_invalid_ttl_is_bad_argument(world: World, client: Client, ttl_ms: int) -> None:
-    assert client.create("/t", mode=TTL, lease=ttl_ms) == Code.BAD_ARGUMENTS
+    assert client.create("/t", mode=TTL, ttl_ms=ttl_ms) == Code.BAD_ARGUMENTS
 
 
 def test_refused_multi_reverts_prune_index(world: World, client: Client) -> None:
@@ -133,7 +133,7 @@ def test_refused_multi_reverts_prune_index(world: World, client: Client) -> None
 
 def test_snapshot_restores_prune_index(world: World, client: Client) -> None:
     client.create("/c", mode=CONTAINER)
-    client.create("/t", mode=TTL, lease=5_000)
+    client.create("/t", mode=TTL, ttl_ms=5_000)
     client.create("/plain")
     frozen, loader = freeze(world.machine), Loader()
     while (piece := frozen.next_piece(2, 1 << 20)) is not None:

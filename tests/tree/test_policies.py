@@ -8,8 +8,9 @@ from msgspec.structs import replace
 from coord.tree.outcomes import MultiFailed
 from coord.tree.policies import Policies
 from coord.tree.snapshots import Loader, freeze
+from coord.tree.znode import Znode
 from coord_protocol.errors import Code
-from coord_protocol.policies import POLICY_PATH
+from coord_protocol.policies import POLICY_PATH, parse_policy
 from tests.tree.world import Client, World, creating, setting
 
 LINEARIZABLE = b"reads=linearizable"
@@ -69,6 +70,41 @@ def test_invalid_policy_is_refused(client: Client, text: bytes) -> None:
     assert client.create(f"{POLICY_PATH}/config", text) == Code.BAD_ARGUMENTS
     client.create(f"{POLICY_PATH}/config", LINEARIZABLE)
     assert client.set_data(f"{POLICY_PATH}/config", text) == Code.BAD_ARGUMENTS
+
+
+KINDS = (b"reads=session", b"reads=any", LINEARIZABLE, b"kind=chain", b"kind=crdt type=set")
+
+
+@pytest.mark.parametrize("outer", KINDS[:-1])
+@pytest.mark.parametrize("inner", KINDS)
+@pytest.mark.parametrize("is_outer_first", [True, False])
+def test_cluster_and_clients_agree_on_nested_policies(outer: bytes, inner: bytes, is_outer_first: bool) -> None:
+    """Clients use `Policy.may_contain` to explain a refusal. The cases with a CRDT subtree outside are below."""
+    world = World()
+    world.raise_feature_level()
+    client = world.session()
+    for path in ("/a", "/a/b", POLICY_PATH, f"{POLICY_PATH}/a", f"{POLICY_PATH}/a/b"):
+        client.create(path)
+    writes = [(f"{POLICY_PATH}/a", outer), (f"{POLICY_PATH}/a/b", inner)]
+
+    first, second = [client.set_data(*write) for write in (writes if is_outer_first else writes[::-1])]
+
+    assert isinstance(first, Znode)
+    if parse_policy(outer.decode()).may_contain(parse_policy(inner.decode())):
+        assert isinstance(second, Znode)
+    else:
+        assert second == Code.BAD_ARGUMENTS
+
+
+@pytest.mark.parametrize("inner", [LINEARIZABLE, b"kind=chain"])
+def test_crdt_subtree_contains_no_linearizable_subtree(world: World, client: Client, inner: bytes) -> None:
+    world.raise_feature_level()
+    outer_path, inner_path = f"{POLICY_PATH}/config", f"{POLICY_PATH}/config/a"
+    client.create(inner_path, inner)
+    assert client.set_data(outer_path, b"kind=crdt type=set") == Code.BAD_ARGUMENTS
+    client.set_data(inner_path, SESSION)
+    assert isinstance(client.set_data(outer_path, b"kind=crdt type=set"), Znode)
+    assert client.set_data(inner_path, inner) == Code.BAD_ARGUMENTS
 
 
 def test_snapshot_contains_policies(world: World, client: Client) -> None:

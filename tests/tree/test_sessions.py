@@ -104,7 +104,7 @@ def test_command_of_faulty_member_with_lease_as_session_does_no_harm(world: Worl
     assert world.do(commands.add_auth(lease, 0, "digest", "bob:hash")) is None
 
     assert world.do(commands.lease_revoke(client.session, client.epoch, lease)) is None
-    assert world.machine.leases.held[False] == 0
+    assert world.machine.leases.plain_bytes == 0
 
 
 def test_close_deletes_session_and_ephemerals(world: World, client: Client) -> None:
@@ -479,7 +479,7 @@ def test_mass_expiry_is_done_in_small_steps(world: World, client: Client) -> Non
 
 
 def test_deadlines_are_compared_in_steps(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(tree_leases, "MAX_LOOKED_AT", 10)
+    monkeypatch.setattr(tree_leases, "MAX_HEAP_ENTRIES_PER_STEP", 10)
     client = world.session(20_000)
     connection = client.session, client.epoch
     ttls = [1_000 + 500 * (number % 7) for number in range(95)]

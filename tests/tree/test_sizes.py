@@ -4,16 +4,16 @@ import pytest
 
 from coord.tree import commands, sizes, snapshots
 from coord.tree.outcomes import STEP
-from coord.tree.sizes import MAX_NOTED, ZNODE, Sizes
+from coord.tree.sizes import MAX_PENDING_PARENTS, ZNODE, Sizes
 from coord.tree.snapshots import Loader, freeze
 from coord_protocol.paths import parent_of
 from tests.tree.invariants import check_invariants
 from tests.tree.world import ANYONE, EPHEMERAL, World
 
-PARENTS = 3 * MAX_NOTED
+PARENTS = 3 * MAX_PENDING_PARENTS
 
 
-def test_settle_splits_each_path_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_propagate_splits_each_path_once(monkeypatch: pytest.MonkeyPatch) -> None:
     calls = []
 
     def counting(path: str) -> str:
@@ -25,8 +25,8 @@ def test_settle_splits_each_path_once(monkeypatch: pytest.MonkeyPatch) -> None:
     top = 100 * "/long-component"
     for change in (ZNODE, 1, -1):
         for number in range(50):
-            measured.noted[f"{top}/{number}"] += change
-        measured.settle()
+            measured.pending[f"{top}/{number}"] += change
+        measured.propagate()
     assert len(calls) == 50 + 100, "once for each znode with children"
     assert measured.below("/") == (50, 0, 0)
 
@@ -39,10 +39,10 @@ def test_few_parents_wait_at_each_pause() -> None:
     world.apply(*(commands.create(*connection, f"/{number}/key", b"", ANYONE, EPHEMERAL) for number in range(PARENTS)))
     assert world.machine.tree.descendants("/0") == 1
 
-    waiting = [len(world.machine.tree.sizes.noted) for _ in world.steps(commands.close_session(*connection))]
+    waiting = [len(world.machine.tree.sizes.pending) for _ in world.steps(commands.close_session(*connection))]
 
     assert len(waiting) >= PARENTS // STEP
-    assert max(waiting) <= MAX_NOTED
+    assert max(waiting) <= MAX_PENDING_PARENTS
     check_invariants(world.machine)
 
 
@@ -59,6 +59,6 @@ def test_snapshot_with_many_parents_is_loaded_in_steps(monkeypatch: pytest.Monke
     while (state := loader.finish_some()) is None:
         calls += 1
     assert calls == 5, "32 znodes have children"
-    assert not state.tree.sizes.noted
+    assert not state.tree.sizes.pending
     world.machine.adopt(state)
     check_invariants(world.machine)

@@ -161,7 +161,7 @@ def test_not_even_an_operator_stores_what_has_no_meaning(world: World, owner: Cl
 def test_no_client_can_make_a_system_znode_disappear_later(world: World, owner: Client, path: str, mode: int) -> None:
     world.raise_feature_level()
 
-    assert owner.create(path, MEANINGFUL[path], mode=mode, lease=1000 if mode == TTL else 0) == Code.BAD_ARGUMENTS
+    assert owner.create(path, MEANINGFUL[path], mode=mode, ttl_ms=1000 if mode == TTL else 0) == Code.BAD_ARGUMENTS
     assert owner.create(path, MEANINGFUL[path], lease=owner.grant()) == Code.BAD_ARGUMENTS
 
 

@@ -305,7 +305,7 @@ def test_watches_of_closed_connections_are_limited() -> None:
             watches.add_data(connection, f"/{number}")
         watches.drop(connection)
 
-    assert sum(map(len, watches.dropped.values())) <= 400
+    assert sum(len(own.keys) for own in watches.dropped.values()) <= 400
 
 
 def test_each_connection_adds_only_its_reserve_to_the_limit() -> None:

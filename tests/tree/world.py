@@ -129,8 +129,9 @@ class Client:
         acl: AclList = ANYONE,
         mode: int = PERSISTENT,
         lease: int = 0,
+        ttl_ms: int = 0,
     ) -> Outcome:
-        return self.world.do(commands.create(self.session, self.epoch, path, data, acl, mode, lease))
+        return self.world.do(commands.create(self.session, self.epoch, path, data, acl, mode, lease, ttl_ms=ttl_ms))
 
     def delete(self, path: str, version: int = -1) -> Outcome:
         return self.world.do(commands.delete(self.session, self.epoch, path, version))

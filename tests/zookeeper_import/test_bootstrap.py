@@ -12,7 +12,7 @@ from coord.storage import RealFiles
 from coord.tree.acl import OPEN
 from coord.tree.machine import Machine
 from coord.tree.restore import RestoredCluster
-from coord.tree.znode import CONTAINER_TTL
+from coord.tree.znode import CONTAINER_EXPIRY
 from coord.zookeeper_import.conversion import convert
 from coord.zookeeper_import.old_tree import CONTAINER, OldTree, OldZnode, owner_for
 from tests.backup.building import new_member
@@ -78,8 +78,8 @@ def test_only_sessions_and_their_znodes_end(tmp_path: Path) -> None:
 
     assert restored.ended == 2
     assert not {"/p/mine", "/p/left"} & machine.znodes.keys()
-    assert {"/c": CONTAINER_TTL, "/t": 1000}.items() <= {
-        path: one.ttl_ms for path, one in machine.znodes.items()
+    assert {"/c": CONTAINER_EXPIRY, "/t": 1000}.items() <= {
+        path: one.expiry for path, one in machine.znodes.items()
     }.items()
     assert list(machine.tree.expirable) == ["/c", "/t"]
     assert "/zookeeper/config" in machine.znodes

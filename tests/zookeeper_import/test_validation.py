@@ -142,7 +142,7 @@ def test_foreign_data_in_the_servers_own_znodes_is_dropped(path: str, owner: int
     machine, dropped = validated({path: old(b"foreign", owner)})
 
     assert [(one.path, one.what) for one in dropped] == [(path, "7 bytes of data")]
-    assert (machine.znodes[path].data, machine.znodes[path].ttl_ms) == (Tree().znodes[path].data, 0)
+    assert (machine.znodes[path].data, machine.znodes[path].expiry) == (Tree().znodes[path].data, 0)
 
 
 def test_ephemeral_znode_at_the_servers_own_path_does_not_end_with_its_session() -> None:

@@ -48,5 +48,5 @@ class Expiry:
         self._unchecked = rest - len(paths)
         self._check_at = now + (TURN_INTERVAL if self._unchecked else self._interval)
         znodes = self._machine.znodes
-        expired = [path for path in paths if znodes[path].is_over(clock_ms)]
+        expired = [path for path in paths if znodes[path].is_expired(clock_ms)]
         return commands.prune(expired) if expired else None

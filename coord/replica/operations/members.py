@@ -110,7 +110,7 @@ class MemberRequests:
                 self.tick()
             else:
                 assert isinstance(outcome, Code | Refusal)
-                self._replies.fail(slot, outcome if type(outcome) is Code else outcome.code)
+                self._replies.fail(slot, outcome.code if isinstance(outcome, Refusal) else outcome)
 
         return asked
 

@@ -28,7 +28,8 @@ from coord.replica.snapshots.disk_work import (
     SnapshotWork,
     WriteReceived,
 )
-from coord.tree.snapshots import Loader, ReplicatedState
+from coord.tree.snapshots import Loader
+from coord.tree.state import ReplicatedState
 
 CHUNKS_UNDER_WAY = 4
 

@@ -44,7 +44,7 @@ def write_directories(layout: Layout, znodes: int) -> None:
 
 def _fill(tree: Tree, znodes: int, now_ms: int) -> None:
     zxid = znodes  # all znodes share one value here; a server that loads them has an object for each
-    znode = Znode(VALUE, OPEN, zxid, zxid, zxid, now_ms, now_ms, 0, 0, 0, 0, 0, None, 0)
+    znode = Znode.new(VALUE, OPEN, zxid, now_ms)
     tree.add(ROOT, znode, "/", tree.znodes["/"], zxid)
     for first in range(0, znodes, SIBLINGS):
         parent = parent_of(path_of(first))

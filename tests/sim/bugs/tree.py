@@ -251,4 +251,4 @@ def child_watches_are_not_set_again(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.EPHEMERALS, "all members reach the same state")
 def znodes_with_a_ttl_never_expire(patch: pytest.MonkeyPatch) -> None:
     """The tree grows with every znode whose client relies on the TTL."""
-    patch.setattr(Znode, "is_over", lambda self, clock_ms: False)
+    patch.setattr(Znode, "is_expired", lambda self, clock_ms: False)

@@ -47,7 +47,7 @@ from coord.tree.machine import Machine, OnOutcome, Origin
 from coord.tree.members import Members
 from coord.tree.outcomes import MAX_EVENTS_PER_STEP, Outcome
 from coord.tree.policies import Policies
-from coord.tree.snapshots import ReplicatedState
+from coord.tree.state import ReplicatedState
 from coord.tree.znode import Znode
 from tests.sim.checks.bounds import TurnMeter, check_disk, check_memory, is_stalled, space_for, space_for_values
 from tests.sim.checks.chain import ChainChecks, check_report
