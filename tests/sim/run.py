@@ -75,7 +75,7 @@ PROGRAMS: dict[str, Callable[[Program], Awaitable[None]]] = {
     )
 }
 
-TEMPORARY = ("/rights", "/queues", "/groups", "/barriers")
+TEMPORARY = ("/grants", "/queues", "/groups", "/barriers")
 """Subtrees in which only recipes create znodes. Nothing may remain of them but `QUEUES`."""
 
 QUEUES = ("/queues", "/queues/mail", "/queues/jobs", "/queues/jobs/entries", "/queues/jobs/taken")

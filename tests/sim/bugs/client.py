@@ -27,7 +27,7 @@ def client_relies_on_its_session_until_it_is_told(patch: pytest.MonkeyPatch) -> 
     patch.setattr(Session, "deadline", property(lambda self: self._confirmed_at + 1000))
 
 
-@bug(scenarios.ELECTION_EXPIRES, "a body runs only while its right holds", is_slow=True)
+@bug(scenarios.ELECTION_EXPIRES, "a body runs only while its lock is held", is_slow=True)
 def body_is_not_cancelled(patch: pytest.MonkeyPatch) -> None:
     """A leader works on after its session may have expired."""
     patch.setattr(TaskBody, "within", lambda self, scope: nullcontext())

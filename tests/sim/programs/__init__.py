@@ -1,7 +1,7 @@
 """Workloads that use the client library as applications do: `connect`, the recipes, and the interface for threads.
 
     program     what all of them share: retries, cancellations, and checks in quiet time
-    rights      locks, elections, semaphores and leases: at most N clients believe that they hold one
+    locks       locks, elections, semaphores and leases: at most N clients believe that they hold one
     once        counters and queues: a retried operation takes effect at most once
     following   caches, groups and barriers: no wake-up is lost, and in quiet time each copy equals the tree
 

@@ -1,4 +1,4 @@
-"""Programs that compete for rights. Each reports to `tests.sim.checks.exclusivity` when the library says that it holds
+"""Programs that compete for locks and leases. Each reports to `tests.sim.checks.exclusivity` when the library says that it holds
 one."""
 
 from collections.abc import Callable
@@ -21,21 +21,21 @@ PERMITS = 2
 
 
 async def work(program: Program, path: str, token: int, believes: Callable[[], bool], limit: float = 1) -> None:
-    """Work under a right for a while. `limit`: see `Claim`."""
+    """Work under a lock or lease for a while. `limit`: see `Claim`."""
     claim = Claim(program.name, token, believes, limit)
     if not believes():
-        raise Violation("a body runs only while its right holds", f"{program.name} begins without {path}")
+        raise Violation("a body runs only while its lock is held", f"{program.name} begins without {path}")
     program.world.exclusivity.begin(path, claim)
     try:
         await trio.sleep(_duration(program))
     finally:
         program.world.exclusivity.end(path, claim)
     if not believes():
-        raise Violation("a body runs only while its right holds", f"{program.name} goes on without {path}")
+        raise Violation("a body runs only while its lock is held", f"{program.name} goes on without {path}")
 
 
 def _duration(program: Program) -> float:
-    """Return seconds to hold a right: now and then longer than a session lasts without pings."""
+    """Return seconds to hold a lock or lease: now and then longer than a session lasts without pings."""
     rng = program.world.rng
     is_long = rng.random() < 0.25 and not program.world.is_stopping
     return rng.uniform(0.0, 4.0 if is_long else 0.5)
@@ -53,7 +53,7 @@ async def lock(program: Program) -> None:
     async def step() -> None:
         is_curator = program.host.cluster.profile.seed % 2  # the same for all contenders
         async with program.client.lock(
-            "/rights/lock", timeout=_timeout(program), layout="curator" if is_curator else "kazoo"
+            "/grants/lock", timeout=_timeout(program), layout="curator" if is_curator else "kazoo"
         ) as held:
             await _hold(program, held)
 
@@ -62,7 +62,7 @@ async def lock(program: Program) -> None:
 
 async def read_write_lock(program: Program) -> None:
     async def step() -> None:
-        shared = ReadWriteLock(program.client, "/rights/shared", timeout=_timeout(program))
+        shared = ReadWriteLock(program.client, "/grants/shared", timeout=_timeout(program))
         reads = program.world.rng.random() < 0.6
         async with shared.read() if reads else shared.write() as held:
             await _hold(program, held, inf if reads else 1)
@@ -72,7 +72,7 @@ async def read_write_lock(program: Program) -> None:
 
 async def semaphore(program: Program) -> None:
     async def step() -> None:
-        async with Semaphore(program.client, "/rights/permits", PERMITS, timeout=_timeout(program)) as permit:
+        async with Semaphore(program.client, "/grants/permits", PERMITS, timeout=_timeout(program)) as permit:
             await _hold(program, permit, PERMITS)
 
     await program.repeat(step)
@@ -80,7 +80,7 @@ async def semaphore(program: Program) -> None:
 
 async def election(program: Program) -> None:
     async def step() -> None:
-        candidacy = program.client.election("/rights/leader")
+        candidacy = program.client.election("/grants/leader")
         async with candidacy as leadership:
             await _hold(program, leadership)
             others = [one.name for one in await candidacy.candidates() if one.name != program.name]
@@ -125,7 +125,7 @@ async def threads(program: Program) -> None:
         while not world.is_stopping:
             loop.sleep(2 * world.think_time())
             program.disturb()
-            with suppress(*EXPECTED), client.lock("/rights/threads", timeout=_timeout(program)) as held:
+            with suppress(*EXPECTED), client.lock("/grants/threads", timeout=_timeout(program)) as held:
                 loop.post(lambda: claim(held._target))
                 loop.sleep(_duration(program))
                 lost = held.lost
