@@ -15,12 +15,14 @@
 imported from here; `coord_protocol.errors` shows their tree.
 """
 
-from coord_client.client import Client, Znode
+from coord_client.client import Client
 from coord_client.connecting import connect
-from coord_client.leases import Lease, LeaseKey
-from coord_client.session import SessionState
+from coord_client.lease_key import LeaseKey
+from coord_client.leases import Lease
+from coord_client.session_state import SessionState
 from coord_client.transaction import Check, Create, Delete, Set, Transaction
 from coord_client.watches import Change, WatchEvent, WatchStream
+from coord_client.znode import Znode
 from coord_protocol.errors import (
     ApiError,
     AuthFailed,

@@ -6,14 +6,18 @@ the client, any task may close the client, and exceptions of the caller never pa
 
 import contextvars
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
+from math import inf
 
 import anyio
 from anyio.abc import TaskGroup
 
 from coord_client.body import TaskBody
+from coord_client.connection import Request
 from coord_client.session import Session
 from coord_client.signals import new_event, running_trio
+from coord_protocol.errors import ConnectionLost, NoAuth, NoNode, OperationTimeout, SessionExpired
+from coord_protocol.requests import ExistsRequest, OpCode
 
 _asyncio_tasks: set[object] = set()  # references to the running tasks, as asyncio itself keeps none
 
@@ -37,6 +41,29 @@ async def client_tasks(session: Session) -> AsyncIterator[TaskGroup]:
             await top.ended.wait()
         if top.failure is not None:
             raise top.failure
+
+
+async def wait_for_first_connection(session: Session, hosts: str) -> None:
+    """Wait until a server has accepted the session and its credentials.
+
+    Raises `OperationTimeout` after `connect_timeout`. `hosts`: the list of servers, for the error's message.
+    """
+    timeout = session.options.connect_timeout
+    with anyio.move_on_after(timeout):
+        while True:
+            with suppress(ConnectionLost, SessionExpired):
+                await session.wait_connected(inf)
+                if session.credentials:
+                    # The server answers this read only if it has accepted the credentials, which were sent before it.
+                    root = session.chroot.to_server("/")
+                    body = ExistsRequest(root, watch=False).encode()
+                    with suppress(NoAuth, NoNode):
+                        await session.call(Request(OpCode.EXISTS, body, root, is_repeatable=True))
+                return
+    problem = f"{hosts}: no server reached in {timeout:g} s: {session.connector.last_error}"
+    if session.connector.may_lack_quorum and not session.accepts_read_only:
+        problem += "; to use CRDT subtrees without a quorum, a program connects with read_only=True"
+    raise OperationTimeout(problem, definite=True)
 
 
 class _TopTask:

@@ -3,29 +3,26 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterable
-from contextlib import asynccontextmanager, suppress
-from math import inf
+from contextlib import asynccontextmanager
 from random import Random, SystemRandom
 from typing import TYPE_CHECKING, Final
 
-import anyio
-
+from coord_client.chroot import Chroot
 from coord_client.client import Client
-from coord_client.client_tasks import client_tasks
+from coord_client.client_tasks import client_tasks, wait_for_first_connection
 from coord_client.dialing import Dial, dial_tcp
 from coord_client.host_provider import HostProvider, parse_hosts
+from coord_client.options import DEFAULT_DRIFT, DEFAULT_SESSION_TIMEOUT, SessionOptions
 from coord_client.session import Session
 from coord_protocol.arguments import require_optional_seconds, require_seconds, require_type, wrong_type
-from coord_protocol.errors import ConnectionLost, LocalProtocolError, NoAuth, OperationTimeout, SessionExpired
+from coord_protocol.errors import LocalProtocolError
 from coord_protocol.frames import MAX_FRAME_BYTES
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE
 
 if TYPE_CHECKING:
     from ssl import SSLContext
 
-DEFAULT_SESSION_TIMEOUT: Final = 10.0
 MAX_SESSION_TIMEOUT: Final = 2**31 // 1000  # seconds; the handshake has milliseconds in 32 bits
-DEFAULT_DRIFT: Final = 0.05  # fraction by which a server's clock may run faster than ours; real clocks differ far less
 
 
 @asynccontextmanager
@@ -71,41 +68,27 @@ async def connect(
             f"default_acl: expected a sequence of ACL such as CREATOR_ALL_ACL, not {default_acl!r}"
         )
     rng = rng or SystemRandom()  # it has no state that forked processes would share
-    session = Session(
-        host_provider or HostProvider(addresses, shuffle=rng.shuffle, jitter=rng.random),
-        timeout=session_timeout,
-        retry_timeout=session_timeout if retry_timeout is None else retry_timeout,
+    options = SessionOptions(
+        session_timeout=session_timeout,
         connect_timeout=session_timeout if connect_timeout is None else connect_timeout,
-        max_request_bytes=max_request_bytes,
+        retry_timeout=session_timeout if retry_timeout is None else retry_timeout,
         drift=drift,
-        rng=rng,
-        chroot=chroot,
+        max_request_bytes=max_request_bytes,
         name=name,
-        credentials=[_credentials_of(identity) for identity in auth],
         dial=dial,
         tls=tls,
+    )
+    session = Session(
+        host_provider or HostProvider(addresses, shuffle=rng.shuffle, jitter=rng.random),
+        Chroot(chroot),
+        options,
+        rng,
+        credentials=map(_credentials_of, auth),
         accepts_read_only=read_only,
     )
     async with client_tasks(session) as tasks:
-        client = Client(session, tasks, chroot, name, acl)
-        await _first_connection(client, hosts, session.connect_timeout)
-        yield client
-
-
-async def _first_connection(client: Client, hosts: str, patience: float) -> None:
-    session = client.session
-    with anyio.move_on_after(patience):
-        while True:
-            with suppress(ConnectionLost, SessionExpired):
-                await session.wait_connected(inf)
-                if session.credentials:
-                    with suppress(NoAuth):
-                        await client.exists("/")  # answered only if the credentials before it were accepted
-                return
-    problem = f"{hosts}: no server reached in {patience:g} s: {session.last_error}"
-    if session.may_lack_quorum and not session.accepts_read_only:
-        problem += "; to use CRDT subtrees without a quorum, a program connects with read_only=True"
-    raise OperationTimeout(problem, definite=True)
+        await wait_for_first_connection(session, hosts)
+        yield Client(session, tasks, acl)
 
 
 def _credentials_of(identity: object) -> tuple[str, bytes]:

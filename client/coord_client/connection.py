@@ -42,8 +42,8 @@ from coord_protocol.requests import ConnectRequest, ConnectResponse, OpCode
 
 MAX_REPLY_BYTES = 64 << 20  # a list of children may be larger than any request, but not larger than this
 PASSWORD_BYTES = 16
-INVALID_BYTES = "the server sent what no server sends"  # this and the next: beginnings of `closed_because`
-SILENCE = "the server was silent"
+NO_SESSION = 0  # session id of a client without a session; in a handshake, it asks for a new session
+NO_PASSWORD = bytes(PASSWORD_BYTES)
 MAX_XID = 2**31 - 1
 _LENGTH_AND_HEADER = Struct(">iii")
 _SPECIAL_XIDS: dict[int, int] = {
@@ -60,6 +60,13 @@ class Phase(Enum):
     HANDSHAKE = auto()
     OPEN = auto()
     CLOSED = auto()
+
+
+class ServerFault(Enum):
+    """Behaviour of a server for which the client closes the connection."""
+
+    INVALID_BYTES = auto()
+    SILENCE = auto()
 
 
 class Fate(Enum):
@@ -120,11 +127,11 @@ ANSWER_OFFSET = REPLY_HEADER.size
 
 
 class Hello(NamedTuple):
-    """Content of the client's handshake. `session_id` 0 asks for a new session."""
+    """Content of the client's handshake."""
 
     timeout: float
-    session_id: int = 0
-    password: bytes = bytes(PASSWORD_BYTES)
+    session_id: int = NO_SESSION
+    password: bytes = NO_PASSWORD
     last_zxid: int = 0
     accepts_read_only: bool = False
     """The client also accepts a server that has lost the others, and serves only reads."""
@@ -173,6 +180,9 @@ class Connection:
         self.confirmed_at = now
         """Time at which the last answered ping or handshake was sent; at first, when this object was created."""
         self.closed_because = ""
+        """Reason why the connection was closed, for messages; "" before that."""
+        self.fault: ServerFault | None = None
+        """Fault of the server for which the client has closed the connection; otherwise None."""
         self._heard_at = now
         self._advanced_at = now
         self._ping_sent_at: float | None = None
@@ -230,7 +240,7 @@ class Connection:
                 elif self.phase is Phase.HANDSHAKE:
                     self._on_handshake(body, events)
         except (RemoteProtocolError, MarshallingError, struct_error) as error:
-            self.close(f"{INVALID_BYTES}: {error}")
+            self.close(f"the server sent what no server sends: {error}", ServerFault.INVALID_BYTES)
         return events
 
     def _on_packet(self, body: bytes, events: list[ConnectionEvent]) -> None:
@@ -301,18 +311,19 @@ class Connection:
         """
         self._advanced_at = now
         if self.phase is not Phase.CLOSED and now >= self._silent_at():
-            self.close(f"{SILENCE} for two thirds of {self.timeout:g} s")
+            self.close(f"the server was silent for two thirds of {self.timeout:g} s", ServerFault.SILENCE)
         if self.phase is not Phase.OPEN or self._ping_sent_at is not None or now < self._ping_due_at():
             return False
         self._ping_sent_at = now  # it is sent a little later, so `confirmed_at` is never too late
         self._output.append(_PING)
         return True
 
-    def close(self, reason: str) -> None:
+    def close(self, reason: str, fault: ServerFault | None = None) -> None:
         """Stop input and output. The first reason is kept."""
         if self.phase is not Phase.CLOSED:
             self.phase = Phase.CLOSED
             self.closed_because = reason
+            self.fault = fault
 
     def take_unanswered(self) -> list[Request]:
         """Return the requests of a closed connection that have no answer.

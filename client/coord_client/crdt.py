@@ -22,19 +22,17 @@ within the client's `retry_timeout`. The exception is `CrdtRegister.write`, whic
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from coord_client.connection import ANSWER_OFFSET, Fate, Request
 from coord_client.pages import read_children
+from coord_client.session import Session
 from coord_protocol.arguments import require_type, wrong_type
 from coord_protocol.errors import ApiError, ClientClosed, ConnectionLost, LocalProtocolError, NoNode, SessionExpired
 from coord_protocol.extensions import CrdtRequest, CrdtResponse
 from coord_protocol.paths import join, parent_of, validate_path
 from coord_protocol.policies import DataType
 from coord_protocol.requests import OpCode
-
-if TYPE_CHECKING:
-    from coord_client.session import Session
 
 ID_BYTES: Final = 12
 NOTHING_SEEN: Final = b"{}"  # `Texts.seen` of a register that no client has written
@@ -216,7 +214,7 @@ class CrdtSet:
 
     def _path_of(self, element: str) -> str:
         require_type("element", element, str)
-        shown = self._session.watches.shown(self._full)
+        shown = self._session.chroot.to_client(self._full)
         if not element or "/" in element:
             raise LocalProtocolError(f"{shown}: an element is the name of a znode, without a slash, not {element!r}")
         validate_path(join(shown, element))

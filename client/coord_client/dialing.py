@@ -40,6 +40,13 @@ async def dial_tcp(address: Address) -> ByteStream:
     return await anyio.connect_tcp(address.host, address.port)
 
 
+async def close_now(stream: ByteStream) -> None:
+    """Close the stream without waiting, also if the calling task is cancelled."""
+    with anyio.CancelScope() as scope:
+        scope.cancel()
+        await stream.aclose()
+
+
 async def routes_to(address: Address, dial: Dial, tls: SSLContext | None) -> list[Route]:
     """Return one route for each IP address of the host. A custom `dial` gets the name as it is.
 

@@ -9,19 +9,15 @@ The client trusts no server: it verifies the proofs itself.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
+from coord_client.base_client import BaseClient
 from coord_client.connection import ANSWER_OFFSET, Request
 from coord_protocol.errors import HistoryChanged, RemoteProtocolError
 from coord_protocol.extensions import HistoryProof, HistoryRequest
 from coord_protocol.history import HASH_BYTES, Batch, HistoryHead, is_extension, is_included
 from coord_protocol.requests import OpCode
 
-if TYPE_CHECKING:
-    from coord_client.client import Client
 
-
-async def prove(client: Client, old: HistoryHead | None, zxid: int) -> HistoryHead:
+async def prove(client: BaseClient, old: HistoryHead | None, zxid: int) -> HistoryHead:
     """Return the current head, after the server has proven that it extends `old` and contains the write `zxid`.
 
     None and 0 request no proof. Raises `HistoryChanged`, `ProofUnavailable`.

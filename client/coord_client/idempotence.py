@@ -20,9 +20,9 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from coord_client.parents import create_in_containers
+from coord_client.parents import TransactionClient, create_in_containers
 from coord_client.transaction import Create, Op, Set
 from coord_protocol.errors import (
     ApiError,
@@ -38,9 +38,6 @@ from coord_protocol.errors import (
 )
 from coord_protocol.paths import join, parent_of
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE, Permission
-
-if TYPE_CHECKING:
-    from coord_client.client import Client
 
 RECEIPTS: Final = "/_receipts"
 PROTECTED_RECEIPTS: Final = "/_protected_receipts"
@@ -65,7 +62,7 @@ class _Receipt:
 class IdempotentCommits:
     """Commits transactions exactly once, see the module's docstring. One per client, for all its recipes."""
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: TransactionClient) -> None:
         self._client = client
         self._idle: list[_Receipt] = []
         is_open = client.default_acl == OPEN_ACL_UNSAFE
@@ -99,7 +96,7 @@ class IdempotentCommits:
         is_definite = True
         while True:
             # Only in the receipt's session: no task switch happens between this check and the queueing.
-            if self._client.session_id != receipt.session_id:
+            if self._client.session.session_id != receipt.session_id:
                 raise SessionExpired(definite=is_definite)
             try:
                 await self._client.multi([Set(receipt.path, b"", version), *operations])
@@ -128,7 +125,7 @@ class IdempotentCommits:
     def _take_idle(self) -> _Receipt | None:
         while self._idle:
             receipt = self._idle.pop()
-            if receipt.session_id == self._client.session_id:
+            if receipt.session_id == self._client.session.session_id:
                 return receipt
         return None
 
@@ -150,7 +147,7 @@ class IdempotentCommits:
         client = self._client
         while True:
             await client.session.wait_connected()
-            receipt = _Receipt(path, client.session_id)
+            receipt = _Receipt(path, client.session.session_id)
             try:
                 await apply(Create(path, ephemeral=True))
             except NodeExists:
@@ -167,5 +164,9 @@ class IdempotentCommits:
         await self._client.sync(receipt.path)
         stat = await self._client.exists(receipt.path)
         if stat is None:
-            raise _ReceiptDeleted if self._client.session_id == receipt.session_id else SessionExpired(definite=True)
+            raise (
+                _ReceiptDeleted
+                if self._client.session.session_id == receipt.session_id
+                else SessionExpired(definite=True)
+            )
         return stat.version

@@ -37,15 +37,18 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
-from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Final, Literal, overload
+from typing import Final, Literal, overload
 
 import anyio
 
+from coord_client.base_client import BaseClient
 from coord_client.body import TaskBody
 from coord_client.connection import ANSWER_OFFSET, Request
-from coord_client.session import SessionState
+from coord_client.lease_key import LeaseKey
+from coord_client.pages import read_lease
+from coord_client.session import Session
+from coord_client.session_state import SessionState
 from coord_client.signals import new_event
 from coord_client.transaction import Check
 from coord_client.validity import ValidityScope
@@ -60,20 +63,17 @@ from coord_protocol.errors import (
     SessionExpired,
 )
 from coord_protocol.extensions import (
-    LEASE_SECRET_BYTES,
     MAX_LEASES_PER_REQUEST,
     LeaseAndSecret,
     LeaseGrantRequest,
     LeaseGrantResponse,
     LeaseKeepAliveRequest,
     LeaseKeepAliveResponse,
+    LeaseRevokeRequest,
 )
 from coord_protocol.paths import sequence_of
 from coord_protocol.records import ACL, Stat
 from coord_protocol.requests import OpCode
-
-if TYPE_CHECKING:
-    from coord_client.client import Client
 
 DEFAULT_TTL: Final = 30.0
 KEEP_ALIVES_PER_TTL: Final = 3  # like pings per session timeout: two may fail before the lease is lost
@@ -81,45 +81,10 @@ REFUSED_PAUSE: Final = 0.2  # seconds between a keep-alive that a server refused
 REVOKE_TIMEOUT: Final = 1.0  # seconds that the caller waits for a revocation; then it continues in the background
 
 
-@dataclass(frozen=True, slots=True, repr=False)
-class LeaseKey:
-    """Id and secret of a lease, which are needed to keep the lease alive, create znodes under it and end it.
-
-    `str` returns the key as text for storage, and `parse` reads that text. `repr` hides the secret.
-
-    >>> key = LeaseKey(0x1A2B, bytes(range(16)))
-    >>> str(key), key
-    ('1a2b-000102030405060708090a0b0c0d0e0f', <key of lease 0x1a2b>)
-    >>> LeaseKey.parse(str(key)) == key
-    True
-    """
-
-    id: int
-    secret: bytes
-
-    @classmethod
-    def parse(cls, text: str) -> LeaseKey:
-        """Read a key from text. Raises `LocalProtocolError`, without the text, if it is not a key."""
-        number, _, secret = text.strip().partition("-")
-        try:
-            key = cls(int(number, 16), bytes.fromhex(secret))
-        except ValueError:
-            key = cls(0, b"")
-        if key.id <= 0 or len(key.secret) != LEASE_SECRET_BYTES:
-            raise LocalProtocolError(f"a lease's key is its id, '-' and {2 * LEASE_SECRET_BYTES} hex digits")
-        return key
-
-    def __str__(self) -> str:
-        return f"{self.id:x}-{self.secret.hex()}"
-
-    def __repr__(self) -> str:
-        return f"<key of lease {self.id:#x}>"
-
-
 class Lease:
     """A lease that this client keeps alive."""
 
-    def __init__(self, client: Client, key: LeaseKey, name: str, ttl: float, confirmed_at: float) -> None:
+    def __init__(self, client: BaseClient, key: LeaseKey, name: str, ttl: float, confirmed_at: float) -> None:
         self.key = key
         """Key to take over the lease with `Client.resume_lease`."""
         self.id: int = key.id
@@ -128,7 +93,7 @@ class Lease:
         self._client = client
         self._confirmed_at = confirmed_at
         """Time at which the latest confirmed keep-alive, or the grant, was sent."""
-        self._validity = ValidityScope(confirmed_at + ttl * (1 - client.session.drift), rests_on="lease")
+        self._validity = ValidityScope(confirmed_at + ttl * (1 - client.session.options.drift), rests_on="lease")
         self._is_detached = False
 
     @property
@@ -235,13 +200,19 @@ class Lease:
             self._validity.end("it has ended on the server: revoked, or not kept alive in time")
             return
         self._confirmed_at = sent_at
-        self._validity.extend(sent_at + remaining_ms / 1000 * (1 - self._client.session.drift))
+        self._validity.extend(sent_at + remaining_ms / 1000 * (1 - self._client.session.options.drift))
+
+
+async def revoke(session: Session, key: LeaseKey) -> None:
+    """Implement `Client.revoke_lease`."""
+    body = LeaseRevokeRequest(key.id, key.secret).encode()
+    await session.call_extension(Request(OpCode.LEASE_REVOKE, body, is_repeatable=True))
 
 
 class LeaseKeeper:
     """Keeps all leases of a client alive, with one task and one request for all leases that are due."""
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: BaseClient) -> None:
         self._client = client
         self._session = client.session
         self._held: list[Lease] = []
@@ -296,7 +267,7 @@ class LeaseKeeper:
         (remaining_ms,) = LeaseKeepAliveResponse.decode(answer.frame, ANSWER_OFFSET).remaining_ms
         if remaining_ms < 0:
             raise NoLease(detail=f"{key.id:#x} has ended, or the secret is wrong")
-        info = await self._client.lease_info(key.id, with_znodes=False)
+        info = await read_lease(self._session, key.id, with_znodes=False)
         return Lease(self._client, key, info.name, info.ttl_ms / 1000, sent_at)
 
     async def _ask_until_answered(self, opcode: OpCode, body: bytes) -> tuple[Request, float]:
@@ -361,7 +332,7 @@ class LeaseKeeper:
 
     async def _is_connected(self) -> bool:
         """Wait for a connection without a timeout. Return False if the client was closed."""
-        with self._session.observe() as states:
+        with self._session.states.observe() as states:
             async for state in states:
                 if self._session.is_closed or state is SessionState.CONNECTED:
                     break
@@ -376,7 +347,7 @@ class LeaseKeeper:
         if lease._is_detached:
             return
         with anyio.move_on_after(REVOKE_TIMEOUT, shield=True):
-            if self._session.state is SessionState.CONNECTED and await self._try_revoke(lease):
+            if self._client.state is SessionState.CONNECTED and await self._try_revoke(lease):
                 return
         if not self._session.is_closed:
             self._client.start_soon(self._revoke_later, lease)
@@ -389,7 +360,7 @@ class LeaseKeeper:
     async def _try_revoke(self, lease: Lease) -> bool:
         """Return True if the lease needs no further attempt."""
         try:
-            await self._client.revoke_lease(lease.key)
+            await revoke(self._session, lease.key)
         except (ConnectionLost, SessionExpired):
             return False
         except CoordError:

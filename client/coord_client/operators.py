@@ -15,101 +15,113 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from ipaddress import ip_address
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
 from anyio import TypedAttributeProvider
 
+from coord_client.base_client import BaseClient
+from coord_client.chroot import Chroot
+from coord_client.client_tasks import client_tasks, wait_for_first_connection
+from coord_client.dialing import ByteStream
+from coord_client.host_provider import DEFAULT_PORT, HostProvider
+from coord_client.options import SessionOptions
 from coord_client.platform import connect_unix
+from coord_client.server_status import read_status
+from coord_client.session import Session
 from coord_protocol.address import Address
 from coord_protocol.errors import CoordError, NoAuth, QuotaExceeded
+from coord_protocol.records import OPEN_ACL_UNSAFE
 
 if TYPE_CHECKING:
-    from coord_client.client import Client
-    from coord_client.dialing import ByteStream
-    from coord_client.session import Session
+    from random import Random
+
+    from anyio.abc import TaskGroup
+
     from coord_protocol.status import OperatorSocketAddress
 
-PATIENCE: Final = 1.0  # seconds to wait for another server; most are on other machines and not needed
+OTHER_SERVER_TIMEOUT: Final = 1.0  # seconds to connect to each other server; most are on other machines, and not needed
+_SOCKET_ADDRESS: Final = Address("localhost", DEFAULT_PORT)  # stands for the operator socket in messages
 
+C = TypeVar("C", bound=BaseClient)
 T = TypeVar("T")
 
 
-async def as_operator(client: Client, work: Callable[[Client], Awaitable[T]]) -> T:
+class _OpenSession(NamedTuple):
+    session: Session
+    tasks: TaskGroup
+
+
+async def as_operator(client: C, work: Callable[[C], Awaitable[T]]) -> T:
     """Return the result of `work(client)`. If that raises `NoAuth`, repeat it with a client that is an operator.
 
-    The same holds for `QuotaExceeded`, because operators may set ACLs and quotas also at a limit.
+    The work is also repeated after `QuotaExceeded`, because operators may set ACLs and quotas even at a limit.
 
-    That client is connected to the same server or, if that server is on another machine, to another server in the
-    client's list. If this process may not be an operator, the first error is raised.
+    The second client is connected to the same server or, if that server is on another machine, to another server in the
+    first client's list. If this process may not be an operator, the first error is raised.
     """
     async with AsyncExitStack() as stack:
         try:
             return await work(client)
         except (NoAuth, QuotaExceeded):
-            operator = await _find_operator(client, stack) if client.may_use_operator_socket else None
+            operator = await _find_operator(client.session, stack) if client.may_use_operator_socket else None
             if operator is None:
                 raise
-        return await work(operator)
+        return await work(type(client)(operator.session, operator.tasks, OPEN_ACL_UNSAFE))
 
 
-async def _find_operator(client: Client, stack: AsyncExitStack) -> Client | None:
-    """Return a client at the operator socket of a server in the client's list, or None. `stack` closes it."""
-    from coord_client.connecting import connect  # noqa: PLC0415  (it imports the client)
-
-    session = client.session
+async def _find_operator(refused: Session, stack: AsyncExitStack) -> _OpenSession | None:
+    """Open a session at the operator socket of a server in the list of `refused`, or return None. `stack` closes it."""
     with suppress(CoordError, OSError):
-        return await stack.enter_async_context(_operator_at_server_of(client, session))
-    for address in session.host_provider.addresses:
+        return await stack.enter_async_context(_operator_at_server_of(refused, refused))
+    options = SessionOptions(connect_timeout=OTHER_SERVER_TIMEOUT, dial=refused.options.dial, tls=refused.options.tls)
+    for address in refused.connector.host_provider.addresses:
         with suppress(CoordError, OSError):
-            other = await stack.enter_async_context(
-                connect(str(address), connect_timeout=PATIENCE, dial=session.dial, tls=session.tls, rng=session.rng)
-            )
-            return await stack.enter_async_context(_operator_at_server_of(other, session))
+            other = await stack.enter_async_context(_open(address, Chroot(), options, refused.rng))
+            return await stack.enter_async_context(_operator_at_server_of(other.session, refused))
     return None
 
 
 @asynccontextmanager
-async def _operator_at_server_of(client: Client, refused: Session) -> AsyncIterator[Client]:
-    """Yield a client at the operator socket of the client's server, with the settings of the `refused` session.
+async def _open(address: Address, chroot: Chroot, options: SessionOptions, rng: Random) -> AsyncIterator[_OpenSession]:
+    """Open a session without credentials at one server."""
+    session = Session(HostProvider([address], shuffle=rng.shuffle, jitter=rng.random), chroot, options, rng)
+    async with client_tasks(session) as tasks:
+        await wait_for_first_connection(session, str(address))
+        yield _OpenSession(session, tasks)
+
+
+@asynccontextmanager
+async def _operator_at_server_of(session: Session, refused: Session) -> AsyncIterator[_OpenSession]:
+    """Open a session at the operator socket of the server of `session`, with the chroot of the `refused` session.
 
     Raises `OSError` or `CoordError` if this process cannot use that socket.
     """
-    from coord_client.connecting import connect  # noqa: PLC0415  (it imports the client)
-
-    named = await _checked_socket_of(client)
+    named = await _checked_socket_of(session)
 
     async def dial(_: Address) -> ByteStream:
         nonlocal named
         try:
             return await _dial_socket(named)
         except OSError:  # a server has another socket after each restart
-            named = await _checked_socket_of(client)
+            named = await _checked_socket_of(session)
             return await _dial_socket(named)
 
-    async with connect(
-        f"localhost{refused.chroot}", connect_timeout=refused.connect_timeout, dial=dial, rng=refused.rng
-    ) as operator:
+    options = SessionOptions(connect_timeout=refused.options.connect_timeout, dial=dial)
+    async with _open(_SOCKET_ADDRESS, refused.chroot, options, refused.rng) as operator:
         yield operator
 
 
-async def _checked_socket_of(client: Client) -> OperatorSocketAddress:
-    """Return the socket that the client's server names, if the socket belongs to that server. Raises `OSError`."""
-    from coord_client.connecting import connect  # noqa: PLC0415  (it imports the client)
-
+async def _checked_socket_of(session: Session) -> OperatorSocketAddress:
+    """Return the socket that the session's server names, if the socket belongs to that server. Raises `OSError`."""
     try:
-        named = (await client.status()).operator_socket
-        server = _local_server_of(client.session)
+        named = (await read_status(session)).operator_socket
+        server = _local_server_of(session)
         if named is None or server is None:
             raise ConnectionError("the server has no socket for operators on this machine")
-        await (await _dial_socket(named)).aclose()  # fails at once, while `connect` would try until its timeout
-        session = client.session
-        async with connect(
-            "localhost",
-            connect_timeout=session.connect_timeout,
-            dial=lambda _: _dial_socket(named),
-            rng=session.rng,
-        ) as probe:
-            reported = (await probe.status()).operator_socket
+        await (await _dial_socket(named)).aclose()  # fails at once, while a session would try until its timeout
+        options = SessionOptions(connect_timeout=session.options.connect_timeout, dial=lambda _: _dial_socket(named))
+        async with _open(_SOCKET_ADDRESS, Chroot(), options, session.rng) as probe:
+            reported = (await read_status(probe.session)).operator_socket
     except CoordError as error:
         raise ConnectionError(f"cannot check the server's socket for operators: {error}") from error
     # A server in another container reports another path, and its addresses do not belong to this machine.
@@ -122,10 +134,10 @@ def _local_server_of(session: Session) -> Address | None:
     """Return the IP address and port of the session's server, if it is on this machine and in the client's list."""
     from anyio.abc import SocketAttribute  # noqa: PLC0415  (few programs need it)
 
-    if session.server is None:
+    if session.transport is None:
         return None
-    listed, stream = session.server
-    if listed not in session.host_provider.addresses or not isinstance(stream, TypedAttributeProvider):
+    listed, stream = session.transport.address, session.transport.stream
+    if listed not in session.connector.host_provider.addresses or not isinstance(stream, TypedAttributeProvider):
         return None
     near, far = stream.extra(SocketAttribute.local_address, ""), stream.extra(SocketAttribute.remote_address, "")
     if isinstance(near, str) or isinstance(far, str):

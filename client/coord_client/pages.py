@@ -7,9 +7,9 @@ may be missing if a client tried to delete it meanwhile, in a multi that failed.
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from coord_client.connection import ANSWER_OFFSET, Request
+from coord_client.session import Session
 from coord_protocol.errors import NoLease
 from coord_protocol.extensions import (
     ChildrenPage,
@@ -20,9 +20,6 @@ from coord_protocol.extensions import (
     LeaseListResponse,
 )
 from coord_protocol.requests import OpCode
-
-if TYPE_CHECKING:
-    from coord_client.session import Session
 
 
 async def read_children(session: Session, full: str) -> list[str]:

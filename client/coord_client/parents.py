@@ -2,18 +2,33 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import Protocol
 
-from coord_client.transaction import Check, Create, Op
+from coord_client.session import Session
+from coord_client.transaction import Check, Create, Op, OpResult
 from coord_protocol.errors import BadArguments, NodeExists, NoNode
 from coord_protocol.paths import parent_of
-from coord_protocol.records import ACL
-
-if TYPE_CHECKING:
-    from coord_client.client import Client
+from coord_protocol.records import ACL, Stat
 
 
-async def create_in_containers(client: Client, create: Create, *more: Op, acl: tuple[ACL, ...] | None = None) -> str:
+class TransactionClient(Protocol):
+    """The part of `BaseClient` that this module and `coord_client.idempotence` use. `BaseClient` depends on both."""
+
+    session: Session
+    default_acl: tuple[ACL, ...]
+
+    async def multi(self, operations: list[Op]) -> list[OpResult]: ...
+
+    async def ensure_path(self, path: str) -> None: ...
+
+    async def exists(self, path: str) -> Stat | None: ...
+
+    async def sync(self, path: str) -> None: ...
+
+
+async def create_in_containers(
+    client: TransactionClient, create: Create, *more: Op, acl: tuple[ACL, ...] | None = None
+) -> str:
     """Apply `create` and `more`, and return the new znode's path. Missing parents become containers with `acl`.
 
     All of it is one transaction, because servers never delete a container that has not had a child. A missing chroot
@@ -21,7 +36,7 @@ async def create_in_containers(client: Client, create: Create, *more: Op, acl: t
     would be deleted with the data that an application has stored in it.
     """
     creates = [create]
-    has_automatic = bool(client.session.extensions)
+    has_automatic = client.session.has_extensions
     while True:
         if not has_automatic:
             creates = [one._replace(automatic=False) for one in creates]

@@ -15,13 +15,16 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import anyio
 
+from coord_client.base_client import BaseClient
 from coord_client.connection import ANSWER_OFFSET, Request
 from coord_client.pages import read_children
 from coord_client.retry import until_answered
+from coord_client.server_status import read_status
+from coord_client.session import Session
 from coord_protocol.arguments import require_seconds, require_type
 from coord_protocol.errors import (
     BadArguments,
@@ -49,10 +52,6 @@ from coord_protocol.requests import (
     SetDataRequest,
 )
 
-if TYPE_CHECKING:
-    from coord_client.client import Client
-    from coord_client.session import Session
-
 DEFAULT_POLICY_TIMEOUT: Final = 10.0  # seconds to wait for all members; a healthy cluster needs less than one
 PAUSE: Final = 0.05  # seconds between two attempts to write a policy
 SILENT_MS: Final = 1000  # a member that has not answered the leader for longer is named as unreachable
@@ -63,7 +62,9 @@ class _Stored(NamedTuple):
     """Content and version of a policy znode."""
 
     policy: Policy | None
-    version: int
+    """None if the znode is empty or does not exist."""
+    version: int | None
+    """None if the znode does not exist."""
 
 
 async def get_policy(session: Session, full: str, *, inherited: bool) -> Policy | None:
@@ -74,7 +75,7 @@ async def get_policy(session: Session, full: str, *, inherited: bool) -> Policy 
     found = None
     for subtree in subtrees_containing(full):
         policy, version = await _read(session, subtree)
-        if version == ANY_VERSION:
+        if version is None:
             break  # without this policy znode, there are none below it
         if policy is not None and (policy.type is not None or policy.is_chain):
             return policy
@@ -82,17 +83,17 @@ async def get_policy(session: Session, full: str, *, inherited: bool) -> Policy 
     return found
 
 
-async def crdt_type(client: Client, path: str) -> DataType | None:
+async def crdt_type(client: BaseClient, path: str) -> DataType | None:
     """Return the type of the CRDT subtree that contains `path`; None if there is none, or the client cannot tell."""
     try:
-        policy = await client.get_policy(path, inherited=True)
+        policy = await get_policy(client.session, client.session.chroot.to_server(path), inherited=True)
     except (ExtensionUnavailable, NoAuth):
         return None
     return None if policy is None else policy.type
 
 
 async def set_policy(
-    client: Client, full: str, policy: Policy | str, acl: Sequence[ACL] | None, timeout: float
+    client: BaseClient, full: str, policy: Policy | str, acl: Sequence[ACL] | None, timeout: float
 ) -> None:
     """Implement `Client.set_policy` for the subtree `full`."""
     require_type("policy", policy, str, Policy)
@@ -101,7 +102,7 @@ async def set_policy(
     if full == "/":
         raise LocalProtocolError("the root has no policy: set one for each subtree below it")
     await _require_coord(client.session, full)
-    path = client.session.watches.shown(full)
+    path = client.session.chroot.to_client(full)
     await client.sync()  # another client may have cleared a conflicting policy at another server
     with suppress(NoAuth):  # the cluster checks the same rule, but cannot name the other policy
         await _require_no_conflict(client.session, full, new)
@@ -110,7 +111,7 @@ async def set_policy(
     deadline = anyio.current_time() + timeout
     while True:
         # Read the feature level before the write: the cluster may raise it just after it has refused the write.
-        level = (await client.status()).feature_level
+        level = (await read_status(client.session)).feature_level
         try:
             return await _replace(client, full, new, deadline)
         except BadArguments:
@@ -125,7 +126,7 @@ async def set_policy(
         await anyio.sleep(PAUSE)
 
 
-async def clear_policy(client: Client, full: str, timeout: float) -> bool:
+async def clear_policy(client: BaseClient, full: str, timeout: float) -> bool:
     """Implement `Client.clear_policy` for the subtree `full`."""
     require_seconds(timeout=timeout)
     session = client.session
@@ -135,7 +136,7 @@ async def clear_policy(client: Client, full: str, timeout: float) -> bool:
         return False
     await _replace(client, full, None, anyio.current_time() + timeout)
     policy, version = await _read(session, full)
-    if policy is None and version != ANY_VERSION:
+    if policy is None and version is not None:
         with suppress(NotEmpty, NoNode, BadVersion):  # an empty policy znode has no effect, and may have children
             await _write(session, OpCode.DELETE, full, DeleteRequest(policy_path(full), version))
     return True
@@ -143,15 +144,15 @@ async def clear_policy(client: Client, full: str, timeout: float) -> bool:
 
 async def _require_coord(session: Session, full: str) -> None:
     await session.wait_connected()
-    if not session.extensions:
+    if not session.has_extensions:
         raise ExtensionUnavailable(
-            f"{session.watches.shown(full)}: the server has no policies; it is a plain ZooKeeper"
+            f"{session.chroot.to_client(full)}: the server has no policies; it is a plain ZooKeeper"
         )
 
 
 async def _require_no_conflict(session: Session, full: str, new: Policy) -> None:
     """Raise `BadArguments` if a policy above or below the subtree excludes `new`."""
-    shown = session.watches.shown
+    shown = session.chroot.to_client
     above = parent_of(full)
     for subtree in subtrees_containing(above) if above != "/" else ():
         outer = (await _read(session, subtree)).policy
@@ -168,7 +169,7 @@ async def _require_no_conflict(session: Session, full: str, new: Policy) -> None
             unvisited += [join(subtree, name) for name in await read_children(session, policy_path(subtree))]
 
 
-async def _replace(client: Client, full: str, new: Policy | None, deadline: float) -> None:
+async def _replace(client: BaseClient, full: str, new: Policy | None, deadline: float) -> None:
     """Write the policy `new`, or none. Close a CRDT subtree first, and open it again if the change fails."""
     session = client.session
     try:
@@ -183,7 +184,7 @@ async def _replace(client: Client, full: str, new: Policy | None, deadline: floa
         while True:
             # In each round: another client that ends this policy, too, opens the subtree again if it gives up.
             current, version = await _read(session, full)
-            if current == opened:
+            if current == opened and version is not None:
                 closed_version = version + 1
                 with suppress(BadVersion):  # closed by an attempt whose reply was lost, or changed by another client
                     await _set(session, full, old._replace(is_closed=True), version)
@@ -191,7 +192,7 @@ async def _replace(client: Client, full: str, new: Policy | None, deadline: floa
                 return await _put(session, full, new)
             await _require_empty(client, full, old, new)  # the last deltas may have created znodes
             if anyio.current_time() >= deadline:
-                raise ExtensionError(session.watches.shown(full), await _why_unmerged(client))
+                raise ExtensionError(session.chroot.to_client(full), await _why_unmerged(client))
             await anyio.sleep(PAUSE)
     except BaseException:
         if closed_version is not None:
@@ -201,9 +202,9 @@ async def _replace(client: Client, full: str, new: Policy | None, deadline: floa
         raise
 
 
-async def _why_unmerged(client: Client) -> str:
+async def _why_unmerged(client: BaseClient) -> str:
     """Return why a CRDT policy could not be ended, with the members that the client's server cannot reach."""
-    members = (await client.status()).members
+    members = (await read_status(client.session)).members
     unreachable = " and ".join(
         f"member {number}"
         for number, member in members.items()
@@ -216,11 +217,11 @@ async def _why_unmerged(client: Client) -> str:
     )
 
 
-async def _require_empty(client: Client, full: str, old: Policy | None, new: Policy | None) -> None:
+async def _require_empty(client: BaseClient, full: str, old: Policy | None, new: Policy | None) -> None:
     """Raise `NotEmpty` if `new` is a CRDT policy, and the subtree has data."""
     if new is None or new.type is None:
         return
-    path = client.session.watches.shown(full)
+    path = client.session.chroot.to_client(full)
     stat = await client.exists(path)
     if stat is None:
         return
@@ -241,18 +242,18 @@ async def _put(session: Session, full: str, policy: Policy | None) -> None:
     except NodeExists:
         await _set(session, full, policy, ANY_VERSION)
     except NoNode:  # the server creates the parents only for an administrator of the subtree
-        raise NoAuth(session.watches.shown(full), "changing its policy requires the permission ADMIN") from None
+        raise NoAuth(session.chroot.to_client(full), "changing its policy requires the permission ADMIN") from None
 
 
 async def _read(session: Session, full: str) -> _Stored:
-    """Read the policy znode of a subtree. The version is `ANY_VERSION` if the znode does not exist."""
+    """Read the policy znode of a subtree."""
     path = policy_path(full)
     try:
         answer = await session.call(
             Request(OpCode.GET_DATA, GetDataRequest(path, False).encode(), path, is_repeatable=True)
         )
     except NoNode:
-        return _Stored(None, ANY_VERSION)
+        return _Stored(None, None)
     response = GetDataResponse.decode(answer.frame, ANSWER_OFFSET)
     return _Stored(parse_policy(response.data.decode()) if response.data else None, response.stat.version)
 

@@ -15,12 +15,13 @@ A policy (`coord policy set /config reads=linearizable`) does the same for all c
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, Generic, Literal, NamedTuple, TypeVar, get_args
+from typing import Final, Generic, Literal, NamedTuple, TypeVar, get_args
 
 import anyio
 
 from coord_client.connection import ANSWER_OFFSET, Request
+from coord_client.session import Session
+from coord_client.znode import Znode
 from coord_protocol.address import Address
 from coord_protocol.arguments import require_optional_seconds
 from coord_protocol.errors import LocalProtocolError, NoNode, NotLeader
@@ -36,16 +37,14 @@ from coord_protocol.requests import (
     OpCode,
 )
 
-if TYPE_CHECKING:
-    from coord_client.client import Znode
-    from coord_client.session import Session
-
 S = TypeVar("S")
 T = TypeVar("T")
 
 ReadConsistency = Literal["session", "any", "linearizable", "leader"]
 
 _CHECKS: Final = {"linearizable": ConsistencyCheck.LINEARIZABLE, "leader": ConsistencyCheck.LEADER}
+
+_ANY_AGE: Final = -1  # `FreshnessRequest` without a limit for the age
 
 PAUSE: Final = 0.1  # seconds between two questions for the leader while there is none
 
@@ -73,10 +72,8 @@ class Answer(NamedTuple, Generic[T]):
 class Reads:
     """Reads of one consistency. `Client.reads` returns it."""
 
-    def __init__(
-        self, session: Session, full: Callable[[str], str], consistency: ReadConsistency, max_age: float | None
-    ) -> None:
-        """`full`: returns the path on the server. `max_age`: seconds, or None for any age."""
+    def __init__(self, session: Session, consistency: ReadConsistency, max_age: float | None) -> None:
+        """`max_age`: highest accepted age of the server's state in seconds, or None for any age."""
         if consistency not in get_args(ReadConsistency):
             raise LocalProtocolError(
                 f"{consistency!r} is not a read consistency: use one of {', '.join(get_args(ReadConsistency))}"
@@ -85,55 +82,55 @@ class Reads:
         if max_age is not None and not max_age >= 0:
             raise LocalProtocolError(f"max_age is a number of seconds, not {max_age!r}")
         self._session = session
-        self._full = full
         self._check = FreshnessRequest(
-            _CHECKS.get(consistency, ConsistencyCheck.ANY), -1 if max_age is None else round(max_age * 1000)
+            _CHECKS.get(consistency, ConsistencyCheck.ANY), _ANY_AGE if max_age is None else round(max_age * 1000)
         ).encode()
 
     async def get(self, path: str) -> Answer[Znode]:
         """Data and `Stat`. Raises `NoNode`, `StaleState`, `NotLeader`."""
-        from coord_client.client import Znode  # noqa: PLC0415  (it imports this module)
-
         found = await self._ask(OpCode.GET_DATA, path, GetDataRequest)
-        response = GetDataResponse.decode(found.value, ANSWER_OFFSET)
+        response = GetDataResponse.decode(found.value.frame, ANSWER_OFFSET)
         return found.with_value(Znode(response.data or b"", response.stat))
 
     async def exists(self, path: str) -> Answer[Stat | None]:
         """`Stat` of a znode, or None if it does not exist. Raises `StaleState`, `NotLeader`."""
         found = await self._ask(OpCode.EXISTS, path, ExistsRequest)
-        return found.with_value(ExistsResponse.decode(found.value, ANSWER_OFFSET).stat if found.value else None)
+        read = found.value
+        return found.with_value(None if read.err else ExistsResponse.decode(read.frame, ANSWER_OFFSET).stat)
 
     async def get_children(self, path: str) -> Answer[list[str]]:
         """Names of the children, in no defined order. Raises `NoNode`, `StaleState`, `NotLeader`."""
         found = await self._ask(OpCode.GET_CHILDREN2, path, GetChildrenRequest)
-        return found.with_value(GetChildren2Response.decode(found.value, ANSWER_OFFSET).children)
+        return found.with_value(GetChildren2Response.decode(found.value.frame, ANSWER_OFFSET).children)
 
     async def _ask(
         self, opcode: OpCode, path: str, record: type[GetDataRequest | ExistsRequest | GetChildrenRequest]
-    ) -> Answer[bytes]:
-        """Return the frame of the answer; b"" if `exists` finds no znode."""
-        full = self._full(path)
+    ) -> Answer[Request]:
+        """Send the read together with a check of the server's freshness, and return the answered read.
+
+        Raises `NoNode`, except for `exists`.
+        """
+        full = self._session.chroot.to_server(path)
         request = Request(opcode, record(full, False).encode(), full, is_repeatable=True)
         check = Request(OpCode.FRESHNESS, self._check)
-        give_up_at = anyio.current_time() + self._session.retry_timeout
+        give_up_at = anyio.current_time() + self._session.options.retry_timeout
         while True:
             try:
                 await self._session.call_extension(request, check)
             except NoNode:
                 if opcode != OpCode.EXISTS:
                     raise
-                request.frame = b""
             except NotLeader as error:
                 if anyio.current_time() > give_up_at:
                     raise
                 await self._look_for_leader(error)
                 continue
             checked = Freshness.decode(check.frame, ANSWER_OFFSET)
-            return Answer(request.frame, request.zxid, None if checked.age_ms < 0 else checked.age_ms, checked.member)
+            return Answer(request, request.zxid, None if checked.age_ms < 0 else checked.age_ms, checked.member)
 
     async def _look_for_leader(self, error: NotLeader) -> None:
         """Move to the leader that a server has named. Credentials are sent only to the servers in the client's list."""
-        session, listed = self._session, self._session.host_provider.addresses
+        session, listed = self._session, self._session.connector.host_provider.addresses
         leader = Address.parse(error.leader_hint) if error.leader_hint else None
         if leader is not None and (leader in listed or not session.credentials):
             await session.move_to(leader)

@@ -37,26 +37,27 @@ class Suspects:
 
     def __init__(self, rng: Random) -> None:
         self._chance = rng
-        self.losses: dict[int, _Losses] = {}
+        self._losses: dict[int, _Losses] = {}
         """Losses by the hash of the request's content. Normally empty."""
 
     def on_lost(self, requests: list[Request], reason: str) -> None:
         """Record that these requests were in flight when a connection ended. Equal requests count once."""
         for key in dict.fromkeys(map(_key, requests)):
-            before = self.losses[key].number if key in self.losses else 0
-            self.losses[key] = _Losses(before + 1, anyio.current_time(), reason)
+            before = self._losses[key].number if key in self._losses else 0
+            self._losses[key] = _Losses(before + 1, anyio.current_time(), reason)
 
     def on_answered(self, request: Request) -> None:
         """Forget the losses of this request."""
-        self.losses.pop(_key(request), None)
+        if self._losses:  # the key is a hash of up to a megabyte
+            self._losses.pop(_key(request), None)
 
     def forget_old(self, now: float) -> None:
         """Forget the requests that were not lost recently."""
-        self.losses = {key: each for key, each in self.losses.items() if now < each.last_at + KEPT_FOR}
+        self._losses = {key: each for key, each in self._losses.items() if now < each.last_at + KEPT_FOR}
 
     async def admit(self, request: Request) -> None:
         """Wait until the request may be sent; normally without a checkpoint. Raises `ConnectionLost` to refuse it."""
-        losses = self.losses.get(_key(request))
+        losses = self._losses.get(_key(request)) if self._losses else None
         if losses is None or losses.number < LOSSES_TO_PAUSE:
             return
         await anyio.sleep(self._chance.uniform(0, LONGEST_PAUSE))

@@ -14,8 +14,9 @@ result per operation: the path for a create, the `Stat` for a set, None for a de
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TYPE_CHECKING, NamedTuple, Self
+from typing import NamedTuple, Self
 
+from coord_client.lease_key import LeaseKey
 from coord_protocol.arguments import require_seconds
 from coord_protocol.errors import ApiError, CoordError, LocalProtocolError, error_for
 from coord_protocol.extensions import CreateWithLeaseRequest
@@ -35,9 +36,6 @@ from coord_protocol.requests import (
     SetDataRequest,
     SetDataResponse,
 )
-
-if TYPE_CHECKING:
-    from coord_client.leases import LeaseKey
 
 
 def create_mode(*, ephemeral: bool, sequence: bool) -> CreateMode:

@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator
 from enum import Enum, auto
 from typing import NamedTuple, Self
 
+from coord_client.chroot import Chroot
 from coord_client.signals import Mailbox, new_event
 from coord_protocol.errors import RequestTooLarge, WatchOverflow
 from coord_protocol.frames import LENGTH
@@ -25,6 +26,7 @@ from coord_protocol.requests import AddWatchMode, SetWatches2
 MAX_REARM_BYTES = 128 * 1024  # size of one setWatches2, as in ZooKeeper's client
 EMPTY_REARM_BYTES = 36  # header, zxid and the counts of five lists
 DEFAULT_STREAM_SIZE = 1024  # events that a stream keeps for a slow reader
+NO_ZXID = -1  # zxid of an event whose zxid is not known
 
 
 class WatchEvent(NamedTuple):
@@ -60,14 +62,14 @@ _FIRES: dict[EventType, tuple[WatchKind, ...]] = {
 class Change:
     """Next change of the data that was read together with it. One task may wait for it."""
 
-    __slots__ = ("_event", "_failure", "_fired", "_forget", "_on_fire", "is_cancelled")
+    __slots__ = ("_callbacks", "_event", "_failure", "_fired", "_forget", "is_cancelled")
 
     def __init__(self) -> None:
         self._fired = new_event()
         self._event: WatchEvent | None = None
         self._failure: Exception | None = None
+        self._callbacks: list[Callable[[WatchEvent], None]] = []
         self._forget: Callable[[Change], None] | None = None
-        self._on_fire: Callable[[WatchEvent], None] | None = None
         self.is_cancelled = False
 
     async def wait(self) -> WatchEvent:
@@ -83,19 +85,14 @@ class Change:
         """True if the change has happened."""
         return self._event is not None
 
-    @property
-    def on_fire(self) -> Callable[[WatchEvent], None] | None:
-        """Function to call with the event, in the task that reads the connection. It must not raise or wait.
+    def add_callback(self, callback: Callable[[WatchEvent], None]) -> None:
+        """Have `callback` called with the event, in the task that reads the connection. It must not raise or wait.
 
-        Called at once if the event came first: it may be received together with the answer to the read.
+        `callback` is called at once if the event has arrived already, for example with the answer to the read.
         """
-        return self._on_fire
-
-    @on_fire.setter
-    def on_fire(self, function: Callable[[WatchEvent], None]) -> None:
-        self._on_fire = function
+        self._callbacks.append(callback)
         if self._event is not None:
-            function(self._event)
+            callback(self._event)
 
     def cancel(self) -> None:
         """Stop waiting for the change. The watch stays on the server, and its event is ignored."""
@@ -108,11 +105,11 @@ class Change:
         self._forget = forget
 
     def fire(self, event: WatchEvent) -> None:
-        """Report the event to the waiting task and to `on_fire`."""
+        """Report the event to the waiting task and to the callbacks."""
         self._event = event
         self._fired.set()
-        if self._on_fire is not None:
-            self._on_fire(event)
+        for callback in self._callbacks:
+            callback(event)
 
     def fail(self, failure: Exception) -> None:
         """Report that the watch has ended without an event."""
@@ -152,7 +149,7 @@ class WatchStream:
 class Watches:
     """All watches of one session. Paths are those on the server; events have the client's paths, without the chroot."""
 
-    def __init__(self, chroot: str) -> None:
+    def __init__(self, chroot: Chroot) -> None:
         self._chroot = chroot
         self._one_shot: dict[WatchKind, dict[str, list[Change]]] = {kind: {} for kind in WatchKind}
         self._streams: dict[AddWatchMode, dict[str, list[WatchStream]]] = {mode: {} for mode in AddWatchMode}
@@ -196,7 +193,7 @@ class Watches:
 
     def notify(self, event_type: int, path: str, zxid: int) -> None:
         """Wake all tasks that wait for this event."""
-        event = WatchEvent(EventType(event_type), self.shown(path), zxid)
+        event = WatchEvent(EventType(event_type), self._chroot.to_client(path), zxid)
         for kind in _FIRES.get(event.type, ()):
             for change in self._one_shot[kind].pop(path, ()):
                 change.fire(event)
@@ -221,7 +218,9 @@ class Watches:
             for path in paths:
                 length = LENGTH.size + len(path.encode())
                 if EMPTY_REARM_BYTES + length > limit:
-                    self._fail_path(path, RequestTooLarge(self.shown(path), EMPTY_REARM_BYTES + length, limit))
+                    self._fail_path(
+                        path, RequestTooLarge(self._chroot.to_client(path), EMPTY_REARM_BYTES + length, limit)
+                    )
                     continue
                 if size + length > min(limit, MAX_REARM_BYTES):
                     packets.append(SetWatches2(last_zxid, [], [], [], [], []))
@@ -246,12 +245,12 @@ class Watches:
             for stream in streams_by_path.pop(path, ()):
                 stream.close(failure)
 
-    def tell_gap(self) -> None:
+    def report_gap(self) -> None:
         """Tell the streams that events may be missing, after the watches were set on a new connection."""
         for by_path in self._streams.values():
             for streams in by_path.values():
                 for stream in streams:
-                    stream.put(WatchEvent(EventType.NONE, stream.path, -1))
+                    stream.put(WatchEvent(EventType.NONE, stream.path, NO_ZXID))
 
     def fail(self, failure: Exception) -> None:
         """End all watches, at the end of the session."""
@@ -265,12 +264,6 @@ class Watches:
                 for stream in streams:
                     stream.close(failure)
             streams_by_path.clear()
-
-    def shown(self, path: str) -> str:
-        """Return the client's path, without the chroot, for a path on the server."""
-        if not self._chroot or not f"{path}/".startswith(f"{self._chroot}/"):
-            return path
-        return path[len(self._chroot) :] or "/"
 
 
 def _with_ancestors(path: str) -> Iterator[str]:

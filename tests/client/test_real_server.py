@@ -222,7 +222,7 @@ async def test_other_clients_see_the_leader(world: World) -> None:
 @in_every_way
 async def test_extensions_work_where_offered(world: World) -> None:
     async with world.connect(name="worker 7") as client:
-        if not client.session.extensions:
+        if not client.session.has_extensions:
             with pytest.raises(ExtensionUnavailable):
                 await client.status()
             return

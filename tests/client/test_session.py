@@ -201,9 +201,9 @@ async def test_validity_scope_of_older_session_ends_at_once() -> None:
     keeper = Keeper()
     async with client_of(keeper) as client:
         validity = ValidityScope(client.session_deadline)
-        with client.session.guarding(validity, client.session_id):
+        with client.session.lifetime.guarding(validity, client.session_id):
             assert validity.lost is None
-        with client.session.guarding(validity, client.session_id - 1):
+        with client.session.lifetime.guarding(validity, client.session_id - 1):
             assert validity.lost == "the session has expired"
 
 

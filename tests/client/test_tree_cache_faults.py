@@ -10,7 +10,7 @@ import pytest
 from coord_client import Client
 from coord_client.recipes.subtree import ChangeKind, TreeChange
 from coord_client.recipes.tree_cache import READS_AT_ONCE, TreeCache
-from coord_client.session import SessionState
+from coord_client.session_state import SessionState
 from coord_protocol.errors import ConnectionLost, LocalProtocolError, NodeExists, NoNode, NotEmpty, WatchOverflow
 from coord_protocol.jute import Record
 from coord_protocol.paths import parent_of

@@ -2,6 +2,7 @@
 
 import pytest
 
+from coord_client.chroot import Chroot
 from coord_client.watches import MAX_REARM_BYTES, Change, Watches, WatchEvent, WatchKind, WatchStream
 from coord_protocol.errors import SessionExpired, WatchOverflow
 from coord_protocol.records import EventType
@@ -18,7 +19,7 @@ async def drained(stream: WatchStream) -> list[tuple[EventType, str]]:
 def noting(kind: WatchKind, fired: list[tuple[WatchKind, WatchEvent]]) -> Change:
     """A change that records when it fires."""
     change = Change()
-    change.on_fire = lambda event: fired.append((kind, event))
+    change.add_callback(lambda event: fired.append((kind, event)))
     return change
 
 
@@ -32,7 +33,7 @@ async def test_event_fires_matching_one_shot_watches() -> None:
         EventType.CHILDREN_CHANGED: {WatchKind.CHILD},
     }
     for event_type, kinds in fired_by.items():
-        watches = Watches("")
+        watches = Watches(Chroot())
         fired: list[tuple[WatchKind, WatchEvent]] = []
         for kind in WatchKind:
             watches.arm(kind, "/a", noting(kind, fired))
@@ -47,7 +48,7 @@ async def test_event_fires_matching_one_shot_watches() -> None:
 
 @on_both_backends
 async def test_change_wakes_waiting_task() -> None:
-    watches = Watches("")
+    watches = Watches(Chroot())
     change = Change()
     watches.arm(WatchKind.DATA, "/a", change)
 
@@ -59,13 +60,13 @@ async def test_change_wakes_waiting_task() -> None:
 @on_both_backends
 async def test_callback_of_fired_change_is_called_at_once() -> None:
     """An event may arrive together with the reply to the read, before the reader's task runs."""
-    watches = Watches("")
+    watches = Watches(Chroot())
     change = Change()
     watches.arm(WatchKind.DATA, "/a", change)
     watches.notify(EventType.DELETED, "/a", 8)
     fired: list[WatchEvent] = []
 
-    change.on_fire = fired.append
+    change.add_callback(fired.append)
 
     assert fired == [WatchEvent(EventType.DELETED, "/a", 8)]
     assert change.has_fired
@@ -73,7 +74,7 @@ async def test_callback_of_fired_change_is_called_at_once() -> None:
 
 @on_both_backends
 async def test_cancelled_change_is_removed_alone() -> None:
-    watches = Watches("")
+    watches = Watches(Chroot())
     changes = [Change(), Change(), Change()]
     for change in changes[:2]:
         watches.arm(WatchKind.CHILD, "/a", change)
@@ -90,7 +91,7 @@ async def test_cancelled_change_is_removed_alone() -> None:
 
 @on_both_backends
 async def test_stream_gets_events_of_its_path_or_subtree() -> None:
-    watches = Watches("")
+    watches = Watches(Chroot())
     plain = WatchStream("/a", AddWatchMode.PERSISTENT, 10)
     recursive = WatchStream("/a", AddWatchMode.PERSISTENT_RECURSIVE, 10)
     everything = WatchStream("/", AddWatchMode.PERSISTENT_RECURSIVE, 10)
@@ -109,30 +110,30 @@ async def test_stream_gets_events_of_its_path_or_subtree() -> None:
 @on_both_backends
 async def test_event_paths_do_not_include_the_chroot() -> None:
     """/zookeeper is outside every chroot, and keeps its name."""
-    watches = Watches("/app")
+    chroot = Chroot("/app")
 
-    assert watches.shown("/app") == "/"
-    assert watches.shown("/app/a") == "/a"
-    assert watches.shown("/application") == "/application"
-    assert watches.shown("/zookeeper/config") == "/zookeeper/config"
+    assert chroot.to_client("/app") == "/"
+    assert chroot.to_client("/app/a") == "/a"
+    assert chroot.to_client("/application") == "/application"
+    assert chroot.to_client("/zookeeper/config") == "/zookeeper/config"
 
 
 @on_both_backends
 async def test_all_watches_are_registered_at_new_server() -> None:
-    watches = Watches("")
+    watches = Watches(Chroot())
     for kind in WatchKind:
         watches.arm(kind, f"/{kind.name}", Change())
     watches.add_stream("/p", WatchStream("/p", AddWatchMode.PERSISTENT, 1))
     watches.add_stream("/r", WatchStream("/r", AddWatchMode.PERSISTENT_RECURSIVE, 1))
 
     assert watches.rearm(9) == [SetWatches2(9, ["/DATA"], ["/EXIST"], ["/CHILD"], ["/p"], ["/r"])]
-    assert Watches("").rearm(9) == []
+    assert Watches(Chroot()).rearm(9) == []
 
 
 @on_both_backends
 async def test_watches_are_registered_in_packets_of_limited_size() -> None:
     """A packet above the server's limit would break the connection, and each later connection as well."""
-    watches = Watches("")
+    watches = Watches(Chroot())
     paths = [f"/{'é' * 500}{number:05d}" for number in range(700)]
     for path in paths:
         watches.arm(WatchKind.DATA, path, Change())
@@ -160,7 +161,7 @@ async def test_slow_reader_gets_queued_events_and_then_overflow_error() -> None:
 
 @on_both_backends
 async def test_watch_is_removed_with_its_last_stream() -> None:
-    watches = Watches("")
+    watches = Watches(Chroot())
     first, second, other = (WatchStream("/a", AddWatchMode.PERSISTENT, 1) for _ in range(3))
     other.mode = AddWatchMode.PERSISTENT_RECURSIVE
     for stream in (first, second, other):
@@ -173,7 +174,7 @@ async def test_watch_is_removed_with_its_last_stream() -> None:
 
 @on_both_backends
 async def test_session_expiry_ends_all_watches() -> None:
-    watches = Watches("")
+    watches = Watches(Chroot())
     change, stream = Change(), WatchStream("/a", AddWatchMode.PERSISTENT, 5)
     watches.arm(WatchKind.DATA, "/a", change)
     watches.add_stream("/a", stream)

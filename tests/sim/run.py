@@ -257,9 +257,9 @@ class Simulation:
         timeout = PATIENT_TIMEOUT if name == "elements" else self.rng.uniform(*self.profile.session_timeout)
         await trio.sleep(self.rng.uniform(0, 0.3))
         if workload is not None:
-            session = CheckedSession(host, members, timeout, self.world)
-            self.scheduler.start_soon(session.run)
-            await workload(session, self.world)
+            checked = CheckedSession(host, members, timeout, self.world)
+            self.scheduler.start_soon(checked.session.run)
+            await workload(checked, self.world)
             del self.working[host.number]
             return
         needs_no_quorum = name in ("tally", "rounds", "texts", "stale_reads")

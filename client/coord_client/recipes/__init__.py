@@ -1,4 +1,4 @@
-"""Recipes: coordination primitives built from znodes, one per module. They use only the API of `Client`."""
+"""Recipes: coordination primitives built from znodes, one per module. They use only the API of `BaseClient`."""
 
 from importlib import import_module
 from typing import TYPE_CHECKING, Final

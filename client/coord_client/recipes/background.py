@@ -6,7 +6,7 @@ from typing import Final
 
 import anyio
 
-from coord_client.client import Client
+from coord_client.base_client import BaseClient
 from coord_protocol.errors import ClientClosed
 
 # Seconds before a failed request is repeated, so that a permanent failure does not use a full core.
@@ -14,7 +14,7 @@ RETRY_PAUSE: Final = 0.5
 
 
 @asynccontextmanager
-async def running(client: Client, work: Callable[[], Awaitable[None]]) -> AsyncIterator[None]:
+async def running(client: BaseClient, work: Callable[[], Awaitable[None]]) -> AsyncIterator[None]:
     """Run `work` in the client's task group while the scope is open. On exit, cancel it and wait until it has ended.
 
     This is not a task group around the body, because a task group would wrap the exceptions of the body in an exception

@@ -17,7 +17,7 @@ Fairness: all waiting clients continue at the same time; each is notified by one
 
 import anyio
 
-from coord_client.client import Client
+from coord_client.base_client import BaseClient
 from coord_client.parents import create_in_containers
 from coord_client.recipes.recovery import persistently
 from coord_client.retry import until_answered
@@ -29,7 +29,7 @@ from coord_protocol.errors import NoAuth, NodeExists, NoNode
 class Barrier:
     """See the module docstring. Methods that do not wait raise `ConnectionLost` if no server is reached in time."""
 
-    def __init__(self, client: Client, path: str) -> None:
+    def __init__(self, client: BaseClient, path: str) -> None:
         self.path = path
         self._client = client
 

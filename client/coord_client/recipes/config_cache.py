@@ -24,7 +24,7 @@ from enum import Enum
 from types import TracebackType
 from typing import Any, Final, Generic, Literal, NamedTuple, TypeVar, overload
 
-from coord_client.client import Client
+from coord_client.base_client import BaseClient
 from coord_client.logs import log
 from coord_client.recipes.feed import Feed
 from coord_client.recipes.subtree import ChangeKind, TreeChange
@@ -69,12 +69,12 @@ class ConfigCache(Generic[T]):
     """
 
     @overload
-    def __init__(self: ConfigCache[bytes], client: Client, path: str, *, default: bytes = ...) -> None: ...
+    def __init__(self: ConfigCache[bytes], client: BaseClient, path: str, *, default: bytes = ...) -> None: ...
     @overload
-    def __init__(self, client: Client, path: str, *, parse: Callable[[bytes], T], default: T = ...) -> None: ...
+    def __init__(self, client: BaseClient, path: str, *, parse: Callable[[bytes], T], default: T = ...) -> None: ...
     def __init__(
         self,
-        client: Client,
+        client: BaseClient,
         path: str,
         *,
         parse: Callable[[bytes], Any] = bytes,

@@ -13,7 +13,8 @@ from contextlib import suppress
 
 import anyio
 
-from coord_client.client import Client
+from coord_client.base_client import BaseClient
+from coord_client.connection import NO_SESSION
 from coord_client.parents import create_in_containers
 from coord_client.recipes.recovery import clean_up
 from coord_client.transaction import Check, Create
@@ -32,21 +33,30 @@ class ContenderNode:
     """
 
     def __init__(
-        self, client: Client, parent: str, prefix: str, name: str, *, sequence: bool = True, needed: str | None = None
+        self,
+        client: BaseClient,
+        parent: str,
+        prefix: str,
+        name: str,
+        *,
+        sequence: bool = True,
+        needed: str | None = None,
+        leave_to: Callable[[str, str], Awaitable[None]] | None = None,
     ) -> None:
         self.path = join(parent, prefix)
         require_type("name", name, str)
         self.name = name
         """Data of the znode: the name of this client, as other clients see it."""
-        self.session_id = 0
+        self.session_id = NO_SESSION
         """Session that owns the znode, or in which its creation was requested; 0 if there is none."""
         self.znode: str | None = None
         """Path of the znode; None until the create is confirmed (the znode may exist already)."""
         self.token = 0
         """The zxid of the znode's creation."""
         self.version = 0
-        self.remove: Callable[[], Awaitable[None]] = self._delete
-        """Function with which `leave` deletes the znode once its path is known."""
+        self.successor: str | None = None
+        """Znode of the contender that is to be first when this contender leaves; None for the next in the queue."""
+        self._leave_to = leave_to
         self._client = client
         self._parent = parent
         self._prefix = prefix
@@ -54,7 +64,7 @@ class ContenderNode:
         self._checks = () if needed is None else (Check(needed),)
         self._change: Change | None = None
         self._touched: str | None = None
-        self._on_touched: Callable[[str], object] | None = None
+        self._callbacks: list[Callable[[str], object]] = []
 
     # Creation.
 
@@ -85,7 +95,7 @@ class ContenderNode:
             self.forget()
             return False
         self._change, self._touched = change, None
-        change.on_fire = self._touch
+        change.add_callback(self._touch)
         self.token, self.version = stat.czxid, stat.version
         return True
 
@@ -134,7 +144,7 @@ class ContenderNode:
     def forget(self) -> None:
         """Record that the znode does not exist: the next `stand` creates another, and `leave` does nothing."""
         self.znode = None
-        self.session_id = 0
+        self.session_id = NO_SESSION
         self.unwatch()
 
     def unwatch(self) -> None:
@@ -145,21 +155,30 @@ class ContenderNode:
 
     # Changes by other clients.
 
-    def tell(self, call: Callable[[str], object]) -> None:
-        """Call `call` if another client changes or deletes the znode while it is watched, or did so before."""
-        self._on_touched = call
+    def add_callback(self, callback: Callable[[str], object]) -> None:
+        """Have `callback` called with a description when another client changes or deletes the watched znode.
+
+        If that has happened already, `callback` is called at once.
+        """
+        self._callbacks.append(callback)
         if self._touched is not None:
-            call(self._touched)
+            callback(self._touched)
 
     async def wait_for(self, change: Change) -> bool:
         """Wait for `change`, which concerns another znode. Return False if our own znode changes first."""
+        scope = anyio.CancelScope()
+
+        def stop_waiting(_: str) -> None:
+            scope.cancel()
+
+        self.add_callback(stop_waiting)
         try:
-            with anyio.CancelScope() as scope:
-                self.tell(lambda _: scope.cancel())
+            with scope:
                 await change.wait()
                 return True
             return False
         finally:
+            self._callbacks.remove(stop_waiting)
             change.cancel()
 
     async def stand_until_changed(self) -> None:
@@ -170,8 +189,8 @@ class ContenderNode:
 
     def _touch(self, event: WatchEvent) -> None:
         self._touched = f"another client changed its znode: {event.type.name}"
-        if self._on_touched is not None:
-            self._on_touched(self._touched)
+        for callback in self._callbacks:
+            callback(self._touched)
 
     # Removal.
 
@@ -190,12 +209,16 @@ class ContenderNode:
                 await self.find()
             if self.znode is not None:
                 with suppress(NoNode):
-                    await self.remove()
+                    await self._delete()
         self.forget()
 
     async def _delete(self) -> None:
         assert self.znode is not None, "nothing to delete"
         znode = self.znode
+        if self.successor is not None:
+            assert self._leave_to is not None, "only a contender in a queue can have a successor"
+            await self._leave_to(znode, self.successor)
+            return
         if not self._sequence:
             self.znode = None  # if the reply is lost, a znode of this name may be another client's: `find` checks it
         await self._client.delete(znode)

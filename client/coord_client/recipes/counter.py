@@ -27,7 +27,7 @@ from typing import Final, Generic, NamedTuple, TypeVar, overload
 
 import anyio
 
-from coord_client.client import Client
+from coord_client.base_client import BaseClient
 from coord_client.policies import crdt_type
 from coord_client.recipes.contenders import ContenderNode
 from coord_client.retry import until_answered
@@ -55,14 +55,14 @@ class Counter(Generic[Number]):
 
     @overload
     def __init__(
-        self: "Counter[int]", client: Client, path: str, *, default: int = ..., ttl: float | None = ...
+        self: "Counter[int]", client: BaseClient, path: str, *, default: int = ..., ttl: float | None = ...
     ) -> None: ...
     @overload
     def __init__(
-        self: "Counter[float]", client: Client, path: str, *, default: float, ttl: float | None = ...
+        self: "Counter[float]", client: BaseClient, path: str, *, default: float, ttl: float | None = ...
     ) -> None: ...
 
-    def __init__(self, client: Client, path: str, *, default: int | float = 0, ttl: float | None = None) -> None:
+    def __init__(self, client: BaseClient, path: str, *, default: int | float = 0, ttl: float | None = None) -> None:
         require_type("default", default, int, float)
         require_optional_seconds(ttl=ttl)
         self._kind: type[Number] = type(default)  # type: ignore[assignment]  # the overloads ensure it

@@ -37,7 +37,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, Final
 
-from coord_client.client import Client, Znode
+from coord_client.base_client import BaseClient
 from coord_client.parents import create_in_containers
 from coord_client.recipes.background import running
 from coord_client.recipes.recovery import clean_up, forever
@@ -45,6 +45,7 @@ from coord_client.recipes.tree_cache import TreeCache
 from coord_client.signals import Mailbox
 from coord_client.transaction import Check, Create
 from coord_client.watches import Change
+from coord_client.znode import Znode
 from coord_protocol.errors import (
     BadVersion,
     ConnectionLost,
@@ -143,7 +144,7 @@ def _is_well_formed(service: Service) -> bool:
 class Registration:
     """A registered service, while the scope of `ServiceRegistry.register` is open."""
 
-    def __init__(self, client: Client, path: str, service: Service) -> None:
+    def __init__(self, client: BaseClient, path: str, service: Service) -> None:
         self.path = path
         self._client = client
         self._service = service
@@ -268,7 +269,7 @@ class Registration:
 class ServiceRegistry:
     """See the module docstring. `base` is Curator's base path."""
 
-    def __init__(self, client: Client, base: str) -> None:
+    def __init__(self, client: BaseClient, base: str) -> None:
         self.base = base
         self._client = client
 

@@ -30,8 +30,8 @@ from typing import Final
 
 import anyio
 
+from coord_client.base_client import BaseClient
 from coord_client.body import TaskBody
-from coord_client.client import Client
 from coord_client.recipes.contenders import ContenderNode
 from coord_client.recipes.holding import SingleEntry
 from coord_client.recipes.recovery import clean_up, persistently
@@ -57,7 +57,7 @@ class DoubleBarrier:
     """See the module docstring. One object per participant. `timeout`: seconds to wait for the start."""
 
     def __init__(
-        self, client: Client, path: str, count: int, *, name: str | None = None, timeout: float | None = None
+        self, client: BaseClient, path: str, count: int, *, name: str | None = None, timeout: float | None = None
     ) -> None:
         require_type("count", count, int)
         require_optional_seconds(timeout=timeout)
@@ -88,8 +88,8 @@ class DoubleBarrier:
         lost = None
         try:
             members, validity = await self._enter(claim)
-            with self._client.session.guarding(validity, claim.session_id), body.within(validity.scope):
-                claim.tell(validity.end)
+            with self._client.session.lifetime.guarding(validity, claim.session_id), body.within(validity.scope):
+                claim.add_callback(validity.end)
                 if validity.lost is None:  # as in `holding`
                     yield
             lost = validity.lost

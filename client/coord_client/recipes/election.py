@@ -28,7 +28,7 @@ from typing import Final
 
 import anyio
 
-from coord_client.client import Client
+from coord_client.base_client import BaseClient
 from coord_client.recipes.contenders import ContenderNode
 from coord_client.recipes.holding import Held, SingleEntry, holding
 from coord_client.recipes.queueing import LOCK_RULES, Contender, ContenderQueue, Layout
@@ -68,7 +68,7 @@ class Leadership(Held):
         if successor is None:
             standing = ", ".join(repr(each.name) for each in others) or "none"
             raise NoCandidate(f"{self.path}: no candidate {name!r}; other candidates: {standing}")
-        self._claim.remove = partial(self._queue.leave_to, self._claim, successor.znode)
+        self._claim.successor = successor.znode
         self.release()
         await anyio.lowlevel.checkpoint()  # raises the cancellation here if the caller is in the body
 
@@ -78,7 +78,7 @@ class Election:
 
     def __init__(
         self,
-        client: Client,
+        client: BaseClient,
         path: str,
         *,
         name: str | None = None,

@@ -17,8 +17,8 @@ from typing import Final, Generic, TypeVar
 
 import anyio
 
+from coord_client.base_client import BaseClient
 from coord_client.body import TaskBody
-from coord_client.client import Client
 from coord_client.recipes.contenders import ContenderNode
 from coord_client.transaction import Check
 from coord_client.validity import ValidityScope
@@ -95,7 +95,7 @@ class Held:
 
 @asynccontextmanager
 async def holding(
-    client: Client,
+    client: BaseClient,
     claim: ContenderNode,
     win: Callable[[], Awaitable[None]],
     held_from: Callable[[ContenderNode, ValidityScope], H],
@@ -117,8 +117,8 @@ async def holding(
         validity = ValidityScope(client.session_deadline, margin=margin)
         held = held_from(claim, validity)
         try:
-            with client.session.guarding(validity, claim.session_id), body.within(validity.scope):
-                claim.tell(validity.end)
+            with client.session.lifetime.guarding(validity, claim.session_id), body.within(validity.scope):
+                claim.add_callback(validity.end)
                 held.check()  # the reply that grants the right may have waited while this process was paused
                 yield held
             lost = validity.lost

@@ -33,13 +33,14 @@ from types import TracebackType
 from typing import Any, Final, Generic, Literal, NamedTuple, TypeVar, overload
 from urllib.parse import unquote_to_bytes
 
-from coord_client.client import Client, Znode
+from coord_client.base_client import BaseClient
 from coord_client.recipes.feed import Feed
 from coord_client.recipes.subtree import ChangeKind, TreeChange
 from coord_client.recipes.tree_cache import TreeCache
 from coord_client.signals import Mailbox
 from coord_client.transaction import Create, Op, Set
 from coord_client.watches import DEFAULT_STREAM_SIZE
+from coord_client.znode import Znode
 from coord_protocol.errors import (
     BadVersion,
     ConnectionLost,
@@ -144,10 +145,10 @@ class KeyValueMap(Generic[V]):
     """See the module docstring. Writes require an open scope (`async with`). Do not modify values read from it."""
 
     @overload
-    def __init__(self: KeyValueMap[bytes], client: Client, path: str) -> None: ...
+    def __init__(self: KeyValueMap[bytes], client: BaseClient, path: str) -> None: ...
     @overload
-    def __init__(self, client: Client, path: str, *, codec: Codec[V]) -> None: ...
-    def __init__(self, client: Client, path: str, *, codec: Codec[Any] = BYTES) -> None:
+    def __init__(self, client: BaseClient, path: str, *, codec: Codec[V]) -> None: ...
+    def __init__(self, client: BaseClient, path: str, *, codec: Codec[Any] = BYTES) -> None:
         self.path = path
         self._client = client
         self._codec: Codec[V] = codec

@@ -19,7 +19,7 @@ from contextlib import AbstractAsyncContextManager
 from functools import partial
 from types import TracebackType
 
-from coord_client.client import Client
+from coord_client.base_client import BaseClient
 from coord_client.recipes.holding import Held, SingleEntry, holding
 from coord_client.recipes.queueing import LOCK_RULES, Contender, ContenderQueue, Layout
 
@@ -34,7 +34,7 @@ class Lock:
 
     def __init__(
         self,
-        client: Client,
+        client: BaseClient,
         path: str,
         *,
         name: str | None = None,

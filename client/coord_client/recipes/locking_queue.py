@@ -32,8 +32,8 @@ from functools import partial
 
 import anyio
 
+from coord_client.base_client import BaseClient
 from coord_client.body import TaskBody
-from coord_client.client import Client
 from coord_client.recipes.contenders import ContenderNode
 from coord_client.recipes.lock import Lock
 from coord_client.recipes.queue import DEFAULT_PRIORITY, entry_prefix, in_order
@@ -61,7 +61,9 @@ from coord_protocol.paths import join, split
 class Item:
     """An item that this client holds."""
 
-    def __init__(self, client: Client, path: str, value: bytes, claim: ContenderNode, validity: ValidityScope) -> None:
+    def __init__(
+        self, client: BaseClient, path: str, value: bytes, claim: ContenderNode, validity: ValidityScope
+    ) -> None:
         self.path = path
         _, self.name = split(path)
         """Znode name `entry-<priority>-<number>`; it stays the same if the item is returned and taken again."""
@@ -149,7 +151,7 @@ class _Search:
 class LockingQueue:
     """See the module docstring. One object can be used for several takes at the same time."""
 
-    def __init__(self, client: Client, path: str) -> None:
+    def __init__(self, client: BaseClient, path: str) -> None:
         self.path = path
         self._client = client
         self._entries = join(path, "entries")
@@ -203,8 +205,8 @@ class LockingQueue:
             assert validity is not None
             assert claim is not None, "an item without a claim to it"
             try:
-                with self._client.session.guarding(validity, claim.session_id), body.within(validity.scope):
-                    claim.tell(item._on_touched)
+                with self._client.session.lifetime.guarding(validity, claim.session_id), body.within(validity.scope):
+                    claim.add_callback(item._on_touched)
                     item.check()  # as in `holding`
                     yield item
                 if not item.is_over:
@@ -276,7 +278,7 @@ class LockingQueue:
                 change.cancel()
             raise
         for change in changes:
-            change.on_fire = lambda _: woken.set()
+            change.add_callback(lambda _: woken.set())
         return in_order(list(set(entries).difference(taken))), changes
 
     async def _claim_one_of(self, names: list[str], search: _Search) -> None:

@@ -40,7 +40,7 @@ from typing import Final, NamedTuple
 
 import anyio
 
-from coord_client.client import Client
+from coord_client.base_client import BaseClient
 from coord_client.logs import log
 from coord_client.recipes.holding import Held, holding
 from coord_client.recipes.queueing import LOCK_RULES, ContenderQueue
@@ -57,7 +57,7 @@ LONGEST_SLEEP: Final = 60.0  # seconds until a waiting worker reads the time aga
 
 
 @asynccontextmanager
-async def once_per(client: Client, path: str, interval: float, *, wait: bool) -> AsyncIterator[Held | None]:
+async def once_per(client: BaseClient, path: str, interval: float, *, wait: bool) -> AsyncIterator[Held | None]:
     """See the module docstring. Raises `LockLost`; without `wait` also `ConnectionLost` and `SessionExpired`."""
     validate_path(path)
     require_seconds(interval=interval)
@@ -90,7 +90,7 @@ class _Schedule(NamedTuple):
 class _Worker:
     """One call of `once_per`."""
 
-    def __init__(self, client: Client, path: str, interval_ms: int, *, waits: bool) -> None:
+    def __init__(self, client: BaseClient, path: str, interval_ms: int, *, waits: bool) -> None:
         self._client = client
         self._path = path
         self._interval_ms = interval_ms

@@ -26,7 +26,7 @@ from contextlib import aclosing, asynccontextmanager, suppress
 from functools import partial
 from typing import Final, NamedTuple
 
-from coord_client.client import Client
+from coord_client.base_client import BaseClient
 from coord_client.recipes.background import running
 from coord_client.recipes.contenders import ContenderNode
 from coord_client.recipes.recovery import children_and_watch, forever, persistently
@@ -46,7 +46,7 @@ class Member(NamedTuple):
 class Party:
     """See the module docstring. `shallow`: store the member's name in the znode's name."""
 
-    def __init__(self, client: Client, path: str, *, name: str | None = None, shallow: bool = False) -> None:
+    def __init__(self, client: BaseClient, path: str, *, name: str | None = None, shallow: bool = False) -> None:
         self.path = path
         self.name = name if name is not None else client.name or ""
         self.shallow = shallow

@@ -30,7 +30,7 @@ from typing import Final
 
 import anyio
 
-from coord_client.client import Client
+from coord_client.base_client import BaseClient
 from coord_client.recipes.recovery import children_and_watch, persistently
 from coord_client.retry import until_answered
 from coord_client.transaction import Create, Delete
@@ -67,7 +67,7 @@ def in_order(names: list[str]) -> list[str]:
 class Queue:
     """See the module docstring."""
 
-    def __init__(self, client: Client, path: str) -> None:
+    def __init__(self, client: BaseClient, path: str) -> None:
         validate_path(path)
         self.path = path
         self._client = client

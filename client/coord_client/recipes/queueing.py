@@ -32,7 +32,7 @@ from typing import Final, Literal, NamedTuple
 
 import anyio
 
-from coord_client.client import Client
+from coord_client.base_client import BaseClient
 from coord_client.recipes.contenders import ContenderNode
 from coord_client.transaction import Delete
 from coord_protocol.arguments import require_optional_seconds
@@ -93,7 +93,7 @@ WRITE_RULES: Final[dict[Layout, Rules]] = {
 class ContenderQueue:
     """The queue below `path`, for contenders of one kind."""
 
-    def __init__(self, client: Client, path: str, rules: Rules) -> None:
+    def __init__(self, client: BaseClient, path: str, rules: Rules) -> None:
         self.path = path
         self._client = client
         self._rules = rules
@@ -105,7 +105,7 @@ class ContenderQueue:
     def new_claim(self, name: str, mark: str = "") -> ContenderNode:
         """Create a contender that has not joined the queue yet. `mark`: the first hex digits of its unique name."""
         prefix = self._rules.new_prefix(mark + self._client.session.unique_name()[len(mark) :])
-        return ContenderNode(self._client, self.path, prefix, name)
+        return ContenderNode(self._client, self.path, prefix, name, leave_to=self.leave_to)
 
     async def win(self, claim: ContenderNode, timeout: float | None) -> None:
         """Join the queue and wait until we hold the right.
@@ -148,25 +148,24 @@ class ContenderQueue:
         numbered = sorted((int(match[2]), match.string, match[1]) for match in map(self._parse, children) if match)
         return {name: infix for _, name, infix in numbered}
 
-    async def leave_to(self, claim: ContenderNode, successor: str) -> None:
-        """Leave the queue so that the contender with the znode `successor` becomes the first.
+    async def leave_to(self, ours: str, successor: str) -> None:
+        """Delete our znode `ours` so that the contender with the znode `successor` becomes the first.
 
         One transaction deletes our znode and all znodes between. Their owners join the queue again when they notice it;
         none of them has held the right. Contenders behind the successor keep their places. If the successor has left
         the queue, or the transaction is refused, only our znode is deleted.
         """
-        assert claim.znode is not None, "left without a place"
         while True:
             znodes = [join(self.path, name) for name in await self._read()]
-            if claim.znode not in znodes:
+            if ours not in znodes:
                 return
-            behind = znodes[znodes.index(claim.znode) + 1 :]
+            behind = znodes[znodes.index(ours) + 1 :]
             if successor not in behind:
                 break
             skipped = behind[: behind.index(successor)]
             deletes = [Delete(znode) for znode in skipped]
             try:
-                await self._client.transaction(Delete(claim.znode), *deletes).check(successor).commit()
+                await self._client.transaction(Delete(ours), *deletes).check(successor).commit()
                 return
             except NoNode as error:
                 if error.op_index == 0:
@@ -174,7 +173,7 @@ class ContenderQueue:
                 # Otherwise another contender has left in the meantime: read the queue again.
             except ApiError:
                 break
-        await self._client.delete(claim.znode)
+        await self._client.delete(ours)
 
     # Observing.
 
@@ -190,7 +189,7 @@ class ContenderQueue:
         return None
 
 
-async def look_at(client: Client, path: str, names: list[str]) -> list[Contender]:
+async def look_at(client: BaseClient, path: str, names: list[str]) -> list[Contender]:
     """Read the contenders with the znode names `names` below `path`. Skips those that no longer exist."""
     found = []
     for name in names:

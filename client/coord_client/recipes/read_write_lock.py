@@ -20,7 +20,7 @@ before it.
 from contextlib import AbstractAsyncContextManager
 from functools import partial
 
-from coord_client.client import Client
+from coord_client.base_client import BaseClient
 from coord_client.recipes.holding import Held, SingleEntry, holding
 from coord_client.recipes.queueing import READ_RULES, WRITE_RULES, Contender, ContenderQueue, Layout
 
@@ -33,7 +33,7 @@ class ReadWriteLock:
 
     def __init__(
         self,
-        client: Client,
+        client: BaseClient,
         path: str,
         *,
         name: str | None = None,

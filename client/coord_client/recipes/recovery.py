@@ -6,9 +6,9 @@ from typing import Final, TypeVar
 
 import anyio
 
-from coord_client.client import Client
+from coord_client.base_client import BaseClient
 from coord_client.recipes.background import RETRY_PAUSE
-from coord_client.session import SessionState
+from coord_client.session_state import SessionState
 from coord_client.watches import Change
 from coord_protocol.errors import (
     ClientClosed,
@@ -50,7 +50,7 @@ async def forever(operation: Callable[[], Awaitable[None]]) -> None:
             await anyio.sleep(RETRY_PAUSE)
 
 
-async def clean_up(client: Client, delete: Callable[[], Awaitable[None]]) -> None:
+async def clean_up(client: BaseClient, delete: Callable[[], Awaitable[None]]) -> None:
     """Run `delete` now if possible, otherwise in the background as soon as possible. Never raises.
 
     A permanent error ends the attempts: the znode is deleted already, or this client may not delete it.
@@ -70,7 +70,7 @@ async def clean_up(client: Client, delete: Callable[[], Awaitable[None]]) -> Non
     client.start_soon(later)
 
 
-async def children_and_watch(client: Client, path: str) -> tuple[list[str], Change]:
+async def children_and_watch(client: BaseClient, path: str) -> tuple[list[str], Change]:
     """Like `Client.get_children_and_watch`, but if `path` does not exist, watch for its creation."""
     while True:
         with suppress(NoNode):

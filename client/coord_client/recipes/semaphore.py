@@ -24,7 +24,7 @@ from typing import Final
 
 import anyio
 
-from coord_client.client import Client
+from coord_client.base_client import BaseClient
 from coord_client.parents import create_in_containers
 from coord_client.recipes.contenders import ContenderNode
 from coord_client.recipes.holding import Held, SingleEntry, holding
@@ -51,7 +51,7 @@ class Semaphore:
 
     def __init__(
         self,
-        client: Client,
+        client: BaseClient,
         path: str,
         permits: int,
         *,

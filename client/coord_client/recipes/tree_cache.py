@@ -37,14 +37,16 @@ from typing import Final
 
 import anyio
 
-from coord_client.client import Client, Znode
+from coord_client.base_client import BaseClient
+from coord_client.connection import NO_SESSION
 from coord_client.recipes.background import RETRY_PAUSE, running
 from coord_client.recipes.feed import Feed
 from coord_client.recipes.readings import Reading, Readings
 from coord_client.recipes.subtree import ChangeKind, Subtree, TreeChange
-from coord_client.session import SessionState
+from coord_client.session_state import SessionState
 from coord_client.signals import Event, Mailbox, new_event
 from coord_client.watches import DEFAULT_STREAM_SIZE
+from coord_client.znode import Znode
 from coord_protocol.arguments import require_type
 from coord_protocol.errors import (
     ClientClosed,
@@ -71,7 +73,7 @@ class TreeCache:
 
     def __init__(
         self,
-        client: Client,
+        client: BaseClient,
         path: str,
         *,
         depth: int | None = None,
@@ -90,7 +92,7 @@ class TreeCache:
         self._since = float("-inf")
         self._is_interrupted = False
         """Whether the connection was lost since the last load started; another load will follow then."""
-        self._synced_session = 0
+        self._synced_session = NO_SESSION
         self._opened: Event | None = None
         """Set when the first load is done; None after that."""
         self._failure: Exception | None = None
@@ -320,7 +322,7 @@ class TreeCache:
         behind.
         """
         session_id = self._client.session_id
-        if session_id == 0 or session_id != self._synced_session:
+        if session_id == NO_SESSION or session_id != self._synced_session:
             await self._client.sync(self.path)
             self._synced_session = session_id
 

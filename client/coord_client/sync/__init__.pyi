@@ -215,11 +215,10 @@ class Change:
     def has_fired(self) -> bool:
         """True if the change has happened."""
 
-    @property
-    def on_fire(self) -> Callable[[WatchEvent], None] | None:
-        """Function to call with the event, in the task that reads the connection. It must not raise or wait.
+    def add_callback(self, callback: Callable[[WatchEvent], None]) -> None:
+        """Have `callback` called with the event, in the task that reads the connection. It must not raise or wait.
 
-        Called at once if the event came first: it may be received together with the answer to the read."""
+        `callback` is called at once if the event has arrived already, for example with the answer to the read."""
 
     def cancel(self) -> None:
         """Stop waiting for the change. The watch stays on the server, and its event is ignored."""
@@ -228,13 +227,325 @@ class Change:
         """Report that the server watches. `forget` removes this object from the registry."""
 
     def fire(self, event: WatchEvent) -> None:
-        """Report the event to the waiting task and to `on_fire`."""
+        """Report the event to the waiting task and to the callbacks."""
 
     def fail(self, failure: Exception) -> None:
         """Report that the watch has ended without an event."""
 
-class Client:
-    """Operations of one session. Created by `connect`; unusable after the end of its scope."""
+class Client(_BaseClient):
+    """All operations of one session. `connect` creates a client, which is unusable after the end of that scope."""
+
+    def status(self) -> ServerStatus:
+        """Return the server's status: its own state and that of its cluster."""
+
+    def head(self) -> HistoryHead:
+        """Return the head of the cluster's history: a hash of everything committed before this call.
+
+        Store it outside of the cluster, and verify later with `prove` that this history was not changed."""
+
+    def prove(self, head: HistoryHead | None = None, *, zxid: int = 0) -> HistoryHead:
+        """Verify that the cluster's history still begins with everything before `head`, and return the current head.
+
+        `zxid`: a write (`Stat.mzxid`) that the history must contain. Raises `HistoryChanged` if the proof fails, and
+        `ProofUnavailable` if the log after `head` or that write is deleted. Servers keep the newest 64 MiB or more, so
+        store the returned head for the next call."""
+
+    def lease(self, ttl: float = ..., *, name: str | None = None, meta: bytes = b"") -> AbstractContextManager[Lease]:
+        """Grant a lease: `with client.lease(ttl=10, name="nightly") as lease: …`; see `coord_client.leases`.
+
+        `ttl`: seconds, at least one. `name` (by default the client's) and `meta` are shown in the list of leases."""
+
+    def resume_lease(self, key: LeaseKey) -> AbstractContextManager[Lease]:
+        """Take over a lease: `with client.resume_lease(LeaseKey.parse(text)) as lease: …`.
+
+        It was detached, or its holder has died. Raises `NoLease` if it has ended."""
+
+    def leases(self, kind: Literal["", "lease", "session"] = "", *, with_znodes: bool = True) -> list[LeaseInfo]:
+        """List all leases and sessions, or one kind, with name, znodes and remaining time, read in pages.
+
+        `znodes` are paths on the server, without regard to the chroot, as some may be outside of it. ACLs may hide
+        paths and names: see `LeaseInfo`. Without `with_znodes`, the znodes are only counted."""
+
+    def lease_info(self, lease_id: int, *, with_znodes: bool = True) -> LeaseInfo:
+        """Return one lease or session, as `leases` does. Raises `NoLease`."""
+
+    def revoke_lease(self, key: LeaseKey) -> None:
+        """End a lease now and delete its znodes.
+
+        Raises `NoLease` if it has ended already, possibly by an earlier try of this call whose answer was lost."""
+
+    def end_lease(self, lease_id: int) -> None:
+        """End any lease or session and delete its znodes. Requires operator rights. Raises `NoLease`.
+
+        Operators are clients with the credentials of `super`, and processes on the server's machine that run as the
+        server's user or as root. Others get `NotOperator`. The client of a session gets `SessionExpired` at once. The
+        holder of a lease learns of the end with its next keep-alive; until then it and a new owner may both rely on the
+        same znode."""
+
+    def snapshot(self) -> SnapshotResponse:
+        """Tell the server to write a snapshot to its disk, and wait for it. Requires operator rights, see `end_lease`.
+
+        Without the credentials of `super`, a server on this machine writes it: the connected one, if possible. The
+        snapshot has everything applied before the request. Servers also write snapshots by themselves as their logs
+        grow."""
+
+    def change_members(
+        self,
+        joining: Sequence[JoiningMember] = (),
+        leaving: Sequence[int] = (),
+        *,
+        version: int = ...,
+        force: bool = False,
+    ) -> None:
+        """Begin a change of the cluster's members; `status().change` reports its progress. Requires operator rights.
+
+        A joining member becomes a voter when it has caught up, unless it is to be a learner; at that moment members in
+        `leaving` lose their votes. A present member in `joining` gets the new address or role. `version`: index of the
+        configuration to change, or -1 for any. Raises `BadVersion`, `ChangeRefused`, `NotOperator`.
+
+        With CRDT subtrees, the change is given up if a leaving member is down. `force` removes it, and loses the
+        writes that only it has."""
+
+    def transfer_leadership(self, to: int = 0) -> None:
+        """Tell the leader to transfer leadership to member `to`, or with 0 to any voter. Requires operator rights.
+
+        The client must be connected to the leader. Returns when the transfer has begun; `status()` names the leader.
+        Raises `NotLeader`, `ChangeRefused` if a transfer is impossible, and `NotOperator`."""
+
+    def set_policy(
+        self, path: str, policy: Policy | str, *, acl: Sequence[ACL] | None = None, timeout: float = ...
+    ) -> None:
+        """Set the policy of a subtree for all clients: `client.set_policy("/totals", "kind=crdt type=counter")`.
+
+        Requires ADMIN permission on `path`. For `kind=crdt` and `kind=chain`, a missing `path` is created with `acl`,
+        as in `ensure_path`. A new CRDT subtree must be empty, or `NotEmpty` is raised. A policy that
+        conflicts with a policy above or below `path` raises `BadArguments`.
+
+        The call waits for all members in a new cluster, and when it replaces a CRDT policy (see `clear_policy`). After
+        `timeout` seconds it raises `ExtensionError`, and the subtree keeps its old policy."""
+
+    def get_policy(self, path: str, *, inherited: bool = False) -> Policy | None:
+        """Return the policy that was set for `path`, or None. `str(policy)` is its text.
+
+        With `inherited`, return the policy that applies to `path`, which may be the policy of an ancestor."""
+
+    def clear_policy(self, path: str, *, timeout: float = ...) -> bool:
+        """Remove the policy that was set for `path`, and return whether there was one. The znodes remain.
+
+        A CRDT subtree refuses writes while the call waits for the last deltas of all members. After `timeout` seconds
+        the call raises `ExtensionError`, and the subtree keeps its policy and accepts writes again."""
+
+    def counter(self, path: str) -> _CrdtCounter:
+        """Return a CRDT counter, in a subtree with `kind=crdt type=counter`: `client.counter(path).add(5)`.
+
+        The ordinary counter, which needs no policy and gives unique values, is `coord_client.recipes.Counter`."""
+
+    def max_register(self, path: str) -> _CrdtMaxRegister:
+        """Return a max-register, in a subtree with `kind=crdt type=max`: `client.max_register(path).write(7)`."""
+
+    def register(self, path: str) -> _CrdtRegister:
+        """Return a register, in a subtree with `kind=crdt type=register`: `client.register(path).write("on")`."""
+
+    def grow_only_set(self, path: str) -> _CrdtSet:
+        """Return a set, in a subtree with `kind=crdt type=set`: `client.grow_only_set(path).add("name")`."""
+
+    def lock(
+        self,
+        path: str,
+        *,
+        name: str | None = None,
+        timeout: float | None = None,
+        margin: float = 0.0,
+        layout: Layout = "kazoo",
+        extra_patterns: tuple[str, ...] = (),
+    ) -> Lock:
+        """Return a lock: `with client.lock(path) as held: …`; see `coord_client.recipes.lock`."""
+
+    def election(
+        self,
+        path: str,
+        *,
+        name: str | None = None,
+        timeout: float | None = None,
+        margin: float = 0.0,
+        layout: Layout = "kazoo",
+    ) -> Election:
+        """Return an election: `with client.election(path) as …`; see `coord_client.recipes.election`."""
+
+    def once_per(self, path: str, interval: float, *, wait: bool = False) -> AbstractContextManager[Held | None]:
+        """Run a job on one worker per `interval` seconds: `with client.once_per(path, 60) as run: if run: …`.
+
+        The other workers get None, or `wait` for a later period. See `coord_client.recipes.once` for the guarantee."""
+
+    def close(self) -> None:
+        """End the session; its ephemeral znodes and locks are deleted at once. Further calls do nothing.
+
+        In a child process after a fork, this also does nothing, as the session belongs to the parent."""
+
+    def __enter__(self) -> Self: ...
+    def __exit__(self, kind: object, error: object, trace: object) -> None: ...
+
+class Lease:
+    """A lease that this client keeps alive."""
+
+    key: LeaseKey
+    id: int
+    name: str
+    ttl: float
+
+    def __init__(self, client: _BaseClient, key: LeaseKey, name: str, ttl: float, confirmed_at: float) -> None: ...
+    @property
+    def deadline(self) -> float:
+        """Time until which the lease is known to be alive, on the clock of `anyio.current_time()`.
+
+        Keep-alives extend it."""
+
+    def remaining(self) -> float:
+        """Return the seconds until the deadline; 0 if the lease has ended or its scope was left."""
+
+    @property
+    def lost(self) -> str | None:
+        """Reason why work under the lease must stop; None while it may continue."""
+
+    def check(self) -> None:
+        """Raise `LeaseLost` if work under the lease must stop."""
+
+    def wait_lost(self) -> str:
+        """Wait until work under the lease must stop, and return the reason.
+
+        For tasks outside of the body, as these are not cancelled with it. Also returns when the body ends normally."""
+
+    def detach(self) -> LeaseKey:
+        """Keep the lease at the end of the scope, and return its key.
+
+        The lease then ends after its ttl, unless a process takes it over with the key."""
+
+    @overload
+    def create(
+        self,
+        path: str,
+        data: bytes = ...,
+        *,
+        sequence: bool = ...,
+        acl: Sequence[ACL] | None = ...,
+        make_parents: bool = ...,
+        include_stat: Literal[False] = ...,
+    ) -> str: ...
+    @overload
+    def create(
+        self,
+        path: str,
+        data: bytes = ...,
+        *,
+        sequence: bool = ...,
+        acl: Sequence[ACL] | None = ...,
+        make_parents: bool = ...,
+        include_stat: Literal[True],
+    ) -> tuple[str, Stat]: ...
+    def fence(self, path: str) -> Check:
+        """Return a check that refuses a transaction (`NoNode`) if our znode `path` was deleted. Put it first.
+
+        Only for znodes created with `sequence`: at another path, another client may have created a new znode."""
+
+class Transaction:
+    """List of operations that `commit` sends."""
+
+    operations: list[Op]
+
+    def __init__(self, send: Callable[[list[Op]], Awaitable[list[OpResult]]], *first: Op) -> None: ...
+    def check(self, path: str, version: int = ...) -> Self:
+        """Refuse the transaction unless `path` exists and has `version`."""
+
+    def create(
+        self,
+        path: str,
+        data: bytes = b"",
+        *,
+        ephemeral: bool = False,
+        sequence: bool = False,
+        acl: Sequence[ACL] | None = None,
+    ) -> Self:
+        """Create `path`, with the client's `default_acl` unless `acl` is given."""
+
+    def set(self, path: str, data: bytes, version: int = ...) -> Self:
+        """Write the data of `path`."""
+
+    def delete(self, path: str, version: int = ...) -> Self:
+        """Delete `path`."""
+
+    def commit(self) -> list[OpResult]:
+        """Apply all operations and return their results, or raise the error of the operation that was refused."""
+
+class WatchStream:
+    """Events of a persistent watch, for one reader: `for event in stream`.
+
+    It keeps `size` events for a slow reader. If there are more, the reader gets those and then `WatchOverflow`."""
+
+    path: str
+    mode: AddWatchMode
+
+    def __init__(self, path: str, mode: AddWatchMode, size: int) -> None: ...
+    def put(self, event: WatchEvent) -> None:
+        """Add an event for the reader."""
+
+    def close(self, failure: Exception | None = None) -> None:
+        """End the stream, with an exception if given."""
+
+    def __iter__(self) -> Self: ...
+    def __next__(self) -> WatchEvent: ...
+
+class _CrdtCounter:
+    """A whole number that clients add to at any server, also without a quorum. `Client.counter` returns it.
+
+    Two additions may return the same value, so do not use it for ids or limits. `coord_client.recipes.Counter` is the
+    ordinary counter: it needs no policy, and puts all additions in one order."""
+
+    def add(self, amount: int = 1) -> int:
+        """Add `amount`, which may be negative, and return the value on this server.
+
+        Raises `ExtensionError` if this client has begun 1,000 more additions since one that has no reply yet."""
+
+    def value(self) -> int:
+        """Return the value on this server; 0 if no client has added to it."""
+
+class _CrdtMaxRegister:
+    """The highest whole number that any client has written. `Client.max_register` returns it."""
+
+    def write(self, number: int) -> int:
+        """Raise the value to `number` unless it is higher already, and return the value on this server."""
+
+    def value(self) -> int | None:
+        """Return the value on this server; None if no client has written one. Creating the znode without data, as
+        `Client.ensure_path` does, writes 0."""
+
+class _CrdtRegister:
+    """One line of text, or several texts if clients have written at the same time. `Client.register` returns it."""
+
+    def read(self) -> Texts:
+        """Return the current texts; none if no client has written one."""
+
+    def write(self, text: str, seen: bytes | None = None) -> Texts:
+        """Replace the texts that were read with `seen`, or by default all texts that this server has.
+
+        A text that this server has not received yet is not replaced. An empty `text` clears the register: it reads as
+        no texts, unless another client has written one at the same time.
+
+        Returns the current texts. Raises `ConnectionLost` if the reply is lost: the write may have been applied."""
+
+class _CrdtSet:
+    """A set of names that only grows. Each element is a child of the set's znode. `Client.grow_only_set` returns it."""
+
+    def add(self, element: str) -> None:
+        """Add an element, which must be a valid name of a znode. Adding it again has no effect."""
+
+    def contains(self, element: str) -> bool:
+        """Return whether this server has the element."""
+
+    def elements(self) -> frozenset[str]:
+        """Return the elements that this server has; none if no client has added one."""
+
+class _BaseClient:
+    """The state of a session, and its reads, writes, transactions and watches."""
 
     name: str | None
     default_acl: tuple[ACL, ...]
@@ -255,6 +566,15 @@ class Client:
     @property
     def session_deadline(self) -> float:
         """Time until which the session is known to be alive, on the clock of `anyio.current_time()`."""
+
+    @property
+    def is_read_only(self) -> bool:
+        """Whether the server of the latest connection had no quorum; see `read_only` of `connect`."""
+
+    def require_quorum(self) -> None:
+        """Make later connections only to servers with a quorum, as without `connect(read_only=True)`.
+
+        The current connection stays open."""
 
     @overload
     def create(
@@ -369,269 +689,10 @@ class Client:
         children. `path` need not exist. After a reconnect, an event with `is_gap` says that events may be missing. The
         iteration raises `WatchOverflow` if the reader is more than `size` events behind, and `SessionExpired`."""
 
-    def status(self) -> ServerStatus:
-        """Return the server's status: its own state and that of its cluster."""
-
-    def head(self) -> HistoryHead:
-        """Return the head of the cluster's history: a hash of everything committed before this call.
-
-        Store it outside of the cluster, and verify later with `prove` that this history was not changed."""
-
-    def prove(self, head: HistoryHead | None = None, *, zxid: int = 0) -> HistoryHead:
-        """Verify that the cluster's history still begins with everything before `head`, and return the current head.
-
-        `zxid`: a write (`Stat.mzxid`) that the history must contain. Raises `HistoryChanged` if the proof fails, and
-        `ProofUnavailable` if the log after `head` or that write is deleted. Servers keep the newest 64 MiB or more, so
-        store the returned head for the next call."""
-
-    def lease(self, ttl: float = ..., *, name: str | None = None, meta: bytes = b"") -> AbstractContextManager[Lease]:
-        """Grant a lease: `with client.lease(ttl=10, name="nightly") as lease: …`; see `coord_client.leases`.
-
-        `ttl`: seconds, at least one. `name` (by default the client's) and `meta` are shown in the list of leases."""
-
-    def resume_lease(self, key: LeaseKey) -> AbstractContextManager[Lease]:
-        """Take over a lease: `with client.resume_lease(LeaseKey.parse(text)) as lease: …`.
-
-        It was detached, or its holder has died. Raises `NoLease` if it has ended."""
-
-    def leases(self, kind: Literal["", "lease", "session"] = "", *, with_znodes: bool = True) -> list[LeaseInfo]:
-        """List all leases and sessions, or one kind, with name, znodes and remaining time, read in pages.
-
-        `znodes` are paths on the server, without regard to the chroot, as some may be outside of it. ACLs may hide
-        paths and names: see `LeaseInfo`. Without `with_znodes`, the znodes are only counted."""
-
-    def lease_info(self, lease_id: int, *, with_znodes: bool = True) -> LeaseInfo:
-        """Return one lease or session, as `leases` does. Raises `NoLease`."""
-
-    def revoke_lease(self, key: LeaseKey) -> None:
-        """End a lease now and delete its znodes.
-
-        Raises `NoLease` if it has ended already, possibly by an earlier try of this call whose answer was lost."""
-
-    def end_lease(self, lease_id: int) -> None:
-        """End any lease or session and delete its znodes. Requires operator rights. Raises `NoLease`.
-
-        Operators are clients with the credentials of `super`, and processes on the server's machine that run as the
-        server's user or as root. Others get `NotOperator`. The client of a session gets `SessionExpired` at once. The
-        holder of a lease learns of the end with its next keep-alive; until then it and a new owner may both rely on the
-        same znode."""
-
-    def snapshot(self) -> SnapshotResponse:
-        """Tell the server to write a snapshot to its disk, and wait for it. Requires operator rights, see `end_lease`.
-
-        Without the credentials of `super`, a server on this machine writes it: the connected one, if possible. The
-        snapshot has everything applied before the request. Servers also write snapshots by themselves as their logs
-        grow."""
-
-    def change_members(
-        self,
-        joining: Sequence[JoiningMember] = (),
-        leaving: Sequence[int] = (),
-        *,
-        version: int = -1,
-        force: bool = False,
-    ) -> None:
-        """Begin a change of the cluster's members; `status().change` reports its progress. Requires operator rights.
-
-        A joining member becomes a voter when it has caught up, unless it is to be a learner; at that moment members in
-        `leaving` lose their votes. A present member in `joining` gets the new address or role. `version`: index of the
-        configuration to change, or -1 for any. Raises `BadVersion`, `ChangeRefused`, `NotOperator`.
-
-        With CRDT subtrees, the change is given up if a leaving member is down. `force` removes it, and loses the
-        writes that only it has."""
-
-    def transfer_leadership(self, to: int = 0) -> None:
-        """Tell the leader to transfer leadership to member `to`, or with 0 to any voter. Requires operator rights.
-
-        The client must be connected to the leader. Returns when the transfer has begun; `status()` names the leader.
-        Raises `NotLeader`, `ChangeRefused` if a transfer is impossible, and `NotOperator`."""
-
-    def set_policy(
-        self, path: str, policy: Policy | str, *, acl: Sequence[ACL] | None = None, timeout: float = ...
-    ) -> None:
-        """Set the policy of a subtree for all clients: `client.set_policy("/totals", "kind=crdt type=counter")`.
-
-        Requires ADMIN permission on `path`. For `kind=crdt` and `kind=chain`, a missing `path` is created with `acl`,
-        as in `ensure_path`. A new CRDT subtree must be empty, or `NotEmpty` is raised. A policy that
-        conflicts with a policy above or below `path` raises `BadArguments`.
-
-        The call waits for all members in a new cluster, and when it replaces a CRDT policy (see `clear_policy`). After
-        `timeout` seconds it raises `ExtensionError`, and the subtree keeps its old policy."""
-
-    def get_policy(self, path: str, *, inherited: bool = False) -> Policy | None:
-        """Return the policy that was set for `path`, or None. `str(policy)` is its text.
-
-        With `inherited`, return the policy that applies to `path`, which may be the policy of an ancestor."""
-
-    def clear_policy(self, path: str, *, timeout: float = ...) -> bool:
-        """Remove the policy that was set for `path`, and return whether there was one. The znodes remain.
-
-        A CRDT subtree refuses writes while the call waits for the last deltas of all members. After `timeout` seconds
-        the call raises `ExtensionError`, and the subtree keeps its policy and accepts writes again."""
-
-    def counter(self, path: str) -> _CrdtCounter:
-        """Return a CRDT counter, in a subtree with `kind=crdt type=counter`: `client.counter(path).add(5)`.
-
-        The ordinary counter, which needs no policy and gives unique values, is `coord_client.recipes.Counter`."""
-
-    def max_register(self, path: str) -> _CrdtMaxRegister:
-        """Return a max-register, in a subtree with `kind=crdt type=max`: `client.max_register(path).write(7)`."""
-
-    def register(self, path: str) -> _CrdtRegister:
-        """Return a register, in a subtree with `kind=crdt type=register`: `client.register(path).write("on")`."""
-
-    def grow_only_set(self, path: str) -> _CrdtSet:
-        """Return a set, in a subtree with `kind=crdt type=set`: `client.grow_only_set(path).add("name")`."""
-
-    def lock(
-        self,
-        path: str,
-        *,
-        name: str | None = None,
-        timeout: float | None = None,
-        margin: float = 0.0,
-        layout: Layout = "kazoo",
-        extra_patterns: tuple[str, ...] = (),
-    ) -> Lock:
-        """Return a lock: `with client.lock(path) as held: …`; see `coord_client.recipes.lock`."""
-
-    def election(
-        self,
-        path: str,
-        *,
-        name: str | None = None,
-        timeout: float | None = None,
-        margin: float = 0.0,
-        layout: Layout = "kazoo",
-    ) -> Election:
-        """Return an election: `with client.election(path) as …`; see `coord_client.recipes.election`."""
-
-    def once_per(self, path: str, interval: float, *, wait: bool = False) -> AbstractContextManager[Held | None]:
-        """Run a job on one worker per `interval` seconds: `with client.once_per(path, 60) as run: if run: …`.
-
-        The other workers get None, or `wait` for a later period. See `coord_client.recipes.once` for the guarantee."""
-
     def start_soon(self, function: Callable[..., Coroutine[Any, Any, None]], *args: object) -> None:
         """Run a function in the background until the client is closed; do nothing if it is closed already.
 
         The function must handle its own errors."""
-
-    def close(self) -> None:
-        """End the session; its ephemeral znodes and locks are deleted at once. Further calls do nothing.
-
-        In a child process after a fork, this also does nothing, as the session belongs to the parent."""
-
-    def __enter__(self) -> Self: ...
-    def __exit__(self, kind: object, error: object, trace: object) -> None: ...
-
-class Lease:
-    """A lease that this client keeps alive."""
-
-    key: LeaseKey
-    id: int
-    name: str
-    ttl: float
-
-    def __init__(self, client: Client, key: LeaseKey, name: str, ttl: float, confirmed_at: float) -> None: ...
-    @property
-    def deadline(self) -> float:
-        """Time until which the lease is known to be alive, on the clock of `anyio.current_time()`.
-
-        Keep-alives extend it."""
-
-    def remaining(self) -> float:
-        """Return the seconds until the deadline; 0 if the lease has ended or its scope was left."""
-
-    @property
-    def lost(self) -> str | None:
-        """Reason why work under the lease must stop; None while it may continue."""
-
-    def check(self) -> None:
-        """Raise `LeaseLost` if work under the lease must stop."""
-
-    def wait_lost(self) -> str:
-        """Wait until work under the lease must stop, and return the reason.
-
-        For tasks outside of the body, as these are not cancelled with it. Also returns when the body ends normally."""
-
-    def detach(self) -> LeaseKey:
-        """Keep the lease at the end of the scope, and return its key.
-
-        The lease then ends after its ttl, unless a process takes it over with the key."""
-
-    @overload
-    def create(
-        self,
-        path: str,
-        data: bytes = ...,
-        *,
-        sequence: bool = ...,
-        acl: Sequence[ACL] | None = ...,
-        make_parents: bool = ...,
-        include_stat: Literal[False] = ...,
-    ) -> str: ...
-    @overload
-    def create(
-        self,
-        path: str,
-        data: bytes = ...,
-        *,
-        sequence: bool = ...,
-        acl: Sequence[ACL] | None = ...,
-        make_parents: bool = ...,
-        include_stat: Literal[True],
-    ) -> tuple[str, Stat]: ...
-    def fence(self, path: str) -> Check:
-        """Return a check that refuses a transaction (`NoNode`) if our znode `path` was deleted. Put it first.
-
-        Only for znodes created with `sequence`: at another path, another client may have created a new znode."""
-
-class Transaction:
-    """List of operations that `commit` sends."""
-
-    operations: list[Op]
-
-    def __init__(self, send: Callable[[list[Op]], Awaitable[list[OpResult]]], *first: Op) -> None: ...
-    def check(self, path: str, version: int = ...) -> Self:
-        """Refuse the transaction unless `path` exists and has `version`."""
-
-    def create(
-        self,
-        path: str,
-        data: bytes = b"",
-        *,
-        ephemeral: bool = False,
-        sequence: bool = False,
-        acl: Sequence[ACL] | None = None,
-    ) -> Self:
-        """Create `path`, with the client's `default_acl` unless `acl` is given."""
-
-    def set(self, path: str, data: bytes, version: int = ...) -> Self:
-        """Write the data of `path`."""
-
-    def delete(self, path: str, version: int = ...) -> Self:
-        """Delete `path`."""
-
-    def commit(self) -> list[OpResult]:
-        """Apply all operations and return their results, or raise the error of the operation that was refused."""
-
-class WatchStream:
-    """Events of a persistent watch, for one reader: `for event in stream`.
-
-    It keeps `size` events for a slow reader. If there are more, the reader gets those and then `WatchOverflow`."""
-
-    path: str
-    mode: AddWatchMode
-
-    def __init__(self, path: str, mode: AddWatchMode, size: int) -> None: ...
-    def put(self, event: WatchEvent) -> None:
-        """Add an event for the reader."""
-
-    def close(self, failure: Exception | None = None) -> None:
-        """End the stream, with an exception if given."""
-
-    def __iter__(self) -> Self: ...
-    def __next__(self) -> WatchEvent: ...
 
 class _Mailbox(Generic[T]):
     """Queue of at most `size` items for one reader. Iteration ends when it is closed, with an exception or without."""
@@ -664,53 +725,3 @@ class _Reads:
 
     def get_children(self, path: str) -> Answer[list[str]]:
         """Names of the children, in no defined order. Raises `NoNode`, `StaleState`, `NotLeader`."""
-
-class _CrdtCounter:
-    """A whole number that clients add to at any server, also without a quorum. `Client.counter` returns it.
-
-    Two additions may return the same value, so do not use it for ids or limits. `coord_client.recipes.Counter` is the
-    ordinary counter: it needs no policy, and puts all additions in one order."""
-
-    def add(self, amount: int = 1) -> int:
-        """Add `amount`, which may be negative, and return the value on this server.
-
-        Raises `ExtensionError` if this client has begun 1,000 more additions since one that has no reply yet."""
-
-    def value(self) -> int:
-        """Return the value on this server; 0 if no client has added to it."""
-
-class _CrdtMaxRegister:
-    """The highest whole number that any client has written. `Client.max_register` returns it."""
-
-    def write(self, number: int) -> int:
-        """Raise the value to `number` unless it is higher already, and return the value on this server."""
-
-    def value(self) -> int | None:
-        """Return the value on this server; None if no client has written one. Creating the znode without data, as
-        `Client.ensure_path` does, writes 0."""
-
-class _CrdtRegister:
-    """One line of text, or several texts if clients have written at the same time. `Client.register` returns it."""
-
-    def read(self) -> Texts:
-        """Return the current texts; none if no client has written one."""
-
-    def write(self, text: str, seen: bytes | None = None) -> Texts:
-        """Replace the texts that were read with `seen`, or by default all texts that this server has.
-
-        A text that this server has not received yet is not replaced. An empty `text` clears the register: it reads as
-        no texts, unless another client has written one at the same time.
-
-        Returns the current texts. Raises `ConnectionLost` if the reply is lost: the write may have been applied."""
-
-class _CrdtSet:
-    """A set of names that only grows. Each element is a child of the set's znode. `Client.grow_only_set` returns it."""
-
-    def add(self, element: str) -> None:
-        """Add an element, which must be a valid name of a znode. Adding it again has no effect."""
-
-    def contains(self, element: str) -> bool:
-        """Return whether this server has the element."""
-
-    def elements(self) -> frozenset[str]:
-        """Return the elements that this server has; none if no client has added one."""

@@ -22,7 +22,7 @@ from contextlib import AbstractAsyncContextManager
 from enum import Enum
 from typing import Any, Final, Self
 
-from coord_client.client import Client
+from coord_client.base_client import BaseClient
 from coord_client.sync.portal import Portal, the_portal
 from coord_client.sync.scope import Scope
 
@@ -128,7 +128,7 @@ _making = threading.RLock()  # else two threads could generate two facades for o
 
 
 def _make(kind: type) -> type[Facade]:
-    root = ClientFacade if kind is Client else Facade
+    root = ClientFacade if kind is BaseClient else Facade
     bases = tuple(base for base in map(facade_of, kind.__bases__) if base is not None) or (root,)
     members: dict[str, Any] = {
         "__doc__": for_threads(kind.__doc__),

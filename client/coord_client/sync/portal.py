@@ -23,16 +23,14 @@ import sys
 import threading
 from collections.abc import Awaitable, Callable
 from types import FrameType
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final, Protocol
 
 import anyio
 
 from coord_client.platform import call_in_forked_children
+from coord_client.signals import Event
 from coord_client.sync.loop import AsyncioLoop, Loop
 from coord_protocol.errors import LocalProtocolError
-
-if TYPE_CHECKING:
-    from coord_client.sync.scope import Scope
 
 STOP_TIMEOUT: Final = 3.0  # seconds to close all clients at the interpreter's exit; more than `CLOSE_TIMEOUT`
 _FORKED: Final = (
@@ -58,6 +56,23 @@ class Interrupted(BaseException):
     """A call was cancelled, by `Portal.interrupt` or by the end of the event loop."""
 
 
+class OpenScope(Protocol):
+    """A `with` block that a thread has entered, as the portal sees it. `coord_client.sync.scope` implements it."""
+
+    is_client: bool
+    """Whether this is the scope of `connect`."""
+    left: Event
+    """Set to make the scope run its exit."""
+    closed: Event
+    """Set when the scope's exit has finished, or its entry has failed."""
+
+    def encloses(self, frame: FrameType | None) -> bool:
+        """Return whether `frame` belongs to the scope's body, or is called from the body."""
+
+    def ended(self) -> ScopeEnded:
+        """Return the exception for blocking calls from the body of the ended scope."""
+
+
 class Call:
     """One call from a thread to the loop. All methods but `wait` run in the loop."""
 
@@ -75,7 +90,7 @@ class Call:
         "thread",
     )
 
-    def __init__(self, portal: Portal, start: Callable[[Call], object], *, leaves: Scope | None = None) -> None:
+    def __init__(self, portal: Portal, start: Callable[[Call], object], *, leaves: OpenScope | None = None) -> None:
         """`start` is called in the loop. It finishes the call, or starts a task that does."""
         self._portal = portal
         self.thread = threading.get_ident()
@@ -151,9 +166,9 @@ class Portal:
 
     def __init__(self, loop: Loop) -> None:
         self.loop = loop
-        self.scopes: dict[Scope, None] = {}
+        self.scopes: dict[OpenScope, None] = {}
         """All open scopes, in the order of entry."""
-        self.ended_scopes: list[Scope] = []
+        self.ended_scopes: list[OpenScope] = []
         """Scopes that have ended and are not left yet."""
         self._refusal: str | None = None
         """Reason why calls are refused; None while they are accepted."""
@@ -231,14 +246,14 @@ class Portal:
 
     # In the loop.
 
-    def ended_scope_around(self, call: Call) -> Scope | None:
+    def ended_scope_around(self, call: Call) -> OpenScope | None:
         """Return an ended scope whose body makes this call, or None."""
         for scope in self.ended_scopes:
             if scope.encloses(self._calls.get(call)):
                 return scope
         return None
 
-    def cancel_calls_in(self, scope: Scope) -> None:
+    def cancel_calls_in(self, scope: OpenScope) -> None:
         """Cancel the calls that the body of `scope` waits for, except those that close a client."""
         for call, frame in self._calls.copy().items():
             # A call that has not begun checks `ended_scopes` itself, and only if it has to wait.

@@ -7,15 +7,15 @@ from contextlib import AbstractContextManager
 from types import TracebackType
 from typing import Any, Generic, Literal, overload
 
-from coord_client.client import Znode
 from coord_client.recipes import Added, Contender, Member, Service
 from coord_client.recipes.config_cache import ConfigState, RejectedData, T
 from coord_client.recipes.counter import Number
 from coord_client.recipes.key_value_map import Absent, Codec, MapChange, RejectedEntry, V
 from coord_client.recipes.queueing import Layout
 from coord_client.recipes.subtree import TreeChange
-from coord_client.sync import Client, _Mailbox
+from coord_client.sync import _BaseClient, _Mailbox
 from coord_client.transaction import Check, Op
+from coord_client.znode import Znode
 from coord_protocol.records import Stat
 
 __all__ = [
@@ -47,7 +47,7 @@ class Barrier:
 
     path: str
 
-    def __init__(self, client: Client, path: str) -> None: ...
+    def __init__(self, client: _BaseClient, path: str) -> None: ...
     def create(self) -> None:
         """Create the barrier if it does not exist. Missing parents become containers."""
 
@@ -68,9 +68,9 @@ class ConfigCache(Generic[T]):
     path: str
 
     @overload
-    def __init__(self: ConfigCache[bytes], client: Client, path: str, *, default: bytes = ...) -> None: ...
+    def __init__(self: ConfigCache[bytes], client: _BaseClient, path: str, *, default: bytes = ...) -> None: ...
     @overload
-    def __init__(self, client: Client, path: str, *, parse: Callable[[bytes], T], default: T = ...) -> None: ...
+    def __init__(self, client: _BaseClient, path: str, *, parse: Callable[[bytes], T], default: T = ...) -> None: ...
     @property
     def value(self) -> T:
         """Latest valid value. Raises `NoNode` if there is none and no default."""
@@ -121,11 +121,11 @@ class Counter(Generic[Number]):
 
     @overload
     def __init__(
-        self: Counter[int], client: Client, path: str, *, default: int = ..., ttl: float | None = ...
+        self: Counter[int], client: _BaseClient, path: str, *, default: int = ..., ttl: float | None = ...
     ) -> None: ...
     @overload
     def __init__(
-        self: Counter[float], client: Client, path: str, *, default: float, ttl: float | None = ...
+        self: Counter[float], client: _BaseClient, path: str, *, default: float, ttl: float | None = ...
     ) -> None: ...
     def value(self) -> Number:
         """Return the number, or the default if the znode does not exist.
@@ -144,7 +144,7 @@ class DoubleBarrier:
     timeout: float | None
 
     def __init__(
-        self, client: Client, path: str, count: int, *, name: str | None = None, timeout: float | None = None
+        self, client: _BaseClient, path: str, count: int, *, name: str | None = None, timeout: float | None = None
     ) -> None: ...
     def __enter__(self) -> None:
         """Return when `count` participants have entered.
@@ -165,7 +165,7 @@ class Election:
 
     def __init__(
         self,
-        client: Client,
+        client: _BaseClient,
         path: str,
         *,
         name: str | None = None,
@@ -254,9 +254,9 @@ class KeyValueMap(Generic[V]):
     path: str
 
     @overload
-    def __init__(self: KeyValueMap[bytes], client: Client, path: str) -> None: ...
+    def __init__(self: KeyValueMap[bytes], client: _BaseClient, path: str) -> None: ...
     @overload
-    def __init__(self, client: Client, path: str, *, codec: Codec[V]) -> None: ...
+    def __init__(self, client: _BaseClient, path: str, *, codec: Codec[V]) -> None: ...
     def __getitem__(self, key: str) -> V:
         """Return the value of `key`. Raises `KeyError`."""
 
@@ -347,7 +347,7 @@ class Lock:
 
     def __init__(
         self,
-        client: Client,
+        client: _BaseClient,
         path: str,
         *,
         name: str | None = None,
@@ -373,7 +373,7 @@ class LockingQueue:
 
     path: str
 
-    def __init__(self, client: Client, path: str) -> None: ...
+    def __init__(self, client: _BaseClient, path: str) -> None: ...
     def put(self, value: bytes, priority: int = ...) -> None:
         """Add an item. Returns when it is committed. Creates missing parents."""
 
@@ -396,7 +396,7 @@ class Party:
     name: str
     shallow: bool
 
-    def __init__(self, client: Client, path: str, *, name: str | None = None, shallow: bool = False) -> None: ...
+    def __init__(self, client: _BaseClient, path: str, *, name: str | None = None, shallow: bool = False) -> None: ...
     def join(self) -> AbstractContextManager[Member]:
         """`with party.join(): …`: be a member until the scope is left. Each call adds a separate member.
 
@@ -417,7 +417,7 @@ class Queue:
 
     path: str
 
-    def __init__(self, client: Client, path: str) -> None: ...
+    def __init__(self, client: _BaseClient, path: str) -> None: ...
     def put(self, value: bytes, priority: int = ...) -> None:
         """Add an item. Returns when it is committed. Creates missing parents."""
 
@@ -439,7 +439,7 @@ class ReadWriteLock:
 
     def __init__(
         self,
-        client: Client,
+        client: _BaseClient,
         path: str,
         *,
         name: str | None = None,
@@ -470,7 +470,7 @@ class Semaphore:
 
     def __init__(
         self,
-        client: Client,
+        client: _BaseClient,
         path: str,
         permits: int,
         *,
@@ -495,7 +495,7 @@ class ServiceRegistry:
 
     base: str
 
-    def __init__(self, client: Client, base: str) -> None: ...
+    def __init__(self, client: _BaseClient, base: str) -> None: ...
     def register(self, service: Service) -> AbstractContextManager[_Registration]:
         """`with registry.register(Service(…)) as registration: …`: register until the scope is left.
 
@@ -528,7 +528,7 @@ class TreeCache:
 
     def __init__(
         self,
-        client: Client,
+        client: _BaseClient,
         path: str,
         *,
         depth: int | None = None,
@@ -584,7 +584,7 @@ class _Registration:
 
     path: str
 
-    def __init__(self, client: Client, path: str, service: Service) -> None: ...
+    def __init__(self, client: _BaseClient, path: str, service: Service) -> None: ...
     @property
     def service(self) -> Service:
         """Service as last passed to `register` or `update`."""

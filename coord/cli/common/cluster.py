@@ -236,8 +236,8 @@ class ClusterOptions:
 
 async def _may_read(client: Client, path: str, timeout: float) -> bool:
     """Return whether the server of a client that accepts read-only servers may answer the reads of `path`."""
-    if not client.session.is_read_only:
-        client.session.accepts_read_only = False  # plain reads must not become stale after a reconnection
+    if not client.is_read_only:
+        client.require_quorum()  # plain reads must not become stale after a reconnection
         return True
     with anyio.move_on_after(timeout):
         return await crdt_type(client, path) is not None

@@ -10,9 +10,9 @@ from coord.cli.common.cluster import ClusterOptions, cluster_options, json_optio
 from coord.cli.common.znode_documents import data_document, format_id, iso_time, stat_document
 from coord.cli.common.znode_paths import path_argument
 from coord_client import Client, Stat
-from coord_client.client import Znode
 from coord_client.policies import crdt_type
 from coord_client.reads import ReadConsistency
+from coord_client.znode import Znode
 from coord_protocol.errors import NoNode
 from coord_protocol.policies import DataType
 

@@ -6,13 +6,14 @@ from contextlib import nullcontext, suppress
 import pytest
 
 from coord_client.body import TaskBody
+from coord_client.chroot import Chroot
 from coord_client.idempotence import IdempotentCommits
 from coord_client.leases import Lease
+from coord_client.lifetime import SessionLifetime
 from coord_client.recipes import contenders, party, queueing
 from coord_client.recipes.contenders import ContenderNode
 from coord_client.recipes.semaphore import Semaphore
 from coord_client.retry import until_answered
-from coord_client.session import Session
 from coord_client.sync.portal import Portal
 from coord_client.transaction import Op
 from coord_client.watches import Watches
@@ -24,7 +25,7 @@ from tests.sim.bugs.registry import bug
 @bug(scenarios.LOCK_EXPIRES, "no lease ends while its holder believes in it")
 def client_relies_on_its_session_until_it_is_told(patch: pytest.MonkeyPatch) -> None:
     """A client that reaches no server keeps its locks."""
-    patch.setattr(Session, "deadline", property(lambda self: self._confirmed_at + 1000))
+    patch.setattr(SessionLifetime, "deadline", property(lambda self: self.confirmed_at + 1000))
 
 
 @bug(scenarios.ELECTION_EXPIRES, "a body runs only while its lock is held", is_slow=True)
@@ -75,13 +76,13 @@ def watches_are_not_set_after_a_reconnect(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.CACHE_MISSES_CHANGES, "a cache equals the tree", is_slow=True)
 def cache_is_not_told_of_a_gap(patch: pytest.MonkeyPatch) -> None:
     """A cache lacks the changes from the time without a connection."""
-    patch.setattr(Watches, "tell_gap", lambda self: None)
+    patch.setattr(Watches, "report_gap", lambda self: None)
 
 
 @bug(scenarios.SETTINGS_EXPIRE, "a cache equals the tree", is_slow=True)
 def watches_do_not_end_with_the_session(patch: pytest.MonkeyPatch) -> None:
     """A cache waits for the events of a session that has expired."""
-    patch.setattr(Watches, "fail", lambda self, failure: self.__init__(""))
+    patch.setattr(Watches, "fail", lambda self, failure: self.__init__(Chroot()))
 
 
 @bug(scenarios.COUNTER, "a counter has each addition once", is_slow=True)

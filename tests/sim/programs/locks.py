@@ -1,5 +1,7 @@
-"""Programs that compete for locks and leases. Each reports to `tests.sim.checks.exclusivity` when the library says that it holds
-one."""
+"""Programs that compete for locks and leases.
+
+Each program reports to `tests.sim.checks.exclusivity` when the library says that it holds one.
+"""
 
 from collections.abc import Callable
 from contextlib import suppress

@@ -51,7 +51,7 @@ async def queue(client: CheckedSession, world: World) -> None:
             payload = f"{client.number}.{count}"
             call = client.send(OpCode.CREATE, create("/q/e-", payload.encode(), CreateMode.PERSISTENT_SEQUENTIAL))
             if call.was_sent:
-                world.ledger.sent(client.session_id, client.connections, payload)
+                world.ledger.sent(client.session_id, client.session.connections, payload)
                 batch.append((payload, call))
         for payload, call in batch:
             await call
@@ -149,7 +149,7 @@ def watch_for_ever(client: CheckedSession, path: str, mode: AddWatchMode) -> Sim
     def on_answer(call: SimulatedRequest) -> None:
         if not call.is_ok:
             return
-        client.watches.add_stream(path, WatchStream(path, mode, 0))  # it is set again after reconnects
+        client.session.watches.add_stream(path, WatchStream(path, mode, 0))  # it is set again after reconnects
         if mode is AddWatchMode.PERSISTENT:
             client.checker.on_persistent_watch(path)
         else:
@@ -196,7 +196,7 @@ async def ephemeral(client: CheckedSession, world: World) -> None:
         dice = world.rng.random()
         path = f"/e/{client.number}.{count}"
         if dice < 0.3:
-            mode, ttl_ms = CreateMode.PERSISTENT_WITH_TTL, round(1000 * client.timeout)
+            mode, ttl_ms = CreateMode.PERSISTENT_WITH_TTL, round(1000 * client.session.timeout)
             await client.send(OpCode.CREATE_TTL, CreateTTLRequest(path, b"", OPEN_ACL_UNSAFE, mode, ttl_ms))
         elif dice < 0.8:
             await client.send(OpCode.CREATE, create(path, b"", CreateMode.EPHEMERAL))
@@ -205,7 +205,7 @@ async def ephemeral(client: CheckedSession, world: World) -> None:
             closing = client.send(OpCode.CLOSE_SESSION, b"")
             await closing
         else:
-            await trio.sleep(world.rng.uniform(0.0, 1.5 * client.timeout))
+            await trio.sleep(world.rng.uniform(0.0, 1.5 * client.session.timeout))
 
 
 # -- audit

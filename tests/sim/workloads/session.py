@@ -7,7 +7,7 @@ from one task, and none of them again after a reconnect. Connections, pings, wat
     await call                                                   wait until it is answered or lost
 """
 
-from collections.abc import Callable, Generator, Iterable
+from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import suppress
 from math import inf
 from typing import TYPE_CHECKING, Any
@@ -16,10 +16,9 @@ import trio
 
 from coord.sim.network.hosts import Host, client_address_of
 from coord.sim.verdict import Violation
+from coord_client.chroot import Chroot
 from coord_client.connection import (
     ANSWER_OFFSET,
-    INVALID_BYTES,
-    SILENCE,
     Connected,
     Connection,
     ConnectionEvent,
@@ -28,12 +27,13 @@ from coord_client.connection import (
     Notified,
     Pong,
     Request,
+    ServerFault,
 )
 from coord_client.host_provider import HostProvider
+from coord_client.options import SessionOptions
 from coord_client.session import Session
 from coord_client.watches import Change
 from coord_protocol.errors import SessionExpired
-from coord_protocol.frames import MAX_FRAME_BYTES
 from coord_protocol.jute import Record
 from coord_protocol.records import EventType
 from coord_protocol.requests import OpCode
@@ -88,20 +88,20 @@ class SimulatedRequest(Request):
         return self.frame[ANSWER_OFFSET:]
 
 
-class CheckedSession(Session):
+class CheckedSession:
+    """A `Session` together with its `SessionObserver`."""
+
     def __init__(self, host: Host, members: Iterable[int], timeout: float, world: "World") -> None:
         rng = host.rng
-        super().__init__(
+        self.session = Session(
             HostProvider(list(map(client_address_of, members)), shuffle=rng.shuffle, jitter=rng.random),
-            timeout=timeout,
-            retry_timeout=inf,
-            connect_timeout=inf,
-            max_request_bytes=MAX_FRAME_BYTES,
-            drift=LEASE_DRIFT,
-            rng=rng,
-            credentials=[],
-            dial=host.dial,
+            Chroot(),
+            SessionOptions(
+                session_timeout=timeout, retry_timeout=inf, connect_timeout=inf, drift=LEASE_DRIFT, dial=host.dial
+            ),
+            rng,
             accepts_read_only=host.number % 2 == 0,
+            observer=self,
         )
         self.number = host.number
         self.checker = SessionChecker(self.who)
@@ -115,21 +115,25 @@ class CheckedSession(Session):
         self._calls_since_pong = 0
 
     @property
+    def session_id(self) -> int:
+        return self.session.session_id
+
+    @property
     def who(self) -> str:
         return f"client {self.number} (session {self.session_id})"
 
     async def connected(self) -> None:
         """Wait for a connection. The session may be a new one afterwards."""
-        while self._connection is None:
+        while self.session.transport is None:
             with suppress(SessionExpired):
-                await self.wait_connected()
+                await self.session.wait_connected()
 
     def send(
         self, opcode: OpCode, request: Record | bytes, on_answer: OnAnswer | None = None, watched: str = ""
     ) -> SimulatedRequest:
         """Send a request on the present connection. `watched`: path on which it sets a one-shot watch."""
         call = SimulatedRequest(opcode, request if isinstance(request, bytes) else request.encode(), on_answer)
-        if self._connection is None:
+        if self.session.transport is None:
             call.fate = Fate.UNSENT
             return call
         if opcode == OpCode.CLOSE_SESSION:
@@ -137,12 +141,11 @@ class CheckedSession(Session):
         if watched:
             call.path, call.watch = watched, Change()
         call.done = trio.Event()
-        self._connection.submit(call)
-        self._awake_writer()
+        self.session.transport.submit(call)
         self._world.calls.append(call)
         return call
 
-    def _on_events(self, connection: Connection, events: list[ConnectionEvent]) -> None:
+    def inspect(self, connection: Connection, events: list[ConnectionEvent]) -> Iterator[ConnectionEvent]:
         try:
             for event in events:
                 if isinstance(event, Connected) and event.is_read_only and not self.session_id:
@@ -150,8 +153,8 @@ class CheckedSession(Session):
                     connection.close("the workload needs a quorum")
                     return
                 self._check(connection, event)
-                super()._on_events(connection, [event])
-            if connection.closed_because.startswith(INVALID_BYTES):
+                yield event
+            if connection.fault is ServerFault.INVALID_BYTES:
                 raise Violation("servers keep to the protocol", f"{self.who}: {connection.closed_because}")
         except Violation as violation:
             self._host.scheduler.fail(violation)
@@ -172,29 +175,28 @@ class CheckedSession(Session):
             case Pong():
                 self.checker.on_reply(event.zxid)
                 self._calls_since_pong = 0
-                if connection.confirmed_at == self._confirmed_at:
+                if connection.confirmed_at == self.session.lifetime.confirmed_at:
                     raise Violation("one pong per ping", f"{self.who} got a pong unasked")
             case Connected() if not self.session_id:
                 self.checker = SessionChecker(f"client {self.number} (session {event.session_id})")
-                belief = belief_in(self, event.session_id, self.checker.who, self._closed_ids)
+                belief = belief_in(self.session, event.session_id, self.checker.who, self._closed_ids)
                 self._world.book.granted(event.session_id, belief)
-            case Connected() if (event.session_id, event.password) != (self.session_id, self._password):
+            case Connected() if (event.session_id, event.password) != (self.session_id, self.session.lifetime.password):
                 raise Violation("re-attach gives the same session", f"{self.who} got session {event.session_id}")
             case Expired():  # the lease book checks separately that the expiry is legal
                 self._trace.mark("session expired")
                 self._on_neglect("was told that its session has expired")
 
-    def _on_disconnected(self, connection: Connection) -> None:
-        if connection.closed_because.startswith(SILENCE):
+    def on_disconnected(self, connection: Connection, lost: list[Request]) -> None:
+        if connection.fault is ServerFault.SILENCE:
             self._trace.mark("client left a silent server")
-            if self._calls_since_pong + len(connection._pending) < MANY_CALLS:
+            if self._calls_since_pong + len(lost) < MANY_CALLS:
                 self._on_neglect(f"left its server: {connection.closed_because}")
-        super()._on_disconnected(connection)
         self.checker.on_disconnect()
         if self.session_id in self._closed_ids:
-            self._on_expired()
+            self.session.expire()
 
     def _on_neglect(self, what: str) -> None:
         """Check that faults explain why the cluster has failed a client that kept its session alive."""
-        if not self._host.is_off and self._host.cluster.is_undisturbed_for(2 * self.timeout):
+        if not self._host.is_off and self._host.cluster.is_undisturbed_for(2 * self.session.timeout):
             self._host.scheduler.fail(Violation("an undisturbed cluster keeps its clients", f"{self.who} {what}"))

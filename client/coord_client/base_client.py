@@ -1,0 +1,453 @@
+"""The operations on znodes, which are all that recipes, leases and policies need from a client.
+
+`Client` adds the features that are built from these operations. Applications always get a `Client`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
+from contextlib import AbstractContextManager, asynccontextmanager, suppress
+from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, overload
+
+import anyio
+
+from coord_client.connection import ANSWER_OFFSET, Request
+from coord_client.idempotence import IdempotentCommits
+from coord_client.lease_key import LeaseKey
+from coord_client.pages import read_children
+from coord_client.reads import ReadConsistency, Reads
+from coord_client.session import Session
+from coord_client.session_state import SessionState
+from coord_client.signals import Mailbox
+from coord_client.transaction import Create, Op, OpResult, Transaction, creation, failure_of, result_of
+from coord_client.watches import DEFAULT_STREAM_SIZE, Change, WatchStream
+from coord_client.znode import Znode
+from coord_protocol.arguments import require_type
+from coord_protocol.errors import LocalProtocolError, NoAuth, NodeExists, NoNode
+from coord_protocol.multi import decode_multi_response, encode_multi_request
+from coord_protocol.paths import parent_of
+from coord_protocol.records import ACL, Stat
+from coord_protocol.requests import (
+    ANY_VERSION,
+    AddWatchMode,
+    AddWatchRequest,
+    AuthPacket,
+    Create2Response,
+    CreateRequest,
+    DeleteRequest,
+    ExistsRequest,
+    ExistsResponse,
+    GetACLRequest,
+    GetACLResponse,
+    GetAllChildrenNumberRequest,
+    GetAllChildrenNumberResponse,
+    GetChildren2Response,
+    GetChildrenRequest,
+    GetDataRequest,
+    GetDataResponse,
+    OpCode,
+    SetACLRequest,
+    SetACLResponse,
+    SetDataRequest,
+    SetDataResponse,
+    SyncRequest,
+    WhoAmIResponse,
+)
+
+if TYPE_CHECKING:
+    from anyio.abc import TaskGroup
+
+
+T = TypeVar("T")
+
+UNWATCH_TIMEOUT: Final = 1.0  # seconds to remove a watch from the server; after that, its events are ignored
+
+
+class BaseClient:
+    """The state of a session, and its reads, writes, transactions and watches."""
+
+    def __init__(self, session: Session, tasks: TaskGroup, default_acl: tuple[ACL, ...]) -> None:
+        self.session = session
+        self.name: str | None = session.options.name
+        """Name that other clients see as the holder of this client's locks, as given to `connect`."""
+        self.default_acl = default_acl
+        """ACL of each znode that this client or one of its recipes creates without an explicit ACL."""
+        self.may_use_operator_socket = True
+        """Whether a request that needs operator rights is repeated on the server's operator socket if it is refused."""
+        self.receipts = IdempotentCommits(self)
+        """Commits transactions exactly once; see `coord_client.idempotence`."""
+        self._tasks = tasks
+
+    # State of the session.
+
+    @property
+    def state(self) -> SessionState:
+        """CONNECTED, SUSPENDED or LOST; see `coord_client.session`."""
+        return self.session.states.current
+
+    def states(self) -> AbstractContextManager[Mailbox[SessionState]]:
+        """Iterate over the states from the current one on: `with client.states() as s: async for state in s: …`."""
+        return self.session.states.observe()
+
+    @property
+    def session_id(self) -> int:
+        """Id of the session; 0 while there is none."""
+        return self.session.session_id
+
+    @property
+    def session_deadline(self) -> float:
+        """Time until which the session is known to be alive, on the clock of `anyio.current_time()`."""
+        return self.session.deadline
+
+    @property
+    def is_read_only(self) -> bool:
+        """Whether the server of the latest connection had no quorum; see `read_only` of `connect`."""
+        return self.session.is_read_only
+
+    def require_quorum(self) -> None:
+        """Make later connections only to servers with a quorum, as without `connect(read_only=True)`.
+
+        The current connection stays open.
+        """
+        self.session.require_quorum()
+
+    # Writes.
+
+    @overload
+    async def create(
+        self,
+        path: str,
+        data: bytes = ...,
+        *,
+        ephemeral: bool = ...,
+        sequence: bool = ...,
+        acl: Sequence[ACL] | None = ...,
+        make_parents: bool = ...,
+        lease: LeaseKey | None = ...,
+        container: bool = ...,
+        ttl: float | None = ...,
+        include_stat: Literal[False] = ...,
+    ) -> str: ...
+
+    @overload
+    async def create(
+        self,
+        path: str,
+        data: bytes = ...,
+        *,
+        ephemeral: bool = ...,
+        sequence: bool = ...,
+        acl: Sequence[ACL] | None = ...,
+        make_parents: bool = ...,
+        lease: LeaseKey | None = ...,
+        container: bool = ...,
+        ttl: float | None = ...,
+        include_stat: Literal[True],
+    ) -> tuple[str, Stat]: ...
+
+    async def create(
+        self,
+        path: str,
+        data: bytes = b"",
+        *,
+        ephemeral: bool = False,
+        sequence: bool = False,
+        acl: Sequence[ACL] | None = None,
+        make_parents: bool = False,
+        lease: LeaseKey | None = None,
+        container: bool = False,
+        ttl: float | None = None,
+        include_stat: bool = False,
+    ) -> str | tuple[str, Stat]:
+        """Create a znode and return its path, with the sequence number if `sequence`. Raises `NodeExists`, `NoNode`.
+
+        Without `acl` the znode gets the client's `default_acl`. `make_parents` first creates missing parents, as
+        persistent znodes with the same ACL. The znode is deleted at the end of the session (`ephemeral`) or of the
+        `lease` (raises `NoLease` if that has ended), some time after its last child (`container`), or after `ttl`
+        seconds without children and writes; else never.
+        """
+        if sum((ephemeral, lease is not None, container, ttl is not None)) > 1 or (container and sequence):
+            raise LocalProtocolError(
+                f"{path}: it can be one of ephemeral, lease, container and ttl; a container cannot be sequential"
+            )
+        entries = self._acl(acl)
+        full = self.session.chroot.to_server(path, sequence)
+        opcode, record = creation(
+            full, data, entries, ephemeral=ephemeral, sequence=sequence, lease=lease, container=container, ttl=ttl
+        )
+        call = self.session.call if lease is None else self.session.call_extension
+        while True:
+            try:
+                answer = await call(Request(opcode, record.encode(), full))
+                break
+            except NoNode:
+                if not make_parents:
+                    raise
+                await self._ensure_path(parent_of(path), entries)
+        response = Create2Response.decode(answer.frame, ANSWER_OFFSET)
+        created = self.session.chroot.to_client(response.path)
+        return (created, response.stat) if include_stat else created
+
+    async def ensure_path(self, path: str, *, acl: Sequence[ACL] | None = None) -> None:
+        """Create `path` and its missing parents. If a recipe has created it as a parent, it remains temporary."""
+        await self._ensure_path(path, self._acl(acl))
+
+    async def _ensure_path(self, path: str, acl: tuple[ACL, ...]) -> None:
+        """Create `path`, which is relative to the client's chroot, and its missing parents."""
+        try:
+            await self.create(path, acl=acl)
+        except NodeExists:
+            return
+        except NoAuth:
+            await self._require_existing(self.session.chroot.to_server(path))
+        except NoNode:
+            if path == "/":
+                # "/" is the chroot here. Its parents have no path relative to it.
+                await self._make_chroot(acl)
+                return
+            await self._ensure_path(parent_of(path), acl)
+            await self._ensure_path(path, acl)
+
+    async def _make_chroot(self, acl: tuple[ACL, ...]) -> None:
+        parts = self.session.chroot.path.split("/")
+        for length in range(2, len(parts) + 1):
+            path = "/".join(parts[:length])
+            try:
+                await self.session.call(Request(OpCode.CREATE, CreateRequest(path, b"", acl, 0).encode(), path))
+            except NodeExists:
+                continue
+            except NoAuth:
+                await self._require_existing(path)
+
+    async def _require_existing(self, full: str) -> None:
+        """Raise `NoAuth` unless `full` exists: servers check the parent's ACL before they look for the znode."""
+        body = ExistsRequest(full, watch=False).encode()
+        try:
+            await self.session.call(Request(OpCode.EXISTS, body, full, is_repeatable=True))
+        except NoNode:
+            path = self.session.chroot.to_client(full)
+            raise NoAuth(path, "it does not exist, and its parent's ACL does not let this client create it") from None
+
+    def _acl(self, acl: Sequence[ACL] | None) -> tuple[ACL, ...]:
+        """Return the ACL of a new znode: `acl`, or `default_acl` if that is None."""
+        return self.default_acl if acl is None else tuple(acl)
+
+    async def delete(self, path: str, version: int = ANY_VERSION) -> None:
+        """Delete a znode. Raises `NoNode`, `NotEmpty`, `BadVersion`."""
+        full = self.session.chroot.to_server(path)
+        await self.session.call(Request(OpCode.DELETE, DeleteRequest(full, version).encode(), full))
+
+    async def set(self, path: str, data: bytes, version: int = ANY_VERSION) -> Stat:
+        """Write the data of a znode. Raises `NoNode`, `BadVersion`."""
+        full = self.session.chroot.to_server(path)
+        answer = await self.session.call(Request(OpCode.SET_DATA, SetDataRequest(full, data, version).encode(), full))
+        return SetDataResponse.decode(answer.frame, ANSWER_OFFSET).stat
+
+    async def put(
+        self, path: str, data: bytes, *, acl: Sequence[ACL] | None = None, make_parents: bool = False
+    ) -> Stat:
+        """Write the data of a znode, or `create` it if it does not exist. Raises `NoNode` for a missing parent."""
+        while True:
+            with suppress(NoNode):
+                return await self.set(path, data)
+            with suppress(NodeExists):
+                return (await self.create(path, data, acl=acl, make_parents=make_parents, include_stat=True))[1]
+
+    async def set_acl(self, path: str, acl: Sequence[ACL], version: int = ANY_VERSION) -> Stat:
+        """Replace the ACL; `version` is compared with `Stat.aversion`. Raises `NoNode`, `BadVersion`, `InvalidAcl`."""
+        full = self.session.chroot.to_server(path)
+        answer = await self.session.call(
+            Request(OpCode.SET_ACL, SetACLRequest(full, tuple(acl), version).encode(), full)
+        )
+        return SetACLResponse.decode(answer.frame, ANSWER_OFFSET).stat
+
+    def transaction(self, *first: Op) -> Transaction:
+        """Start a transaction: all of its operations are applied, or none. See `coord_client.transaction`."""
+        return Transaction(self.multi, *first)
+
+    async def multi(self, operations: list[Op]) -> list[OpResult]:
+        """Apply all operations or none, and return one result for each.
+
+        Raises the error of the operation that was refused, with its `op_index`.
+        """
+        requests = []
+        for operation in operations:
+            is_sequence = getattr(operation, "sequence", False)
+            path = self.session.chroot.to_server(operation.path, is_sequence)
+            if isinstance(operation, Create):
+                requests.append(operation.request(path, self._acl(operation.acl)))
+            else:
+                requests.append(operation.request(path))
+        answer = await self.session.call(Request(OpCode.MULTI, encode_multi_request(requests)))
+        results = decode_multi_response(answer.frame, ANSWER_OFFSET)
+        failure = failure_of(operations, results)
+        if failure is not None:
+            raise failure
+        return [result_of(record, self.session.chroot.to_client) for _, record in results]
+
+    # Reads.
+
+    async def get(self, path: str) -> Znode:
+        """Data and `Stat`. Raises `NoNode`."""
+        return await self._get(path, None)
+
+    async def get_and_watch(self, path: str) -> tuple[Znode, Change]:
+        """Like `get`, and watch for the next write or the deletion. Without a znode (`NoNode`), no watch is set."""
+        return await self._watching(lambda change: self._get(path, change))
+
+    async def _get(self, path: str, change: Change | None) -> Znode:
+        full = self.session.chroot.to_server(path)
+        body = GetDataRequest(full, change is not None).encode()
+        answer = await self.session.call(Request(OpCode.GET_DATA, body, full, is_repeatable=True, watch=change))
+        response = GetDataResponse.decode(answer.frame, ANSWER_OFFSET)
+        return Znode(response.data or b"", response.stat)
+
+    async def exists(self, path: str) -> Stat | None:
+        """Return the `Stat` of a znode, or None if it does not exist."""
+        return await self._exists(self.session.chroot.to_server(path), None)
+
+    async def exists_and_watch(self, path: str) -> tuple[Stat | None, Change]:
+        """Like `exists`, and watch for the next write, the deletion or the creation."""
+        full = self.session.chroot.to_server(path)
+        return await self._watching(lambda change: self._exists(full, change))
+
+    async def _exists(self, full: str, change: Change | None) -> Stat | None:
+        body = ExistsRequest(full, change is not None).encode()
+        try:
+            answer = await self.session.call(Request(OpCode.EXISTS, body, full, is_repeatable=True, watch=change))
+        except NoNode:
+            return None
+        return ExistsResponse.decode(answer.frame, ANSWER_OFFSET).stat
+
+    async def get_children(self, path: str) -> list[str]:
+        """Return the names of the children, in no defined order. Raises `NoNode`."""
+        return (await self._get_children(path, None)).children
+
+    async def list_children(self, path: str) -> list[str]:
+        """Like `get_children`, but in pages, for a list of any length. The names may come from several states.
+
+        A ZooKeeper has no pages, and sends the whole list.
+        """
+        full = self.session.chroot.to_server(path)
+        await self.session.wait_connected()
+        return await read_children(self.session, full) if self.session.has_extensions else await self.get_children(path)
+
+    async def count_descendants(self, path: str) -> int:
+        """Return the number of znodes below `path`, at any depth, without listing them. Raises `NoNode`."""
+        full = self.session.chroot.to_server(path)
+        body = GetAllChildrenNumberRequest(full).encode()
+        answer = await self.session.call(Request(OpCode.GET_ALL_CHILDREN_NUMBER, body, full, is_repeatable=True))
+        return GetAllChildrenNumberResponse.decode(answer.frame, ANSWER_OFFSET).total_number
+
+    async def get_children_and_stat(self, path: str) -> tuple[list[str], Stat]:
+        """Return the names of the children, and the `Stat` of `path`."""
+        response = await self._get_children(path, None)
+        return response.children, response.stat
+
+    async def get_children_and_watch(self, path: str) -> tuple[list[str], Change]:
+        """Like `get_children`, and watch for the next child created or deleted, or the deletion of `path`."""
+        response, change = await self._watching(lambda change: self._get_children(path, change))
+        return response.children, change
+
+    async def _get_children(self, path: str, change: Change | None) -> GetChildren2Response:
+        full = self.session.chroot.to_server(path)
+        body = GetChildrenRequest(full, change is not None).encode()
+        answer = await self.session.call(Request(OpCode.GET_CHILDREN2, body, full, is_repeatable=True, watch=change))
+        return GetChildren2Response.decode(answer.frame, ANSWER_OFFSET)
+
+    async def _watching(self, read: Callable[[Change], Awaitable[T]]) -> tuple[T, Change]:
+        change = Change()
+        try:
+            return await read(change), change
+        except BaseException:
+            change.cancel()
+            raise
+
+    async def get_acl(self, path: str) -> tuple[tuple[ACL, ...], Stat]:
+        """Return ACL and `Stat` of a znode. Raises `NoNode`, `NoAuth`."""
+        full = self.session.chroot.to_server(path)
+        answer = await self.session.call(
+            Request(OpCode.GET_ACL, GetACLRequest(full).encode(), full, is_repeatable=True)
+        )
+        response = GetACLResponse.decode(answer.frame, ANSWER_OFFSET)
+        return response.acl, response.stat
+
+    def reads(self, consistency: ReadConsistency = "session", *, max_age: float | None = None) -> Reads:
+        """Return reads of a consistency: `await client.reads("linearizable").get(path)`; see `coord_client.reads`.
+
+        `max_age`: highest accepted age of the server's state, in seconds. Requires a coord server.
+        """
+        return Reads(self.session, consistency, max_age)
+
+    async def sync(self, path: str = "/", *, at_least: int | None = None) -> None:
+        """Wait until the server has applied all writes committed before this call, so that later reads see them.
+
+        With `at_least`, the `token()` of another client, wait only if this one has not seen the same state yet.
+        """
+        require_type("at_least", at_least, int, optional=True)
+        if at_least is None or self.token() < at_least:
+            full = self.session.chroot.to_server(path)
+            await self.session.call(Request(OpCode.SYNC, SyncRequest(full).encode(), full, is_repeatable=True))
+        if at_least is not None and self.token() < at_least:
+            raise LocalProtocolError(f"token {at_least} is not of this cluster, which is at {self.token()}")
+
+    def token(self) -> int:
+        """Return the zxid of the newest state that this client has seen. Other clients can `sync` with it."""
+        return self.session.last_zxid
+
+    # Identity.
+
+    async def add_auth(self, scheme: str, auth: str | bytes) -> None:
+        """Add an identity, such as ("digest", "user:password"), now and after each reconnect.
+
+        Raises `AuthFailed`; the server then closes the connection, and the client reconnects without the identity.
+        """
+        data = auth.encode() if isinstance(auth, str) else auth
+        await self.session.call(Request(OpCode.AUTH, AuthPacket(0, scheme, data).encode(), is_repeatable=True))
+        self.session.credentials.append((scheme, data))
+
+    async def who_am_i(self) -> list[tuple[str, str]]:
+        """Return the identities of the connection as (scheme, user)."""
+        answer = await self.session.call(Request(OpCode.WHO_AM_I, b"", is_repeatable=True))
+        return [
+            (each.auth_scheme, each.user) for each in WhoAmIResponse.decode(answer.frame, ANSWER_OFFSET).client_info
+        ]
+
+    # Watches.
+
+    @asynccontextmanager
+    async def watch(
+        self, path: str, *, recursive: bool = False, size: int = DEFAULT_STREAM_SIZE
+    ) -> AsyncIterator[WatchStream]:
+        """`async with client.watch(path) as events: async for event in events: …`: watch `path` until the scope ends.
+
+        Reports events of `path` and of its list of children; if `recursive`, of the whole subtree, without lists of
+        children. `path` need not exist. After a reconnect, an event with `is_gap` says that events may be missing. The
+        iteration raises `WatchOverflow` if the reader is more than `size` events behind, and `SessionExpired`.
+        """
+        full = self.session.chroot.to_server(path)
+        mode = AddWatchMode.PERSISTENT_RECURSIVE if recursive else AddWatchMode.PERSISTENT
+        require_type("size", size, int)
+        stream = WatchStream(path, mode, size)
+        watches = self.session.watches
+        watches.add_stream(full, stream)  # before the request, so that no event is missed; set again after reconnects
+        try:
+            await self.session.call(
+                Request(OpCode.ADD_WATCH, AddWatchRequest(full, mode).encode(), full, is_repeatable=True)
+            )
+            yield stream
+        finally:
+            stream.close()
+            if watches.remove_stream(full, stream):
+                with anyio.move_on_after(UNWATCH_TIMEOUT, shield=True):
+                    await self.session.unwatch(full, mode)
+
+    # Background tasks.
+
+    def start_soon(self, function: Callable[..., Coroutine[Any, Any, None]], *args: object) -> None:
+        """Run a function in the background until the client is closed; do nothing if it is closed already.
+
+        The function must handle its own errors.
+        """
+        if not self.session.is_closed:
+            self._tasks.start_soon(function, *args)

@@ -1,0 +1,37 @@
+"""Conversion between the paths of a client and the paths on the server, which begin with the client's chroot.
+
+In this package, a variable named `full` is a path on the server.
+"""
+
+from dataclasses import dataclass
+
+from coord_protocol.paths import validate_path
+
+
+@dataclass(frozen=True, slots=True)
+class Chroot:
+    """The znode that a client sees as "/".
+
+    >>> Chroot("/app").to_server("/jobs"), Chroot("/app").to_client("/app/jobs")
+    ('/app/jobs', '/jobs')
+    """
+
+    path: str = ""
+    """Path of that znode on the server; "" if the client sees the whole tree."""
+
+    def to_server(self, path: str, is_sequence: bool = False) -> str:
+        """Return the server's path for a path of the client. Raises `BadArguments` if `path` is invalid.
+
+        `is_sequence`: `path` is the prefix of a sequential znode. It may end with a slash, because the server appends
+        a number.
+        """
+        validate_path(f"{path}0" if is_sequence and isinstance(path, str) else path)
+        if not self.path:
+            return path
+        return self.path if path == "/" and not is_sequence else self.path + path
+
+    def to_client(self, full: str) -> str:
+        """Return the client's path for a path on the server. A path outside of the chroot is returned unchanged."""
+        if not self.path or not f"{full}/".startswith(f"{self.path}/"):
+            return full
+        return full[len(self.path) :] or "/"

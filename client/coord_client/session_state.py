@@ -1,0 +1,59 @@
+"""The state of a session, and the delivery of its changes to the tasks that wait for them."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from enum import Enum
+from typing import Final
+
+from coord_client.signals import Mailbox, new_event
+
+STATES_KEPT: Final = 64  # number of unread state changes that are kept for one reader
+
+
+class SessionState(Enum):
+    """State of a session. `coord_client.session` describes what happens to requests in each state."""
+
+    CONNECTED = "connected"
+    SUSPENDED = "suspended"
+    LOST = "lost"
+
+
+class StateBroadcast:
+    """Holds the current state of a session, and reports each change to all readers."""
+
+    def __init__(self) -> None:
+        self.current = SessionState.SUSPENDED
+        self._readers: list[Mailbox[SessionState]] = []
+        self._changed = new_event()
+
+    def set(self, state: SessionState) -> None:
+        """Change the state, and wake all readers and waiting tasks."""
+        self.current = state
+        for reader in self._readers:
+            reader.put_over_oldest(state)
+        self._wake_waiting()
+
+    def close(self) -> None:
+        """End the iteration of all readers and wake the waiting tasks, because the client is closed."""
+        for reader in self._readers:
+            reader.close()
+        self._wake_waiting()
+
+    async def wait_changed(self) -> None:
+        """Wait for the next call of `set` or `close`."""
+        await self._changed.wait()
+
+    @contextmanager
+    def observe(self) -> Iterator[Mailbox[SessionState]]:
+        """Return a mailbox that receives the current state and each later state. A full mailbox drops its oldest."""
+        reader: Mailbox[SessionState] = Mailbox(STATES_KEPT)
+        reader.put(self.current)
+        self._readers.append(reader)
+        try:
+            yield reader
+        finally:
+            self._readers.remove(reader)
+
+    def _wake_waiting(self) -> None:
+        self._changed.set()
+        self._changed = new_event()
