@@ -28,8 +28,8 @@ _MODULES = {
     "SimulatedWorld": "coord.sim.simulated",
     "simulated": "coord.sim.simulated",
 }
-"""Modules that are imported on first use: a server takes a quarter of a second to load, which `import coord` must not
-cost."""
+"""Module of each public name. A module is imported when its name is first used, because the server's code takes a
+quarter of a second to load, and `import coord` must stay fast."""
 
 forget_removed_socket_names()
 

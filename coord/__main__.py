@@ -7,7 +7,11 @@ import sys
 from importlib import import_module
 
 OBJECTS_PER_COLLECTION = 100_000
-"""More objects than a short command creates. Collections would take a sixth of its time; they save a server 0.3 MB."""
+"""Threshold of the garbage collector for all commands except `coord serve`.
+
+It exceeds the number of objects that a short command creates, because collections would take a sixth of that command's
+time. A server keeps Python's threshold, which saves it 0.3 MB.
+"""
 
 
 def main() -> None:
@@ -16,7 +20,7 @@ def main() -> None:
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
     else:
         gc.set_threshold(OBJECTS_PER_COLLECTION)
-    atexit.register(gc.freeze)  # Python would collect all modules just before the process ends
+    atexit.register(gc.freeze)  # otherwise Python spends time on collecting all modules at the exit
     import_module("coord.cli").main(prog_name="coord")
 
 

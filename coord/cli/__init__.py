@@ -1,4 +1,17 @@
-"""The command line. Each command is a module that is imported when it is called, which keeps `coord --help` fast."""
+"""The command line. The module of a command is imported only when the command is called, which keeps the start fast.
+
+    servers      run a server; inspect and operate a running cluster
+    recovery     backups and data directories
+    znodes       read and change znodes, ACLs, policies, quotas, leases and sessions
+    locks        run another program while holding a lock
+    tryout       local clusters for trying coord out
+    bench        the load generator
+    shell        several commands in one session
+    completion   completion in bash, zsh and fish
+    common       code that several commands share
+
+The `__init__.py` of these packages must import nothing, or each command would load its neighbours.
+"""
 
 import os
 import sys
@@ -81,7 +94,10 @@ class LazyGroup(click.Group):
         self._offered = offered
 
     def main(self, args: Sequence[str] | None = None, *others: Any, **options: Any) -> Any:
-        """Run a command, or answer a shell's completion request (click's own completion scripts do not quote names)."""
+        """Run a command, or answer a completion request of one of the scripts in `coord.cli.completion`.
+
+        click's own completion is not used, because its scripts do not quote znode names.
+        """
         shell = os.environ.get("_COORD_COMPLETE")
         if shell is None:
             return super().main(args, *others, **options)
@@ -124,9 +140,10 @@ class LazyGroup(click.Group):
 
 
 def _import_shutil_without_compression() -> None:
-    """Save 0.3 MB: trio imports `shutil`, which loads these libraries, if they exist, for `make_archive`.
+    """Import `shutil` without the libraries bz2 and lzma, which saves a server 0.3 MB.
 
-    An import fails while its entry in `sys.modules` is None.
+    trio imports `shutil`, and `shutil` loads these libraries for `make_archive` if it can. The import of a module fails
+    while the module's entry in `sys.modules` is None.
     """
     hidden: dict[str, Any] = dict.fromkeys({"bz2", "lzma"} - sys.modules.keys())
     sys.modules.update(hidden)

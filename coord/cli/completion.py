@@ -82,7 +82,8 @@ complete --no-files --command coord --arguments "(_coord_completion)"
 
 
 def answer(command: click.Command, shell: str, words: Sequence[str]) -> str:
-    """The reply to one of `SCRIPTS`. `words`: the arguments of the call."""
+    """Return the reply to a completion request from one of `SCRIPTS`. `words` are the arguments that the script
+    passes."""
     if shell not in SCRIPTS or not words:
         return ""  # called by the script of an older release
     line, replaced = words[0], words[-1]
@@ -92,7 +93,7 @@ def answer(command: click.Command, shell: str, words: Sequence[str]) -> str:
     if kinds != {"plain"}:
         return kinds.pop()
     option, equals, _ = incomplete.partition("=")
-    prefix = f"{option}=" if equals and option.startswith("-") else ""  # click returns only the part after it
+    prefix = f"{option}=" if equals and option.startswith("-") else ""  # click returns only the value of --option=value
     # Names with unprintable characters could deceive the operator, or look like two candidates.
     candidates = {
         prefix + item.value: " ".join((item.help or "").split()) for item in items if item.value.isprintable()
@@ -105,7 +106,9 @@ def answer(command: click.Command, shell: str, words: Sequence[str]) -> str:
 
 
 def for_bash(candidates: list[str], line: str, replaced: str) -> list[str]:
-    r"""Replacements for `replaced`, the end of `line`, one for each candidate, quoted for bash.
+    r"""Return the text that bash should insert for each candidate, quoted for bash.
+
+    `line` is the command line up to the cursor, and `replaced` is the end of `line` that bash will replace.
 
     >>> for_bash(["/a b", "/a$b"], "coord get /a", "/a")
     ['/a\\ b', '/a\\$b', '/a']
@@ -113,7 +116,7 @@ def for_bash(candidates: list[str], line: str, replaced: str) -> list[str]:
     words, quote = split_line(line.removesuffix(replaced))
     kept = words[-1]  # bash replaces only the end of the word, after a quote, a colon or an equals sign
     quoted = [quote_for_bash(each[len(kept) :], quote) for each in candidates if each.startswith(kept)]
-    common = os.path.commonprefix(quoted)  # noqa: RUF071  (of the characters)
+    common = os.path.commonprefix(quoted)  # noqa: RUF071  (common characters are wanted here)
     if not quote and (len(common) - len(common.rstrip("\\"))) % 2:
         quoted.append(common[:-1])  # bash inserts the common prefix, which must not end within a quoted character
     return quoted
@@ -135,7 +138,7 @@ def split_line(line: str) -> tuple[list[str], str]:
             words.append(word)
     except ValueError:  # no closing quote
         words.append(lexer.token)
-        quote = str(lexer.state)  # type: ignore[attr-defined]  # documented nowhere, as old as the module
+        quote = str(lexer.state)  # type: ignore[attr-defined]  # undocumented, but long stable
     return [*words[:-1], words[-1][:-1]], quote
 
 

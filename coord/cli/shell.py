@@ -1,7 +1,7 @@
 """`coord shell`: run the other commands in one session, typed or from a script.
 
-The commands are the same objects as outside of the shell. They find the shell's `ClusterOptions` in their click
-context. The session lives on an event loop in a second thread, so it sends heartbeats while the prompt waits.
+The shell runs the same click commands as `coord` itself. They find the shell's `ClusterOptions` in their click context.
+The session runs on an event loop in a second thread, so that it keeps sending heartbeats while the prompt waits.
 """
 
 import os
@@ -25,7 +25,7 @@ from coord.platform.process import load_readline
 PROMPT: Final = "coord> "
 HISTORY_LINES: Final = 1000
 ENDINGS: Final = ("exit", "quit")
-# The other commands fork, take over signals or the terminal, or use no cluster.
+# Commands that run inside the shell. The others fork, take over signals or the terminal, or use no cluster.
 OFFERED: Final = (*SECTIONS["Look and change"], "status", "member", "snapshot", "backup", "prove", "exit-codes")
 
 
@@ -74,7 +74,7 @@ def _run_script(commands: click.Group, script: IO[bytes]) -> int:
 
 
 def _set_up_editing(readline: ModuleType, commands: click.Group, history: Path) -> None:
-    """Set up completion, and load the lines of earlier shells."""
+    """Set up readline's completion, and load the history that earlier shells have saved."""
     candidates: list[str] = []
 
     def complete(word: str, index: int) -> str | None:
@@ -95,7 +95,7 @@ def _set_up_editing(readline: ModuleType, commands: click.Group, history: Path) 
 
 
 def _run_prompt(commands: click.Group) -> None:
-    readline = load_readline()  # only here: the import may write to the terminal, and scripts do not need it
+    readline = load_readline()  # not at the top: the import may write to the terminal, and scripts do not need it
     history = Path(os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state"), "coord", "history")
     if readline is not None:
         _set_up_editing(readline, commands, history)
@@ -135,7 +135,8 @@ def _run_line(commands: click.Group, line: str) -> int:
 
 
 def _split(line: str) -> list[str]:
-    # Not the comments of shlex: they would cut the value `a#b`.
+    """Split a line into words as sh does. Raises `Failure` for a line that cannot run in the shell."""
+    # shlex can remove comments itself, but it would also cut a value such as `a#b`.
     if line.lstrip().startswith("#"):
         return []
     if "\0" in line:

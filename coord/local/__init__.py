@@ -2,10 +2,10 @@
 
 embedded        one member in this process: `coord.embedded()`
 cluster         members as separate processes, which can be killed, stopped, paused and restarted
-network         the network between them, which can be partitioned
-blocking        the same for synchronous code: `coord.Cluster`
-pytest_plugin   both as fixtures: `coord_server` and `coord_cluster`
+network         the network between these processes, which can be partitioned
+blocking        such a cluster for synchronous code: `coord.Cluster`
+pytest_plugin   the fixtures `coord_server`, `coord_cluster` and `coord_world`
 loop_thread     an event loop in a second thread
-processes  ports
-                starting and stopping processes, free ports
+processes       starting and stopping child processes
+ports           finding free ports
 """

@@ -4,8 +4,9 @@
         cluster.kill(cluster.leader())
 
 Each call runs a method of `LocalCluster` or of its `Network` in an event loop in another thread, and returns when it is
-done. In an async test a call blocks all tasks for that time: milliseconds for killing, pausing and partitioning, half a
-second for a start, which is less than any session timeout. To avoid that, make the call in a worker thread.
+done. In an async test, a call blocks all tasks of the test meanwhile. Killing, pausing and partitioning take
+milliseconds. A start takes half a second, which is less than any session timeout. To keep the tasks running, make the
+call in a worker thread.
 """
 
 from collections.abc import Collection, Iterator, Sequence
@@ -46,7 +47,7 @@ class Cluster:
         self._thread = thread
         cluster = self._cluster = thread.started.result()
         self.servers: Final = cluster.servers
-        """Client addresses of all members, to connect to."""
+        """Client addresses of all members, as the comma-separated list that clients accept."""
 
         self.members: Final[Sequence[int]] = cluster.members
 
@@ -59,7 +60,7 @@ class Cluster:
         return self._cluster.processes[member].pid
 
     def leader(self) -> int:
-        """The leader that a majority follows. Waits until there is one; raises `NoLeader`.
+        """Wait until a majority follows one leader, and return the leader's id. Raises `NoLeader` after a timeout.
 
         A member that has just been isolated or paused may be reported for up to two election timeouts.
         """
@@ -76,9 +77,9 @@ class Cluster:
         self._thread.run(self._cluster.stop, member)
 
     def start(self, *members: int) -> None:
-        """Start the given stopped members, or all of them, with their existing data. Returns when they serve.
+        """Start the given members, or all stopped members, with their existing data. Wait until they accept sessions.
 
-        This needs a majority of running members. Raises `MemberEnded`.
+        A member accepts sessions only if a majority of the members runs. Raises `MemberEnded`.
         """
         self._thread.run(self._cluster.start, *members)
 
@@ -93,10 +94,10 @@ class Cluster:
     # Actions on the network between the members. Clients can always reach all members.
 
     def partition(self, *sides: Collection[int], one_way: bool = False) -> None:
-        """Partition the network: members on different sides no longer reach each other. Members on no side reach all.
+        """Partition the network: members on different sides no longer reach each other. Other members are unaffected.
 
-        No connection is reset: sent data is held back and arrives after `heal`. `one_way`: only data from earlier sides
-        to later ones is held back.
+        No connection is reset: sent data is held back and arrives after `heal`. With `one_way`, only the data from each
+        side to the sides after it in the arguments is held back.
         """
         self._thread.run_sync(lambda: self._cluster.network.partition(*sides, one_way=one_way))
 

@@ -31,13 +31,14 @@ from coord_client.four_letter_words import monitor
 from coord_protocol.errors import OperationTimeout
 
 NOT_INHERITED: Final = dict.fromkeys({*VARIABLES, "NOTIFY_SOCKET"} - {"COORD_SUPER_DIGEST"}, "")
-"""Variables that are meant for another server, or for client commands, as COORD_TLS_CA is."""
+"""Environment variables that are emptied for the members. In this process's environment, they are meant for another
+server, or for client commands (such as COORD_TLS_CA)."""
 
-START_TIMEOUT: Final = 30.0  # seconds until the first session; a start takes one, more on a busy machine
-LEADER_TIMEOUT: Final = 20.0  # seconds; an election takes less than one, more on a busy machine
+START_TIMEOUT: Final = 30.0  # seconds until a member must accept a session; a start takes about one second
+LEADER_TIMEOUT: Final = 20.0  # seconds; an election takes less than one second, unless the machine is busy
 LEADER_POLL_INTERVAL: Final = 0.02
-PROBE_TIMEOUT: Final = 1.0  # seconds per attempt; so short that the client's pauses between its own attempts stay short
-LOG_TAIL_LINES: Final = 10  # lines of a server's log that are shown when it ended
+PROBE_TIMEOUT: Final = 1.0  # seconds per attempt to connect; short, so that the client's backoff does not grow
+LOG_TAIL_LINES: Final = 10  # number of log lines that are shown for a member that has ended
 
 
 class MemberEnded(Exception):
@@ -45,7 +46,7 @@ class MemberEnded(Exception):
 
 
 class NoLeader(Exception):
-    """No leader with a majority of followers after LEADER_TIMEOUT."""
+    """No member was followed by a majority within `LEADER_TIMEOUT`."""
 
 
 @asynccontextmanager
@@ -64,7 +65,8 @@ async def running(directory: Path, size: int = 3, options: Sequence[str] = ()) -
             await cluster.start()
             yield cluster
         finally:
-            # Kill them: after a SIGTERM to all at once, the leader would search half a second for a successor.
+            # SIGKILL is faster: after a SIGTERM to all members, the leader would look for a successor for half a
+            # second.
             for process in cluster.processes.values():
                 process.kill()
 
@@ -74,7 +76,7 @@ def _coord_serve(member: int) -> Sequence[str]:
 
 
 class LocalCluster:
-    """Members 1, 2, …, not yet started. Data and logs are below `directory`."""
+    """A cluster whose members 1, 2, … are child processes. Data directories and logs are below `directory`."""
 
     def __init__(
         self,
@@ -93,10 +95,10 @@ class LocalCluster:
         assert len(client_ports) == len(peer_ports), "each member has two ports"
         self.directory = directory
         self.processes: dict[int, trio.Process] = {}
-        """Processes of members that were started and not stopped by us."""
+        """Processes by member id. `kill` and `stop` remove a member; a member that has ended by itself stays."""
         self.environments: dict[int, Mapping[str, str]] = {}
-        """Additional environment variables by member, for example to run another release in a test. If the first
-        started member has any, the cluster has no secret, because that release may not support it."""
+        """Additional environment variables by member id, for example to run another release in a test. If there are any
+        when the first member starts, the cluster gets no peer secret, because the other release may not support one."""
         self._client_ports = dict(enumerate(client_ports, 1))
         self._peer_ports = dict(enumerate(peer_ports, 1))
         self._network = network
@@ -106,10 +108,11 @@ class LocalCluster:
         self._joined: set[int] = set()
         """Members that were added later, not initial members."""
         self._temporary: TemporaryDirectory[str] | None = None
-        """The members' TMPDIR within the scope, because a killed member may leave a directory there."""
+        """Directory that the members use as TMPDIR. It is deleted when the scope ends, because a killed member may
+        leave files there."""
 
     async def __aenter__(self) -> Self:
-        self._temporary = TemporaryDirectory(prefix="")  # short: it is part of the path of a Unix socket
+        self._temporary = TemporaryDirectory(prefix="")  # no prefix: the path of a Unix socket in it must be short
         return self
 
     async def __aexit__(
@@ -125,17 +128,19 @@ class LocalCluster:
     @property
     def network(self) -> Network:
         """The network between the members. Only for clusters that were created with one."""
-        assert self._network is not None, "its members reach each other directly"
+        assert self._network is not None, "only a cluster that was created with a network has one"
         return self._network
 
     @property
     def servers(self) -> str:
-        """Client addresses of all members, to connect to."""
+        """Client addresses of all members, as the comma-separated list that clients accept."""
         return ",".join(map(self.address, self.members))
 
     async def add(self) -> int:
-        """Add a member without starting it, and return its number. It joins when it runs and a member was told to
-        accept it."""
+        """Reserve ports for a new member, and return its id.
+
+        The member joins the cluster when it has been started, and an operator has added it (`coord member add`).
+        """
         member = max(self.members) + 1
         self._client_ports[member], self._peer_ports[member] = free_ports(2)
         self._joined.add(member)
@@ -144,7 +149,7 @@ class LocalCluster:
         return member
 
     def peer_address(self, member: int) -> str:
-        """Address of the member for other members."""
+        """Return the address at which other members reach this member."""
         return self._network.address(member) if self._network is not None else f"{LOOPBACK}:{self._peer_ports[member]}"
 
     def address(self, member: int) -> str:
@@ -193,13 +198,14 @@ class LocalCluster:
                 raise MemberEnded(self.exit_report(member))
 
     async def leader(self) -> int:
-        """The leader that a majority follows; paused members are ignored. Waits until there is one; raises `NoLeader`.
+        """Wait until a majority follows one leader, and return the leader's id. Raises `NoLeader` after a timeout.
 
-        A member that has just been isolated or paused may be reported for up to two election timeouts.
+        Paused members are not asked. A member that has just been isolated or paused may be reported for up to two
+        election timeouts.
         """
         with trio.move_on_after(LEADER_TIMEOUT):
             while True:
-                terms: dict[int, int] = {}  # of members that know a leader, and so serve
+                terms: dict[int, int] = {}  # by member id; only members that know a leader answer
                 leaders: dict[int, int] = {}  # by term
                 for member in self.processes.keys() - self._paused:
                     values = await self._monitor(member)
@@ -255,13 +261,14 @@ class LocalCluster:
         return self.processes.pop(member)
 
     async def _monitor(self, member: int) -> dict[str, str]:
-        """Its answer to `mntr`; empty if it knows no leader, or does not answer."""
+        """Return the member's answer to `mntr`. It is empty if the member knows no leader, or does not answer."""
         try:
             return await trio.to_thread.run_sync(monitor, self.address(member))
         except OSError:
             return {}
 
     def exit_report(self, member: int) -> str:
+        """Return a message that says how the member ended, or that it does not serve, with the end of its log."""
         code = self.processes[member].poll()
         end = f"does not serve after {START_TIMEOUT:g} s" if code is None else f"ended with exit code {code}"
         return f"member {member} {end}\n{self.log_tail(member)}".rstrip()

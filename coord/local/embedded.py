@@ -14,8 +14,8 @@ If the server ends by itself (for example because the disk is full), the body of
 `ServerEnded` is raised at its end. The body of a plain `with` cannot be cancelled: it can call `server.check()`, and
 the error is raised at its end. If the body has already failed, its own error is raised, with a note.
 
-Unlike `coord serve`, it does not change settings of the whole process: signals, garbage collector, limit of open files.
-It shares the interpreter: code that computes for long slows the server down.
+Unlike `coord serve`, an embedded server does not change the process's signal handlers, garbage collector or limit of
+open files. It shares the interpreter with the application, so code that computes for long slows the server down.
 """
 
 import sys
@@ -47,18 +47,18 @@ _LIMITS: Final = Limits()
 
 
 class ServerEnded(Exception):
-    """An embedded server ended by itself. The cause says why."""
+    """An embedded server has ended by itself. The exception's `__cause__` is the server's error."""
 
 
 class EmbeddedServer:
-    """A server that runs, or has run."""
+    """An embedded server, as the scope of `coord.embedded()` yields it."""
 
     def __init__(self, address: Address, data: Path | None, ended: "Future[None]") -> None:
         self.address: Final = str(address)
         """Address to connect to: `127.0.0.1:port`."""
 
         self.data: Final = data
-        """Its data directory; None if it keeps everything in memory."""
+        """The server's data directory; None if the server keeps everything in memory."""
 
         self._ended = ended
 
@@ -82,9 +82,11 @@ def embedded(
 ) -> "Embedding":
     """Create an embedded server, to be started with `with` or `async with`.
 
-    `data`: its directory, whose existing state is loaded; None keeps everything in memory until the end. `port`: 0 for
-    a free one. The other parameters are the flags of `coord serve` with the same names; times in seconds. Raises
-    `ConfigError`; entering the scope raises `CannotListen` or a `StorageError`.
+    `data` is the server's data directory; any state in it is loaded. With None, the server keeps its state in memory,
+    and loses it at the end. With `port` 0, the kernel chooses a free port. The other parameters are the flags of
+    `coord serve` with the same names. Times are in seconds.
+
+    Raises `ConfigError` for invalid settings. Entering the scope raises `CannotListen` or a `StorageError`.
     """
     settings = Settings(
         data=Path("memory" if data is None else data),
@@ -103,8 +105,10 @@ def embedded(
 
 
 class Embedding(AbstractContextManager[EmbeddedServer], AbstractAsyncContextManager[EmbeddedServer]):
-    """The scope of an embedded server: `with` in synchronous code, `async with` on trio and asyncio. Can be entered
-    once."""
+    """The scope of an embedded server, which can be entered once.
+
+    Use `with` in synchronous code, and `async with` on trio and asyncio.
+    """
 
     def __init__(self, settings: Settings, *, in_memory: bool) -> None:
         self._settings = settings
@@ -140,6 +144,7 @@ class Embedding(AbstractContextManager[EmbeddedServer], AbstractAsyncContextMana
 
 @contextmanager
 def _sync_scope(thread: LoopThread[EmbeddedServer]) -> Iterator[EmbeddedServer]:
+    """Run the server's thread for the duration of a `with` block."""
     with _reporting_failure(thread):
         thread.start()
         try:
@@ -151,6 +156,7 @@ def _sync_scope(thread: LoopThread[EmbeddedServer]) -> Iterator[EmbeddedServer]:
 
 @asynccontextmanager
 async def _async_scope(thread: LoopThread[EmbeddedServer]) -> AsyncIterator[EmbeddedServer]:
+    """Run the server's thread for the duration of an `async with` block, and cancel the block if the server ends."""
     call_soon = _caller_of_this_loop()
     started, ended = anyio.Event(), anyio.Event()
     body = anyio.CancelScope()
@@ -176,7 +182,10 @@ async def _async_scope(thread: LoopThread[EmbeddedServer]) -> AsyncIterator[Embe
 
 @contextmanager
 def _reporting_failure(thread: LoopThread[EmbeddedServer]) -> Iterator[None]:
-    """Report at the end of the scope if the server has ended by itself."""
+    """Raise `ServerEnded` at the end of the scope if the server has ended by itself.
+
+    If the body has raised an exception, add a note to that exception instead.
+    """
     try:
         yield
     except Exception as error:
@@ -188,7 +197,7 @@ def _reporting_failure(thread: LoopThread[EmbeddedServer]) -> Iterator[None]:
 
 
 def _caller_of_this_loop() -> Callable[[Callable[[], object]], object]:
-    """A function with which other threads can schedule a call in the current event loop."""
+    """Return a function with which other threads can schedule a call in the current event loop."""
     if trio.lowlevel.in_trio_run():
         return trio.lowlevel.current_trio_token().run_sync_soon
     return sys.modules["asyncio"].get_running_loop().call_soon_threadsafe  # type: ignore[no-any-return]

@@ -1,4 +1,4 @@
-"""An event loop in a separate thread, for servers and clusters that are used from other code."""
+"""An event loop in a separate thread. It lets synchronous code, or another event loop, use a server or a cluster."""
 
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
@@ -13,18 +13,20 @@ R = TypeVar("R")
 
 
 class LoopThread(Generic[T]):
-    """Runs `main` on trio in a new thread. `main` receives this object, and awaits `offer` with its result when it is
-    ready.
+    """A thread that runs `main` on trio.
+
+    `main` receives this object, sets up a server or cluster, and then passes it to `offer`. Other threads get it from
+    `started`.
 
     anyio's blocking portal cannot be used: it refuses calls from a thread in which trio runs, as in a test on trio.
     """
 
     def __init__(self, main: Callable[["LoopThread[T]"], Awaitable[object]], name: str) -> None:
         self.started: Future[T] = Future()
-        """The object that `main` offers, or the exception that prevented it."""
+        """Future for the object that `main` passes to `offer`. It has an exception if `main` ended before that."""
 
         self.ended: Future[None] = Future()
-        """Done when the thread's work has ended. Has an exception if `main` failed after its `offer`."""
+        """Future that is done when the event loop has ended. It has an exception if `main` failed after its `offer`."""
 
         self._main = main
         self._loop: Future[trio.lowlevel.TrioToken] = Future()
@@ -35,12 +37,13 @@ class LoopThread(Generic[T]):
         self._thread.start()
 
     async def offer(self, result: T) -> None:
-        """Called by `main` when its result is ready. Sleeps until it is cancelled to end."""
+        """Publish `result` in `started`, and sleep until `stop` cancels `main`. Only `main` calls this."""
         self.started.set_result(result)
         await trio.sleep_forever()
 
     def run(self, function: Callable[..., Awaitable[R]], *arguments: object) -> R:
-        """Run an async function in the loop and wait for its result, from any thread. Raises what it raises."""
+        """Run an async function in the event loop, and return its result or raise its exception. Call this from another
+        thread."""
         done: Future[R] = Future()
 
         async def work() -> None:
@@ -49,7 +52,7 @@ class LoopThread(Generic[T]):
             except Exception as error:
                 done.set_exception(error)
             except trio.Cancelled:
-                done.set_exception(RuntimeError("it was closed before this was done"))
+                done.set_exception(RuntimeError("the event loop was closed before the call was done"))
                 raise
 
         self._loop.result().run_sync_soon(trio.lowlevel.spawn_system_task, work)
@@ -76,10 +79,10 @@ class LoopThread(Generic[T]):
         failure: BaseException | None = None
         try:
             trio.run(self._start)
-        except BaseException as error:  # the waiting thread must be told of any exception
+        except BaseException as error:  # any exception must reach the thread that waits for `started` or `ended`
             failure = _single(error)
         if not self.started.done():
-            self.started.set_exception(failure or RuntimeError("it was stopped before it had started"))
+            self.started.set_exception(failure or RuntimeError("the event loop was stopped before it had started"))
             failure = None
         if failure is None:
             self.ended.set_result(None)
@@ -93,8 +96,10 @@ class LoopThread(Generic[T]):
 
 
 def _single(error: BaseException) -> BaseException:
-    """The exception inside of nested groups, if there is only one. Equal exceptions of several tasks count as one: a
-    server's loop and its disk task may report the same error."""
+    """Return the only exception in nested exception groups, or `error` itself if it contains several.
+
+    Equal exceptions of several tasks count as one, because a server's loop and its disk task may report the same error.
+    """
     leaves = _leaves(error)
     return leaves[0] if len({(type(leaf), str(leaf)) for leaf in leaves}) == 1 else error
 

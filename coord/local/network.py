@@ -7,12 +7,12 @@
         network.delay(0.05)                 # seconds for all data between members
 
 Each member is reached through a forwarder, which copies bytes in both directions. The forwarder learns which member
-connects from the hello that comes first (`coord.transport.handshake`). During a partition it holds the data back:
-nothing arrives, no connection is reset, and new connections get no answer. This is like a pulled cable, and unlike a
-process that dies. After `heal`, the held data is delivered, as TCP would retransmit it; connections that were attempted
-meanwhile are closed, so that members connect again. A partition can be one-direction.
+connects from the hello that comes first (`coord.transport.handshake`). During a partition the forwarder holds the data
+back: nothing arrives, no connection is reset, and new connections get no answer. This is like a pulled cable, and
+unlike a process that dies. After `heal`, the held data is delivered, as TCP would retransmit it; connections that were
+attempted meanwhile are closed, so that members connect again. A partition can be one-direction.
 
-Only members are cut off from each other. Clients still reach all members; members of a minority turn them away.
+Only members are cut off from each other. Clients still reach all members; members in a minority refuse their sessions.
 """
 
 from collections import defaultdict
@@ -27,20 +27,20 @@ from coord.local.ports import LOOPBACK
 from coord.transport.handshake import sender_of
 
 PIECE_BYTES: Final = 65536
-MAX_PIECES: Final = 1024  # in flight on one connection: more than a delayed link ever has, and a limit for memory
+MAX_PIECES: Final = 1024  # pieces in flight on one connection; it limits memory, and no delayed link reaches it
 
 
 class Network:
     """The forwarders between members. Created by `open_network`."""
 
     def __init__(self, nursery: trio.Nursery) -> None:
-        """`nursery`: runs the forwarders."""
+        """Create a network without members. The forwarders run in `nursery`."""
         self._nursery = nursery
         self._addresses: dict[int, str] = {}
         self._directions: defaultdict[tuple[int, int], _Direction] = defaultdict(_Direction)
-        """Directions by sender and receiver."""
+        """State of each direction, by the ids of the sending and the receiving member."""
         self._delay = 0.0
-        """Delay of each direction."""
+        """Seconds by which data is delayed in each direction."""
 
     async def add(self, member: int, peer_port: int) -> None:
         """Add a member that listens, or will listen, on this port."""
@@ -49,13 +49,13 @@ class Network:
         self._nursery.start_soon(trio.serve_listeners, partial(self._forward, member, peer_port), [listener])
 
     def address(self, member: int) -> str:
-        """Address of the member for other members."""
+        """Return the address of the member's forwarder, at which other members reach the member."""
         return self._addresses[member]
 
     def partition(self, *sides: Collection[int], one_way: bool = False) -> None:
-        """Partition the network: members on different sides no longer reach each other. Members on no side reach all.
+        """Partition the network: members on different sides no longer reach each other. Other members are unaffected.
 
-        `one_way`: only data from earlier sides to later ones is held back.
+        With `one_way`, only the data from each side to the sides after it in the arguments is held back.
         """
         for number, side in enumerate(sides):
             for other in sides[number + 1 :]:
@@ -75,7 +75,8 @@ class Network:
     def delay(self, seconds: float) -> None:
         """Delay all data between members by `seconds` in each direction. 0 ends the delay.
 
-        The order and the throughput remain. Data that is already on its way keeps its delay.
+        The delay changes neither the order of the data nor the throughput. Data that is already on its way keeps its
+        delay.
         """
         self._delay = seconds
 
@@ -110,8 +111,10 @@ class Network:
     async def _pump(
         self, source: trio.SocketStream, sink: trio.SocketStream, direction: "_Direction", beginning: bytes = b""
     ) -> None:
-        """Copy `beginning` and then everything from `source`, including its end, to `sink` while the direction is
-        open."""
+        """Copy `beginning`, and then all data from `source` and the end of its stream, to `sink`.
+
+        Each piece is delayed, and is held back while the direction is cut.
+        """
         send, arriving = trio.open_memory_channel[tuple[float, bytes]](MAX_PIECES)
 
         async def receive() -> None:
@@ -167,7 +170,7 @@ class _Direction:
         self._opened.set()
 
     async def passable(self) -> None:
-        while not self._opened.is_set():  # it may be cut again before this task runs
+        while not self._opened.is_set():  # the direction may be cut again before this task runs
             await self._opened.wait()
 
     @property

@@ -10,10 +10,11 @@ LOOPBACK: Final = "127.0.0.1"
 LOWEST_PORT: Final = 20_000
 HIGHEST_PORT: Final = 32_000  # above 32,767, an outgoing connection may take the port of a server that restarts
 BLOCK: Final = 40
+"""Number of consecutive ports that a process reserves at a time."""
 
 
 class NoFreePorts(Exception):
-    """All ports of our range are taken."""
+    """All ports from `LOWEST_PORT` to `HIGHEST_PORT` are taken."""
 
 
 def free_ports(count: int) -> list[int]:

@@ -1,6 +1,7 @@
 """Child processes: start them detached from the terminal, read their output by line, and end them in any state.
 
-Each is started in its own session, so that only this process receives a Ctrl-C. Processes are ended by process id.
+Each child is started in its own Unix session, so that only this process receives a Ctrl-C. Processes are ended by
+process id.
 """
 
 import os
@@ -30,7 +31,7 @@ async def open_process(
 
 
 async def lines_of(stream: trio.abc.ReceiveStream) -> AsyncIterator[str]:
-    """The lines that a process prints. The last one may lack its newline."""
+    """Yield the lines that a process prints, without newlines, including an unfinished last line."""
     rest = b""
     async for data in stream:
         *lines, rest = (rest + data).split(b"\n")
@@ -41,8 +42,10 @@ async def lines_of(stream: trio.abc.ReceiveStream) -> AsyncIterator[str]:
 
 
 async def end(processes: Iterable[trio.Process]) -> None:
-    """Stop processes with SIGTERM, and after STOP_TIMEOUT with SIGKILL; also those suspended by SIGSTOP. Leaves none
-    running."""
+    """Stop the processes, also suspended ones, and wait until all have ended. The call cannot be cancelled.
+
+    Each process gets SIGTERM, and SIGKILL if it still runs after `STOP_TIMEOUT`.
+    """
     alive = [process for process in processes if process.poll() is None]
     with trio.CancelScope(shield=True):
         for process in alive:

@@ -27,7 +27,7 @@ import pytest
 if TYPE_CHECKING:
     from coord import Cluster, EmbeddedServer, SimulatedWorld
 
-SHORTEST_SESSION = 0.1  # seconds; the normal minimum of two would slow down tests of session expiry
+SHORTEST_SESSION = 0.1  # seconds; the normal minimum of 2 s would slow down tests of session expiry
 LOG_LINES = 200  # per member, added to the report of a failed test
 
 _CLUSTER = pytest.StashKey["Cluster"]()
@@ -38,10 +38,10 @@ _FAILED = pytest.StashKey[bool]()
 def coord_server() -> Iterator["EmbeddedServer"]:
     """A new in-memory server in this process (`coord.embedded`). Sessions may be as short as 0.1 s.
 
-    Each test gets its own, so no znode, session, watch or counter of another test remains. That costs five
-    milliseconds.
+    Each test gets its own server, so no znode, session, watch or counter of another test remains. Starting the server
+    takes five milliseconds.
     """
-    from coord.local.embedded import embedded  # noqa: PLC0415 (a quarter of a second, for those who use it)
+    from coord.local.embedded import embedded  # noqa: PLC0415 (the import takes a quarter of a second)
 
     with embedded(min_session=SHORTEST_SESSION) as server:
         yield server
@@ -62,7 +62,7 @@ def coord_cluster(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator["C
         yield cluster
         cluster.check()
     if not request.node.stash.get(_FAILED, False):
-        shutil.rmtree(directory)  # 64 MiB per member; pytest would keep them for three runs
+        shutil.rmtree(directory)  # each member takes 64 MiB, and pytest would keep the directory for three runs
 
 
 @pytest.fixture
@@ -90,14 +90,17 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    """Refuse other plugins than pytest-trio: they cannot cancel a test when its fixture fails, and would hang."""
+    """Fail a test that uses `coord_world` without pytest-trio.
+
+    Other async plugins cannot cancel a test when its fixture fails, so the test would hang.
+    """
     if "coord_world" in getattr(item, "fixturenames", ()) and item.get_closest_marker("trio") is None:
         remedy = "mark the test with @pytest.mark.trio, or use `async with coord.simulated(coord_seed)` in it"
         pytest.fail(f"coord_world needs pytest-trio: {remedy}", pytrace=False)
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    """Run each simulated test with all seeds, unless it has its own: `pytest.mark.parametrize("coord_seed", …)`."""
+    """Run each simulated test once for each seed of the options, unless the test parametrizes `coord_seed` itself."""
     has_own = any("coord_seed" in str(mark.args[:1]) for mark in metafunc.definition.iter_markers("parametrize"))
     if "coord_seed" in metafunc.fixturenames and not has_own:
         first, count = metafunc.config.getoption("coord_seed"), metafunc.config.getoption("coord_seeds")

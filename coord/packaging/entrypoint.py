@@ -32,6 +32,7 @@ def serve_in_image(config: Path | None, **flags: Any) -> None:
 
 
 def main(arguments: list[str]) -> None:
+    """Run the server, or replace this process by the program that the container's arguments name."""
     if arguments[:2] in SERVER_COMMANDS:
         arguments = arguments[2:]
     elif arguments and not arguments[0].startswith("-"):

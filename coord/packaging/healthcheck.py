@@ -1,7 +1,7 @@
 """Health check of the container image: exit with 0 if the server is alive.
 
-It does not require a quorum. Docker Swarm publishes the name of a container only when it is healthy, so the members of
-a new cluster would never find each other.
+The check does not require a quorum. Docker Swarm publishes the name of a container only when the container is healthy.
+If health required a quorum, the members of a new cluster would never find each other.
 """
 
 import os

@@ -1,7 +1,10 @@
 """Translate the configuration of the official ZooKeeper image into settings.
 
-That image writes its ZOO_… variables to `zoo.cfg`, unless the file exists. So both are read as entries of that file.
-An entry is translated, ignored because it only tunes ZooKeeper, or refused: it may demand TLS or name other members.
+That image writes its ZOO_… variables to `zoo.cfg`, unless the file exists. So this module treats both the variables and
+the lines of an existing file as entries of `zoo.cfg`.
+
+An entry is translated if coord has an equivalent, and ignored if it only tunes ZooKeeper. Any other entry is refused,
+because it might demand TLS or name other members.
 """
 
 import re
@@ -24,12 +27,15 @@ ENTRIES: Final = {
     "ZOO_4LW_COMMANDS_WHITELIST": "4lw.commands.whitelist",
     "ZOO_ADMINSERVER_ENABLED": "admin.enableServer",
 }
-"""Variables that are one entry each."""
+"""Name of the entry in `zoo.cfg` for each variable that corresponds to exactly one entry."""
 OTHER_VARIABLES: Final = re.compile(
     r"ZOO_(MY_ID|SERVERS|CFG_EXTRA|CONF_DIR|(INIT|SYNC)_LIMIT|STANDALONE_ENABLED|AUTOPURGE_\w+|LOG\w+)"
 )
+"""Variables that are accepted besides `ENTRIES`. They are read separately, or ignored."""
+
 SERVICE_LINK: Final = re.compile(r"\w+_SERVICE_(HOST|PORT)|\w+_PORT(_\d+_|=tcp://)")
-"""Beginning of `NAME=value` for the variables that Kubernetes sets for each service, such as one named zoo."""
+"""Matches `NAME=value` for the variables that Kubernetes sets for each service. They are ignored, because a service
+named zoo produces variables such as ZOO_PORT."""
 
 SAME: Final = {
     "reconfigEnabled": "reconfig",
@@ -37,11 +43,12 @@ SAME: Final = {
     "jute.maxbuffer": "limits.max_frame_bytes",
     "DigestAuthenticationProvider.superDigest": "super_digest",
 }
-"""Entries that are a setting with another name."""
+"""Name of coord's setting for each entry whose value needs no conversion."""
 TUNING: Final = re.compile(
     r"(init|sync|globalOutstanding)Limit|(standalone|extendedTypes)Enabled|snapCount|preAllocSize|forceSync"
     r"|electionPortBindRetry|enforceQuota|(autopurge|log|root)\..*"
 )
+"""Entries that only tune ZooKeeper, and are ignored."""
 
 _HOST: Final = r"(?:\[[^\]]+\]|[^:;|]+)"
 SERVER: Final = re.compile(
@@ -88,6 +95,8 @@ def translate(environment: Mapping[str, str]) -> Translation:
 
 
 def _entries(variables: Mapping[str, str]) -> dict[str, str]:
+    """Return the entries from the JVM's flags, and from `zoo.cfg` or, if that file does not exist, from the
+    variables."""
     java = f"{variables.get('JVMFLAGS', '')} {variables.get('SERVER_JVMFLAGS', '')}"
     lines = re.findall(r"-D(?:zookeeper\.|(?=jute\.|readonlymode\.|java\.security\.auth\.))(\S+)", java)
     file = Path(variables.get("ZOO_CONF_DIR", "/conf"), "zoo.cfg")
@@ -109,9 +118,10 @@ def _member(variables: Mapping[str, str], file: Path) -> int:
 
 
 def _take_addresses(entries: dict[str, str], member: int) -> dict[str, Any]:
+    """Remove the entries for addresses and members from `entries`, and return the equivalent settings."""
     admin_host = entries.pop("admin.serverAddress", "0.0.0.0")
     if entries.pop("admin.enableServer", "true").lower() != "true":
-        admin_host = "127.0.0.1"  # the health check needs it
+        admin_host = "127.0.0.1"  # the health check needs the HTTP port, so it stays open on loopback
     settings: dict[str, Any] = {"admin": f"{admin_host}:{entries.pop('admin.serverPort', '8080')}"}
     client_host, client_port = entries.pop("clientPortAddress", "0.0.0.0"), entries.pop("clientPort", "2181")
     listens_everywhere = entries.pop("quorumListenOnAllIPs", "").lower() == "true"
@@ -132,6 +142,7 @@ def _take_addresses(entries: dict[str, str], member: int) -> dict[str, Any]:
 
 
 def _take_servers(entries: dict[str, str]) -> dict[int, re.Match[str]]:
+    """Remove the `server.N` entries from `entries`, and return their matches of `SERVER` by member id."""
     servers = {}
     for name in [name for name in entries if name.startswith("server.")]:
         text = entries.pop(name)
@@ -146,6 +157,8 @@ def _take_servers(entries: dict[str, str]) -> dict[int, re.Match[str]]:
 
 
 def _take_limits(entries: dict[str, str]) -> dict[str, Any]:
+    """Remove the entries for timeouts, limits and four-letter words from `entries`, and return the equivalent
+    settings."""
     settings: dict[str, Any] = {}
     tick = entries.pop("tickTime", None)
     for end, ticks in SESSION_TICKS.items():
@@ -157,7 +170,8 @@ def _take_limits(entries: dict[str, str]) -> dict[str, Any]:
         settings["limits.max_connections_per_address"] = _number("ZOO_MAX_CLIENT_CNXNS", text, lowest=0) or UNLIMITED
     if text := entries.pop("4lw.commands.whitelist", None):
         words = parse_setting("four_letter_words", text)
-        settings["four_letter_words"] = [word for word in words if word in (*WORDS, "*")]  # ZooKeeper ignores others
+        # As in ZooKeeper, unknown words are ignored.
+        settings["four_letter_words"] = [word for word in words if word in (*WORDS, "*")]
     return settings
 
 

@@ -1,7 +1,7 @@
 """The ways to replicate data that the tour compares. Each has a subtree, in which every client writes its own znode.
 
 The n-th successful write of a client sets its znode to n, or adds 1 to its CRDT counter. So each value tells how many
-writes it contains, and a reader can tell whether one is missing.
+writes it contains, and a client that reads it can tell whether a write is missing.
 """
 
 from collections.abc import Awaitable, Callable
@@ -42,14 +42,20 @@ class Choice(NamedTuple):
     name: str
     policy: str = "reads=session"
     write: Callable[[Client, str, int], Awaitable[None]] = _set
+    """Function that makes a client's n-th write, given the client, the path and n."""
+
     read: Callable[[Client, str], Awaitable[int]] = _get
+    """Function that returns the number of writes that the znode at a path contains."""
 
     def path(self, member: int) -> str:
         """Return the znode to which the client of this member writes."""
         return f"/tour-{self.name}/{member}"
 
     async def prepare(self, client: Client, members: list[int]) -> None:
-        """Create the subtree with its znodes. `+0` is 0 as a number, and also as the first addition to a counter."""
+        """Create the subtree, with a znode for each member.
+
+        The initial data `+0` means 0 in both kinds of znodes: as a plain number, and as an addition to a CRDT counter.
+        """
         await client.set_policy(f"/tour-{self.name}", self.policy)
         for member in members:
             await client.create(self.path(member), b"+0", make_parents=True)

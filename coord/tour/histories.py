@@ -18,7 +18,7 @@ from coord_client import Client, connect
 
 LINK_DELAY: Final = 0.1  # seconds; long enough to read while a write is on its way through the chain
 PAUSE: Final = 0.01  # seconds between two reads of a client that waits for a value
-EXAMPLE_TIMEOUT: Final = 20.0  # seconds for each example; all take less than one
+EXAMPLE_TIMEOUT: Final = 20.0  # seconds; each example takes less than one second
 
 
 async def replay(cluster: LocalCluster) -> AsyncIterator[tuple[str, list[str]]]:
@@ -121,7 +121,7 @@ async def dirty_read(cluster: LocalCluster, clients: Mapping[int, Client]) -> li
         why = ": the znode was dirty until all members had the write" if waited > LINK_DELAY / 2 else ""
         steps.append(f"server {member} answers off {old_answers} times, then on after {waited * 1000:.0f} ms{why}")
 
-    # A's own connection: on a shared one, B's reads would wait for the reply to A's write.
+    # A writes on a separate connection. On a shared connection, B's reads would wait for the reply to A's write.
     async with connect(cluster.address(await cluster.leader())) as writer:
         cluster.network.delay(LINK_DELAY)
         async with trio.open_nursery() as nursery:

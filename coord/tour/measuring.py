@@ -1,7 +1,7 @@
-"""Measures what clients see, by choice and state of the network.
+"""Measure success, latency, stale reads and lost writes, for each choice and each state of the network.
 
-Each member has one client, which writes to its own znode and reads those of the others. All clients share one process,
-so it is known which writes were acknowledged before a read began.
+Each member has one client, which writes to its own znode and reads the znodes of all clients. All clients run in one
+process, so the tour knows which writes were acknowledged before a read began.
 """
 
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
@@ -20,17 +20,17 @@ from coord_protocol.errors import CoordError
 
 REQUEST_TIMEOUT: Final = 1.0  # seconds; a request without a reply until then has failed
 PAUSE: Final = 0.01  # seconds between requests, so that clients do not measure how they wait for each other
-CONNECT_TIMEOUT: Final = 20.0  # seconds; a server without a leader accepts read-only clients after a few
+CONNECT_TIMEOUT: Final = 20.0  # seconds; a server without a leader accepts read-only clients only after a few seconds
 CONVERGENCE_TIMEOUT: Final = 20.0  # seconds after which writes that are still missing count as lost
 
 
 class Plan(NamedTuple):
-    """Extent of a tour."""
+    """The measurements that a tour makes."""
 
     delays: Sequence[float]
-    """Delays of each link in seconds."""
+    """Link delays in seconds. All measurements are repeated for each delay."""
     seconds: float
-    """Duration of each measurement."""
+    """Duration of the measurement of one choice in one state of the network."""
     includes_no_leader: bool
     """Whether to measure also without a leader."""
 
@@ -45,11 +45,15 @@ class Requests:
 
     sent: int = 0
     latencies: list[float] = field(default_factory=list)
-    """Seconds of each successful request."""
+    """Latency of each successful request, in seconds."""
 
     @contextmanager
     def timed(self) -> Iterator[None]:
-        """Count the request that is sent in this scope. It fails by an error, or if there is no reply in time."""
+        """Count and time the request that is sent in this scope.
+
+        The request counts as failed after a `CoordError` or after `REQUEST_TIMEOUT`. The scope raises no exception for
+        either.
+        """
         self.sent += 1
         begin = trio.current_time()
         with trio.move_on_after(REQUEST_TIMEOUT), suppress(CoordError):
@@ -69,11 +73,11 @@ class Requests:
 
 @dataclass(slots=True)
 class Result:
-    """What the clients in one place saw with one choice."""
+    """Measurements of one client for one choice."""
 
     choice: str
     place: str
-    """State of the network, or side of the partition."""
+    """Situation of the client's server: "healthy", "minority", "majority" or "no leader"."""
     delay: float
     """Delay of each link in seconds."""
     writes: Requests = field(default_factory=Requests)
@@ -92,7 +96,7 @@ class Result:
 
 
 class Tour:
-    """Measures a cluster that has a network."""
+    """Runs the measurements of a plan on a cluster of three that was created with a `Network`."""
 
     def __init__(self, cluster: LocalCluster, plan: Plan) -> None:
         self._cluster = cluster
@@ -121,7 +125,8 @@ class Tour:
     async def _measure(self, delay: float, places: Mapping[int, str]) -> list[Result]:
         """Measure all choices, then end the partition and wait until all members have all writes.
 
-        `places`: members whose clients are measured. The clients of all members write and read.
+        `places` has the `Result.place` of each member whose results are returned. The clients of the other members also
+        write and read.
         """
         async with AsyncExitStack() as stack:
             clients = {
@@ -144,7 +149,7 @@ class Tour:
         return [result for observed in results.values() for result in observed]
 
     async def _load(self, choice: Choice, member: int, client: Client, result: Result) -> None:
-        """Write to the znode of this member, and read those of all members in turn."""
+        """For the plan's duration, write to this member's znode, and read the znodes of all members in turn."""
         acknowledged, own = self._acknowledged[choice], choice.path(member)
         end = trio.current_time() + self._plan.seconds
         for path in cycle(acknowledged):
@@ -160,7 +165,8 @@ class Tour:
                 break
 
     async def _converge(self, choice: Choice, clients: Sequence[Client], results: Sequence[Result]) -> None:
-        """Wait until each client reads all acknowledged writes, and record the time and what is missing."""
+        """Wait until each client reads all acknowledged writes, and record the time and the lost writes in
+        `results`."""
         begin = trio.current_time()
         missing = dict(self._acknowledged[choice])
 

@@ -9,7 +9,7 @@ from coord.tour.measuring import Result
 
 WIDTH: Final = 860
 LEFT: Final = 190  # pixels left of the scale
-RIGHT: Final = 660  # right end of the scale; after it, failures are named
+RIGHT: Final = 660  # x of the scale's right end; failed requests are named to the right of it
 TOP: Final = 70
 LINE: Final = 22
 SHORTEST: Final = 1e-4  # seconds at the left end of the scale
@@ -47,7 +47,7 @@ def label(x: float, y: float, text: str, colour: str = "black", anchor: str = "s
 
 
 def _dot(x: float, y: float, colour: str, delay: float) -> str:
-    """Filled without a delay, else a ring."""
+    """Return the mark of one latency: a filled dot without a link delay, and a ring with one."""
     return f'<circle cx="{x:.1f}" cy="{y}" r="5" stroke="{colour}" fill="{"white" if delay else colour}"/>'
 
 

@@ -21,7 +21,7 @@ class Advice(NamedTuple):
 
 
 def recommend(rows: Rows) -> list[Advice]:
-    """Return one advice for each choice, with the figures in `rows`."""
+    """Return an `Advice` for each choice, which quotes the measurements in `rows`."""
 
     def figure(choice: str, place: str, text_of: Callable[[Result], str]) -> str:
         return joined(map(text_of, rows[choice, place]))
@@ -70,7 +70,7 @@ def recommend(rows: Rows) -> list[Advice]:
 
 
 def median_ms(requests: Requests) -> str:
-    """Return the median latency in milliseconds."""
+    """Format the median latency in milliseconds, or return a dash if no request succeeded."""
     if requests.median is None:
         return "–"
     milliseconds = requests.median * 1000
@@ -78,5 +78,5 @@ def median_ms(requests: Requests) -> str:
 
 
 def joined(texts: Iterable[str]) -> str:
-    """Join the texts for all delays, or return the text that they share."""
+    """Join the texts, one for each link delay, with slashes. If all texts are equal, return the text only once."""
     return " / ".join(found if len(set(found := list(texts))) > 1 else found[:1])

@@ -20,8 +20,11 @@ SIGNALS: Final = (signal.SIGWINCH, signal.SIGTSTP, signal.SIGCONT, signal.SIGINT
 
 
 class App:
+    """The interactive `coord top`. It holds the user's choices and the newest model, and redraws when either
+    changes."""
+
     def __init__(self, servers: Servers, interval: float, screen: Screen, terminal: Terminal) -> None:
-        """`interval`: seconds from one query of the cluster to the next."""
+        """Create the application. `interval` is the time in seconds from one query of the cluster to the next."""
         self.screen = screen
         self._servers = servers
         self._interval = interval
@@ -30,10 +33,10 @@ class App:
         self._newest = self._shown = ClusterView(at=0.0, wall_ms=0)
         """The newest model, and the model on the screen. They differ while the screen is paused."""
         self._is_new = trio.Event()
+        """Set when the screen must be drawn again."""
 
     async def run(self) -> Frame | None:
-        """Run until the user quits or a signal ends the program. The terminal is then restored. Returns the last
-        frame."""
+        """Run until the user quits or a signal ends the program. Restore the terminal, and return the last frame."""
         frame = None
         # Ending the sessions may take a moment. The terminal is restored before that.
         async with following(self._servers) as cluster:
@@ -105,7 +108,10 @@ class App:
 
 
 async def sample_once(servers: Servers, interval: float) -> tuple[ClusterView, list[str]]:
-    """Take two samples, `interval` seconds apart, to know rates. Also return why some servers did not answer."""
+    """Return one model of the cluster for `--once`, and the reasons why some servers did not answer.
+
+    This takes two samples, `interval` seconds apart, because rates are differences between samples.
+    """
     history = SampleHistory()
     async with following(servers) as cluster:
         await cluster.settle()

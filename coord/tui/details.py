@@ -10,8 +10,8 @@ from coord.tui.screen import Screen, contender_position, opened
 from coord.tui.words import LABEL, TITLE, TROUBLE, count, duration, remaining_bar
 from coord_protocol.printable import printable
 
-MOST_DATA: Final = 60  # characters
-MIN_TITLE_PATH: Final = 12  # cells
+MOST_DATA: Final = 60  # characters of a znode's or lease's data that are shown
+MIN_TITLE_PATH: Final = 12  # cells that the title keeps for the path, however narrow the screen is
 
 _HOLDS: Final = {HoldingKind.ELECTION: "leads", HoldingKind.GROUP: "is in"}
 
@@ -34,7 +34,7 @@ def details(model: ClusterView, screen: Screen, width: int, room: int | None) ->
         position = order[contender.znode]
         return _HOLDS.get(holding.kind, "holds") if position < holder_count else f"{position - holder_count + 1}."
 
-    znode_rank = 1 if holding.kind is HoldingKind.GROUP else 7  # members often have their address in this name
+    znode_rank = 1 if holding.kind is HoldingKind.GROUP else 7  # the znode of a group member often names its address
     columns: list[Column[QueuedZnode]] = [
         Column("", lambda each, _: SELECTED if order[each.znode] == selected else "", 1),
         Column("", place, 5),
@@ -91,7 +91,7 @@ def _shown(data: bytes) -> str:
 
 
 def _since(model: ClusterView, contender: QueuedZnode) -> str:
-    """Return the age of the contender's znode: the time spent waiting and then holding."""
+    """Return the age of the contender's znode, which is the time that it has waited and held; "" if unknown."""
     detail = model.details.get(contender.znode)
     return "" if detail is None else duration(max(model.wall_ms - detail.created_ms, 0) / 1000)
 

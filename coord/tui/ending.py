@@ -25,7 +25,8 @@ async def end(clients: Sequence[Client], lease: LeaseInfo, cluster_id: str) -> s
         return f"{what} belongs to this coord top; quit to close it"
     reason = "no server of its cluster answers; try again later"
     with trio.move_on_after(END_TIMEOUT):
-        # Each client knows one server, and only a server on this machine accepts an operator without a password.
+        # Each client is connected to one server. Try them all, because only a server on this machine accepts an
+        # operator without a password.
         for client in clients:
             if not await _is_in_cluster(client, cluster_id):
                 continue
@@ -45,7 +46,11 @@ async def end(clients: Sequence[Client], lease: LeaseInfo, cluster_id: str) -> s
 
 
 async def _is_in_cluster(client: Client, cluster_id: str) -> bool:
-    """Return whether the client's server answers for this cluster. A new cluster at its address reuses the ids."""
+    """Return whether the client's server answers, and belongs to the cluster `cluster_id`.
+
+    A new cluster at the same address reuses lease ids, so the id that the user has confirmed could name another lease
+    there.
+    """
     try:
         return (await client.status()).cluster_id == cluster_id
     except CoordError:

@@ -14,13 +14,18 @@ from coord_protocol.status import EventKind, ServerEvent
 
 SAME_WITHIN_MS: Final = 5000  # maximum difference between the clocks and detection times of two members
 KEPT: Final = 100
-LOCK: Final = "lock"
-"""Event of a lock. These are limited separately, so that a busy lock does not displace the elections."""
+"""Maximum number of lock events that are kept, and also of all other events."""
 
-HAND_OVERS_AT_ONCE: Final = 20  # of locks, between two samples; more would be unreadable
+LOCK: Final = "lock"
+"""Kind of the event that a lock has a new holder. Lock events have their own limit, so that a busy lock does not
+displace events such as leader elections."""
+
+HAND_OVERS_AT_ONCE: Final = 20  # most lock events per sample; more would be unreadable
 
 
 class Events:
+    """The recent events of a cluster, with the duplicate reports of different members merged."""
+
     def __init__(self) -> None:
         self._known: dict[tuple[str, str], list[ClusterEvent]] = {}
         """Known events, by (what, text)."""
@@ -55,8 +60,10 @@ class Events:
 
 
 def hand_overs(before: Iterable[Holding], now: Sequence[Holding], wall_ms: int) -> list[ClusterEvent]:
-    """Return an event for each lock or election whose holder has changed since the previous sample. Holders in
-    between are not seen."""
+    """Return an event for each lock or election whose holder has changed since the previous sample.
+
+    A holder that came and went between the two samples is not seen.
+    """
     former = _first_holders(before)
     moved = [
         (path, former[path], holder)

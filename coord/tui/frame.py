@@ -1,6 +1,7 @@
 """Frames: lines of styled text. rich prints them in the terminal's colours, and saves them as SVG.
 
-This does not use rich's tables, because they measure every cell several times, although our code knows the widths.
+`coord top` does not use rich's tables, because they measure every cell several times, although `layout` already knows
+the widths.
 """
 
 from collections.abc import Iterable, Sequence
@@ -23,12 +24,14 @@ DOT: Final = "·"
 FAILS: Final = "✗"
 LEADS_MARK: Final = "★"
 SPARK_BARS: Final = "▁▂▃▄▅▆▇█"
-"""Levels of a sparkline, from lowest to highest."""
+"""Characters of a sparkline, from the lowest value to the highest."""
 RULE: Final = "─"
 SELECTED: Final = "▶"
 
 
 class Frame:
+    """The contents of one screen, which rich can print."""
+
     def __init__(self, lines: Iterable[Line], width: int, height: int | None = None) -> None:
         """Crop the lines to `width` and `height`. If `height` is given, also pad them to fill the screen."""
         self.width = width

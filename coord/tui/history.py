@@ -18,7 +18,7 @@ from coord_protocol.status import ReaderState, Role, ServerStatus
 KEPT: Final = 240  # samples; more than the width of any terminal
 
 NEVER_SEEN: Final = "never seen"
-"""Excuse of a member that is in the configuration, but has not started yet."""
+"""`why_silent` of a member that is in the configuration, but whose client address no server knows yet."""
 
 
 class Activity(NamedTuple):
@@ -32,12 +32,12 @@ class Activity(NamedTuple):
 
 @dataclass(slots=True)
 class Rates:
-    """Recent request rates of a server."""
+    """Recent request rates of one server, and the previous status from which the next rate is computed."""
 
     last: ServerStatus | None = None
     requests: deque[float | None] = field(default_factory=lambda: deque(maxlen=KEPT))
     readers: dict[int, float] = field(default_factory=dict)
-    """Newest rate of each reader, by its number."""
+    """Newest requests per second of each reader process, by the reader's number."""
 
     def add(self, status: ServerStatus | None) -> Activity | None:
         """Record the server's newest status, and return the server's activity since the previous status.
@@ -57,7 +57,11 @@ class Rates:
         return Activity(rate, writes, status.latency.total_ms - last.latency.total_ms)
 
     def _add_readers(self, last: ServerStatus, status: ServerStatus) -> None:
-        """Use the times of the readers' reports: their varying age would make a constant rate jump."""
+        """Update the request rate of each reader process.
+
+        A status contains each reader's last report, whose age varies. So the rate is based on the times of the reports;
+        with the times of the statuses, a constant rate would jump.
+        """
         for before, reader in zip(last.readers, status.readers, strict=False):
             seconds = reader.reported_s - before.reported_s
             if seconds > 0:
@@ -67,6 +71,7 @@ class Rates:
 
 
 def _own_requests(status: ServerStatus) -> int:
+    """Return the number of requests that the server's main process has received, without those of its readers."""
     return status.requests.received - sum(reader.requests for reader in status.readers)
 
 
@@ -77,7 +82,7 @@ def _why_incomplete(sample: Sample) -> str:
 
 
 class SampleHistory:
-    """Samples so far, reduced to the data that is still needed."""
+    """The state that `coord top` keeps between samples: rates, events and the last known holdings."""
 
     def __init__(self) -> None:
         self._rates: dict[str, Rates] = {}
@@ -95,7 +100,8 @@ class SampleHistory:
         self._add_rates(sample.answers)
         has_unfiltered = not all(status.is_filtered for status in statuses)
         for status in statuses:
-            # All members report the ends of leases, but a filtered status has other texts for them.
+            # All members report the end of a lease, but a status that ACLs have filtered uses another text, so the
+            # event would appear twice.
             omits_leases = has_unfiltered and status.is_filtered
             self._events.add_reports(event for event in status.events if not (omits_leases and event.lease))
         if sample.leases is not None:
@@ -181,7 +187,7 @@ class SampleHistory:
 def _freshest(answers: Sequence[ServerAnswer]) -> ServerStatus | None:
     """Return the status with the newest state of the cluster.
 
-    If no server answers, return the newest one of the last known statuses, or None.
+    If no server answers, return the newest of the last known statuses. Return None if no server has ever answered.
     """
     statuses = [(not answer.why_silent, answer.status) for answer in answers if answer.status is not None]
     _, status = max(statuses, key=lambda one: (one[0], one[1].term, one[1].applied_index), default=(False, None))
@@ -189,8 +195,7 @@ def _freshest(answers: Sequence[ServerAnswer]) -> ServerStatus | None:
 
 
 def _leader_of(statuses: Sequence[ServerStatus]) -> int | None:
-    """Return the leader according to the answering members, or None if a member is already in a newer term without a
-    leader."""
+    """Return the leader of the newest term among the statuses, or None if no member knows a leader in that term."""
     newest = max(statuses, key=lambda status: (status.term, status.leader is not None), default=None)
     return None if newest is None else newest.leader
 

@@ -1,7 +1,8 @@
-"""Derives locks, elections, semaphores and groups from the list of sessions and leases.
+"""Derive locks, elections, semaphores and groups from the list of sessions and leases. Each of them is a *holding*.
 
-A server knows which znodes belong to which session or lease, but it does not know recipes. These are conventions of the
-clients, and the names of a path's children show them. N is a sequence number, HEX are 32 hex digits:
+A server knows which znodes belong to which session or lease, but it does not know recipes. Recipes are conventions of
+the clients, and can be recognized by the names of a path's children. In this table, N is a sequence number, and HEX
+stands for 32 hexadecimal digits:
 
                coord, kazoo                     Curator                               others
     lock       HEX__lock__N, HEX__rlock__N      …-lock-N, …__WRIT__N, …__READ__N      write-N, read-N, x-<session>-N
@@ -9,8 +10,9 @@ clients, and the names of a path's children show them. N is a sequence number, H
     semaphore  HEX; queue in <path>-__lock__    leases/…-lease-N; queue in locks/
     group      HEX__party__, HEX-<name>         any other children of several sessions or leases
 
-The lowest number holds a lock. Shared locks are held together, as long as no exclusive lock is in front of them.
-kazoo's `Election` and Curator's `LeaderSelector` create the same znodes as their locks, so they appear as locks.
+The znode with the lowest sequence number holds a lock. Shared locks are held together, as long as no exclusive lock is
+in front of them. kazoo's `Election` and Curator's `LeaderSelector` create the same znodes as their locks, so they
+appear as locks.
 """
 
 import re
@@ -44,6 +46,8 @@ NO_GROUPS: Final = frozenset({"", "taken"})
 
 
 class HoldingKind(StrEnum):
+    """Kind of a line in the list of `coord top`."""
+
     LOCK = "lock"
     ELECTION = "election"
     SEMAPHORE = "semaphore"
@@ -55,7 +59,7 @@ class HoldingKind(StrEnum):
     """Ephemeral znode that exists as long as its session or lease."""
 
     LEASE = "lease"
-    """Lease without znodes. Its existence is the information."""
+    """Lease without znodes. It is listed because its existence may mean something to an application."""
 
     SESSION = "session"
     """Session without znodes. It holds nothing."""
@@ -70,11 +74,11 @@ class QueuedZnode(NamedTuple):
     znode: str
     lease: LeaseInfo
     identifier: str = ""
-    """Name that the znode gives its owner; "" if unknown."""
+    """Name of the owner according to the znode's data or name; "" if unknown."""
 
     @property
     def name(self) -> str:
-        """Display name. Only coord's clients name their sessions."""
+        """Name to show for the owner. Only coord's clients name their sessions, so there are fallbacks."""
         return self.lease.name or self.identifier or f"{self.lease.address} {self.lease.lease_id:#x}".lstrip()
 
     @property
@@ -89,9 +93,9 @@ class Holding(NamedTuple):
     """Path of the recipe or znode; "" for a lease or session without znodes."""
     kind: HoldingKind
     holders: Sequence[QueuedZnode]
-    """At least one. Several for shared locks, semaphores and groups."""
+    """Current holders; at least one. Shared locks, semaphores and groups can have several."""
     waiting: Sequence[QueuedZnode] = ()
-    """The queue, in order."""
+    """Contenders that wait, in the order of the queue."""
     permits: int = 0
     """Maximum number of holders of a semaphore; 0 if unknown."""
 
@@ -113,7 +117,8 @@ class Holding(NamedTuple):
 def holdings_of(leases: Iterable[LeaseInfo], data: Mapping[str, bytes]) -> list[Holding]:
     """Return all holdings, in no particular order. Each znode is in at most one of them.
 
-    `data`: the data of `paths_to_read`, as far as it is known. Sessions without znodes are included, with kind SESSION.
+    `data` has the data of the znodes that `paths_to_read` names, as far as they have been read. Sessions without znodes
+    are included, with kind SESSION.
     """
     holdings = []
     directories: dict[str, list[QueuedZnode]] = {}
@@ -137,7 +142,8 @@ def holdings_of(leases: Iterable[LeaseInfo], data: Mapping[str, bytes]) -> list[
 def paths_to_read(leases: Iterable[LeaseInfo]) -> dict[str, int]:
     """Return the paths whose data `holdings_of` uses, the heads of all queues first.
 
-    Each has the id of a session or lease. If that changes, the znode may have been created again with other data.
+    Each path maps to the id of a session or lease that uses the znode. If that id changes, the znode may have been
+    created again with other data.
     """
     paths = {}
     unnamed: dict[str, list[tuple[int, str, int]]] = {}
@@ -183,7 +189,8 @@ def _take_semaphore(
     """Remove and return the semaphore of coord or kazoo at `path`, or return None."""
     children, queue = directories[path], directories.get(path + QUEUE_SUFFIX, [])
     permits = int(data[path]) if _is_permit_count(data.get(path, b"")) else 0
-    # The participants of a double barrier have the same names, but neither a number of permits nor a queue.
+    # The znodes of a double barrier have the same names as permits, but a barrier has no number of permits and no
+    # queue.
     if not ((permits or queue) and children and all(_is_permit(child.basename) for child in children)):
         return None
     return Holding(path, HoldingKind.SEMAPHORE, _take(children, _is_permit), _take(queue, _is_queued), permits)
@@ -197,13 +204,15 @@ def _take_curator_semaphore(path: str, directories: Mapping[str, list[QueuedZnod
     if base in directories or not (holders := _take(directories[path], _is_curator_permit)):
         return None
     waiting = _take(directories.get(join(base, "locks"), []), _is_queued)
-    # The first client of the queue creates its permit's znode, and then waits until there are few enough.
+    # The first client in the queue creates its permit's znode at once, and then waits until the number of such znodes
+    # is within the limit. So that znode is not a holder yet.
     if waiting and len(holders) > 1 and holders[-1].lease.lease_id == waiting[0].lease.lease_id:
         waiting[0] = holders.pop()
     return Holding(base, HoldingKind.SEMAPHORE, holders, waiting)
 
 
 def _holdings_below(path: str, children: list[QueuedZnode]) -> list[Holding]:
+    """Return the holdings that the children of `path` form: a group, or else a lock or election and single znodes."""
     queue = _take(children, _is_queued)
     if not queue and _is_group(path, children):
         return [Holding(path, HoldingKind.GROUP, [_group_member(child) for child in children])]
@@ -219,7 +228,8 @@ def _is_group(path: str, children: Sequence[QueuedZnode]) -> bool:
 
 
 def _group_member(child: QueuedZnode) -> QueuedZnode:
-    """Name the member after its znode, unless that name is random."""
+    """Return the member of a group, named after its znode if it has no other name and the znode's name is not
+    generated."""
     return child if child.lease.name or _has_identifier(child.basename) else child._replace(identifier=child.basename)
 
 

@@ -41,7 +41,8 @@ _begins_one = re.compile(r"\x1b(?:O|\[[0-?]*[ -/]*)?$").match
 
 
 class Keys:
-    """Incremental decoder. It keeps the bytes of incomplete keys."""
+    """Incremental decoder from terminal input to keys. It keeps the bytes of an incomplete key until the rest
+    arrives."""
 
     def __init__(self) -> None:
         self._decoder = codecs.getincrementaldecoder("utf-8")("replace")
@@ -75,6 +76,10 @@ class Keys:
         return keys
 
     def flush(self) -> list[str]:
-        """Return the kept characters as keys if no more bytes have arrived. A single Escape is then the key itself."""
+        """Return the characters of an incomplete sequence as single keys. Call this when no more bytes have arrived in
+        time.
+
+        This is how a lone Escape becomes the key "esc".
+        """
         rest, self._rest = self._rest, ""
         return [NAMES.get(character, character) for character in rest]

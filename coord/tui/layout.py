@@ -18,11 +18,13 @@ NARROW = 60  # cells; screens up to this width use abbreviations
 
 @dataclass(frozen=True, slots=True)
 class Column(Generic[T]):
+    """One column of a list whose rows are of type `T`."""
+
     heading: str
 
     cell: Callable[[T, int], Line | str]
-    """Returns the content of a row's cell for a given width: text that is cut or padded, or pieces of exactly that
-    width."""
+    """Function that returns a row's cell, given the row and the column's width. It returns either text, which is then
+    cut or padded, or styled pieces of exactly that width."""
 
     least: int
     """Minimum width in cells."""
@@ -31,13 +33,15 @@ class Column(Generic[T]):
     """Weight for distributing spare width; 0 if the column never grows."""
 
     most: int = 1 << 16
+    """Maximum width in cells."""
+
     rank: int = 0
-    """Priority for removal: if there is too little room, the column with the highest rank is removed first; 0 is never
-    removed."""
+    """Priority for removal. If there is too little room, the column with the highest rank is removed first. A column
+    with rank 0 is never removed."""
 
     to_right: bool = False
     is_path: bool = False
-    """The texts are cut in the middle, because paths and names of workers differ at their ends."""
+    """Whether long texts are cut in the middle. This suits paths and names of workers, which differ at their ends."""
 
 
 def widths_of(columns: Sequence[Column[T]], width: int) -> list[tuple[Column[T], int]]:
@@ -84,6 +88,7 @@ def heading(columns: Sequence[tuple[Column[T], int]]) -> Line:
 
 
 def row(columns: Sequence[tuple[Column[T], int]], item: T, style: str = "") -> Line:
+    """Return the line for `item`, with the columns and widths from `widths_of`."""
     line: list[tuple[str, str]] = []
     for column, width in columns:
         if line:

@@ -20,7 +20,7 @@ def listing(model: ClusterView, screen: Screen, rows: Sequence[Holding], width: 
     """Return the rows around the selected one that fit into `room` lines, or all rows if `room` is None."""
     position = position_of(rows, screen)
     shown = [rows[each] for each in visible(len(rows), position, room)]
-    selected = rows[position] if rows and room is not None else None  # no height: no keyboard
+    selected = rows[position] if rows and room is not None else None  # `--once` has no selection
     if room is None:
         shown = [line for holding in shown for line in _with_members(holding)]
     placed = widths_of(_columns(shown, selected, width), width)
@@ -41,7 +41,7 @@ def _with_members(holding: Holding) -> list[Holding]:
 
 
 def _columns(shown: Sequence[Holding], selected: Holding | None, width: int) -> list[Column[Holding]]:
-    """Return the columns. Long names of holders displace the bar."""
+    """Return the columns of the list. The holder's column grows with the longest name, and may displace the bar."""
     longest = max((cell_len(_holder(holding)) for holding in shown), default=0)
     for_holder = max(min(longest, (width - 20) * 2 // 5), 10)  # up to 10 cells of 40, and 24 of 80
     kind: Column[Holding] = Column("kind", lambda holding, _: holding.kind, 9)
@@ -90,6 +90,7 @@ def _left(holding: Holding) -> str:
 
 
 def _waiting(holding: Holding, cells: int) -> str:
+    """Return the number of waiting contenders, followed by as many of their names as fit into `cells`."""
     if not holding.waiting:
         return ""
     text = f"{len(holding.waiting)}:"

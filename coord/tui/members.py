@@ -10,6 +10,7 @@ from coord_protocol.status import Role, ServerStatus
 
 
 def members(model: ClusterView, width: int, height: int | None) -> list[Line]:
+    """Return the lines of the list of members. It takes about a quarter of `height`, or shows all members for None."""
     columns: list[Column[MemberView]] = [
         Column("", lambda each, _: _mark(each, model), 1),
         Column("member", lambda each, _: "?" if each.number is None else str(each.number), 6),
@@ -60,7 +61,7 @@ def _style(member: MemberView) -> str:
 
 
 def _status_cell(value: Callable[[ServerStatus, MemberView], object]) -> Callable[[MemberView, int], str]:
-    """Return the function of a column that is empty for members that do not answer."""
+    """Return a `Column.cell` function that shows `value` for a member that answers, and nothing for other members."""
     return lambda member, _: "" if member.status is None else str(value(member.status, member))
 
 

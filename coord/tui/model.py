@@ -1,7 +1,7 @@
 """State of a cluster at one moment, as plain data. `history` creates it, `view` renders it.
 
-`at` and `since` are seconds on the monotonic clock of the machine that runs `coord top`. Fields that end in `_ms` and
-are times of day use a server's wall clock.
+`at` and `since` are seconds on the monotonic clock of the machine that runs `coord top`. Points in time whose names end
+in `_ms` are milliseconds since 1970 on a server's wall clock.
 """
 
 from collections.abc import Mapping, Sequence
@@ -13,7 +13,8 @@ from coord_protocol.extensions import LeaseInfo
 from coord_protocol.status import ServerStatus
 
 OWN_NAME: Final = "coord top"
-"""Name of the sessions that `coord top` opens. They hold nothing, so their end is not reported."""
+"""Name of the sessions that `coord top` opens. These sessions hold nothing, so their expiry is not shown as an
+event."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,7 +23,7 @@ class ServerAnswer:
 
     address: str
     status: ServerStatus | None = None
-    """Newest status that the server has sent. It is outdated if there is a `why_silent`."""
+    """Newest status that the server has sent. It is outdated if `why_silent` is set."""
 
     why_silent: str = ""
     """Reason why the server does not answer now; empty if it does."""
@@ -36,11 +37,11 @@ class Detail:
     """Data of the znode of a contender or semaphore."""
 
     token: int
-    """Fencing token if the contender holds the lock: the zxid at which it entered the queue."""
+    """Zxid at which the znode was created. It is the fencing token once the contender holds the lock."""
 
     created_ms: int
     data: bytes
-    """Empty if the data is too long or not readable."""
+    """Data of the znode; empty if it is too long or not readable."""
 
     data_bytes: int
     """Length of the data on the server."""
@@ -73,7 +74,7 @@ class ClusterEvent(NamedTuple):
 
     text: str
     why: str
-    """Cause; empty if unknown."""
+    """Cause of the event; "" if unknown."""
 
 
 Series = Sequence[float | None]
@@ -82,16 +83,21 @@ Series = Sequence[float | None]
 
 @dataclass(frozen=True, slots=True)
 class MemberView:
+    """One line of the list of members."""
+
     number: int | None
     """Member id; None for a server that has never answered and that no other member knows."""
 
     address: str
     why_silent: str = ""
+    """Reason why the server does not answer; "" if it answers."""
+
     silent_seconds: float = 0.0
     """Seconds since the server stopped answering; 0 if it answers."""
 
     status: ServerStatus | None = None
-    """None if the server does not answer. The fields below are then 0 or None."""
+    """The server's current status. If the server does not answer, this is None, and the fields below have their
+    defaults."""
 
     lag: int = 0
     """Number of entries that this member has not applied, but that are known to be committed."""
@@ -125,10 +131,10 @@ class ClusterView:
     znodes: int = 0
     watches: int = 0
     holdings: Sequence[Holding] = ()
-    """In no particular order."""
+    """Locks, other recipes, znodes, leases and sessions, in no particular order."""
 
     are_holdings_old: bool = False
-    """No server could return the holdings; these are the last known ones."""
+    """Whether `holdings` is from an earlier sample, because no server has returned the current list."""
 
     why_incomplete: str = ""
     """Reason why holdings or contenders are missing; "" if the list is complete."""
@@ -137,15 +143,16 @@ class ClusterView:
     """Requests per second of all members together."""
 
     latency_ms: Series = ()
-    """Mean write latency since the previous sample; None without writes."""
+    """Mean latency of the writes between each two samples; None for an interval without writes."""
 
     events: Sequence[ClusterEvent] = ()
-    """Oldest first."""
+    """Recent events, the oldest first."""
 
     details: Mapping[str, Detail] = field(default_factory=dict)
 
     @property
     def answering(self) -> int:
+        """Number of members that answer."""
         return sum(not member.why_silent for member in self.members)
 
     @property

@@ -1,7 +1,8 @@
 """Queries the cluster periodically, with one long-lived session for each member.
 
-Opening and closing a session costs log entries, so each session is opened only once. If its server dies, the client
-reconnects by itself, for as long as it takes. Members that are not in the given list are found through those that are.
+Opening and closing a session costs log entries, so each session is opened only once. If a session's server dies, the
+client reconnects by itself, for as long as it takes. Members that the user has not named are found in the status of the
+named servers.
 
 A server that does not answer within `ANSWER_TIMEOUT` is marked as late. The query stays open, but later samples do not
 wait for it. The server is queried again after it has answered.
@@ -39,7 +40,11 @@ NOT_COORD: Final = "not coord"
 
 
 class Servers(Protocol):
-    """The given servers with their TLS settings and credentials: `ClusterOptions` of the layer above."""
+    """The servers that the user has named, with their TLS settings and credentials.
+
+    `coord.cli.common.cluster.ClusterOptions` implements this protocol. This package is a lower layer, and cannot import
+    it.
+    """
 
     @property
     def addresses(self) -> list[Address]: ...
@@ -52,7 +57,7 @@ class Servers(Protocol):
 
 
 class ServerPoller:
-    """One server, with its connection and its last answer."""
+    """Keeps a session with one server, queries the server on request, and stores its last answer."""
 
     def __init__(self, servers: Servers, address: Address) -> None:
         self._servers = servers
@@ -63,12 +68,14 @@ class ServerPoller:
         self.problem = ""
         """Full reason why the server did not answer last time."""
         self.is_settled = False
-        """The server has answered once, or has failed to."""
+        """Whether the first attempt to query the server has ended, with or without an answer."""
         self.is_late = False
+        """Whether the last query has exceeded `ANSWER_TIMEOUT`, and is still open."""
         self.is_operator = False
         """Whether `client` uses the server's operator socket."""
         self.needs_operator_rights = False
-        """ACLs have hidden something. `run` then tries the operator socket, once for each session."""
+        """Whether ACLs have hidden a part of the list of leases. `run` then tries the operator socket, once for each
+        session."""
         self._is_stopped = False
         self._asked = trio.Event()
         self._done = trio.Event()
@@ -78,12 +85,13 @@ class ServerPoller:
         return not self.answer.why_silent
 
     def stop(self) -> None:
-        """Let `run` close the session and return. If `run` is cancelled instead, the session must expire."""
+        """Let `run` close the session and return. If `run` is cancelled instead, the session stays open until it
+        expires."""
         self._is_stopped = True
         self._asked.set()
 
     async def run(self) -> None:
-        """Answer queries until stopped or cancelled."""
+        """Keep a session open, and query the server for each call of `ask`, until `stop` is called."""
         while not self._is_stopped:
             try:
                 async with self._servers.at(self.address).connect(
@@ -94,7 +102,8 @@ class ServerPoller:
                 ) as client:
                     await self._answer_with_best_rights(client)
             except CoordError as error:
-                # Only reached without a first connection, or from the operator socket. Other clients reconnect.
+                # This is reached only if the first connection fails, or the operator socket fails. In other cases the
+                # client reconnects by itself.
                 await self._fail(error)
             self.client, self.is_operator = None, False
             if not self._is_stopped:
@@ -116,6 +125,9 @@ class ServerPoller:
             self._mark_silent(LATE)
 
     async def _answer_with_best_rights(self, client: Client) -> None:
+        """Query through `client`, and switch to the operator socket if ACLs hide something and this process may use
+        it."""
+
         async def answer(best: Client) -> None:
             self.client, self.is_operator = best, best is not client
             await self._answer_queries(best, may_ask_for_rights=best is client)
@@ -126,7 +138,11 @@ class ServerPoller:
             await self._answer_queries(client, may_ask_for_rights=False)
 
     async def _answer_queries(self, client: Client, *, may_ask_for_rights: bool) -> None:
-        """Answer queries until stopped. With `may_ask_for_rights`, raise `NotOperator` if ACLs hide something."""
+        """Query the server for each call of `ask`, until `stop` is called.
+
+        With `may_ask_for_rights`, raise `NotOperator` if ACLs hide something, so that the caller tries the operator
+        socket.
+        """
         while not self._is_stopped:
             try:
                 status = await client.status()
@@ -162,9 +178,9 @@ class ServerPoller:
 
 @asynccontextmanager
 async def following(servers: Servers) -> AsyncIterator["ClusterPoller"]:
-    """Connect to all servers and yield the cluster.
+    """Connect to all servers, and yield a `ClusterPoller` for them.
 
-    Leaving the scope normally closes the sessions. If it is cancelled, they must expire.
+    A normal exit from the scope closes the sessions. After a cancellation, they stay open until they expire.
     """
     async with trio.open_nursery() as nursery:
         cluster = ClusterPoller(servers, nursery)
@@ -178,7 +194,7 @@ class ClusterPoller:
     """All known servers, which are queried together; see `following`."""
 
     def __init__(self, servers: Servers, nursery: trio.Nursery) -> None:
-        """Create the sources. Each runs in a task of `nursery`."""
+        """Create a `ServerPoller` for each of the servers, and run it in `nursery`."""
         self._servers = servers
         self._nursery = nursery
         self.sources: list[ServerPoller] = []
@@ -230,7 +246,7 @@ class ClusterPoller:
         self._nursery.start_soon(source.run)
 
     def _add_new_members(self) -> bool:
-        """Add members that other members report. Return whether there were any."""
+        """Add a poller for each unknown member that a server reports. Return whether there was any such member."""
         statuses = [source.answer.status for source in self.sources if source.answer.status is not None]
         new = members_to_ask(statuses, [source.address for source in self.sources])
         for address in new:
@@ -238,7 +254,10 @@ class ClusterPoller:
         return bool(new)
 
     def _most_up_to_date(self) -> Iterable[ServerPoller]:
-        """Return the answering servers, the best first: operators see all leases, the leader knows their times."""
+        """Return the pollers of the answering servers, the best source for the list of leases first.
+
+        A session with operator rights sees all leases, and the leader knows their remaining times.
+        """
 
         def freshness(source: ServerPoller) -> tuple[bool, bool, int]:
             status = source.answer.status
@@ -250,9 +269,10 @@ class ClusterPoller:
 
 
 async def _read_leases_in_time(client: Client) -> tuple[list[LeaseInfo] | None, bool]:
-    """Return the sessions and leases that the server returns in time, or None, and whether some pages are missing.
+    """Read the sessions and leases for at most `ANSWER_TIMEOUT`. Return them, and whether the list is incomplete.
 
-    Sessions come first, and long lists of znodes last, so that one client's flood displaces as little as possible.
+    The list is None if nothing could be read. Sessions are read first, and long lists of znodes last, so that a client
+    with very many leases or znodes hides as little as possible of the other clients.
     """
     leases: list[LeaseInfo] = []
     with trio.move_on_after(ANSWER_TIMEOUT), suppress(CoordError):

@@ -1,6 +1,7 @@
 """The question before a session is closed or a lease is revoked.
 
-Text from clients is indented and has its own lines, so that it can neither displace nor imitate the id.
+Names and paths come from clients. They are indented on lines of their own, so that they can neither displace nor
+imitate the line with the id.
 """
 
 from coord.tui.frame import CUT, Line, shortened
@@ -10,7 +11,10 @@ from coord.tui.words import LABEL, TROUBLE, count
 
 
 def question(model: ClusterView, target: QueuedZnode, width: int, room: int) -> list[Line]:
-    """Return at most `room` lines. They list the znodes that the target has in `model`, which may be newer."""
+    """Return at most `room` lines that ask whether to end the session or lease of `target`.
+
+    The listed znodes are taken from `model`, which may be newer than `target`.
+    """
     lease = target.lease
     leases = (each.lease for holding in model.holdings for each in holding.contenders)
     current = next((each for each in leases if each.lease_id == lease.lease_id), None)

@@ -25,7 +25,7 @@ def state_of(reader: ReaderStatus) -> str:
 
 
 def readers(model: ClusterView, width: int, height: int | None) -> list[Line]:
-    """Return the lines of the list; none if no member has readers."""
+    """Return the lines of the list of reader processes; no lines if no member has readers."""
     rows = [
         _Row(member.status.member, reader, member.reader_requests.get(reader.number))
         for member in model.members

@@ -15,12 +15,14 @@ from coord_client import Client
 from coord_protocol.errors import CoordError, NoAuth
 from coord_protocol.extensions import LeaseInfo
 
-MAX_ZNODES_PER_SAMPLE: Final = 500  # more znodes are complete after several samples
+MAX_ZNODES_PER_SAMPLE: Final = 500  # further znodes are read with the following samples
 CONCURRENT_READS: Final = 20
 MAX_DATA_BYTES: Final = 1024  # longer data is not a name, and is not read
 
 
 class DetailReader:
+    """Reads and caches the `Detail` of each znode that the screen needs."""
+
     def __init__(self) -> None:
         self._known: dict[tuple[str, int], Detail | None] = {}
         """Details by path and id of the owner; None if the znode is deleted or its ACL forbids the read."""

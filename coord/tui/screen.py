@@ -12,7 +12,8 @@ from coord.tui.model import ClusterView
 PAGE: Final = 10  # lines
 
 CONFIRMATION: Final = "yes"
-"""Answer that ends a session or lease. With a single `y`, the filter "proxy" typed without its `/` would end one."""
+"""Answer that ends a session or lease. A single `y` would be dangerous: a user who types the filter "proxy" without the
+`/` presses `x` and then `y`."""
 
 
 class Sort(StrEnum):
@@ -46,22 +47,24 @@ class Question:
     target: QueuedZnode
     cluster_id: str
     answer: str = ""
-    """Start of `CONFIRMATION` that the user has typed."""
+    """The part of `CONFIRMATION` that the user has typed so far."""
 
     is_confirmed: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class Screen:
+    """The state of the user interface: what is shown, sorted, filtered and selected."""
+
     sort: Sort = Sort.WAITING
     filter: str = ""
-    """Show only holdings whose path or holder's name contains this text."""
+    """Text that the path or a holder's name must contain for a holding to be listed; "" lists all."""
 
     is_typing: bool = False
-    """Keys are added to the filter."""
+    """Whether the user is typing the filter, so that keys are added to it."""
 
     shows_idle: bool = False
-    """Also list sessions that hold nothing."""
+    """Whether sessions that hold nothing are listed, too."""
 
     selected: str = ""
     """`Holding.id` of the selected line. If it is not in the list (any more), the first line is selected."""
@@ -119,7 +122,10 @@ def position_of(rows: Sequence[Holding], screen: Screen) -> int:
 
 
 def press(screen: Screen, key: str, model: ClusterView) -> Screen:
-    """Return the state after a key. `key` is a character or a name from `keys`; `model` is on the screen."""
+    """Return the state of the screen after a key press.
+
+    `key` is a character or one of the names in `coord.tui.keys`. `model` is the model that the user sees.
+    """
     if screen.question is not None:
         question = _answer(screen.question, key)
         return replace(screen, question=question, notice=screen.notice if question else "cancelled")
@@ -177,7 +183,8 @@ def _press_in_details(screen: Screen, key: str, model: ClusterView) -> Screen:
 
 
 def _ask(screen: Screen, target: QueuedZnode, model: ClusterView) -> Screen:
-    """Open the question. A pause ends, because the user must see what the target holds now."""
+    """Open the confirmation question for `target`. This ends a pause, because the user must see what the target holds
+    now."""
     return replace(screen, question=Question(target, model.cluster_id), is_paused=False)
 
 

@@ -10,18 +10,22 @@ from coord_protocol.status import ServerStatus
 
 
 class SubtreeRow(NamedTuple):
+    """One subtree with a policy."""
+
     path: str
     policy: str
 
     state: str
-    """What is not merged yet, or the state of the chain; "" if all servers have the same data."""
+    """For a CRDT subtree, the unmerged writes of each member. For a chain subtree, the state of the chain. Otherwise
+    ""."""
 
     has_trouble: bool = False
     """Whether a server needs a quorum round for reads of this chain subtree."""
 
 
 def subtree_rows(statuses: Sequence[ServerStatus]) -> tuple[list[SubtreeRow], int]:
-    """Return the subtrees that the servers list, and the number of others."""
+    """Return a row for each subtree in the newest status, and the number of further subtrees that the status leaves
+    out."""
     newest = max(statuses, key=lambda status: (not status.is_filtered, status.applied_index), default=None)
     if newest is None:
         return [], 0
@@ -44,7 +48,8 @@ def subtree_rows(statuses: Sequence[ServerStatus]) -> tuple[list[SubtreeRow], in
 
 
 def _chain(statuses: Sequence[ServerStatus]) -> tuple[str, bool]:
-    """Return the state of the chain, and whether a member has no read lease."""
+    """Return a description of the chain, and whether there is trouble: no chain yet, or a member without a read
+    lease."""
     parts = {status.member: status.chain for status in statuses if status.chain is not None}
     if not parts:
         return "no chain yet", True
@@ -56,7 +61,7 @@ def _chain(statuses: Sequence[ServerStatus]) -> tuple[str, bool]:
 
 
 def _counted(what: str, numbers: Mapping[int, int]) -> str:
-    """Return a number for each member that has any.
+    """Format the counts of `what` by member id, without the members whose count is 0.
 
     >>> _counted("dirty", {1: 0, 2: 5}), _counted("dirty", {1: 0})
     ('dirty 5 at member 2', 'dirty 0')
@@ -66,7 +71,7 @@ def _counted(what: str, numbers: Mapping[int, int]) -> str:
 
 
 def subtrees(statuses: Sequence[ServerStatus], width: int, height: int | None) -> list[Line]:
-    """Return the lines of the list; none if no subtree has a policy."""
+    """Return the lines of the list of subtrees; no lines if no subtree has a policy."""
     rows, more = subtree_rows(statuses)
     if not rows:
         return []
@@ -78,7 +83,7 @@ def subtrees(statuses: Sequence[ServerStatus], width: int, height: int | None) -
     ]
     placed = widths_of(columns, width)
     most = len(rows) if height is None else max(height // 8, 3)
-    rows.sort(key=lambda each: not each.state)  # there may be no room for the last ones
+    rows.sort(key=lambda each: not each.state)  # CRDT and chain subtrees first, because the last rows may not fit
     lines = [heading(placed)]
     lines += [row(placed, each, TROUBLE if each.has_trouble else "") for each in rows[:most]]
     if more := more + len(rows[most:]):

@@ -1,7 +1,7 @@
 """The real terminal: writes frames, reads keys, and always restores the terminal's settings at the end.
 
 Keys are read one by one and without echo (cbreak mode), while Ctrl-C and Ctrl-Z still send their signals. Frames are
-drawn on the alternate screen. Each is one write, which contains only the lines that have changed.
+drawn on the alternate screen. Each frame is written at once, and the write contains only the lines that have changed.
 """
 
 import os
@@ -27,17 +27,20 @@ WRAP_ON: Final = "\x1b[?7h"
 
 
 class Terminal:
+    """The user's terminal, on which `coord top` draws frames and from which it reads keys."""
+
     def __init__(self, console: Console, keyboard: int) -> None:
         """`console` writes to the terminal; `keyboard` is the file descriptor from which keys are read."""
         self._console = console
         self._keyboard = keyboard
         self._settings: list[Any] | None = None
-        """Original settings of the terminal while it is in use; otherwise None."""
+        """The terminal's original settings, saved by `take`; None while the terminal is not taken."""
         self._drawn: list[str] = []
         self._keys = Keys()
 
     @contextmanager
     def taken(self) -> Iterator[None]:
+        """Take the terminal for the duration of the scope, and restore it at the end."""
         self.take()
         try:
             yield
@@ -70,10 +73,11 @@ class Terminal:
         return width, height
 
     def invalidate(self) -> None:
-        """Write the next frame completely, because the contents of the screen are unknown."""
+        """Make the next `draw` write all lines, because the contents of the screen are no longer known."""
         self._drawn = []
 
     def draw(self, frame: Frame) -> None:
+        """Write the lines of the frame that differ from the previous frame."""
         lines = ansi_lines(frame, self._console)
         if len(lines) != len(self._drawn):
             self._drawn = [""] * len(lines)

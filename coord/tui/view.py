@@ -26,8 +26,8 @@ from coord.tui.words import LABEL, LEADS, TITLE, TROUBLE, count, duration, milli
 from coord_protocol.printable import printable, printable_time
 from coord_protocol.status import EventKind
 
-FEWEST_ROWS: Final = 3  # of the list; with fewer, no events are shown
-MIN_FULL_HEIGHT: Final = 16  # lines; a lower screen shows the cluster in one line
+FEWEST_ROWS: Final = 3  # rows that the list of holdings keeps; the other parts of the screen shrink first
+MIN_FULL_HEIGHT: Final = 16  # lines; a screen with fewer lines shows the cluster in one line
 MAX_NOTICE_LINES: Final = 6
 MOST_EVENTS: Final = 12
 EVENTS_WITHOUT_HEIGHT: Final = 10
@@ -37,10 +37,11 @@ TROUBLES: Final = (EventKind.QUORUM_LOST, EventKind.MEMBER_LOST, EventKind.SESSI
 class ScreenSize(NamedTuple):
     width: int
     height: int | None
-    """None: as high as necessary to show everything."""
+    """Number of lines; None for as many lines as are needed to show everything."""
 
 
 def view(model: ClusterView, screen: Screen, size: ScreenSize) -> Frame:
+    """Return the frame that shows `model` with the user's choices."""
     width, height = size
     title = _title(model, screen, width)
     footer = [*_notice(screen, width), _footer(screen, width)] if height is not None else []
@@ -68,8 +69,11 @@ def view(model: ClusterView, screen: Screen, size: ScreenSize) -> Frame:
 
 
 def _room_for_events(room: int | None, wanted: int, events: int) -> int:
-    """Return the number of events to show: a quarter of the room, or more if the middle part (`wanted` lines) leaves
-    it."""
+    """Return the number of events to show.
+
+    Events get a quarter of the `room`. They get more if the list or the details, which need `wanted` lines, leave more
+    free.
+    """
     if room is None:
         return min(events, EVENTS_WITHOUT_HEIGHT)
     if room <= FEWEST_ROWS + HEADINGS + 3:
@@ -142,8 +146,10 @@ def _events(model: ClusterView, zone: tzinfo, room: int, width: int) -> list[Lin
 
 
 def _newest(events: Sequence[ClusterEvent], room: int) -> Sequence[ClusterEvent]:
-    """Select the newest events. Lock events get at most half of the room if there are enough others, as they are
-    frequent."""
+    """Return the newest `room` events.
+
+    Lock events are frequent, so they get at most half of the room if there are enough other events.
+    """
     of_locks = [event for event in events if event.what == LOCK]
     others = [event for event in events if event.what != LOCK]
     room_for_others = min(len(others), max(room - len(of_locks), (room + 1) // 2))

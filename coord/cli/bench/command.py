@@ -83,8 +83,8 @@ def bench(
 ) -> None:
     """Load servers that speak ZooKeeper's protocol, and measure them. Sessions are spread over the servers.
 
-    Works below a znode of its own, which it removes. Exits with 1 if an answer was wrong: an error, a reply out of
-    order, a zxid that went back, or no answer at all.
+    The command creates its own subtree, and deletes it at the end. Exits with 1 if an answer was wrong: an error, a
+    reply out of order, a zxid that went back, or no answer at all.
     """
     scenario = Scenario(mix, sessions, outstanding, size, keys, policy)
     hosts = cluster.addresses
@@ -104,7 +104,7 @@ def bench(
 
 
 def report(scenario: Scenario, measured: Measured) -> dict[str, Any]:
-    """All results as one JSON document. Key names include the unit."""
+    """Return all results as the document that `--json` prints. The keys name their units."""
     latencies = measured.latencies
     return {
         "mix": scenario.mix,
@@ -135,7 +135,7 @@ QUANTILES = {"p50": 0.5, "p90": 0.9, "p99": 0.99, "p99.9": 0.999}
 
 
 def faults(measured: Measured) -> dict[str, int]:
-    """Number of faults by kind; empty if the servers behaved correctly."""
+    """Return the number of wrong or missing replies by kind. The result is empty if the servers behaved correctly."""
     counted = {_name(code): count for code, count in measured.errors.items()}
     counted["replies out of order"] = measured.out_of_order
     counted["zxid went back"] = measured.went_back

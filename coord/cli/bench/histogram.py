@@ -1,7 +1,8 @@
 """A latency histogram with fixed buckets: no sample is dropped, and memory does not grow with time.
 
-Buckets are 1.024 µs wide (a power of two) up to 134 ms, so counting a value is one list update. Above, the width
-doubles with every octave, with 128 buckets per octave. Values are accurate to 1.024 µs or 0.8 %, whichever is larger.
+Buckets are 1.024 µs wide (a power of two) up to 134 ms, so counting a value is one list update. Above 134 ms, each
+octave (a range from a value to its double) has 128 buckets. Values are accurate to 1.024 µs or 0.8 %, whichever is
+larger.
 """
 
 from collections.abc import Iterator
@@ -9,7 +10,7 @@ from collections.abc import Iterator
 FINE_SHIFT = 10
 FINE_BELOW = 1 << 27  # nanoseconds
 COARSE_BITS = 7
-OCTAVES = 24  # above FINE_BELOW; more than three weeks
+OCTAVES = 24  # number of octaves above FINE_BELOW; they cover more than three weeks
 
 
 class Histogram:
@@ -19,8 +20,8 @@ class Histogram:
 
     def __init__(self) -> None:
         self.fine = [0] * (FINE_BELOW >> FINE_SHIFT)
-        """Counts by `value >> FINE_SHIFT`, for values below FINE_BELOW. The hot path of the load updates this list
-        itself."""
+        """Counts by `value >> FINE_SHIFT`, for values below `FINE_BELOW`. It is public because `Load._turn` updates it
+        directly; the measured gain is documented there."""
         self._coarse = [0] * (OCTAVES << COARSE_BITS)
 
     def add(self, value: int, count: int) -> None:
@@ -45,7 +46,7 @@ class Histogram:
         return max((high for high, _ in self._buckets()), default=0)
 
     def quantile(self, share: float) -> int:
-        """An upper bound of the given quantile; `share` is between 0 and 1. 0 without samples."""
+        """Return an upper bound of the quantile `share`, which is between 0 and 1. Return 0 without samples."""
         wanted = share * self.count
         seen = 0
         for high, count in self._buckets():
@@ -55,7 +56,7 @@ class Histogram:
         return 0
 
     def _buckets(self) -> Iterator[tuple[int, int]]:
-        """The non-empty buckets in order: highest value of the bucket, and its count."""
+        """Yield the highest value and the count of each bucket that is not empty, in ascending order."""
         for bucket, count in enumerate(self.fine):
             if count:
                 yield ((bucket + 1) << FINE_SHIFT) - 1, count

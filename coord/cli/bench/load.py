@@ -1,22 +1,26 @@
 """The load generator: many sessions in one thread, each with a window of outstanding requests.
 
-It is a closed loop: a session sends the next request when one is answered. It uses raw non-blocking sockets and one
-poller, because a generator that needs more processor time than the servers measures itself. If possible, work is done
-per received chunk, not per request: replies come in the order of the requests, so all requests of one sent chunk that
-are answered by one received chunk have the same latency and are counted together. For this it reads replies itself; the
-client library's `Connection` keeps an object for each request.
+The load is a closed loop: a session sends a new request whenever it gets a reply. The generator uses raw non-blocking
+sockets and one poller, because it must need less processor time than the servers, or it would limit the result.
 
-Every reply is checked: its xid must be the next one, its zxid must not be below the last one of the session, and its
-error code is counted.
+If possible, work is done per received chunk, not per request: replies come in the order of the requests, so all
+requests of one sent chunk that are answered by one received chunk have the same latency and are counted together. The
+generator therefore parses replies itself. The client library's `Connection` would keep an object for each request.
+
+Every reply is checked: its xid must be the next in order, its zxid must not be below the session's previous zxid, and
+its error code is counted.
+
+A session is in one of these states:
 
     CONNECTING   the TCP connection is not established yet
     SECURING     the TLS handshake is under way
-    GREETING     the handshake is sent
+    GREETING     the session handshake has been sent
     READY        requests flow
     WAITING      connection lost; reconnects after `RECONNECT_NS` (only with `survives_loss`)
 """
 
 import errno
+import math
 import os
 import socket
 import ssl
@@ -42,15 +46,17 @@ REPLY_BYTES, unpack_reply, pack_xid = REPLY.size, REPLY.unpack_from, LENGTH.pack
 RECEIVE_BYTES = 2 * 1024 * 1024  # at least one whole reply, which may be one megabyte
 GREETING_BYTES = 4096
 SECOND_NS = 1_000_000_000
-RECONNECT_NS = 10_000_000  # no pause would hammer a dead port; a longer one would count as the servers' downtime
-CONNECT_TIMEOUT_NS = 10 * SECOND_NS  # to connect and shake hands, when no server is being killed
-FAILOVER_TIMEOUT_NS = 1 * SECOND_NS  # the same when servers are killed: then try the next server
-DRAIN_NS = 5 * SECOND_NS  # for the last replies after the measurement
+RECONNECT_NS = 10_000_000  # pause before a reconnect; a longer pause would count as downtime of the servers
+CONNECT_TIMEOUT_NS = 10 * SECOND_NS  # to connect and open a session, without `survives_loss`
+FAILOVER_TIMEOUT_NS = 1 * SECOND_NS  # the same with `survives_loss`; then the next server is tried
+DRAIN_NS = 5 * SECOND_NS  # how long to wait for outstanding replies after the measurement
 SESSION_TIMEOUT_MS = 30_000
 CONNECTS_AT_ONCE = 64  # below the backlog of any listening socket
 
 
 Meter = Callable[[], float]
+"""Function that reads a growing quantity, such as the servers' processor time. See `Measured.metered`."""
+
 Action = tuple[float, Callable[[], None]]
 """Seconds after the end of the warm-up, and the function to call then."""
 
@@ -106,21 +112,27 @@ class LoadSession:
     number: int
     requests: Iterator[Template]
     target: int
-    """Index into the addresses. Advances when a connection is lost."""
+    """Position of the session's server in the load's addresses. It moves to the next server when a connection is
+    lost."""
     connection: socket.socket | None = None
     state: SessionState = SessionState.WAITING
     deadline: int = 0
-    """WAITING: when to connect. Until READY: when to give up. In nanoseconds."""
+    """Time in nanoseconds at which to connect (in WAITING), or at which to give up connecting. Unused in READY."""
     session_id: int = 0
     password: bytes = bytes(16)
     zxid: int = 0
+    """Zxid of the last reply."""
+
     next_xid: int = 0
     awaited_xid: int = 0
+    """Xid that the next reply must have."""
+
     batches: deque[SentBatch] = field(default_factory=deque)
     """Outstanding operations, in the order in which they were sent."""
     rest: bytes = b""
     """The first part of a reply that is not complete yet."""
     unsent: bytes = b""
+    """Bytes of requests that the socket has not accepted yet."""
 
 
 @dataclass(slots=True)
@@ -133,15 +145,17 @@ class Measured:
     errors: Counter[int] = field(default_factory=Counter)
     """Number of failed replies by error code."""
     out_of_order: int = 0
+    """Number of replies whose xid was not the next in order."""
+
     went_back: int = 0
-    """Replies with a zxid below one that the session had already seen."""
+    """Number of replies with a lower zxid than the session's previous reply."""
     lost: int = 0
-    """Operations that were outstanding on a connection that broke."""
+    """Number of operations that were outstanding on a connection when it broke."""
     reconnects: int = 0
     expired: int = 0
-    """Sessions that expired during the measurement."""
+    """Number of sessions that expired during the measurement."""
     unanswered: int = 0
-    """Operations without a reply DRAIN_NS after the end."""
+    """Number of operations that still had no reply `DRAIN_NS` after the end of the measurement."""
     longest_gap_ns: int = 0
     """Longest time without any successful operation."""
     gap_started: float = 0.0
@@ -149,7 +163,7 @@ class Measured:
     generator_cpu: float = 0.0
     """Processor time of the generator's thread, in seconds."""
     metered: float = 0.0
-    """Increase of the caller's meter."""
+    """Increase of the value of the `meter` of `Load.run` during the measurement."""
 
 
 class Load:
@@ -176,13 +190,15 @@ class Load:
         ]
         self._requests_per_operation = workload.requests_per_operation
         self._is_single = outstanding == 1 and workload.requests_per_operation == 1
+        """Whether each session has at most one outstanding request, so that `_turn` can use its fast path."""
         self._buffer = memoryview(bytearray(RECEIVE_BYTES))
         """Receive buffer shared by all sessions: allocating one for each recv would cost more than the recv."""
         self._by_file: dict[int, LoadSession] = {}
         self._poller = open_poller()
         self._starting = 0
-        """Sessions in CONNECTING, SECURING or GREETING."""
+        """Number of sessions in the states CONNECTING, SECURING and GREETING."""
         self._ready = 0
+        """Number of sessions in the state READY."""
         self._is_issuing = False
         self._last_success = 0
         """Time of the last successful operation, in nanoseconds of `time.perf_counter_ns`."""
@@ -204,7 +220,8 @@ class Load:
     ) -> Measured:
         """Connect, warm up, measure, drain and close. Raises `LoadError`.
 
-        `meter` is read at both ends of the measurement; each of `actions` is called at its time within it.
+        `warmup` and `duration` are in seconds. `meter` is read at the start and at the end of the measurement. Each of
+        `actions` is called at its time during the measurement.
         """
         try:
             return self._run(warmup, duration, meter, actions)
@@ -251,7 +268,7 @@ class Load:
             now = time.perf_counter_ns()
 
     def _turn(self, deadline: int) -> None:
-        """Handle all sockets that are ready. Waits for one until `deadline` at the latest.
+        """Handle all sockets that are ready. If no socket is ready, wait for one, at most until `deadline`.
 
         The generator has its highest cost per operation with one outstanding request. So one whole, successful reply to
         such a request is handled here, with the checks of `_on_replies` but without calls of other methods.
@@ -355,6 +372,8 @@ class Load:
                 self._issue(session, done)
 
     def _count(self, session: LoadSession, done: int, failed: int, now: int) -> None:
+        """Record `done` completed operations of a session, whose replies arrived at `now` and contained `failed`
+        errors."""
         failed = min(failed, done)  # several requests of one operation may have failed
         if failed < done:
             self._note_gap(now)
@@ -405,6 +424,7 @@ class Load:
             self._poller.modify(session.connection, READ)
 
     def _note_gap(self, now: int) -> None:
+        """Record the time since the last successful operation, if it is the longest such time so far."""
         if now - self._last_success > self._measured.longest_gap_ns:
             self._measured.longest_gap_ns = now - self._last_success
             self._gap_started_ns = self._last_success
@@ -412,7 +432,8 @@ class Load:
     # Connections
 
     def _tick(self, now: int) -> int:
-        """Connect, and give up on connections that timed out. Returns when to call this again."""
+        """Connect the waiting sessions, and abort connection attempts that have timed out. Return the time of the next
+        call."""
         if self._ready == len(self._sessions):
             return now + SECOND_NS
         for session in self._sessions:
@@ -461,7 +482,8 @@ class Load:
         assert session.connection is not None
         self._poller.modify(session.connection, READ)
         if isinstance(session.connection, ssl.SSLSocket):
-            session.connection.do_handshake()  # it waits only for input: its output fits into the empty send buffer
+            # The handshake waits only for input: its output fits into the empty send buffer.
+            session.connection.do_handshake()
         session.state = SessionState.GREETING
         hello = ConnectRequest(0, session.zxid, SESSION_TIMEOUT_MS, session.session_id, session.password, False)
         session.connection.send(frame(hello.encode()))
@@ -499,7 +521,7 @@ class Load:
         if not self._survives_loss:
             raise LoadError(self._explain(session, error)) from None
         if session.connection is not None:
-            if self._by_file.pop(session.connection.fileno(), None):  # -1 if `wrap_socket` has failed
+            if self._by_file.pop(session.connection.fileno(), None):  # fileno() is -1 if `wrap_socket` has failed
                 self._poller.unregister(session.connection)
             session.connection.close()
             session.connection = None
@@ -512,9 +534,8 @@ class Load:
         self._measured.lost += lost
         session.batches.clear()
         session.rest = session.unsent = b""
-        session.next_xid = session.awaited_xid = (
-            -(-session.next_xid // self._requests_per_operation) * self._requests_per_operation
-        )
+        started = math.ceil(session.next_xid / self._requests_per_operation)
+        session.next_xid = session.awaited_xid = started * self._requests_per_operation
         session.target = (session.target + 1) % len(self._addresses)
         session.state = SessionState.WAITING
         session.deadline = time.perf_counter_ns() + RECONNECT_NS
@@ -530,7 +551,7 @@ class Load:
             )
         if session.state is SessionState.GREETING:
             return (
-                f"no session at {address}: {why}. Has the ensemble a quorum (echo srvr | nc HOST PORT),"
+                f"no session at {address}: {why}. Does the cluster have a quorum (echo srvr | nc HOST PORT),"
                 f" and does the server allow {len(self._sessions)} connections from one address?"
             )
         return f"cannot connect to {address}: {why}. Is a server listening there? See --servers"

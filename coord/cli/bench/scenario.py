@@ -1,5 +1,7 @@
-"""Run one benchmark scenario. The znodes that it needs are created before and removed after it, over a separate
-connection."""
+"""Run one benchmark scenario.
+
+The znodes that the scenario needs are created before the load and deleted after it, over a separate connection.
+"""
 
 import resource
 import secrets
@@ -29,12 +31,14 @@ from coord_protocol.policies import POLICY_PATH, Policy, policy_path
 from coord_protocol.requests import ANY_VERSION, AuthPacket, DeleteRequest, OpCode
 
 SPARE_FILES = 64  # file descriptors for everything but sessions
-REPLY_TIMEOUT = 30.0  # seconds without any reply
-WINDOW = 500  # requests sent before their replies are awaited
+REPLY_TIMEOUT = 30.0  # seconds that `ZnodeFixture` waits for a reply
+WINDOW = 500  # number of requests that `ZnodeFixture` sends before it waits for their replies
 
 
 @dataclass(frozen=True, slots=True)
 class Scenario:
+    """Parameters of a load: which requests it sends, and from how many sessions."""
+
     mix: str
     """The mix of operations, as `workloads.build` accepts it."""
     sessions: int
@@ -43,6 +47,8 @@ class Scenario:
     size: int = 100
     """Bytes of a value."""
     keys: int = 1000
+    """Number of znodes that are read and written."""
+
     policy: Policy | None = None
     """Policy of the znodes (`coord policy`)."""
 
@@ -141,8 +147,10 @@ class ZnodeFixture:
             self._socket.close()
 
     def ask(self, opcode: OpCode, bodies: Iterable[bytes], allowed: set[Code]) -> None:
-        """Send requests of one kind with many outstanding. Raises `LoadError` for an error code that is not
-        `allowed`."""
+        """Send one request for each of `bodies`, `WINDOW` at a time, and wait for the replies.
+
+        Raises `LoadError` if a reply has an error code that is not in `allowed`.
+        """
         requests = (Request(opcode, body) for body in bodies)
         while window := list(islice(requests, WINDOW)):
             for request in window:
@@ -178,7 +186,8 @@ def temporary_znodes(
             last.delete(created)
             last.delete(reversed(paths))
 
-    with znode_fixture(addresses, access=access) as first:  # not kept open: its session would expire during a long load
+    # A separate session, because one that stayed open would expire during a long load.
+    with znode_fixture(addresses, access=access) as first:
         first.create(paths, data)
     try:
         yield created
@@ -222,4 +231,4 @@ def _find(addresses: Sequence[Address], timeout: float, access: Access) -> Znode
             return ZnodeFixture(address, timeout, access)
         except OSError as error:
             failures.append(f"{address}: {error}")
-    raise LoadError(f"no server answers ({'; '.join(failures)}). Are they up, and have they a quorum?")
+    raise LoadError(f"no server answers ({'; '.join(failures)}). Are they running, and do they have a quorum?")

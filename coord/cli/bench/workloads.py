@@ -1,7 +1,7 @@
 """Workloads: requests that are encoded in advance, so that sending one only inserts its xid.
 
-A workload lives below its own znode, `/coord-bench-…`: `k00000`, `k00001`, … are the keys that are written and read,
-`s00000`, … the parents below which each session creates znodes.
+A workload uses the subtree of its own znode, `/coord-bench-…`. The children `k00000`, `k00001`, … are the keys that are
+written and read. The children `s00000`, … are the parents below which each session creates znodes.
 """
 
 import random
@@ -26,17 +26,19 @@ ROTATION = 8192  # number of prepared operations, in random order
 SPACING = 509  # distance between the sessions' starting points; a prime, so that they are spread evenly
 
 Template = tuple[bytes, bytes]
-"""An encoded frame, split where its xid belongs. Not a named tuple, which `bytes.join` would copy first."""
+"""The bytes of an encoded request before and after its xid. It is a plain tuple, because `bytes.join` would copy a
+named tuple."""
 
 
 class Workload(Protocol):
     """The requests that the sessions of a load send."""
 
     requests_per_operation: int
-    """An operation is complete when the last of its requests is answered."""
+    """Number of requests in one operation: 2 for sync+get. An operation is complete when its last request is
+    answered."""
 
     def requests(self, session: int) -> Iterator[Template]:
-        """Endless requests of one session."""
+        """Return an endless iterator over the requests of the session with this number."""
         ...
 
 
@@ -67,7 +69,7 @@ def create_request(path: str, data: bytes) -> bytes:
 
 
 class Rotation:
-    """Operations on a fixed set of keys, drawn at random once and then repeated."""
+    """A workload that repeats a fixed list of operations. Each session starts at another position of the list."""
 
     def __init__(self, operations: Sequence[Sequence[Template]]) -> None:
         """All operations must have the same number of requests."""
@@ -81,7 +83,7 @@ class Rotation:
 
 
 class Creates:
-    """Every operation creates a new znode below the session's parent."""
+    """A workload in which each operation creates a new znode below the session's parent."""
 
     requests_per_operation = 1
 
@@ -110,8 +112,8 @@ def is_mix(text: str) -> bool:
 
 
 def build(mix: str, root: str, keys: int, data: bytes) -> Workload:
-    """The workload for `mix`: set, get, sync+get, create, or reads/writes in percent."""
-    assert is_mix(mix), "checked where it came in"
+    """Return the workload for `mix`: set, get, sync+get, create, or reads/writes in percent."""
+    assert is_mix(mix), "the caller has checked the mix with is_mix"
     if mix == "create":
         return Creates(root, data)
     paths = [key_path(root, key) for key in range(keys)]

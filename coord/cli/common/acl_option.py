@@ -10,13 +10,17 @@ from coord.cli.common.parameters import Parsed
 from coord_client import ACL
 
 LETTERS: Final = {"c": 4, "d": 8, "r": 1, "w": 2, "a": 16}
+"""Permission bit for each letter: create, delete, read, write, administer."""
 
 _is_hashed = re.compile(r"[^:]*:[A-Za-z0-9+/]{27}=").fullmatch
-"""Matches USER:HASH, with a SHA-1 hash in base64. A password in its place would lock out all clients."""
+"""Matches USER:HASH, where HASH is a SHA-1 hash in base64. An ACL with a plain password in place of the hash would lock
+out all clients."""
 
 
 def parse_acl(text: str) -> ACL:
-    """Parse an entry; the id may contain colons. Raises ValueError, without the text: it may contain a password.
+    """Parse an ACL entry. Its id may contain colons.
+
+    Raises `ValueError`. The message does not repeat `text`, which may contain a password.
 
     >>> parse_acl("ip:10.0.0.0/8:rw")
     ACL(perms=3, scheme='ip', id='10.0.0.0/8')
@@ -43,7 +47,7 @@ def format_acl(acl: ACL) -> str:
 
 
 def acl_documents(acls: Iterable[ACL]) -> list[dict[str, str]]:
-    """ACL entries for `--json`, with `permissions` as letters: create, delete, read, write, administer."""
+    """Return ACL entries in the form that `--json` prints, with `permissions` as `LETTERS`."""
     return [{"scheme": acl.scheme, "id": acl.id, "permissions": format_acl(acl).rpartition(":")[2]} for acl in acls]
 
 

@@ -9,7 +9,10 @@ from coord.cli.common.exit_codes import ExitCode, Failure
 
 
 def client_context(ca: Path | None, cert: Path | None, key: Path | None) -> ssl.SSLContext | None:
-    """Return a context that verifies servers and their names, or None without any file. Raises `Failure`."""
+    """Return a TLS context that verifies the servers' certificates and names, or None if no file is given.
+
+    Raises `Failure` if a file cannot be used.
+    """
     if cert is None and key is not None:
         raise Failure(f"--tls-key {key}: its certificate is missing; give --tls-cert", ExitCode.USAGE)
     if ca is None and cert is None:
@@ -22,7 +25,8 @@ def client_context(ca: Path | None, cert: Path | None, key: Path | None) -> ssl.
         with _reading("--tls-ca", ca, "certificates in PEM"):
             context.load_verify_locations(ca)
     if cert is not None:
-        with _reading("--tls-cert", cert, "a certificate in PEM"):  # alone, so that an error names the right file
+        # Loaded without its key, so that an error names the right file.
+        with _reading("--tls-cert", cert, "a certificate in PEM"):
             ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cert)
         with _reading("--tls-key", key, f"the private key of {cert} in PEM, without a password"):
             context.load_cert_chain(cert, key, password="")
@@ -31,6 +35,7 @@ def client_context(ca: Path | None, cert: Path | None, key: Path | None) -> ssl.
 
 @contextmanager
 def _reading(option: str, file: Path | None, expected: str) -> Iterator[None]:
+    """Turn an error in reading the file of `option` into a `Failure` that says what the file should contain."""
     try:
         yield
     except OSError as error:

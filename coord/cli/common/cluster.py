@@ -109,29 +109,36 @@ class SharedSession(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class ClusterOptions:
-    """The servers of a command, and all that it needs to connect to them."""
+    """The servers that a command uses, and the credentials, TLS settings and timeouts for connecting to them."""
 
     servers: str
+    """Addresses and an optional chroot, in the form `host:port,host:port/chroot`."""
+
     auth: tuple[tuple[str, str], ...] = field(default=(), repr=False)
+    """The user's credentials, each as (scheme, credentials)."""
+
     timeout: float = DEFAULT_TIMEOUT
-    """Seconds to find a server, and again to get the answers."""
+    """Timeout in seconds. It applies once to finding a server, and once more to getting the answers."""
 
     list_timeout: float | None = None
-    """Seconds to get all pages of a list. No limit unless the user gives one, because clients decide how long it is."""
+    """Timeout in seconds for reading all pages of a list. It is None (no limit) unless the user gives --timeout,
+    because other clients decide how long a list is."""
 
     default_acl: tuple[ACL, ...] = OPEN_ACL_UNSAFE
     tls: SSLContext | None = None
     environment: Mapping[str, str] = field(default_factory=dict)
-    """Variables with which `coord` in a child process reaches the same cluster. They contain no password."""
+    """Environment variables that direct a `coord` command in a child process to the same cluster. They contain no
+    password."""
 
     session: SharedSession | None = None
     """Open session that `run` uses; None outside of `coord shell`."""
 
     named: tuple[Address, ...] = ()
-    """Servers that the user has named, if these options come from `at`. Other addresses were learned from a server."""
+    """In the result of `at`: the addresses that the user has given. Any other address was learned from a server, and is
+    not trusted without a check. Empty in the original options."""
 
     cluster_ids: set[str | None] = field(default_factory=set, compare=False)
-    """Clusters of the named servers that were reached through `at`. Shared by all results of `at`."""
+    """Cluster ids that the `named` servers have reported. All results of `at` share this set."""
 
     @property
     def addresses(self) -> list[Address]:
@@ -139,7 +146,7 @@ class ClusterOptions:
 
     @property
     def chroot(self) -> str:
-        """Path to which all paths are relative, or ""."""
+        """Path to which all znode paths are relative, or "" if `servers` has no chroot."""
         return parse_hosts(self.servers)[1]
 
     def at(self, *addresses: Address) -> "ClusterOptions":
@@ -149,7 +156,7 @@ class ClusterOptions:
 
     @asynccontextmanager
     async def connect(self, **options: Any) -> AsyncIterator[Client]:
-        """Open a new session. `options` are those of `coord_client.connect`."""
+        """Open a new session. `options` are passed to `coord_client.connect`."""
         options.setdefault("default_acl", self.default_acl)
         is_learned = bool(self.named) and not set(self.addresses) <= set(self.named)
         async with connect(self.servers, auth=() if is_learned else self.auth, tls=self.tls, **options) as client:
@@ -161,11 +168,15 @@ class ClusterOptions:
             yield client
 
     async def _trust_if_same_cluster(self, client: Client) -> None:
-        """Give a session at a learned address the user's credentials and rights, if they are meant for its server.
+        """Give the user's credentials and operator rights to a session at a learned address, if the server belongs to
+        the user's cluster.
 
-        A member may advertise an address, such as 127.0.0.1, that leads to another cluster on this machine. The cluster
-        id shows that. A hostile server can copy the id, but it has the credentials already. It does not have the user's
-        operator rights, so for these the learned server must also list a named server as a member.
+        A member may advertise an address, such as 127.0.0.1, that leads to another cluster on this machine. So the
+        credentials are sent only if the server reports the cluster id of a named server.
+
+        A hostile named server could make another server report that id, but it has received the credentials already. It
+        does not have the user's operator rights. So the operator socket is used only if the learned server also lists a
+        named server as a member.
         """
         status = await client.status()
         members = {member.client for member in status.members.values()}
@@ -175,7 +186,10 @@ class ClusterOptions:
                 await client.add_auth(scheme, credentials)
 
     async def is_up(self, address: Address) -> bool:
-        """Return whether a server runs. Without a leader it accepts no sessions, but answers four-letter words."""
+        """Return whether a server runs at `address`.
+
+        This asks with the four-letter word `ruok`, because a server without a leader accepts no sessions.
+        """
         question = (str(address), "ruok", RUOK_TIMEOUT, self.tls)
         try:
             return await anyio.to_thread.run_sync(ask, *question, abandon_on_cancel=True) == "imok"
@@ -199,10 +213,12 @@ class ClusterOptions:
     ) -> T:
         """Call `work` with a client and return its result. Raises `Failure` instead of `CoordError`.
 
-        `writes`: the error message says whether the write may have happened. `endless`: only finding a server has a
-        timeout. `read_only`: also use a server without a quorum. `or_as_operator`: if an ACL forbids the work, repeat
-        it on the server's operator socket. `is_list`: the work reads a list of any length, within `list_timeout`.
-        `reads`: the path that the work reads. A server without a quorum is used if the path is in a CRDT subtree.
+        `writes`: the work writes, so the message of a connection error says whether the write may have happened.
+        `endless`: the work has no timeout. Finding a server still has one.
+        `is_list`: the work reads a list of any length, so `list_timeout` applies instead of `timeout`.
+        `read_only`: a server without a quorum may be used.
+        `reads`: the path that the work reads. A server without a quorum is used if this path is in a CRDT subtree.
+        `or_as_operator`: if an ACL forbids the work, the work is repeated on the server's operator socket.
         """
 
         async def in_session(client: Client) -> T:
@@ -225,13 +241,13 @@ class ClusterOptions:
 
         with errors_as_exit_codes(writes=writes):
             if self.session is None:
-                # Work that needs trio has imported it. Other commands start 55 ms sooner on asyncio (measured).
+                # A command that needs trio has already imported it. The other commands start 55 ms sooner on asyncio.
                 return anyio.run(in_new_session, backend="trio" if "trio" in sys.modules else "asyncio")
             task = self.session.portal.start_task_soon(in_session, self.session.client)
             try:
                 return task.result()
             finally:
-                task.cancel()  # it still runs after Ctrl-C
+                task.cancel()  # after Ctrl-C, the task would keep running in the shell's event loop
 
 
 async def _may_read(client: Client, path: str, timeout: float) -> bool:
@@ -245,7 +261,11 @@ async def _may_read(client: Client, path: str, timeout: float) -> bool:
 
 
 def cluster_of(context: click.Context) -> ClusterOptions:
-    """Combine the command line, the variables and the profile, in this order of precedence. Raises `Failure`."""
+    """Return the `ClusterOptions` of a command. Raises `Failure`.
+
+    The command line takes precedence over the environment variables, and the variables over the profile. Inside
+    `coord shell`, the result is the shell's options.
+    """
     typed = [name for name in _NAMES if context.get_parameter_source(name) is ParameterSource.COMMANDLINE]
     if (shell := context.find_object(ClusterOptions)) is not None:
         if typed:
@@ -272,7 +292,7 @@ def cluster_of(context: click.Context) -> ClusterOptions:
     passed_on = {
         _variable(name): os.path.abspath(value) if name in FILE_KEYS else value
         for name, value in values.items()
-        if name not in ("auth", "default_acl")  # an `auth` entry is invalid without the credentials
+        if name not in ("auth", "default_acl")  # an ACL entry with the scheme `auth` needs the credentials
     }
     # A child process gets our servers, so it must not inherit credentials that are meant for other servers.
     withheld = [_variable(name) for name in stray]
@@ -313,12 +333,12 @@ def _variable(name: str) -> str:
 
 
 def _is_elsewhere(servers: str | None, meant: str | None) -> bool:
-    """Return whether both lists are given, and `servers` has a server that is not in `meant`."""
+    """Return whether `servers` contains an address that is not in `meant`. Return False if either list is missing."""
     if not servers or not meant:
         return False
     try:
         return not set(parse_hosts(servers)[0]) <= set(parse_hosts(meant)[0])
-    except LocalProtocolError:  # an invalid COORD_SERVERS, which --servers replaces
+    except LocalProtocolError:  # COORD_SERVERS is invalid, and was not checked because --servers is given
         return True
 
 
@@ -347,7 +367,7 @@ def connection_options(command: Callable[..., T]) -> Callable[..., T]:
 
 
 def cluster_options(command: Callable[..., T]) -> Callable[..., T]:
-    """Add `connection_options` and --timeout, for a command that calls `ClusterOptions.run`."""
+    """Add the options of `connection_options` and --timeout to a command that calls `ClusterOptions.run`."""
 
     @connection_options
     @click.option(

@@ -10,12 +10,14 @@ from coord.cli.common.exit_codes import first_leaf
 
 T = TypeVar("T")
 
-MAX_CONCURRENT: Final = 256  # enough to fill large packets, without flooding a server
+MAX_CONCURRENT: Final = 256  # calls; enough to fill large packets, without flooding a server
 
 
 async def for_each(items: Iterable[T], work: Callable[[T], Awaitable[None]]) -> None:
-    """Call `work` for all items concurrently and wait until all are done. The first error cancels the rest and is
-    raised as it is."""
+    """Call `work` for each item, up to `MAX_CONCURRENT` calls at a time, and wait until all calls have returned.
+
+    The first error cancels the other calls. It is raised without an exception group around it.
+    """
     waiting = iter(items)
 
     async def work_through(first: T) -> None:

@@ -25,7 +25,7 @@ class ExitCode(IntEnum):
     NOT_PERMITTED = 4
     CANNOT = 5
     LOST = 75  # EX_TEMPFAIL of sysexits.h: try again later
-    CANNOT_RUN = 126  # this and the next code as in the shell
+    CANNOT_RUN = 126  # 126 and 127 have the same meaning as in a Unix shell
     NOT_FOUND = 127
     INTERRUPTED = 130
 
@@ -67,7 +67,7 @@ _KINDS: Final[dict[ExitCode, tuple[type[CoordError], ...]]] = {
     ),
     ExitCode.NOT_PERMITTED: (errors.NoAuth, errors.AuthFailed, errors.SessionRequiresSasl),
 }
-"""Errors by exit code. The first match decides."""
+"""Classes of errors by exit code. An error gets the first code that lists one of its base classes."""
 
 _REMEDIES: Final[dict[type[CoordError], str]] = {
     errors.NoAuth: "set COORD_AUTH to credentials that the ACL allows, or to digest:super:PASSWORD",
@@ -78,7 +78,7 @@ _REMEDIES: Final[dict[type[CoordError], str]] = {
 
 
 def exit_code_of(error: CoordError) -> ExitCode:
-    """The command's exit code for an error.
+    """Return the exit code with which a command ends after this error.
 
     >>> exit_code_of(errors.NoNode("/a")), exit_code_of(CoordError("?"))
     (<ExitCode.NO: 1>, <ExitCode.CANNOT: 5>)
@@ -87,19 +87,19 @@ def exit_code_of(error: CoordError) -> ExitCode:
 
 
 class Failure(click.ClickException):
-    """Ends the command with a message on stderr and an exit code, usually an `ExitCode`."""
+    """An error that ends the command with a message on stderr and an exit code, usually an `ExitCode`."""
 
     def __init__(self, message: str, code: int) -> None:
         super().__init__("\n".join(map(printable, message.split("\n"))))
-        self.exit_code = code  # type: ignore[misc]  # click declares it of the class, and asks the object
+        self.exit_code = code  # type: ignore[misc]  # a ClassVar in click, which reads it from the instance
 
 
 @contextmanager
 def errors_as_exit_codes(*others: type[Exception], writes: bool = False) -> Iterator[None]:
     """Turn client errors, also those in exception groups, into `Failure`, and Ctrl-C into exit code 130.
 
-    `others`: errors that the command expects; their exit code is 1. `writes`: the command writes, so the message says
-    whether the write may have happened.
+    `others` are further classes of errors that the command expects; they end it with exit code 1. If `writes` is true,
+    the message of a connection error says whether the write may have happened.
     """
     try:
         yield
@@ -114,7 +114,7 @@ def errors_as_exit_codes(*others: type[Exception], writes: bool = False) -> Iter
             raise _failure_of(cause, writes=writes) from None
         if isinstance(cause, click.ClickException):
             raise cause from None
-        raise  # a defect: show all exceptions of the group
+        raise  # an unexpected error: the traceback shows all exceptions of the group
 
 
 def first_leaf(error: BaseException) -> BaseException:

@@ -9,6 +9,6 @@ from coord_protocol.printable import printable
 
 
 def print_lines(lines: Iterable[str]) -> None:
-    """Print each line as it is for programs, and as `printable` text on a terminal."""
+    """Print the lines on stdout. On a terminal, control characters are escaped; a pipe or file gets them unchanged."""
     shown = map(printable, lines) if sys.stdout.isatty() else lines
     click.echo("".join(f"{line}\n" for line in shown), nl=False)

@@ -59,6 +59,7 @@ def _read_file(file: Path) -> dict[str, dict[str, object]]:
 
 
 def _parse(context: click.Context, key: str, value: object, directory: Path) -> Any:
+    """Parse one value of a profile. A relative file name is resolved against `directory`."""
     if key not in KEYS:
         raise click.BadParameter(f"unknown key; expected one of {', '.join(KEYS)}")
     option = next(option for option in context.command.params if option.name == key)

@@ -1,4 +1,4 @@
-"""Signals in commands that clean up when they are interrupted, or that pass signals on."""
+"""Signal handling for commands that clean up when they are interrupted, or that forward signals to a child process."""
 
 import signal
 from collections.abc import AsyncIterator, Callable, Iterable

@@ -11,12 +11,13 @@ from coord_protocol.errors import CoordError
 from coord_protocol.paths import join, parent_of
 
 SUGGESTION_TIMEOUT: Final = 2.0  # seconds by which a suggestion may delay the error
-MAX_CHILDREN: Final = 1000  # a typing error must not cost the server a long listing
-MAX_NAME_LENGTH: Final = 100  # a comparison takes at least quadratic time, and cannot be cancelled
+MAX_CHILDREN: Final = 1000  # a mistyped path must not make the server list a very large znode
+MAX_NAME_LENGTH: Final = 100  # characters; comparing names takes at least quadratic time, and cannot be cancelled
 
 
 async def similar_path(client: Client, path: str) -> str | None:
-    """Return `path` with its first missing name replaced by a similar one that exists, or None."""
+    """Return `path` with its first missing component replaced by the most similar existing name, or None if no name is
+    similar."""
     with anyio.move_on_after(SUGGESTION_TIMEOUT), suppress(CoordError):
         parent = path
         while (stat := await client.exists(parent)) is None and parent != "/":

@@ -12,7 +12,7 @@ from coord_protocol.printable import printable
 
 WIDTH: Final = 120  # columns; on a narrower terminal lines wrap, because truncated values could not be copied
 
-MAX_LAID_OUT_ROWS: Final = 500  # rich takes a millisecond for each row, and clients can create 400,000 sessions
+MAX_LAID_OUT_ROWS: Final = 500  # rich needs 1 ms to lay out a row, and clients can create 400,000 sessions
 
 
 class PlainTable:

@@ -19,7 +19,11 @@ HIDDEN_BY_ACLS: Final = (
 async def read_unfiltered(
     client: Client, read: Callable[[Client], Awaitable[T]], is_filtered: Callable[[T], bool]
 ) -> T:
-    """Return the result of `read`. It is filtered only if this process cannot be an operator."""
+    """Return the result of `read`. If `is_filtered` says that ACLs have hidden a part of it, repeat the read as an
+    operator.
+
+    If this process cannot get operator rights, the filtered result is returned.
+    """
     results: list[T] = []
 
     async def read_all(reader: Client) -> None:

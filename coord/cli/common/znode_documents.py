@@ -17,8 +17,9 @@ def iso_time(milliseconds: int) -> str:
 
 
 def format_id(lease_id: int) -> str:
-    """Format the id of a lease or session as unsigned hexadecimal. ZooKeeper's ids can have the highest bit set, which
-    makes them negative on the wire.
+    """Format the id of a lease or session as unsigned hexadecimal.
+
+    ZooKeeper's ids can have the highest bit set, which makes them negative on the wire.
 
     >>> format_id(26), format_id(-1)
     ('0x1a', '0xffffffffffffffff')
@@ -27,12 +28,12 @@ def format_id(lease_id: int) -> str:
 
 
 def stat_document(stat: Stat) -> dict[str, Any]:
-    """A znode's metadata with ZooKeeper's field names, plus both times as text."""
+    """Return a znode's metadata under ZooKeeper's field names, with ctime and mtime also as text."""
     return stat._asdict() | {"created": iso_time(stat.ctime), "modified": iso_time(stat.mtime)}
 
 
 def data_document(data: bytes) -> dict[str, str]:
-    """Data as text if it is valid UTF-8, else in base64; `encoding` says which.
+    """Return znode data for JSON: as text if the data is valid UTF-8, and otherwise in base64.
 
     >>> data_document(b"on"), data_document(b"\\xff")
     ({'data': 'on', 'encoding': 'utf-8'}, {'data': '/w==', 'encoding': 'base64'})

@@ -1,7 +1,7 @@
 """Znode paths as arguments: validated, and completed by the shell from the cluster's znodes.
 
-The shell asks on each Tab, so a server has half a second to accept the session, and again to answer. Any error only
-means that there are no suggestions.
+The user waits for the completion after each Tab. So a server has only `COMPLETION_TIMEOUT` to accept the session, and
+the same time again to answer. After any error, the shell gets no candidates.
 """
 
 from collections.abc import Callable
@@ -20,7 +20,7 @@ from coord_protocol.errors import BadArguments
 from coord_protocol.paths import join, validate_path
 
 COMPLETION_TIMEOUT: Final = 0.5  # seconds
-MAX_COMPLETIONS: Final = 1000  # longer lists in a shell are not useful
+MAX_COMPLETIONS: Final = 1000  # a longer list of candidates is of no use in a shell
 
 
 def parse_path(text: str) -> str:
@@ -44,9 +44,10 @@ def _complete(context: click.Context, incomplete: str) -> list[CompletionItem]:
 
 
 async def paths_like(client: Client, incomplete: str) -> list[str]:
-    """Paths that begin with `incomplete`, completed by one component.
+    """Return the existing paths that complete the last component of `incomplete`.
 
-    If there is only one match and it has children, they are included: shells then do not append a space.
+    If only one path matches, its children are returned as well. With several candidates, the shell does not append a
+    space, so the user can go on with the next component.
     """
     if not incomplete.startswith("/"):
         return [] if incomplete else ["/", *await _children(client, "/", "")]

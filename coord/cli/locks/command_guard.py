@@ -2,21 +2,26 @@
 
     coord lock ──socket── guard ──parent of── command and its process group
 
-The guard has its own copy of the deadline until which the command may run. So the group is stopped in time even if
-`coord lock` is frozen (SIGSTOP, swapped out), and at once if `coord lock` dies (kill -9), because the socket closes. If
-the guard dies first, `coord lock` kills the group. On Linux, the kernel also kills the command then.
+The guard has its own copy of the deadline until which the command may run. So it stops the command's process group in
+time even if `coord lock` is frozen (SIGSTOP, swapped out). If `coord lock` dies (kill -9), the socket closes, and the
+guard stops the group at once. If the guard dies first, `coord lock` kills the group; on Linux, the kernel also kills
+the command.
 
 To stop the group, the guard sends SIGTERM, and SIGKILL `kill_after` seconds later, but no later than SLACK before the
-deadline. A command has ended when its whole process group has: background processes that it leaves are stopped too,
-because they would run without the lock. Processes that left the group (setsid) or run as another user (sudo) cannot be
-stopped.
+deadline.
+
+A command counts as ended when its process group is empty. Background processes that the command leaves behind are
+stopped too, because they would run without the lock. Processes that left the group (setsid) or run as another user
+(sudo) cannot be stopped.
 
 The group gets the terminal if `coord lock` had it, so that Ctrl-C and keyboard input work as usual. This does not apply
-in a pipeline (stdin or stdout is not a terminal), where another process may read it: `coord lock … | less`. Ctrl-Z does
-not suspend the group: the lock would be lost meanwhile.
+in a pipeline (stdin or stdout is not a terminal), where another process may read the terminal: `coord lock … | less`.
+Ctrl-Z does not suspend the group, because the lock would be lost meanwhile.
 
-Lines over the socket. To the guard: `run {json}`, `deadline SECONDS`, `signal NUMBER`, `stop`. From it: `started PID`,
-`ended EXITCODE ISLATE`. Times are those of `time.monotonic()`, which all processes of a machine share.
+Each message on the socket is one line. Times are values of `time.monotonic()`, which all processes of a machine share.
+
+    to the guard      run {json}    deadline SECONDS    signal NUMBER    stop
+    from the guard    started PID   ended EXITCODE ISLATE
 """
 
 import json
@@ -36,12 +41,12 @@ from coord.platform.process import adopt_orphans, die_with_parent
 SLACK: Final = 0.2  # seconds between SIGKILL and the deadline, to allow for a busy machine
 GRACE_POLL: Final = 0.02  # seconds between checks whether a stopped group is empty
 RECEIVE_BYTES: Final = 1 << 16
-# These signals are for the command or for `coord lock`, which pass them on.
+# The guard ignores these signals. They are meant for the command, or for `coord lock`, which forwards them.
 _IGNORED: Final = (
     *(signal.SIGINT, signal.SIGQUIT, signal.SIGHUP, signal.SIGTERM, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU),
     *(signal.SIGUSR1, signal.SIGUSR2),
 )
-# Python ignores these from its start.
+# Python ignores these signals when it starts. The command must get their default actions back.
 _IGNORED_BY_PYTHON: Final = (signal.SIGPIPE, signal.SIGXFSZ)
 
 
@@ -51,30 +56,36 @@ class CommandRun:
 
     pid: int
     deadline: float
+    """Time until which the lock is certainly held, on the clock of `time.monotonic()`."""
+
     kill_after: float
+    """Seconds between SIGTERM and SIGKILL."""
+
     exit_code: int | None = None
-    """None while the command runs. Its process group may exist for longer."""
+    """Exit code of the command, or None while it runs. Other processes of its group may outlive it."""
 
     kill_at: float | None = None
-    """When to send SIGKILL to the group; None before SIGTERM was sent."""
+    """Time at which to send SIGKILL to the group; None until SIGTERM has been sent."""
 
     is_late: bool = False
     """Whether the command was stopped because the lock would expire otherwise."""
 
     @property
     def last_kill_at(self) -> float:
+        """Latest time for SIGKILL at which the group still ends before the deadline."""
         return self.deadline - SLACK
 
 
 class CommandGuard:
-    """Serves one `coord lock` until that process has ended."""
+    """Main loop of the guard process. It starts and stops the command for one `coord lock` process."""
 
     def __init__(self, link: socket.socket, command: Sequence[str], *, is_interactive: bool) -> None:
-        """`is_interactive`: the command gets stdin, and the terminal if there is one."""
+        """Create the guard. If `is_interactive`, the command gets stdin, and the terminal if there is one."""
         self._link = link
         self._command = command
         self._is_interactive = is_interactive
         self._parent_group = os.getpgrp()
+        """Process group of `coord lock`."""
         self._received = b""
         self._run: CommandRun | None = None
         self._terminal = _open_terminal() if is_interactive else None
@@ -84,7 +95,7 @@ class CommandGuard:
     def serve(self) -> None:
         """Run until `coord lock` has ended and no process of the command is left."""
         os.setpgid(0, 0)  # a signal to the group of `coord lock` must not stop the guard
-        adopt_orphans()  # to see the command's processes end
+        adopt_orphans()  # so that the guard can reap the processes that the command leaves behind
         self._was_ignored = {each for each in _IGNORED if signal.signal(each, signal.SIG_IGN) is signal.SIG_IGN}
         wake_receiver, wake_sender = socket.socketpair()
         wake_sender.setblocking(False)
@@ -121,10 +132,10 @@ class CommandGuard:
     def _handle_message(self, word: str, argument: str) -> None:
         run = self._run
         if word == "run":
-            assert run is None, "one command at a time"
+            assert run is None, "the guard runs only one command at a time"
             self._start(**json.loads(argument))
         elif run is None:
-            return  # the command ended before `coord lock` learned of it
+            return  # the command has ended, and `coord lock` sent this message before it knew
         elif word == "deadline":
             run.deadline = float(argument)
         elif word == "signal":
@@ -146,15 +157,16 @@ class CommandGuard:
         if pid == 0:
             self._become_command(environment, guard)
         with suppress(OSError):
-            os.setpgid(pid, pid)  # as in a shell, parent and child both call it, whichever runs first
+            os.setpgid(pid, pid)  # parent and child both set the group, because either may run first
         self._run = CommandRun(pid, deadline, kill_after)
         self._send(f"started {pid}")
 
     def _become_command(self, environment: dict[str, str], guard: int) -> NoReturn:
+        """In the forked child: enter a new process group, restore the signals, and execute the command."""
         try:
             os.setpgid(0, 0)
             die_with_parent()
-            if os.getppid() != guard:  # the guard died before that call
+            if os.getppid() != guard:  # the guard died before `die_with_parent` took effect
                 os._exit(ExitCode.CANNOT_RUN)
             if self._is_interactive:
                 self._hand_over_terminal(os.getpid())
@@ -177,14 +189,14 @@ class CommandGuard:
             signal_group(run.pid, signal.SIGCONT)  # a suspended process cannot handle SIGTERM
 
     def _advance(self, run: CommandRun, now: float) -> None:
-        """Do what is due at `now`."""
+        """Finish, stop or kill the command, whichever is due at `now`."""
         if run.exit_code is not None and not has_processes(run.pid):
             self._finish(run, run.exit_code)
         elif run.kill_at is not None:
             if now >= min(run.kill_at, run.last_kill_at):
                 signal_group(run.pid, signal.SIGKILL)
         elif run.exit_code is not None:
-            self._stop(run)  # what the command has left in its group
+            self._stop(run)  # the command has ended, but has left processes in its group
         elif now >= run.last_kill_at - run.kill_after:
             run.is_late = True
             self._stop(run)
@@ -197,6 +209,7 @@ class CommandGuard:
         self._send(f"ended {exit_code} {int(run.is_late)}")
 
     def _reap(self) -> None:
+        """Collect all child processes that have ended, and resume the command if Ctrl-Z has suspended it."""
         while True:
             try:
                 pid, status = os.waitpid(-1, os.WNOHANG | os.WUNTRACED)
@@ -213,10 +226,10 @@ class CommandGuard:
                     signal_group(run.pid, signal.SIGCONT)
                 continue
             code = os.waitstatus_to_exitcode(status)
-            run.exit_code = code if code >= 0 else 128 - code  # exit code of a shell for a signal
+            run.exit_code = code if code >= 0 else 128 - code  # as in a shell: 128 plus the number of the signal
 
     def _seconds_until_due(self) -> float | None:
-        """Seconds until the next action is due; None to wait for an event without a timeout."""
+        """Return the seconds until `_advance` must run again, or None if no command runs."""
         run = self._run
         if run is None:
             return None
@@ -241,7 +254,7 @@ def _open_terminal() -> int | None:
 
 
 def _foreground_group(terminal: int) -> int | None:
-    """The foreground process group of the terminal."""
+    """Return the foreground process group of the terminal, or None if the terminal does not tell it."""
     try:
         return os.tcgetpgrp(terminal)
     except OSError:
@@ -249,12 +262,13 @@ def _foreground_group(terminal: int) -> int | None:
 
 
 def signal_group(group: int, number: int) -> None:
+    """Send a signal to a process group. Do nothing if the group is empty or belongs to another user."""
     with suppress(ProcessLookupError, PermissionError):
         os.killpg(group, number)
 
 
 def has_processes(group: int) -> bool:
-    """Whether the process group has any process, including zombies."""
+    """Return whether the process group contains any process, including zombies."""
     try:
         os.killpg(group, 0)
     except ProcessLookupError:

@@ -18,7 +18,7 @@ from coord_protocol.errors import ClientClosed, ConnectionLost, LockLost, Operat
 
 MAX_RESTART_DELAY: Final = 60.0  # seconds; the longest delay before a failing command is restarted
 STABLE_RUN_SECONDS: Final = 60.0  # seconds after which a run counts as a success and resets the restart delay
-RETRY_DELAY: Final = 1.0  # after the session was lost; the client itself paces its search for servers
+RETRY_DELAY: Final = 1.0  # seconds before the next attempt after a lost session or connection
 
 
 @click.command()
@@ -37,8 +37,8 @@ def elect(options: LockOptions, *, path: str, restart_delay: float, once: bool, 
         coord elect /services/scheduler -- ./scheduler
 
     The elected leader runs the command, and restarts it when it ends. When its leadership is about to expire, the
-    command is stopped before another candidate can be elected, as `coord lock --help` describes. It then becomes a
-    candidate again, for as long as it takes to reach the servers. Events are printed on stderr.
+    command is stopped before another candidate can be elected, as `coord lock --help` describes. The process then
+    becomes a candidate again, for as long as it takes to reach the servers. Events are printed on stderr.
 
     The command's environment has COORD_LOCK_TOKEN, a fencing token that grows with each leader, as well as
     COORD_LOCK_PATH, COORD_LOCK_ZNODE and COORD_SERVERS. Its stdin is empty.
@@ -53,7 +53,8 @@ def elect(options: LockOptions, *, path: str, restart_delay: float, once: bool, 
 
 
 class ElectionCandidate:
-    """Takes part in the election until it is told to end."""
+    """The candidate of `coord elect`. It takes part in the election until a signal, or with --once the command, ends
+    it."""
 
     def __init__(self, options: LockOptions, path: str, restart_delay: float, once: bool) -> None:
         self._options = options
@@ -62,10 +63,10 @@ class ElectionCandidate:
         self._once = once
         self._is_ending = False
         self._waiting = trio.CancelScope()
-        """Cancels every wait except the one for the command's end."""
+        """Cancel scope of the current session. A signal cancels it only while the command does not run."""
 
     async def run(self, guarded: GuardedCommand) -> int:
-        """Take part in the election until the end. Returns the exit code."""
+        """Take part in the election, with a new session after each loss, and return the exit code of `coord elect`."""
 
         def handle_signal(number: Signals) -> None:
             if number not in ENDING_SIGNALS:
@@ -92,8 +93,10 @@ class ElectionCandidate:
         return ExitCode.DONE
 
     async def _lead(self, client: Client, guarded: GuardedCommand) -> CommandEnded | None:
-        """Wait for leadership and run the command. Returns how the command ended, or None to become a candidate
-        again."""
+        """Wait for leadership, and run the command for as long as the leadership lasts.
+
+        With --once, returns how the command ended. Returns None if the leadership was lost or a signal has ended it.
+        """
         kill_after = self._options.kill_after(client.session.timeout)
         self._log("standing for election")
         try:
@@ -108,6 +111,7 @@ class ElectionCandidate:
     async def _keep_running(
         self, guarded: GuardedCommand, environment: dict[str, str], remaining: Callable[[], float], kill_after: float
     ) -> CommandEnded | None:
+        """Run the command, and restart it whenever it ends. Returns the same as `_lead`."""
         delay = self._restart_delay
         while True:
             began = trio.current_time()

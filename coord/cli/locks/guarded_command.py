@@ -23,16 +23,15 @@ import trio
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.locks.command_guard import RECEIVE_BYTES, SLACK, CommandGuard, has_processes, signal_group
 
-RENEWAL_SHARE: Final = 0.05  # share of the remaining time after which the guard's deadline is renewed
-FALLBACK_SLACK: Final = (
-    SLACK / 2
-)  # seconds; the guard should have killed the group by then, otherwise this process does
+RENEWAL_SHARE: Final = 0.05  # fraction of the lock's remaining time between two updates of the guard's deadline
+# Seconds before the deadline at which this process kills the group itself, in case the guard has not done so.
+FALLBACK_SLACK: Final = SLACK / 2
 ORPHANS_POLL: Final = 0.05  # seconds
-ORPHANS_TIMEOUT: Final = 1.0  # seconds; some systems do not reap orphans, so dead processes stay visible for ever
+ORPHANS_TIMEOUT: Final = 1.0  # seconds; on systems that do not reap orphans, the group never becomes empty
 
 
 class GuardDied(Failure):
-    """The guard was killed, and the command with it."""
+    """The guard process has died, and so the command was killed."""
 
     def __init__(self) -> None:
         super().__init__("the process that guards the command was killed, and the command with it", ExitCode.LOST)
@@ -43,14 +42,14 @@ class CommandEnded:
     """The command and its whole process group have ended."""
 
     exit_code: int
-    """128 plus the signal's number if the command was killed."""
+    """Exit code of the command; 128 plus the signal's number if a signal ended it."""
 
     is_late: bool
-    """Whether it was stopped because the lock would expire otherwise."""
+    """Whether the guard stopped the command because the lock was about to expire."""
 
 
 class GuardedCommand:
-    """Can run the command several times, one run at a time."""
+    """A command that runs under a guard process. It can be run several times, one run at a time."""
 
     def __init__(self, link: socket.socket, guard: int) -> None:
         link.setblocking(False)
@@ -63,7 +62,7 @@ class GuardedCommand:
     @classmethod
     @contextmanager
     def prepared(cls, command: Sequence[str], *, is_interactive: bool) -> Iterator["GuardedCommand"]:
-        """Fork the guard. No other thread may run yet, and so no event loop.
+        """Fork the guard process. Call this before any other thread or an event loop has started.
 
         `is_interactive`: the command gets stdin and the terminal; otherwise its stdin is empty.
         """
@@ -93,15 +92,15 @@ class GuardedCommand:
     ) -> CommandEnded:
         """Run the command until it ends. Cancellation kills the command first.
 
-        `environment` is added to this process's environment. `remaining()`: seconds for which the lock is certainly
-        held. Raises `GuardDied`.
+        `environment` is added to this process's environment. `remaining()` returns the seconds for which the lock is
+        certainly held. `kill_after` is the time in seconds between SIGTERM and SIGKILL. Raises `GuardDied`.
         """
         order = {
             "environment": os.environ | dict(environment),
             "deadline": time.monotonic() + remaining(),
             "kill_after": kill_after,
         }
-        with trio.CancelScope(shield=True):  # only a known process can be killed after a cancellation
+        with trio.CancelScope(shield=True):  # a cancellation must wait for the pid, or it could not kill the command
             await self._send_all(f"run {json.dumps(order)}\n".encode())
             pid = int((await self._receive())[1])
             self.is_running = True
@@ -133,6 +132,7 @@ class GuardedCommand:
         self._send("stop")
 
     async def _keep_deadline(self, pid: int, remaining: Callable[[], float]) -> None:
+        """Keep sending the lock's current deadline to the guard. Kill the group if the deadline is nearly reached."""
         while True:
             # Read the clock first: the deadline may then be too early, but never too late.
             now = time.monotonic()
@@ -156,8 +156,8 @@ class GuardedCommand:
         with suppress(ProcessLookupError):
             os.kill(self._guard, signal.SIGCONT)
 
-    # The socket to the guard. Messages after `run` are short and rare, so they always fit into its buffer. A guard that
-    # is suspended for hours may miss some.
+    # The socket to the guard. All messages except `run` are short and rare, so they fit into the socket's buffer, and
+    # `_send` need not wait. A guard that is suspended for hours may miss some of them.
 
     async def _send_all(self, data: bytes) -> None:
         sent = 0

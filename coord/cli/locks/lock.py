@@ -17,6 +17,7 @@ from coord_client.recipes import Held, ReadWriteLock
 from coord_protocol.errors import LockLost, LockTimeout
 
 Acquire = Callable[[Client], AbstractAsyncContextManager[Held | None]]
+"""Function that returns the scope of a lock. The scope yields None if the command is to be skipped."""
 
 
 @click.command()
@@ -46,18 +47,22 @@ def lock(
         coord lock /locks/report --timeout 30 -- ./report.sh
 
     All contenders wait in one fair queue: this command on other machines, and programs that lock PATH with the locks or
-    read/write locks of coord_client or kazoo. (Their plain Lock ignores shared holders: use a write lock there.)
+    read/write locks of coord_client or kazoo. The plain Lock of these libraries ignores shared holders, so use their
+    write lock together with --shared.
 
     The command's environment has COORD_LOCK_TOKEN, a fencing token that grows with each holder of the lock: a store
     that remembers the highest token it has seen can refuse writes of earlier holders. It also has COORD_LOCK_PATH,
     COORD_LOCK_ZNODE and COORD_SERVERS.
 
     The command runs in its own process group, which is stopped before another client can hold the lock: by SIGTERM, and
-    --kill-after later by SIGKILL. This also works if the servers are unreachable, or if coord itself is frozen or
-    killed. It does not work for processes that leave the group (setsid) or run as another user (sudo), for the
-    command's children if coord and its guard are killed at the same moment, and while the whole machine is suspended:
-    use the token for these cases. Processes that the command leaves in its group when it ends are stopped as well.
-    Signals are passed on to the group, and Ctrl-C reaches it; Ctrl-Z does not suspend it.
+    --kill-after later by SIGKILL.
+
+    This also works if the servers are unreachable, or if coord itself is frozen or killed. It does not work for
+    processes that leave the group (setsid) or run as another user (sudo), for the command's children if coord and its
+    guard are killed at the same moment, and while the whole machine is suspended: use the token for these cases.
+
+    Processes that the command leaves in its group when it ends are stopped as well. Signals are passed on to the group,
+    and Ctrl-C reaches it; Ctrl-Z does not suspend it.
 
     Exits with the command's exit code, or 128 plus the number of the signal that ended it. Otherwise exits with 1 if
     the lock is not acquired in time, 3 if no server answers, 75 if the lock was lost and the command was therefore
@@ -74,7 +79,7 @@ def lock(
 def run_holding(options: LockOptions, command: tuple[str, ...], acquire: Acquire, conflict: int) -> int | None:
     """Acquire a lock and run the command. Returns the exit code, or None if `acquire` yields no lock.
 
-    `conflict`: exit code of the `Failure` that replaces `LockTimeout`.
+    If the lock is not acquired in time, this raises `Failure` with the exit code `conflict`.
     """
     with GuardedCommand.prepared(command, is_interactive=True) as guarded, errors_as_exit_codes():
         return trio.run(_hold, options, acquire, conflict, guarded)

@@ -36,6 +36,6 @@ def once(
     The command holds a lock: see `coord lock --help` for its environment, signals and exit codes.
     """
     code = run_holding(options, command, lambda client: client.once_per(path, every, wait=wait), conflict_exit_code)
-    if code is None and sys.stderr.isatty():  # cron sends all output by mail
+    if code is None and sys.stderr.isatty():  # not under cron, which would send the message by mail
         click.echo(f"{path}: skipped: the command has run in this period, or still runs", err=True)
     raise SystemExit(conflict_exit_code if code is None else code)

@@ -19,27 +19,32 @@ from coord_client import ACL, Client
 T = TypeVar("T")
 
 DEFAULT_SESSION_TIMEOUT: Final = 10.0
-DEFAULT_KILL_AFTER: Final = 2.0  # seconds; less in short sessions
-KILL_AFTER_SHARE: Final = 0.2  # share of the session timeout
-# A session is confirmed every third of its timeout, so normally at least two thirds of it remain.
+DEFAULT_KILL_AFTER: Final = 2.0  # seconds; limited to KILL_AFTER_SHARE of a short session timeout
+KILL_AFTER_SHARE: Final = 0.2  # fraction of the session timeout
+# Largest fraction of the session timeout that stopping the command may take. A session is confirmed after each third of
+# its timeout, so normally at least two thirds remain.
 MAX_STOPPING_SHARE: Final = 0.5
 FORWARDED_SIGNALS: Final = (
     *(signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2),
     signal.SIGCONT,
 )
 ENDING_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
+"""Signals that end the wait for a lock, and that make `coord elect` resign."""
 
 
 @dataclass(frozen=True, slots=True)
 class LockOptions:
-    """Values of the options."""
+    """Values of the options that `coord lock`, `elect` and `once` share."""
 
     cluster: ClusterOptions
     acl: tuple[ACL, ...]
     """ACL of the znodes that are created; empty for the cluster's `default_acl`."""
     name: str
+    """Name of the holder that other clients see."""
+
     session_timeout: float
     requested_kill_after: float | None
+    """Value of --kill-after in seconds, or None for the default. See `kill_after`."""
 
     def connect(self) -> AbstractAsyncContextManager[Client]:
         """Open the session that holds the lock."""
@@ -50,7 +55,7 @@ class LockOptions:
         )
 
     def kill_after(self, granted_timeout: float) -> float:
-        """Seconds between SIGTERM and SIGKILL in a session with this timeout.
+        """Return the seconds between SIGTERM and SIGKILL, given the session timeout that the server has granted.
 
         Raises `click.UsageError` if the requested time is too long for the session: the command would be stopped
         although the session is healthy.
@@ -66,7 +71,7 @@ class LockOptions:
         return self.requested_kill_after
 
     def environment(self, path: str, token: int, znode: str) -> dict[str, str]:
-        """Environment variables for the command."""
+        """Return the environment variables that tell the command its cluster and its lock."""
         return {
             **self.cluster.environment,
             "COORD_LOCK_PATH": path,

@@ -26,18 +26,18 @@ from coord_protocol.printable import printable
 def backup(cluster: ClusterOptions, *, directory: Path, full: bool, as_json: bool) -> None:
     """Save the state of a running cluster in DIRECTORY, from the first server that answers.
 
-    The first backup is the whole state; later ones in the same directory add what is new. A backup is consistent as of
-    one moment and has all writes that were acknowledged before it began. It is read again and checked before it
-    replaces the previous one: a failed backup leaves the previous one intact. If the server's log does not reach back
-    to the last backup, or the log would become larger than the state, the whole state is saved again.
+    The first backup is the whole state; later backups in the same directory add the new log entries. A backup is
+    consistent as of one moment and has all writes that were acknowledged before it began. It is read again and checked
+    before it replaces the previous backup, so a failure leaves the previous backup intact. If the server's log does not
+    reach back to the last backup, or the log would become larger than the state, the whole state is saved again.
 
     A backup contains all znodes, whatever their ACLs, and the cluster's secret: protect it like the servers' own data.
-    Only operators may make one: the server's user and root on its machine; elsewhere, set
+    Only operators may make a backup. The server's user and root are operators on the server's machine. Elsewhere, set
     COORD_AUTH=digest:super:PASSWORD.
 
     Unmerged writes to CRDT subtrees are not saved (see `coord status`).
 
-    Exits with 1 if DIRECTORY holds something else, another cluster's backup or a damaged one.
+    Exits with 1 if DIRECTORY contains other files, a backup of another cluster, or a damaged backup.
     """
     with (
         errors_as_exit_codes(*DATA_ERRORS),

@@ -39,7 +39,7 @@ another cluster."""
 MAX_CLOCK_SKEW_MS: Final = 60_000  # tolerated difference between the clocks of the members' machines
 
 MAX_LISTED: Final = 20
-"""Number of invalid znodes that a refusal names."""
+"""Maximum number of invalid znodes that an error message lists."""
 
 T = TypeVar("T")
 
@@ -52,8 +52,8 @@ def parse_bootstrap_time(text: str) -> int:
         raise ValueError("expected a time with its zone, as printed, like 2026-01-31T12:00:00.000+00:00") from None
     if not -MAX_BOOTSTRAP_AGE_MS <= bootstrap_ms - _now_ms() <= MAX_CLOCK_SKEW_MS:
         raise ValueError(
-            "this is not of the last 24 hours: it names the cluster that was bootstrapped then; leave it out for the"
-            " first member of a new one, and give the others what that prints"
+            "the time is not within the last 24 hours, so it belongs to another cluster; omit it for the first member"
+            " of a new cluster, and give the other members the time that the first command prints"
         )
     return bootstrap_ms
 
@@ -65,7 +65,7 @@ def parse_new_members(text: str) -> dict[MemberId, str]:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """The member to create, and its data directory."""
+    """The member of a new cluster that a command is to create, with the values of `bootstrap_options`."""
 
     new: NewMember
     data: Path
@@ -76,7 +76,8 @@ class Plan:
     def carry_out(self, machine: Machine, saved: LogEnd, command_line: Sequence[str]) -> None:
         """Write the data directory, verify it, and print what to do next. Raises `StorageError` and `BootstrapError`.
 
-        `command_line`: the command line for the other members, without the options of `bootstrap_options`.
+        `machine` is the saved state, and `saved` is the end of the log that it came from. `command_line` is the running
+        command without the options of `bootstrap_options`. It is printed for the other members.
         """
         dropped: list[Dropped] = []
 
@@ -88,13 +89,13 @@ class Plan:
             restored = bootstrap_member(machine, saved, self.new, RealFiles(str(self.data)), confirm=confirm)
             with closing(Survivor(StoppedFiles(str(self.data)))) as written:
                 state = load(written)
-        assert state.digest() == machine.digest(), "a server finds what was written"
+        assert state.digest() == machine.digest(), "the new data directory loads to the state that was written"
         for warning in (*(f"dropped at {one}" for one in dropped), *_size_warnings(machine)):
             click.echo(f"Warning: {warning}", err=True)
         for path in restored.near_overflow:
             click.echo(
                 f"Warning: half of the {MAX_INT32:,} sequence numbers below {path} are used up: have programs use"
-                " another parent in good time",
+                " another parent before they run out",
                 err=True,
             )
         bootstrap_time = datetime.fromtimestamp(self.new.bootstrap_ms / 1000, UTC).isoformat(timespec="milliseconds")
@@ -134,17 +135,8 @@ class Plan:
             click.echo("the others, each from the same files, with its own --data:")
         listed = ",".join(f"{member}={address}" for member, address in sorted(self.new.members.items()))
         for member in others:
-            line = [
-                *command_line,
-                "--id",
-                str(member),
-                "--members",
-                listed,
-                "--bootstrap-time",
-                bootstrap_time,
-                "--data",
-            ]
-            click.echo(f"{shlex.join(line)} …")
+            line = ["--id", str(member), "--members", listed, "--bootstrap-time", bootstrap_time, "--data"]
+            click.echo(f"{shlex.join([*command_line, *line])} …")
 
 
 def _size_warnings(machine: Machine) -> list[str]:
@@ -230,7 +222,7 @@ def bootstrap_options(command: Callable[..., T]) -> Callable[..., T]:
 
 def _number(text: str) -> int:
     if not text.isdecimal() or not 0 < int(text) <= 0xFFFF_FFFF:
-        raise ConfigError(f"members: {text!r} is no member's number")
+        raise ConfigError(f"members: {text!r} is not a member id")
     return int(text)
 
 

@@ -35,7 +35,8 @@ def recover(plan: Plan, *, directories: tuple[Path, ...], yes: bool) -> None:
 
     Only the log is recovered: CRDT subtrees lack the unmerged writes.
 
-    Exits with 1 if a directory is in use or damaged, and names it: leave it out if necessary.
+    Exits with 1 if a directory is in use or damaged, and names that directory. If it cannot be repaired, run the
+    command without it.
     """
     require_terminal_or_yes(yes)
     with errors_as_exit_codes(*DATA_ERRORS), _opened(directories) as survivors:
@@ -62,6 +63,7 @@ def _opened(directories: Sequence[Path]) -> Iterator[list[Survivor]]:
 
 
 def _report_losses(survivors: Sequence[Survivor], best: Survivor, machine: Machine) -> None:
+    """Print how far each directory's log reaches, and which writes the new cluster may lack."""
     lost = losses(survivors, machine)
     moment = datetime.fromtimestamp(machine.wall_ms / 1000, UTC).isoformat(sep=" ", timespec="seconds")
     for survivor in survivors:

@@ -1,4 +1,4 @@
-"""`coord repair`: let a single server go on although it has lost data."""
+"""`coord repair`: let a server without other members start again although it has lost data."""
 
 from contextlib import closing
 from pathlib import Path
@@ -27,7 +27,8 @@ def repair(*, directory: Path, member: int, yes: bool) -> None:
     Everything after the damage is lost, although it was acknowledged to clients. If there is a backup that is newer,
     use `coord restore` instead. The damaged files are kept until the server starts again.
 
-    A member of a cluster is left as it is: it repairs itself, and restores the lost data from the other members.
+    The command does not change a member of a larger cluster. Such a member repairs itself, and restores the lost data
+    from the other members.
     """
     require_terminal_or_yes(yes)
     files = RealFiles(str(directory))

@@ -22,20 +22,22 @@ def restore(plan: Plan, *, backup: Path) -> None:
 
     Run this for each member, with copies of the same backup: for the first one without --bootstrap-time, for the others
     with the value that the first run printed. Directories made from another backup, or with other --members, belong to
-    another cluster, and their servers refuse each other. Then start all of them with `coord serve`. Do not start any on
-    an empty directory: it would not know this cluster and might bootstrap its own.
+    another cluster, and their servers refuse each other. Then start all of them with `coord serve`.
 
-    The result is a new cluster even if the old one still runs: servers and sessions of one are refused by the other.
-    All sessions and leases have ended, and their znodes are deleted. Zxids, lease ids and fencing tokens continue above
-    all values that the old cluster ever assigned. So do the numbers of sequential znodes, unless since the backup the
-    old cluster created more than a million of them below one parent, and more than ever before.
+    Do not start any member on an empty directory: that member would not know this cluster, and might bootstrap another.
+
+    The result is a new cluster even if the old cluster still runs. Each cluster refuses the other's servers and
+    sessions. All sessions and leases have ended, and their znodes are deleted. Zxids, lease ids and fencing tokens
+    continue above all values that the old cluster ever assigned. The numbers of sequential znodes also continue above
+    the old ones, with one exception: a parent below which the old cluster has created more than a million znodes since
+    the backup, and more than in all the time before.
 
     CRDT subtrees lack the writes that were unmerged at the time of the backup.
 
     The data is checked as a server checks requests. Invalid policies and quotas are dropped with a warning. Invalid
     paths, ACLs and data outside /zookeeper are dropped only with --drop-invalid.
 
-    Exits with 1 if the backup is damaged or invalid, and names the place, or if --data is not empty.
+    Exits with 1 if --data is not empty, or if the backup is damaged or invalid. The message names the damaged place.
     """
     with errors_as_exit_codes(*DATA_ERRORS), closing(StoppedFiles(str(backup))) as files:
         saved = SavedBackup.open(files)

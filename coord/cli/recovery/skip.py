@@ -24,11 +24,12 @@ def skip(*, index: int, directories: tuple[Path, ...], yes: bool) -> None:
     """Have stopped members start again without the command at INDEX of the log.
 
     Use this when every member of a cluster ends with "cannot apply entry INDEX". Run it for the data directory of each
-    member, with the same INDEX, and then start them all. The command has no effect and was never acknowledged to its
-    client, so no acknowledged write is lost. If only one member ends with this error, its machine or its data is at
-    fault: replace it with `coord member replace` instead.
+    member, with the same INDEX, and then start them all. The skipped entry has no effect, and was never acknowledged to
+    its client, so no acknowledged write is lost. If only one member ends with this error, its machine or its data is at
+    fault: replace that member with `coord member replace` instead.
 
-    Exits with 1 if a directory is in use or damaged, or its log has no command at INDEX; then none is changed.
+    Exits with 1 if a directory is in use or damaged, or its log has no command at INDEX; in that case no directory is
+    changed.
     """
     require_terminal_or_yes(yes)
     with errors_as_exit_codes(*DATA_ERRORS), ExitStack() as stack:

@@ -31,16 +31,17 @@ def import_(plan: Plan, *, data_dir: Path, log_dir: Path | None) -> None:
 
     All znodes are imported with their data, ACLs and versions, including containers, TTLs and quotas. Hard limits are
     enforced from now on, even if ZooKeeper was started without enforceQuota. All sessions have ended, and their
-    ephemeral znodes are deleted. Zxids continue above ZooKeeper's, sequence numbers where they were. ZooKeeper's
-    members are not imported: coord has its own.
+    ephemeral znodes are deleted. Zxids continue above ZooKeeper's last zxid, and sequence numbers continue where they
+    were. ZooKeeper's list of members is not imported: give the new members with --members.
 
-    The data is checked as a server checks requests. Znodes below /zookeeper that are no valid policy or quota are
+    The data is checked as a server checks requests. Znodes below /zookeeper that are not a valid policy or quota are
     dropped with a warning. Invalid paths, ACLs and data outside /zookeeper are dropped only with --drop-invalid;
     without it, the command names them and exits with 1.
 
     All checksums are verified, the tree is compared with the digest that ZooKeeper recorded, and the written files are
-    read again. What ZooKeeper ignores at its start (an unfinished snapshot, an unfinished last transaction) is ignored
-    with a warning. Exits with 1 if anything else is damaged or missing, and names the place, or if --data is not empty.
+    read again. An unfinished snapshot or an unfinished last transaction is ignored with a warning, as ZooKeeper also
+    ignores them. Exits with 1 if --data is not empty, or if anything else is damaged or missing. The message names the
+    damaged place.
     """
     command_line = ["coord", "import", str(data_dir), *(["--log-dir", str(log_dir)] if log_dir is not None else [])]
     with errors_as_exit_codes(*DATA_ERRORS):
@@ -55,6 +56,7 @@ def import_(plan: Plan, *, data_dir: Path, log_dir: Path | None) -> None:
 
 
 def _warn_of_policies(machine: Machine) -> None:
+    """Warn of each imported policy. ZooKeeper gives policy znodes no meaning, so any client may have created them."""
     policies = machine.tree.policies
     if policies is None:
         return

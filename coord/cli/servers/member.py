@@ -22,7 +22,7 @@ from coord_protocol.extensions import JoiningMember
 from coord_protocol.printable import printable
 from coord_protocol.status import Part, ServerStatus, encode_json
 
-POLL_INTERVAL: Final = 0.1  # seconds; each step of a change takes at least one heartbeat
+POLL_INTERVAL: Final = 0.1  # seconds between status requests; each step of a change takes at least one heartbeat
 
 
 MEMBER: Final = click.IntRange(min=1, max=(1 << 31) - 1)
@@ -40,8 +40,10 @@ def member() -> None:
     """List, add, remove and replace members while the cluster serves.
 
     Only one change can run at a time. A new member first receives the state, and becomes a voter automatically when it
-    has caught up. If it never connects, the change is given up and nothing is lost. Changes are only for operators: the
-    server's user and root on its machine; elsewhere, set COORD_AUTH=digest:super:PASSWORD.
+    has caught up. If the new member never connects, the change is given up and nothing is lost.
+
+    Changes are only for operators. The server's user and root are operators on the server's machine. Elsewhere, set
+    COORD_AUTH=digest:super:PASSWORD.
     """
 
 
@@ -55,7 +57,7 @@ def list_members(cluster: ClusterOptions, *, as_json: bool) -> None:
     statuses = statuses_of(answers)
     if not statuses:
         raise Failure("; ".join(answer.problem or "no answer" for answer in answers), ExitCode.UNREACHABLE)
-    # Prefer the leader's status: only the leader knows how far the others are.
+    # Prefer the leader's status: only the leader knows how much of the log each other member has.
     status = next((one for one in statuses if one.member == leader), statuses[0])
     if as_json:
         click.echo(encode_json({"leader": leader, "members": status.members, "change": status.change}))
@@ -69,7 +71,7 @@ def list_members(cluster: ClusterOptions, *, as_json: bool) -> None:
 
 
 def _link_problems(status: ServerStatus) -> dict[int, str]:
-    """Return a line for each member that the server cannot reach."""
+    """Return a message for each member that the server of `status` cannot reach, by member id."""
     return {
         number: f"member {status.member} has no link to member {number} at {known.peer}: {known.link_problem}"
         for number, known in status.members.items()
@@ -112,8 +114,8 @@ def add(cluster: ClusterOptions, *, id: int, address: str, learner: bool, no_wai
 def remove(cluster: ClusterOptions, *, id: int, no_wait: bool, force: bool) -> None:
     """Remove member ID. If it is the leader, it transfers leadership first.
 
-    Stop its server afterwards. Its data directory cannot be used again: to add the member again, start with an empty
-    one.
+    Stop its server afterwards. Its data directory cannot be used again: to add the member again, start it with an empty
+    directory.
     """
     _change(cluster, [], [id], no_wait=no_wait, force=force, done=f"member {id} is removed; stop its server")
 
@@ -167,7 +169,8 @@ def transfer(cluster: ClusterOptions, *, to: int | None) -> None:
     if to == leader:
         click.echo(f"member {leader} leads already")
         return
-    # The servers that the user has named come first, and the user's operator rights always hold there.
+    # Prefer an address that the user has named, because the user's operator rights always hold there. These addresses
+    # come first in `answers`.
     reached = (answer.address for answer in answers if answer.status is not None and answer.status.member == leader)
     address = next(reached, None) or member_addresses(statuses_of(answers))[leader]
 
@@ -178,7 +181,7 @@ def transfer(cluster: ClusterOptions, *, to: int | None) -> None:
             if status.leader not in (None, leader):
                 return status.leader
             if status.leader == leader and not status.is_handing_over:
-                raise Failure(f"member {leader} leads on: the other did not take over in time", ExitCode.NO)
+                raise Failure(f"member {leader} is still the leader: no other member took over in time", ExitCode.NO)
             await trio.sleep(POLL_INTERVAL)
 
     now_leads = cluster.at(address).run(hand_over, writes=True)
@@ -194,8 +197,10 @@ def _change(
     done: str,
     force: bool = False,
 ) -> None:
-    """Start a change of members. Unless `no_wait`, wait until it is done and print `done`. Raises `Failure` with the
-    reason if it is given up."""
+    """Start a membership change. Unless `no_wait` is true, wait until the change is complete, and print `done`.
+
+    Raises `Failure` with the leader's reason if the change is given up.
+    """
 
     async def change(client: Client) -> None:
         await client.change_members(joining, leaving, force=force)

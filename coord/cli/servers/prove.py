@@ -18,7 +18,7 @@ from coord_protocol.history import HistoryHead
 def prove(cluster: ClusterOptions, *, head: HistoryHead | None, zxid: int) -> None:
     """Verify that the history of the cluster still begins with everything before HEAD, and print the current head.
 
-    A head is a short text that identifies everything the cluster had committed. Store it outside of the cluster, and
-    give it to the next call. Exits with 1 if entries of the log were changed or removed since.
+    A head is a short text that identifies everything the cluster had committed. Store the head outside of the cluster,
+    and pass it as HEAD the next time. Exits with 1 if entries of the log were changed or removed since.
     """
     click.echo(cluster.run(lambda client: client.prove(head, zxid=zxid)))

@@ -28,7 +28,7 @@ from coord.tree.snapshots import DamagedState
 log = logging.getLogger("coord.server")
 
 EXPECTED_ERRORS: Final = (ConfigError, CannotListen, StorageError, UnreadableLog, CannotApply, DamagedState)
-"""Errors that the operator can remedy; the messages say how."""
+"""Errors that end the server without a traceback, because their messages tell the operator what to do."""
 
 FLAGS: Final = {
     "id INTEGER": "Id of this member.  [default: 1]",
@@ -41,8 +41,8 @@ FLAGS: Final = {
     "all are accepted.  [default: COORD_PEER_SECRET in the environment]",
     "peer_tls.ca FILE": "TLS between members: CA of their certificates, in PEM.",
     "peer_tls.cert FILE": "This member's certificate in PEM.",
-    "peer_tls.key FILE": "Its private key.",
-    "peer_auth_required": "If a secret or certificates are configured, refuse members without.  [default: yes]",
+    "peer_tls.key FILE": "Private key of --peer-tls-cert.",
+    "peer_auth_required": "Refuse members that lack the configured secret or certificate.  [default: yes]",
     "advertise_client HOST:PORT": "Address that clients are told, if it differs from --client.",
     "super_digest_file FILE": "File with super:BASE64, the digest of super:PASSWORD, which bypasses all ACLs. Or set "
     "COORD_SUPER_DIGEST.",
@@ -52,7 +52,7 @@ FLAGS: Final = {
     f"[default: {','.join(DEFAULT_WORDS)}]",
     "admin HOST:PORT": "Address for HTTP: /metrics, health probes, and ZooKeeper's /commands.  [default: none]",
     "tls.cert FILE": "Certificate in PEM. --client then accepts TLS as well as plain text.",
-    "tls.key FILE": "Its private key.",
+    "tls.key FILE": "Private key of --tls-cert.",
     "tls.ca FILE": "Accept TLS only from clients with a certificate of this CA.",
     "tls.required": "Refuse clients that use plain text.  [default: no]",
     "tls.client HOST:PORT": "Additional client address that accepts only TLS.",
@@ -64,7 +64,7 @@ FLAGS: Final = {
     "timing.election FLOAT": "Seconds without a heartbeat before an election.",
     "timing.lease_reads": "Serve linearizable reads from a leader lease, which relies on clocks, without a round trip. "
     " [default: no]",
-    "timing.max_clock_drift FLOAT": "Maximum relative drift of these clocks.  [default: 0.1]",
+    "timing.max_clock_drift FLOAT": "Maximum relative clock drift that --lease-reads tolerates.  [default: 0.1]",
     "timing.tick FLOAT": "Seconds for which keep-alives are collected before they are logged together.",
     "timing.min_session FLOAT": "Shortest session timeout, in seconds.",
     "timing.max_session FLOAT": "Longest session timeout, in seconds.",
@@ -83,14 +83,17 @@ FLAGS: Final = {
     "limits.max_state_bytes INTEGER": "Maximum memory in bytes for all znodes and leases.",
     "snapshots.log_bytes INTEGER": "Bytes that are added to the log between snapshots.",
 }
-"""Settings that are flags, with the form of the value, and the help text. Those without a value are switches.
-Secrets are not flags, because other users can read the command line."""
+"""Help text of each setting that has a command-line flag. A key is the setting's name and the form of its value; a
+setting without a form is a switch. Secrets have no flags, because other users can read the command line."""
 
-TYPES: Final = {"INTEGER": int, "FLOAT": float, "": bool}  # others are text, which `load_settings` parses
+TYPES: Final = {"INTEGER": int, "FLOAT": float, "": bool}  # by form; `settings_of` parses the other forms from text
 
 
 def setting_flags(command: Callable[..., None]) -> Callable[..., None]:
-    """Add all `FLAGS`. The command receives each by the name of its setting, with "__" for the dot of a table's key."""
+    """Add an option for each of `FLAGS` to a command.
+
+    The command receives each value under the name of its setting, with "__" in place of a dot: `timing__election`.
+    """
     for usage, text in reversed(FLAGS.items()):
         setting, _, form = usage.partition(" ")
         flag = re.sub(r"^(timing|limits)\.", "", setting).replace("snapshots.", "snapshot-")
@@ -110,8 +113,8 @@ def setting_flags(command: Callable[..., None]) -> Callable[..., None]:
 def serve(config: Path | None, **flags: Any) -> None:
     """Run one member until SIGTERM. On SIGTERM a leader first transfers leadership.
 
-    Without options: a cluster of one on 127.0.0.1:2181 with its data in ./coord-data. With --join: a new member of a
-    running cluster, after `coord member add` has announced it.
+    Without options, the server is a cluster of one on 127.0.0.1:2181, with its data in ./coord-data. With --join, it
+    becomes a new member of a running cluster, after `coord member add` has announced it.
 
     Each key of the configuration file is also a variable: timing.election is COORD_TIMING_ELECTION. Options override
     variables, which override the file. SIGHUP reloads certificates and peer secrets.
@@ -140,13 +143,16 @@ def run_server(settings: Settings, config: Path | None) -> None:
 
 @contextmanager
 def reporting_errors(log_format: str | None) -> Iterator[None]:
-    """Log an error of the body and exit, if the log is JSON. `log_format`: None for that of the environment."""
+    """If the log format is JSON, log any error of the `with` body as JSON, and exit. Otherwise let the error propagate.
+
+    If `log_format` is None, the variable COORD_LOG_FORMAT decides.
+    """
     try:
         yield
     except Exception as error:
         if (log_format or os.environ.get("COORD_LOG_FORMAT")) != "json":
             raise
-        if not logging.root.handlers:  # the settings are invalid
+        if not logging.root.handlers:  # the log was not set up, because the settings are invalid
             log_to_stderr(None, "error", "json")
         if isinstance(error, click.ClickException):
             log.critical("exiting: %s", error.message)

@@ -13,9 +13,11 @@ from coord.cli.common.cluster import ClusterOptions, cluster_options, json_optio
 def snapshot(cluster: ClusterOptions, *, as_json: bool) -> None:
     """Have the first server that answers write a snapshot of its state to its disk, and wait until it is written.
 
-    Servers also do so automatically as their logs grow. Name a single server with --servers to choose which. A large
-    state takes longer than the usual --timeout. Only for operators: the server's user and root on its machine;
-    elsewhere, set COORD_AUTH=digest:super:PASSWORD.
+    Servers also do so automatically as their logs grow. To choose the server, name only that server in --servers. For a
+    large state, raise --timeout.
+
+    Only for operators. The server's user and root are operators on the server's machine. Elsewhere, set
+    COORD_AUTH=digest:super:PASSWORD.
     """
     taken = cluster.run(lambda client: client.snapshot())
     if as_json:

@@ -24,7 +24,7 @@ from coord_protocol.address import Address
 from coord_protocol.errors import CoordError, OperationTimeout
 from coord_protocol.status import ReaderState, Role, ServerStatus, encode_json
 
-STATUS_TIMEOUT: Final = 2.0  # seconds for one server
+STATUS_TIMEOUT: Final = 2.0  # seconds; timeout of the session in which one server is asked
 OTHER_CLUSTER: Final = "other cluster"
 
 
@@ -35,7 +35,11 @@ class StatusAnswer:
     address: Address
     status: ServerStatus | None = None
     why_no_status: str = "no answer"
+    """Short text that the table shows in place of the role if `status` is None."""
+
     problem: str = ""
+    """Full message about this server, which is printed below the table; "" if there is no problem."""
+
     first_answer: trio.Event = field(default_factory=trio.Event)
     """Set when the first request was answered or has failed."""
 
@@ -46,8 +50,8 @@ class StatusAnswer:
 def status(cluster: ClusterOptions, *, as_json: bool) -> None:
     """Show the members of a cluster: the leader, lagging members, and those that do not answer.
 
-    Each is asked in its own session, which is included in its count of sessions. Exits with 1 if no server knows a
-    leader, or if a server belongs to another cluster.
+    The command opens one session at each server, and the counts of sessions include these. Exits with 1 if no server
+    knows a leader, or if a server belongs to another cluster.
     """
     answers = trio.run(ask_cluster, cluster)
     leader = leader_of(answers)
@@ -67,8 +71,8 @@ def status(cluster: ClusterOptions, *, as_json: bool) -> None:
 async def ask_cluster(cluster: ClusterOptions) -> list[StatusAnswer]:
     """Ask the given servers, and the other members that they know.
 
-    The final status is requested from all at the same moment, after all sessions for it are open: opening a session
-    adds a log entry, which would look like a lag.
+    Each server is asked twice. Opening a session adds a log entry, which would make the servers that answered earlier
+    seem to lag. So all servers are asked again at the same moment, after all sessions are open.
     """
     all_have_answered = trio.Event()
     answers: list[StatusAnswer] = []
@@ -92,7 +96,10 @@ async def ask_cluster(cluster: ClusterOptions) -> list[StatusAnswer]:
 
 
 def _main_cluster_id(statuses: Sequence[ServerStatus]) -> str | None:
-    """Return the cluster of most servers; in a tie the one with more members, then that of the first server."""
+    """Return the cluster id that most servers report, or None if no server reports one.
+
+    In a tie, the cluster with more members wins, and then the cluster of the first server.
+    """
     servers: Counter[str | None] = Counter(status.cluster_id for status in statuses if status.cluster_id is not None)
     if not servers:
         return None
@@ -111,6 +118,7 @@ def _exclude_other_clusters(answers: Iterable[StatusAnswer], cluster_id: str | N
 
 
 async def _ask(cluster: ClusterOptions, answer: StatusAnswer, all_have_answered: trio.Event) -> None:
+    """Fill in `answer` with the status of one server. Ask again when `all_have_answered` is set."""
     try:
         async with cluster.at(answer.address).connect(session_timeout=STATUS_TIMEOUT) as client:
             answer.status = await client.status()
@@ -128,7 +136,7 @@ async def _ask(cluster: ClusterOptions, answer: StatusAnswer, all_have_answered:
 
 
 def leader_of(answers: Iterable[StatusAnswer]) -> int | None:
-    """The leader according to the highest term in which a server knows one."""
+    """Return the leader of the highest term for which a server knows a leader, or None."""
     leaders = {status.term: status.leader for status in statuses_of(answers) if status.leader is not None}
     return leaders[max(leaders)] if leaders else None
 
@@ -163,7 +171,8 @@ def print_subtrees(statuses: Sequence[ServerStatus]) -> None:
 
 
 def unfinished_upgrade(answers: Iterable[StatusAnswer]) -> str:
-    """Message that names the members that block the leader's newest feature level; empty if the upgrade is finished."""
+    """Return a message that names the members that still block the leader's newest feature level, or "" if none
+    does."""
     for answer in answers:
         if answer.status is not None and answer.status.feature_level.waits_for:
             level = answer.status.feature_level
@@ -176,8 +185,11 @@ def unfinished_upgrade(answers: Iterable[StatusAnswer]) -> str:
 
 
 def table(answers: Sequence[StatusAnswer]) -> PlainTable:
-    """A row for each server, sorted by member. The lag is the number of log entries behind the highest commit index;
-    the level is the highest that the server's release supports."""
+    """Return a table with a row for each server, sorted by member id.
+
+    The lag is the number of entries by which a server's applied index is behind the highest commit index. The level is
+    the highest feature level that the server's release supports.
+    """
     statuses = {answer.address: answer.status for answer in answers if answer.status is not None}
     committed = max((status.commit_index for status in statuses.values()), default=0)
     members = {address: member for member, address in member_addresses(statuses_of(answers)).items()}

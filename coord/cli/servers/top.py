@@ -41,9 +41,10 @@ SVG_TITLE = "coord top"
 def top(cluster: ClusterOptions, *, once: bool, svg: Path | None, interval: float, wanted: str, sort: str) -> None:
     """Watch a cluster: locks, leases and their holders, waiting clients, members, rates and events.
 
-    Enter shows details, / filters, s sorts, p pauses, ? shows help, q quits. x closes a session or revokes a lease
-    after confirmation; only for operators. Continues when servers die, as long as one is left, and reconnects to them
-    later. Without colours if NO_COLOR is set.
+    Enter shows details, / filters, s sorts, p pauses, ? shows help, q quits. Operators can close a session or revoke a
+    lease with x, after a confirmation.
+
+    The view keeps running when servers fail, and reconnects to them later. It uses no colours if NO_COLOR is set.
     """
     if svg is not None and not svg.absolute().parent.is_dir():
         raise click.BadParameter(

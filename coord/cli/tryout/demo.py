@@ -30,7 +30,7 @@ JOB_COUNT: Final = 120
 JOB_SECONDS: Final = 0.4
 WORKERS: Final = ("w1", "w2", "w3", "w4")
 DEMO_TIMEOUT: Final = 100.0  # seconds; the demo takes a quarter of this on an idle machine
-POLL_INTERVAL: Final = 0.01  # seconds between two looks at the workers' reports
+POLL_INTERVAL: Final = 0.01  # seconds between two checks of the workers' reports
 
 
 @click.command(name="demo")
@@ -62,7 +62,7 @@ async def _run(directory: Path) -> bool:
                 await Demo(cluster, client, pool).play()
             return True
         raise Failure(
-            f"given up after {DEMO_TIMEOUT:g} s: what should follow the last line did not happen", ExitCode.NO
+            f"given up after {DEMO_TIMEOUT:g} s: the step after the last printed line did not finish", ExitCode.NO
         )
     return False
 
@@ -77,7 +77,7 @@ class Demo:
         self._started_at = trio.current_time()
 
     async def play(self) -> None:
-        """Raise `Failure` if any job was not done exactly once."""
+        """Run the demo, and print each step. Raises `Failure` if any job was not done exactly once."""
         pool = self._pool
         self._print(f"member {await self._cluster.leader()} leads the cluster")
         self._print(f"to see more, run in another terminal: coord top --servers {self._cluster.address(1)}")
@@ -108,7 +108,11 @@ class Demo:
         click.echo(f"{len(jobs)} jobs, {len(jobs)} results, none twice: each was done exactly once.")
 
     async def _end_leading_worker(self, how: str, signal: Signals) -> str:
-        """Send a signal to the worker that leads the pool, and wait until another leads. Returns the old one's name."""
+        """Send a signal to the worker that leads the pool, and wait until another worker leads. Return the old leader's
+        name.
+
+        `how` is the shell command that the output shows for the signal.
+        """
         pool, leader, token = self._pool, self._pool.leader, self._pool.token
         self._print(f"{how} {leader}, which leads the pool; its session ends after {SESSION_TIMEOUT:g} s")
         failed_at = trio.current_time()
@@ -118,6 +122,7 @@ class Demo:
         return leader
 
     async def _kill_leading_server(self) -> None:
+        """Kill the cluster's leader, print how long writes fail, and restart the killed member."""
         leader = await self._cluster.leader()
         self._print(f"kill -9 member {leader}, which leads the cluster")
         failed_at = trio.current_time()

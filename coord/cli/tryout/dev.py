@@ -43,7 +43,7 @@ def dev(*, first_port: int, members: int, data: Path) -> None:
 
 
 async def _run(cluster: LocalCluster, console: Console) -> None:
-    # The readers are outside of the cancelled scope, so that the members' last log lines are printed, too.
+    # The tasks that print the logs are outside of the cancelled scope, so that they also print the members' last lines.
     async with trio.open_nursery() as readers, cancelled_by_signals(), cluster:
         for member in cluster.members:
             process = await cluster.start_soon(member, output=subprocess.PIPE)
@@ -57,7 +57,7 @@ async def _run(cluster: LocalCluster, console: Console) -> None:
 
 
 async def _print_log(member: int, process: trio.Process, console: Console) -> None:
-    assert process.stdout is not None, "started with a pipe"
+    assert process.stdout is not None, "the member was started with a pipe for its output"
     prefix = (f"{member} │ ", COLOURS[member - 1])
     async for line in lines_of(process.stdout):
         console.print(Text.assemble(prefix, printable(line)))

@@ -26,9 +26,9 @@ from coord.tour.recommendation import Rows, joined, median_ms, recommend
 def tour(*, quick: bool, svg: Path | None) -> None:
     """Compare the ways to replicate data (`coord policy`) on a local cluster.
 
-    Plays four textbook examples. Then it measures requests on a healthy and a partitioned cluster: how many succeed,
-    how long they take, how many reads are stale, and how many acknowledged writes are lost. It ends with a
-    recommendation: which choice fits which need. Takes three minutes, with --quick 20 seconds.
+    The tour plays four textbook examples. Then it measures requests on a healthy and a partitioned cluster: how many
+    succeed, how long they take, how many reads are stale, and how many acknowledged writes are lost. It ends with a
+    recommendation: which choice fits which need. The tour takes three minutes, or 20 seconds with --quick.
     """
     plan = QUICK if quick else FULL
     with (

@@ -1,4 +1,4 @@
-"""The workers of examples/worker_pool.py as processes, whose output is followed. For `coord demo` and a test."""
+"""Run the workers of examples/worker_pool.py as processes, and parse their output. `coord demo` and a test use this."""
 
 import signal
 import subprocess
@@ -15,7 +15,7 @@ from coord.local.processes import end, lines_of, open_process
 from coord_client import Client, Create
 
 SESSION_TIMEOUT: Final = 3.0  # seconds; another worker is elected this long after a worker dies
-LINES_KEPT: Final = 20  # of a traceback
+LINES_KEPT: Final = 20  # last lines of a worker's output that `WorkerEnded` shows; enough for a traceback
 JOBS: Final = "/pool/jobs"  # the layout of examples/worker_pool.py
 RESULTS: Final = "/pool/results"
 
@@ -25,13 +25,17 @@ class WorkerEnded(Exception):
 
 
 def pool_program() -> Path:
-    """Path of the example: next to this module if coord was installed from a wheel, else in the checkout."""
+    """Return the path of examples/worker_pool.py.
+
+    The wheel has a copy of the example next to this module (`force-include` in pyproject.toml). In a checkout, the
+    example itself is used.
+    """
     installed = Path(__file__).with_name("_worker_pool.py")
     return installed if installed.exists() else Path(__file__).parents[3] / "examples" / "worker_pool.py"
 
 
 class WorkerPool:
-    """The workers, and their reports. Created by `open_pool`."""
+    """The worker processes, and the state that they have reported in their output. Created by `open_pool`."""
 
     def __init__(self, servers: str, listeners: trio.Nursery) -> None:
         self.processes: dict[str, trio.Process] = {}
@@ -54,7 +58,7 @@ class WorkerPool:
         self._listeners.start_soon(self._listen, process)
 
     async def _listen(self, process: trio.Process) -> None:
-        assert process.stdout is not None, "started with a pipe"
+        assert process.stdout is not None, "the worker was started with a pipe for its output"
         last: deque[str] = deque(maxlen=LINES_KEPT)
         async for line in lines_of(process.stdout):
             last.append(line)
@@ -71,7 +75,7 @@ class WorkerPool:
 
 @asynccontextmanager
 async def open_pool(servers: str) -> AsyncIterator[WorkerPool]:
-    """Open a pool without workers. Leaving the scope ends those that were started."""
+    """Open a pool that has no workers yet. Leaving the scope stops all workers that were started."""
     async with trio.open_nursery() as listeners:
         pool = WorkerPool(servers, listeners)
         try:
@@ -82,7 +86,7 @@ async def open_pool(servers: str) -> AsyncIterator[WorkerPool]:
 
 
 async def add_jobs(client: Client, count: int, seconds: float) -> list[str]:
-    """Add jobs that take so many seconds each. Return their names."""
+    """Add `count` jobs that take `seconds` each, and return their names."""
     await client.ensure_path(JOBS)
     await client.ensure_path(RESULTS)
     creates = [Create(f"{JOBS}/job-", str(seconds).encode(), sequence=True) for _ in range(count)]
@@ -90,7 +94,7 @@ async def add_jobs(client: Client, count: int, seconds: float) -> list[str]:
 
 
 async def faulty_jobs(client: Client, jobs: Sequence[str], pool: WorkerPool) -> list[str]:
-    """Wait until no job is left. Return those that were not done exactly once."""
+    """Wait until no job is left, and return the names of the jobs that were not done exactly once."""
     while await client.get_children(JOBS):
         await trio.sleep(0.05)
     results = {job: await client.exists(f"{RESULTS}/{job}") for job in jobs}

@@ -16,7 +16,7 @@ from coord_protocol.requests import ANY_VERSION
 
 @click.group()
 def acl() -> None:
-    """Show or replace a znode's ACL: who may do what with it.
+    """Show or replace a znode's ACL, which says what each client may do with the znode.
 
     Entries have ZooKeeper's form SCHEME:ID:PERMISSIONS. Permissions are letters of cdrwa: create and delete children,
     read, write, administer the ACL. Examples:
@@ -28,8 +28,8 @@ def acl() -> None:
         ip:10.0.0.0/8:rw          by address
         digest:ann:HASH:cdrwa     by password
 
-    Operators pass every ACL, so they can repair a wrong one: the server's user and root on its machine; elsewhere, set
-    COORD_AUTH=digest:super:PASSWORD.
+    Operators pass every ACL, so they can repair a wrong one. The server's user and root are operators on the server's
+    machine. Elsewhere, set COORD_AUTH=digest:super:PASSWORD.
     """
 
 
@@ -62,7 +62,8 @@ def set_(cluster: ClusterOptions, *, path: str, entries: tuple[ACL, ...], versio
     digests = tuple((scheme, digest_of(text.encode())) for scheme, text in cluster.auth if scheme == "digest")
 
     async def write(client: Client) -> Stat:
-        # A session on the operator socket has no credentials, so the server could not replace `auth` by them.
+        # The server replaces the scheme `auth` by the session's identities. A session on the operator socket has no
+        # credentials, so this command makes the replacement itself.
         replaced = None if client.session.credentials else fix_up(entries, digests)
         return await client.set_acl(path, replaced or entries, expected)
 

@@ -95,7 +95,9 @@ def revoke(cluster: ClusterOptions, *, lease_id: int) -> None:
     """End any lease and delete its znodes.
 
     The holder learns of this with its next keep-alive, up to a third of the TTL later. Exits with 1 if there is no such
-    lease. Only for operators: the server's user and root on its machine; elsewhere, set
+    lease.
+
+    Only for operators. The server's user and root are operators on the server's machine. Elsewhere, set
     COORD_AUTH=digest:super:PASSWORD.
     """
     _end(cluster, lease_id, "lease")
@@ -105,7 +107,7 @@ def revoke(cluster: ClusterOptions, *, lease_id: int) -> None:
 def session() -> None:
     """List sessions, and close any of them.
 
-    Requires coord servers: ZooKeeper does not provide this.
+    Requires coord servers: ZooKeeper has no requests that list or close the sessions of other clients.
     """
 
 
@@ -123,14 +125,19 @@ def list_sessions(cluster: ClusterOptions, *, as_json: bool) -> None:
 def close(cluster: ClusterOptions, *, lease_id: int) -> None:
     """Close any session and delete its ephemeral znodes.
 
-    Its client is told that the session has expired. Exits with 1 if there is no such session. Only for operators: the
-    server's user and root on its machine; elsewhere, set COORD_AUTH=digest:super:PASSWORD.
+    The session's client learns that the session has expired. Exits with 1 if there is no such session.
+
+    Only for operators. The server's user and root are operators on the server's machine. Elsewhere, set
+    COORD_AUTH=digest:super:PASSWORD.
     """
     _end(cluster, lease_id, "session")
 
 
 def _list(cluster: ClusterOptions, kind: Kind, *, as_json: bool) -> None:
-    """Print all leases or sessions, except the command's own sessions. Only JSON needs the paths of their znodes."""
+    """Print all leases or all sessions, except the command's own sessions.
+
+    The paths of their znodes are read only for JSON. The table shows only how many znodes each has.
+    """
     own_sessions = set()
 
     async def read(client: Client) -> list[LeaseInfo]:
@@ -155,7 +162,7 @@ def _print_all(infos: Sequence[LeaseInfo], kind: Kind, *, as_json: bool) -> None
     else:
         headings = ["id", "ttl", "remaining", "znodes", "name", "address"]
         if kind == "lease":
-            headings.pop()  # only clients have an address
+            headings.pop()  # a lease has no address
         table = PlainTable(*headings, numbers=4)
         for info in infos:
             times = [duration(info.ttl_ms / 1000), duration(info.remaining_ms / 1000)]
@@ -165,7 +172,10 @@ def _print_all(infos: Sequence[LeaseInfo], kind: Kind, *, as_json: bool) -> None
 
 
 def _document(info: LeaseInfo) -> dict[str, Any]:
-    """The document that `--json` prints. The id is a string because JavaScript numbers are too small for it."""
+    """Return a lease or session as `--json` prints it.
+
+    The id is a string, because a JavaScript number cannot hold 64 bits.
+    """
     return {
         "id": format_id(info.lease_id),
         "kind": info.kind,
@@ -187,8 +197,10 @@ async def _look_up(client: Client, lease_id: int, *, with_znodes: bool) -> Lease
 
 
 def _end(cluster: ClusterOptions, lease_id: int, kind: Kind) -> None:
-    """End a lease or session as an operator. Refuses an id of the other kind, so that a mistyped id does not end a
-    session."""
+    """End a lease or session as an operator.
+
+    Raises `Failure` if the id is not of this `kind`, so that a mistyped lease id does not close a session.
+    """
 
     async def end(client: Client) -> None:
         found = (await _look_up(client, lease_id, with_znodes=False)).kind

@@ -70,7 +70,7 @@ def _table(children: list[tuple[str, Stat | None]]) -> PlainTable:
     return shown
 
 
-MAX_DEPTH: Final = 100  # levels that `tree` shows; more is unreadable, and Python's recursion depth is limited
+MAX_DEPTH: Final = 100  # levels of `coord tree`; a deeper tree is unreadable, and Python's recursion depth is limited
 NOT_PERMITTED: Final = -1
 """Value of `Branch.hidden`, also in the output of `--json`, if the ACL forbids listing the znode's children."""
 
@@ -116,7 +116,8 @@ def tree(cluster: ClusterOptions, *, path: str, depth: int, most: int, as_json: 
 async def read_tree(client: Client, path: str, depth: int, most: int) -> Branch:
     """Return the tree below `path`. Raises `NoNode` if `path` does not exist.
 
-    A znode is listed only if some of its children are shown. The number of the others is in its `Stat`.
+    The result has at most `depth` levels below `path`, and at most `most` znodes. The children of a znode are requested
+    only if some of them will be shown. Otherwise their number is taken from the znode's `Stat`.
     """
     stat = await client.exists(path)
     if stat is None:
@@ -140,7 +141,7 @@ async def _add_children(client: Client, branch: Branch, most: int) -> None:
     try:
         with suppress(NoNode):
             names = sorted(await client.list_children(branch.path))
-    except NoAuth:  # older ZooKeepers show the `Stat` to all clients
+    except NoAuth:  # older ZooKeepers return the `Stat` without checking the ACL, so the refusal comes here
         branch.hidden = NOT_PERMITTED
         return
     branch.children = [Branch(name, join(branch.path, name)) for name in names[:most]]
@@ -156,6 +157,7 @@ async def _count_children(client: Client, branch: Branch) -> None:
 
 
 def _lines(branch: Branch, indent: str) -> Iterator[str]:
+    """Yield the lines that draw the descendants of `branch`, each beginning with `indent`."""
     more = {0: [], NOT_PERMITTED: ["(not permitted)"]}.get(branch.hidden, [f"… {branch.hidden} more"])
     count = len(branch.children) + len(more)
     for position, child in enumerate(branch.children, 1):

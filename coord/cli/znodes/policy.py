@@ -28,11 +28,12 @@ def policy() -> None:
         kind=chain               any server answers linearizable reads from memory; writes pass each server
 
     The policy holds for all clients, also for those written for ZooKeeper. Linearizable reads need a majority of the
-    servers. A lost server delays the writes of a chain once. Only clients with ADMIN permission on PATH may change its
-    policy.
+    servers. When a server fails, writes to a chain subtree wait until the chain has been rebuilt without it. Only
+    clients with ADMIN permission on PATH may change its policy.
 
-    Of several reads= policies above a znode, the nearest holds. A chain or CRDT policy covers all znodes below PATH. A
-    CRDT subtree cannot be inside a chain or CRDT subtree, nor contain a chain or linearizable subtree.
+    If several ancestors of a znode have a reads= policy, the policy of the nearest ancestor applies. A chain or CRDT
+    policy covers all znodes below PATH. A CRDT subtree cannot be inside a chain or CRDT subtree, nor contain a chain or
+    linearizable subtree.
     """
 
 
@@ -43,8 +44,8 @@ def policy() -> None:
 def set_(cluster: ClusterOptions, *, path: str, settings: tuple[str, ...]) -> None:
     """Set the policy of PATH and everything below it, for example: coord policy set /config reads=linearizable.
 
-    For kind=crdt and kind=chain, PATH is created if it does not exist. A new CRDT subtree must be empty. Replacing a
-    CRDT policy needs all members, as clearing it does.
+    For kind=crdt and kind=chain, PATH is created if it does not exist. A new CRDT subtree must be empty. To replace a
+    CRDT policy, all members must answer, as for `coord policy clear`.
     """
     try:
         new = parse_policy(" ".join(settings))
@@ -52,7 +53,7 @@ def set_(cluster: ClusterOptions, *, path: str, settings: tuple[str, ...]) -> No
         raise click.BadParameter(str(error), param_hint="SETTINGS") from None
 
     async def write(client: Client) -> None:
-        # A session on the operator socket has no default ACL.
+        # The ACL is passed explicitly, because a session on the operator socket lacks the user's default ACL.
         await client.set_policy(path, new, acl=cluster.default_acl, timeout=cluster.timeout)
 
     cluster.run(write, writes=True, endless=True, or_as_operator=True)
@@ -64,7 +65,7 @@ def set_(cluster: ClusterOptions, *, path: str, settings: tuple[str, ...]) -> No
 def list_(cluster: ClusterOptions, *, as_json: bool) -> None:
     """List the subtrees that have a policy."""
     root = cluster.chroot
-    whole = cluster.at(*cluster.addresses) if root else cluster  # policy znodes are outside of ROOT
+    whole = cluster.at(*cluster.addresses) if root else cluster  # the policy znodes are outside of the chroot
     found = whole.run(lambda client: _read_all(client, root), is_list=True, or_as_operator=True)
     if as_json:
         click.echo(json.dumps([{"path": path, **_settings_of(text)} for path, text in found]))

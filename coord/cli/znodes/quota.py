@@ -1,4 +1,7 @@
-"""`coord quota`: limits for subtrees, in the same znodes as those of zkCli (`coord.tree.quotas`)."""
+"""`coord quota`: set, list and clear the limits of subtrees.
+
+A quota is stored in the same system znodes as zkCli uses; see `coord.tree.quotas`.
+"""
 
 import json
 from collections.abc import Iterator
@@ -38,11 +41,11 @@ class Quotas(NamedTuple):
 def quota() -> None:
     """Limit the number of znodes in a subtree, its root included, and the bytes of their data.
 
-    A maximum also limits the memory for paths, ACLs and the znodes themselves: to 1 MiB, plus --max-bytes, plus 2 KiB
-    for each of --max-znodes.
+    A quota with --max-znodes or --max-bytes also limits the memory for the subtree's paths, ACLs and znode records.
+    That limit is 1 MiB, plus --max-bytes, plus 2 KiB times --max-znodes.
 
-    Only clients with ADMIN permission on the subtree may change its quota, and only operators if the system znodes are
-    closed. ZooKeeper servers enforce a maximum only with enforceQuota.
+    Only clients with ADMIN permission on the subtree may change its quota. If the system znodes are closed, only
+    operators may. ZooKeeper servers enforce a maximum only with enforceQuota.
     """
 
 
@@ -64,7 +67,7 @@ def set_(cluster: ClusterOptions, *, path: str, **limits: int | None) -> None:
     async def write(client: Client) -> None:
         if await client.exists(path) is None:
             raise NoNode(path)
-        inherited = OPEN_ACL_UNSAFE  # a system znode then gets the ACL of its parent, not the user's default ACL
+        inherited = OPEN_ACL_UNSAFE  # with this ACL, a system znode inherits the ACL of its parent
         with _needing_admin(path):
             await client.ensure_path(directory, acl=inherited)
         znode = directory + LIMITS
@@ -137,7 +140,7 @@ def _directory_of(cluster: ClusterOptions, path: str) -> str:
 
 @contextmanager
 def _needing_admin(path: str) -> Iterator[None]:
-    """Replace a `NoAuth` about a system znode by one that names the subtree and the permission."""
+    """Replace a `NoAuth` for a system znode by a `NoAuth` that names the subtree and the permission that is needed."""
     try:
         yield
     except NoAuth:

@@ -41,9 +41,10 @@ def get(
 ) -> None:
     """Write a znode's data to stdout, byte for byte.
 
-    On a terminal and in `coord shell`: text with a final newline, other data in hexadecimal. Exits with 1 if the znode
-    does not exist, but a CRDT counter reads as 0 until the first addition. CRDT subtrees are also read without a
-    quorum.
+    On a terminal and in `coord shell`, text gets a final newline, and other data is shown in hexadecimal.
+
+    Exits with 1 if the znode does not exist, but a CRDT counter reads as 0 until the first addition. CRDT subtrees are
+    also read without a quorum.
 
     With --reads or --max-age, --json also shows which server answered, and the age of its state.
     """
@@ -80,7 +81,7 @@ async def _is_counter(client: Client, path: str) -> bool:
 
 
 def for_terminal(data: bytes) -> str:
-    r"""The data in a form that a terminal can show.
+    r"""Return the data in a form that a terminal can show: as text if it is printable, and otherwise as a hex dump.
 
     >>> for_terminal(b"on")
     'on\n'
@@ -132,17 +133,18 @@ def stat(cluster: ClusterOptions, *, path: str, as_json: bool) -> None:
 
 
 def _explained(stat: Stat) -> list[tuple[str, str, str]]:
+    """Return the rows of `coord stat`: the name, the value and the meaning of each field."""
     owner = format_id(stat.ephemeral_owner) if stat.ephemeral_owner else "none"
     return [
         ("version", str(stat.version), "writes of the data; for --version of set and rm"),
         ("data_length", str(stat.data_length), "bytes"),
         ("num_children", str(stat.num_children), "children now"),
-        ("ephemeral_owner", owner, "session or lease with which it ends"),
+        ("ephemeral_owner", owner, "session or lease that owns the znode"),
         ("ctime", iso_time(stat.ctime), "created"),
         ("mtime", iso_time(stat.mtime), "data last written"),
-        ("czxid", str(stat.czxid), "change that created it; of a lock's znode: the fencing token"),
+        ("czxid", str(stat.czxid), "change that created the znode; the fencing token of a lock"),
         ("mzxid", str(stat.mzxid), "last change of the data"),
         ("pzxid", str(stat.pzxid), "last change of the list of children"),
-        ("cversion", str(stat.cversion), "children that came and went"),
+        ("cversion", str(stat.cversion), "creations and deletions of children"),
         ("aversion", str(stat.aversion), "writes of the ACL; for --version of acl set"),
     ]

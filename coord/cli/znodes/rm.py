@@ -18,7 +18,7 @@ from coord_protocol.requests import ANY_VERSION
 
 BATCH: Final = 500  # deletes per transaction
 BATCH_BYTES: Final = 256 * 1024  # bytes of paths per transaction, well below the largest request that servers accept
-MAX_ATTEMPTS: Final = 10  # retries when other clients create or delete znodes meanwhile
+MAX_ATTEMPTS: Final = 10  # attempts to delete a subtree in which other clients create or delete znodes meanwhile
 
 
 @click.command()
@@ -45,8 +45,9 @@ def rm(
 ) -> None:
     """Delete znodes.
 
-    A subtree is deleted from the leaves up, in transactions of up to 500 deletes: if this is interrupted, a complete
-    tree remains. Exits with 1 if a znode does not exist, is not empty, or has another --version.
+    A subtree is deleted from the leaves up, in transactions of up to 500 deletes: if the command is interrupted, the
+    remaining znodes still have their parents. Exits with 1 if a znode does not exist, is not empty, or has another
+    --version.
     """
     if recursive and version is not None:
         raise click.UsageError("--version is for a single znode, not for -r")
@@ -77,7 +78,10 @@ def rm(
 
 
 def _confirm(cluster: ClusterOptions, paths: Sequence[str]) -> None:
-    """Ask for confirmation, outside of the session that deletes, because the answer may take long."""
+    """Count the znodes below `paths`, and ask the user to confirm their deletion.
+
+    The user may take long to answer, so the session that deletes is opened only afterwards.
+    """
     if not sys.stdin.isatty():
         raise click.UsageError("-r requires --yes without a terminal")
 
@@ -94,11 +98,10 @@ def _confirm(cluster: ClusterOptions, paths: Sequence[str]) -> None:
 
 
 async def remove_subtree(client: Client, path: str, removed: list[str]) -> None:
-    """Delete `path` and everything below it, and append the deleted paths to `removed`. Other clients may write there
-    meanwhile.
+    """Delete `path` and all its descendants, and append the deleted paths to `removed`.
 
-    Raises `NoNode` if `path` does not exist at first, `NotEmpty` if other clients create znodes faster than this
-    deletes them.
+    Other clients may change the subtree meanwhile. Raises `NoNode` if `path` does not exist at the start, and
+    `NotEmpty` if the subtree has changed during each of `MAX_ATTEMPTS` attempts.
     """
     found = await _subtree(client, path)
     for _ in range(MAX_ATTEMPTS):
@@ -117,7 +120,7 @@ async def remove_subtree(client: Client, path: str, removed: list[str]) -> None:
 
 
 async def _subtree(client: Client, path: str) -> list[str]:
-    """`path` and everything below it, parents before children. Raises `NoNode` if `path` does not exist."""
+    """Return `path` and all its descendants, parents before children. Raises `NoNode` if `path` does not exist."""
     found = [path]
     level = {path: await client.list_children(path)}
 
@@ -137,6 +140,7 @@ async def _subtree(client: Client, path: str) -> list[str]:
 
 
 def _batches(paths: Iterable[str]) -> Iterator[list[str]]:
+    """Group the paths into lists that each fit into one transaction."""
     batch: list[str] = []
     size = 0
     for path in paths:

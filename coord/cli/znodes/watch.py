@@ -46,9 +46,9 @@ def watch(
     \b
         coord watch /config --initial -- sh -c 'coord get /config > app.conf'
 
-    The znode need not exist. An event does not contain the znode's new state: read it. A GAP line means that the
-    connection was renewed, or that events came too fast: events before it may be missing, so read again what you keep.
-    Works with servers from ZooKeeper 3.6 on.
+    The znode need not exist. An event does not contain the znode's new data, so read the znode if you need it. A GAP
+    line means that events may be missing, because the connection was renewed or events came too fast. After a GAP, read
+    the znodes that you depend on again. Works with servers from ZooKeeper 3.6 on.
 
     COMMAND runs once for each event, also for a GAP, one run at a time. Its environment has COORD_EVENT_TYPE,
     COORD_EVENT_PATH, COORD_EVENT_ZXID (empty if unknown) and COORD_SERVERS; its stdin is empty. The watch continues if
@@ -61,6 +61,7 @@ def watch(
 
 
 async def _follow(client: Client, path: str, recursive: bool, initial: bool, left: float, report: Report) -> None:
+    """Watch `path` and report `left` events, or all events if `left` is infinite. Set the watch again if it is lost."""
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_report_states, client)
         is_first = True
@@ -102,7 +103,10 @@ async def _print_event(as_json: bool, kind: str, path: str, zxid: int | None) ->
 async def _run_command(
     cluster: ClusterOptions, command: tuple[str, ...], kind: str, path: str, zxid: int | None
 ) -> None:
-    """Run the command until it ends. Other clients choose the path, so it never becomes a part of the command line."""
+    """Run the user's command for one event, and wait until it ends.
+
+    Other clients choose the path, so it is passed in the environment, and never as a part of the command line.
+    """
     event = {"COORD_EVENT_TYPE": kind, "COORD_EVENT_PATH": path, "COORD_EVENT_ZXID": "" if zxid is None else str(zxid)}
     environment = {**os.environ, **cluster.environment, **event}
     try:

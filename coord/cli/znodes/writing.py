@@ -1,4 +1,4 @@
-"""`coord set`, `coord put` and `coord create`: one write each."""
+"""`coord set`, `coord put` and `coord create`: write a znode's data, or create a znode."""
 
 import json
 import sys
@@ -34,6 +34,7 @@ file_option = click.option(
 
 
 def _value_of(value: str | None, file: IO[bytes] | None) -> bytes | None:
+    """Return the data that the argument VALUE or the option --file gives, or None if neither is given."""
     if value is not None and file is not None:
         raise click.UsageError("give VALUE or --file, not both")
     if value == "-":
@@ -51,7 +52,10 @@ def _required_value(value: str | None, file: IO[bytes] | None) -> bytes:
 
 
 def _write(cluster: ClusterOptions, write: Callable[[Client], Awaitable[T]]) -> T:
-    """Write at any server, because CRDT subtrees need no quorum. If that one refuses, find one with a quorum."""
+    """Run `write` at any server, also one without a quorum, because writes to CRDT subtrees need none.
+
+    If a read-only server refuses the write, run it again at a server that has a quorum.
+    """
 
     async def at_any_server(client: Client) -> T | None:
         try:
@@ -77,8 +81,9 @@ def set_(
 ) -> None:
     """Write a znode's data, and print its new version.
 
-    In a CRDT subtree, a missing znode is created, and no version is printed, because the servers have no common one.
-    To a counter, VALUE is added: `coord set PATH +5`, or `coord set PATH -2`. An unwritten counter starts at 0.
+    In a CRDT subtree, a missing znode is created, and no version is printed, because the servers do not agree on one.
+    For a CRDT counter, VALUE is added to the count: `coord set PATH +5`, or `coord set PATH -2`. An unwritten counter
+    starts at 0.
 
     Exits with 1 if the znode does not exist, or has another --version.
     """

@@ -1,4 +1,4 @@
-"""Check by `coord doctor` whether all clients can change the root, its children or the system znodes."""
+"""The check of `coord doctor` for open ACLs: whether all clients can change the root, its children or system znodes."""
 
 import shlex
 from collections.abc import Iterator, Sequence
@@ -23,8 +23,8 @@ from coord_protocol.paths import join
 from coord_protocol.policies import POLICY_PATH
 
 SURVEY_TIMEOUT: Final = 20.0  # seconds to read all ACLs
-MAX_CHILDREN: Final = 1000  # children of the root whose ACLs are read
-MAX_NAMED: Final = 10  # paths in one finding
+MAX_CHILDREN: Final = 1000  # at most this many children of the root have their ACLs read
+MAX_NAMED: Final = 10  # at most this many paths are named in one finding
 
 ALL_CLIENTS: Final = {("world", "anyone"), ("ip", "0.0.0.0/0"), ("ip", "::/0")}
 
@@ -34,13 +34,13 @@ class Survey:
     """Result of reading the ACLs."""
 
     open_entries: dict[str, ACL] = field(default_factory=dict)
-    """An ACL entry that lets all clients change the znode, by path."""
+    """For each open znode, by path: the ACL entry that lets all clients change it."""
 
     refused: set[str] = field(default_factory=set)
     """Paths whose ACL or children the client may not read."""
 
     skipped: int = 0
-    """Number of the root's children beyond `MAX_CHILDREN`."""
+    """Number of the root's children that were not checked, because there are more than `MAX_CHILDREN`."""
 
 
 async def check_acls(cluster: ClusterOptions) -> list[Finding]:
@@ -121,10 +121,11 @@ def _judge(survey: Survey) -> Iterator[Finding]:
 
 
 def _advise_closing(path: str, entry: ACL, risk: str, closed: str) -> Finding:
+    """Return a warning for an open znode, with the command that replaces its ACL by `closed`."""
     return warn(
         "ACL of /" if path == ROOT else "ACL of a system znode",
         f"{path} is open to all ({format_acl(entry)}): {risk}",
-        f"leave changes to operators: coord acl set {shlex.quote(path)} {closed}",  # tenants choose these paths
+        f"leave changes to operators: coord acl set {shlex.quote(path)} {closed}",  # quoted: clients choose paths
     )
 
 

@@ -15,9 +15,9 @@ DAY: Final = 86_400
 
 
 def check_certificates(settings: TlsSettings | PeerTls, table: str) -> Iterator[Finding]:
-    """Check the certificate that `table` of the configuration names.
+    """Check the certificate in one table of the configuration file. `table` is "tls" or "peer_tls".
 
-    Makes a TLS handshake in memory with a client that trusts only this certificate.
+    The check makes a TLS handshake in memory with a client that trusts only this certificate.
     """
     if settings.cert is None:
         return
@@ -30,7 +30,7 @@ def check_certificates(settings: TlsSettings | PeerTls, table: str) -> Iterator[
     try:
         days = (_expiry_of(settings, server) - time.time()) / DAY
     except ssl.SSLError as error:
-        yield bad(table, f"{settings.cert}: {users} refuse it: {error}", "renew it; a server that runs takes it up")
+        yield bad(table, f"{settings.cert}: {users} refuse it: {error}", "renew it; a running server reloads it")
         return
     if isinstance(settings, PeerTls):
         try:
@@ -41,27 +41,32 @@ def check_certificates(settings: TlsSettings | PeerTls, table: str) -> Iterator[
             yield bad(table, f"{settings.cert}: members that trust {settings.ca} refuse it: {error}", remedy)
             return
     if days < DAYS_TO_RENEW:
-        yield warn(table, f"{settings.cert} expires in {days:.0f} days", "renew it; a server that runs takes it up")
+        yield warn(table, f"{settings.cert} expires in {days:.0f} days", "renew it; a running server reloads it")
     else:
         yield ok(table, f"{settings.cert} and its key are good for {days:.0f} days")
 
 
 def _expiry_of(settings: TlsSettings | PeerTls, server: ssl.SSLContext) -> int:
-    """Time when the certificate expires, in seconds since 1970. Raises `ssl.SSLError` if it has expired or is not a
-    server certificate."""
+    """Return the time at which the certificate expires, in seconds since 1970.
+
+    Raises `ssl.SSLError` if the certificate has expired, or is not valid for a server.
+    """
     client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     client.check_hostname = False  # only clients know under which name they reach the server
     client.load_verify_locations(settings.cert)
     client.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     client_end, _ = _shake_hands(client, server)
     certificate = client_end.getpeercert()
-    assert certificate is not None, "a client's handshake is over when it has checked the server's certificate"
+    assert certificate is not None, "the client has the server's certificate after a successful handshake"
     return ssl.cert_time_to_seconds(str(certificate["notAfter"]))
 
 
 def _shake_hands(client: ssl.SSLContext, server: ssl.SSLContext) -> tuple[ssl.SSLObject, ssl.SSLObject]:
-    """Return both ends of a connection in memory. The client has checked the server's certificate; the server checks
-    the client's in its next `do_handshake`."""
+    """Start a TLS connection in memory, and return the client's end and the server's end.
+
+    The client has checked the server's certificate. The server checks the client's certificate in its next
+    `do_handshake`.
+    """
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     client_end = client.wrap_bio(to_client, to_server)
     server_end = server.wrap_bio(to_server, to_client, server_side=True)

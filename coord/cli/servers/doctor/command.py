@@ -37,8 +37,8 @@ def doctor(cluster: ClusterOptions, *, config: Path | None, data: Path | None, a
 
     Checks of the servers: reachability, TLS, leader, versions, lag, disks, clocks, the size of the state, and the ACLs
     of the root, its children and the system znodes. Checks of this machine: Python and its limits; with --config, the
-    configuration file; with --data, the directory, in which 400 writes of 4 KiB are synced and then removed. With these
-    two options, servers are checked only if --servers or --profile names them.
+    configuration file; with --data, the directory, in which 400 writes of 4 KiB are synced and then removed. If
+    --config or --data is given, servers are checked only if --servers or --profile names them.
 
     Exits with 1 if any finding is BAD; a warning does not change the exit code.
     """

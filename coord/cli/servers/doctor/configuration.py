@@ -15,7 +15,7 @@ BUSY_STALL: Final = 0.3  # seconds for which a busy machine or a garbage collect
 
 
 def check_configuration(path: Path) -> tuple[list[Finding], Settings | None]:
-    """Check the file. The settings are None if they are invalid."""
+    """Check a configuration file. Return the findings, and the settings or None if they are invalid."""
     try:
         settings = load_settings(path, {})
     except ConfigError as error:
@@ -30,6 +30,7 @@ def check_configuration(path: Path) -> tuple[list[Finding], Settings | None]:
 
 
 def check_voters(count: int) -> Finding:
+    """Judge the number of voters: a single voter survives no failure, and an even number gains nothing."""
     survived = (count - 1) // 2
     if count == 1:
         return warn("voters", "only one: the cluster is down when it is", "run three, on three machines")
@@ -52,7 +53,8 @@ def _check_timing(settings: Settings) -> Iterator[Finding]:
             f"election = {timing.election:g} s: a busy machine can stall for as long, and the leader loses leadership",
             f"{BUSY_STALL:g} s or more",
         )
-    # A client leaves a server that was silent for 2/3 of the session timeout; an election takes up to two timeouts.
+    # A client disconnects from a server that has been silent for 2/3 of the session timeout. An election takes up to
+    # two election timeouts.
     if timing.min_session * 2 / 3 < 2 * timing.election:
         is_consistent = False
         yield warn(
@@ -83,7 +85,7 @@ def _check_addresses(settings: Settings) -> Iterator[Finding]:
     members = {member: str(address) for member, address in settings.members.items()}
     twice = sorted({address for address in members.values() if list(members.values()).count(address) > 1})
     for address in twice:
-        yield bad("addresses", f"{address} is the address of several members", "each member listens on its own")
+        yield bad("addresses", f"{address} is the address of several members", "give each member its own address")
     own = settings.members.get(settings.id)
     if own is not None and settings.peer is not None and own.port != settings.peer.port:
         yield warn(

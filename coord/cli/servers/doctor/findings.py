@@ -12,18 +12,25 @@ class Verdict(IntEnum):
     """The check was not possible."""
 
     WARN = 2
-    """It works now, but may fail later."""
+    """The checked item works now, but may fail later."""
 
     BAD = 3
-    """It does not work, or can lose data."""
+    """The checked item does not work, or can lose data."""
 
 
 @dataclass(frozen=True, slots=True)
 class Finding:
+    """Result of one check."""
+
     check: str
+    """Name of the check, such as "disk space"."""
+
     verdict: Verdict
     message: str
+    """Description of what the check has observed."""
+
     remedy: str = ""
+    """Advice for the operator; "" if there is nothing to do."""
 
 
 def ok(check: str, message: str) -> Finding:

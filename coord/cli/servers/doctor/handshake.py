@@ -14,9 +14,12 @@ WRONG_NAME: Final = (62, 64)
 
 
 def check_handshake(address: Address, tls: ssl.SSLContext | None, timeout: float) -> Finding | None:
-    """Return the wrong TLS setting for a server that does not answer, or None if TLS is not the cause. Blocks."""
+    """Find out whether a TLS setting is the reason why a server does not answer.
+
+    Returns a finding that names the setting, or None if TLS is not the cause. The call blocks, so run it in a thread.
+    """
     check = f"tls {address}"
-    # Without options, a context that trusts no CA shows whether the server presents a certificate.
+    # If the user gave no TLS options, a context that trusts no CA shows whether the server presents a certificate.
     error = _handshake_error(address, tls or ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), timeout)
     if error is None or isinstance(error, TimeoutError):
         return None
@@ -53,7 +56,8 @@ def _remedy(address: Address, error: ssl.SSLCertVerificationError) -> str:
 def _handshake_error(address: Address, tls: ssl.SSLContext, timeout: float) -> OSError | None:
     try:
         with open_socket(address, timeout, tls) as connection:
-            # In TLS 1.3, a server refuses the client after the handshake. A write could hide its alert by a reset.
+            # In TLS 1.3, a server refuses a client's certificate only after the client's handshake has ended, so the
+            # alert must be read. Do not write first: the server could answer with a reset, which hides the alert.
             connection.recv(1)
     except OSError as error:
         return error

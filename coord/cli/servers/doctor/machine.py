@@ -13,21 +13,23 @@ from coord.platform.cores import usable_cores
 from coord.platform.descriptors import max_file_descriptors
 from coord.platform.files import file_system_of, reserve, sync_data
 
-FEW_DESCRIPTORS: Final = 4096  # each client takes one; the usual limit of 1024 is reached early
+# Each client connection takes one descriptor, so the usual limit of 1024 is reached early.
+FEW_DESCRIPTORS: Final = 4096
 LOW_SPACE: Final = 1 << 30  # bytes; room for several log segments, but not for long
 LOW_SPACE_SHARE: Final = 0.1
 
 WRITE_BYTES: Final = 4096
 WRITES: Final = 400
 MEASURE_SECONDS: Final = 2.0
-# A server writes inline up to 1.5 ms (coord/storage/disk.py). Each client write waits until a majority has synced it.
+# Each client write waits until a majority has synced it, so a slower median is worth a warning.
 SLOW_SYNC_MS: Final = 10.0
-STALLED_SYNC_MS: Final = 100.0  # two heartbeats: followers may take a leader that syncs this long for dead
+STALLED_SYNC_MS: Final = 100.0  # two heartbeats; followers may consider a leader dead while it syncs for this long
 VOLATILE_FILE_SYSTEMS: Final = {"tmpfs", "ramfs"}
 NETWORK_FILE_SYSTEMS: Final = {"nfs", "nfs4", "cifs", "smb3", "9p", "fuse.sshfs", "glusterfs", "ceph"}
 
 
 def check_machine() -> Iterator[Finding]:
+    """Check the Python interpreter, the number of cores and the limit of open files."""
     version = ".".join(map(str, sys.version_info[:3]))
     if not __debug__:
         yield bad("python", f"{version} with -O, which removes checks that keep data safe", "start it without -O")
@@ -64,7 +66,7 @@ def check_data(directory: Path) -> Iterator[Finding]:
         yield bad("data", f"{place} is not a directory", "name a directory of its own for `data`")
         return
     if not os.access(place, os.W_OK | os.X_OK):
-        yield bad("data", f"{place} cannot be written to", f"make it the server's own: chown its user {place}")
+        yield bad("data", f"{place} cannot be written to", f"make the server's user its owner: chown USER {place}")
         return
     yield ok("data", f"{directory} can be written to" if place == directory.absolute() else f"{directory} can be made")
     yield _check_filesystem(place)
@@ -111,7 +113,7 @@ def _check_disk(place: Path) -> Finding:
 
 
 def judge_syncs(check: str, what: str, p50: float, p99: float) -> Finding:
-    """Judge the latency of disk syncs; `p50` and `p99` in milliseconds."""
+    """Judge the latency of disk syncs. `what` describes the syncs; `p50` and `p99` are in milliseconds."""
     message = f"{what}: median {p50:.2f} ms, one in a hundred takes {p99:.2f} ms"
     if p99 >= STALLED_SYNC_MS:
         return bad(
@@ -129,7 +131,10 @@ def judge_syncs(check: str, what: str, p50: float, p99: float) -> Finding:
 
 
 def _measure_syncs(place: Path) -> list[float]:
-    """Durations of single syncs in milliseconds. Syncs as a server's log does, after appends into reserved space."""
+    """Measure up to `WRITES` syncs in the directory, and return their durations in milliseconds.
+
+    Like a server's log, this appends to a file whose space was reserved.
+    """
     taken = []
     with tempfile.NamedTemporaryFile(dir=place, prefix=".coord-doctor-") as file:
         reserve(file.fileno(), WRITES * WRITE_BYTES)

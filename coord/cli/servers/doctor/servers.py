@@ -23,14 +23,14 @@ from coord_protocol.address import Address
 from coord_protocol.errors import CoordError, ExtensionUnavailable, NoAuth
 from coord_protocol.status import Part, Role, ServerStatus
 
-PROBE_TIMEOUT: Final = 2.0  # seconds for each step with one server
+PROBE_TIMEOUT: Final = 2.0  # seconds; timeout of each step in probing one server
 ROUND_TRIPS: Final = 7
 SLOW_ROUND_TRIP: Final = 0.1  # seconds; acquiring and releasing a lock takes four round trips
 MAX_CLOCK_SKEW: Final = 1.0  # seconds of clock difference above which logs of two machines cannot be compared
-MAX_LAG: Final = 1000  # log entries; more than a healthy server is behind
-MAX_SILENCE_MS: Final = 1000  # about twenty heartbeats
+MAX_LAG: Final = 1000  # log entries; a healthy server is less far behind
+MAX_SILENCE_MS: Final = 1000  # time without a message from a member to the leader; about twenty heartbeats
 NEARLY_FULL: Final = 0.8
-FULL: Final = 0.99  # writes are refused before the state has exactly the size of its limit
+FULL: Final = 0.99  # fraction of the limit; writes are refused shortly before the state reaches its limit
 
 
 @dataclass(slots=True)
@@ -39,18 +39,20 @@ class Probe:
 
     address: Address
     problem: str = ""
-    """Why no session could be opened."""
+    """Reason why the server could not be probed; "" if it could."""
 
     tls_problem: Finding | None = None
-    """The TLS setting that prevents a connection."""
+    """Finding that names the TLS setting that prevents a connection, or None."""
 
     is_listening: bool = False
     mntr: dict[str, str] = field(default_factory=dict)
     """Output of `mntr`; empty if the server does not answer it."""
 
     round_trip: float | None = None
+    """Median duration of a read in seconds; None if the server opened no session."""
+
     skew: float | None = None
-    """Seconds by which its wall clock is ahead of ours."""
+    """Seconds by which the server's wall clock is ahead of this machine's clock; None if unknown."""
 
     status: ServerStatus | None = None
     """Status of a coord server; None for a plain ZooKeeper."""
@@ -121,6 +123,7 @@ async def _round_trip(client: Client) -> float:
 
 
 def check_servers(probes: Sequence[Probe]) -> Iterator[Finding]:
+    """Judge the answers of all servers, and yield the findings."""
     yield from _check_reachability(probes)
     yield from _check_versions(probes)
     statuses = list(_members(probes).values())
@@ -147,7 +150,7 @@ def _check_reachability(probes: Sequence[Probe]) -> Iterator[Finding]:
         if probe.tls_problem is not None:
             yield probe.tls_problem
         elif not probe.is_listening:
-            yield bad(check, probe.problem, "start it, or see whether a firewall is between")
+            yield bad(check, probe.problem, "start the server, or check whether a firewall blocks it")
         elif probe.problem:
             yield bad(
                 check,
@@ -158,10 +161,10 @@ def _check_reachability(probes: Sequence[Probe]) -> Iterator[Finding]:
             yield warn(
                 check,
                 f"a round trip takes {probe.round_trip * 1000:.1f} ms; acquiring and releasing a lock takes four",
-                "see the network between, and how busy the server is",
+                "check the network to the server, and the server's load",
             )
         else:
-            assert probe.round_trip is not None, "a session was had"
+            assert probe.round_trip is not None, "a server that has opened a session has a measured round trip"
             yield ok(check, f"a round trip takes {probe.round_trip * 1000:.1f} ms")
 
 
@@ -202,7 +205,8 @@ def _check_identity(statuses: Sequence[ServerStatus]) -> Finding:
 
 
 def _check_members(statuses: Sequence[ServerStatus]) -> Iterator[Finding]:
-    """Findings from the leader's view, because the leader is in constant contact with all members."""
+    """Report the members that the leader has not heard from. Only the leader is in constant contact with all
+    members."""
     leader = next((status for status in statuses if status.role is Role.LEADER), None)
     for number, member in leader.members.items() if leader is not None else ():
         if member.silent_ms is not None and member.silent_ms > MAX_SILENCE_MS:
@@ -252,7 +256,7 @@ def _check_resources(probe: Probe) -> Iterator[Finding]:
         yield bad(
             f"open files {where}",
             f"{opened:,} of {limit:,}: it will soon refuse new clients",
-            "raise its limit (LimitNOFILE in its systemd unit), or find who connects so often: echo cons | nc",
+            "raise its limit (LimitNOFILE in its systemd unit), or find the leaking client: echo cons | nc",
         )
     elif limit > 0:
         yield ok(f"open files {where}", f"{opened:,} of {limit:,}")
