@@ -21,7 +21,7 @@ from coord.tree.feature_levels import FEATURE_LEVELS, LATEST_FEATURE_LEVEL, Feat
 from coord_client.four_letter_words import ask
 from coord_protocol.address import Address
 from tests.bench.kinds import ZOOKEEPER_JAR
-from tests.e2e.clusters import PATIENCE
+from tests.e2e.clusters import TEST_TIMEOUT
 from tests.java import SHORT_LIVED
 
 SERVER_KINDS = ["coord", pytest.param("zookeeper", marks=pytest.mark.needs("zookeeper"))]
@@ -131,8 +131,8 @@ def is_alone(address: str) -> bool:
 
 
 def wait_until(condition: Callable[[], bool], process: subprocess.Popen[bytes], log: Path) -> None:
-    """Wait until `condition` is true. Fails with the process's log if it ends or PATIENCE is over."""
-    end = time.monotonic() + PATIENCE
+    """Wait until `condition` is true. Fails with the process's log if it ends or TEST_TIMEOUT is over."""
+    end = time.monotonic() + TEST_TIMEOUT
     while not condition():
         assert process.poll() is None, log.read_text(errors="replace")
         assert time.monotonic() < end, "the server does not serve"

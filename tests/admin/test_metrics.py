@@ -24,7 +24,7 @@ from tests import statuses
 from tests.admin.example import LEADER
 from tests.admin.test_http import get
 from tests.docs.reader import ROOT, examples_in
-from tests.e2e.clusters import PATIENCE
+from tests.e2e.clusters import TEST_TIMEOUT
 from tests.replica.test_crdt import joined
 from tests.replica.test_members import operator
 from tests.replica.world import World
@@ -75,7 +75,7 @@ async def lose_quorum() -> Seen:
         settings = Settings(id=member, client=client, members=members, admin=admins[member], super_digest=SUPER_DIGEST)
         await serve(settings, until, MemoryFiles())
 
-    with trio.fail_after(2 * PATIENCE):
+    with trio.fail_after(2 * TEST_TIMEOUT):
         async with trio.open_nursery() as nursery:
             addresses = {member: str(await nursery.start(run, member)) for member in members}
             leader = 1 if samples(await scrape_until(admins[1].port, "coord_ready 1")).get("learners") else 2

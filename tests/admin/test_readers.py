@@ -27,7 +27,7 @@ from coord_protocol.status import ReaderState, ServerStatus
 from tests.admin.test_http import OPERATOR, SUPER_DIGEST, get
 from tests.admin.test_metrics import samples, scrape_until
 from tests.certificates import Authority
-from tests.e2e.clusters import PATIENCE
+from tests.e2e.clusters import TEST_TIMEOUT
 from tests.replica.world import World
 
 pytestmark = pytest.mark.ci
@@ -42,7 +42,7 @@ class Server:
     """The first one is the member's."""
 
     async def word(self, word: str, tls: SSLContext | None = None) -> str:
-        return await trio.to_thread.run_sync(ask, self.address, word, PATIENCE, tls)
+        return await trio.to_thread.run_sync(ask, self.address, word, TEST_TIMEOUT, tls)
 
     async def status_when(self, condition: Callable[[ServerStatus], bool]) -> ServerStatus:
         while not condition(status := await self.clients[0].status()):
@@ -59,7 +59,7 @@ async def serving(directory: Path) -> AsyncIterator[Server]:
     (digest_file := directory / "super").write_text(SUPER_DIGEST)
     options += ["--super-digest-file", str(digest_file), "--tls-cert", str(papers.cert), "--tls-key", str(papers.key)]
     async with running(directory, 1, options) as cluster, AsyncExitStack() as stack:
-        stack.enter_context(trio.fail_after(3 * PATIENCE))
+        stack.enter_context(trio.fail_after(3 * TEST_TIMEOUT))
         server = Server(cluster.servers, port, authority.client_context())
         await scrape_until(port, "num_alive_connections 0")
         for _ in range(3):
@@ -154,5 +154,5 @@ def test_flood_of_words_causes_few_messages_to_a_reader(hangs: bool) -> None:
 
     assert len(waits) == 500
     assert len(sent) <= 2 * (1 / survey.MIN_PAUSE + 1)
-    assert waits[0] == (survey.PATIENCE if hangs else 0)
+    assert waits[0] == (survey.TEST_TIMEOUT if hangs else 0)
     assert max(waits[300:]) < 2 * survey.MIN_PAUSE, "only the first round waits for a reader that hangs"

@@ -29,7 +29,7 @@ HAND_OFF: Final = "hand-off"
 IMPORT: Final = "import"
 MODULES: Final = {"trio": "coord_client", KAZOO: "kazoo.client", "threads": "coord_client.sync"}
 IMPORTS: Final = 5  # per round; the fastest counts
-PATIENCE: Final = 60.0  # seconds beyond the measurement itself
+EXTRA_TIMEOUT: Final = 60.0  # seconds beyond the measurement itself
 
 
 def _rows() -> Iterator[Row]:
@@ -105,7 +105,7 @@ def measure(who: str, what: str, ensemble: Ensemble, duration: float) -> Work:
     servers = ",".join(map(str, ensemble.addresses))
     command: Sequence[str] = [sys.executable, "-m", "tests.bench.callers", who, what, servers, str(duration)]
     try:
-        done = subprocess.run(command, capture_output=True, text=True, timeout=duration + PATIENCE, check=False)
+        done = subprocess.run(command, capture_output=True, text=True, timeout=duration + EXTRA_TIMEOUT, check=False)
     except subprocess.TimeoutExpired:
         raise LoadError(f"{who} did not end: {what} on {ensemble.kind.name}") from None
     if done.returncode:

@@ -20,8 +20,8 @@ from coord_protocol.address import Address
 from tests.bench.machine import cpu_of, environment_with_bytecode, resident_of
 
 SIZE = 3
-START_PATIENCE = 60.0  # seconds; a JVM on a busy machine
-STOP_PATIENCE = 15.0
+START_TIMEOUT = 60.0  # seconds; a JVM on a busy machine
+STOP_TIMEOUT = 15.0
 PROBE_PAUSE = 0.01
 
 
@@ -73,9 +73,9 @@ class Kind(Protocol):
 class Ensemble:
     """A group of servers, not yet started. A single server is a cluster of one."""
 
-    def __init__(self, kind: Kind, size: int = SIZE, patience: float = START_PATIENCE) -> None:
-        """`patience`: seconds from the start of a server to its first write."""
-        self._patience = patience
+    def __init__(self, kind: Kind, size: int = SIZE, start_timeout: float = START_TIMEOUT) -> None:
+        """`start_timeout`: seconds from the start of a server to its first write."""
+        self._start_timeout = start_timeout
         self.kind = kind
         self._size = size
         self._processes: dict[int, subprocess.Popen[bytes]] = {}
@@ -132,7 +132,7 @@ class Ensemble:
 
     def leader(self) -> int:
         """Number of the leader. Waits until there is one."""
-        deadline = time.monotonic() + START_PATIENCE
+        deadline = time.monotonic() + START_TIMEOUT
         while time.monotonic() < deadline:
             for number in self._processes:
                 try:
@@ -141,16 +141,16 @@ class Ensemble:
                 except OSError:
                     continue
             time.sleep(PROBE_PAUSE)
-        raise LoadError(f"{self.kind.name} has no leader after {START_PATIENCE:.0f} s")
+        raise LoadError(f"{self.kind.name} has no leader after {START_TIMEOUT:.0f} s")
 
     def signal(self, number: int, which: signal.Signals) -> None:
         self._processes[number].send_signal(which)
 
     def wait(self, number: int) -> None:
-        """Wait until the server, which was told to stop, has ended. Kills it after STOP_PATIENCE."""
+        """Wait until the server, which was told to stop, has ended. Kills it after STOP_TIMEOUT."""
         process = self._processes.pop(number)
         try:
-            process.wait(STOP_PATIENCE)
+            process.wait(STOP_TIMEOUT)
         except subprocess.TimeoutExpired:
             process.kill()
             process.wait()
@@ -173,12 +173,13 @@ class Ensemble:
         return [resident_of(pid) for pid in self.pids]
 
     def _await_write(self, addresses: Sequence[Address]) -> None:
-        deadline = time.monotonic() + self._patience
+        deadline = time.monotonic() + self._start_timeout
         while not self.kind.write_once(addresses):
             self._check_alive()
             if time.monotonic() > deadline:
                 raise LoadError(
-                    f"{self.kind.name} accepts no write {self._patience:.0f} s after its start: {self._log_tail(0)}"
+                    f"{self.kind.name} accepts no write {self._start_timeout:.0f} s after its start:"
+                    f" {self._log_tail(0)}"
                 )
             time.sleep(PROBE_PAUSE)
 

@@ -23,7 +23,7 @@ from tests.bench.kinds import put
 KEY = b"coord-bench"
 WRITERS = 8  # threads; more would only wait for the interpreter lock
 WRITER_PAUSE = 0.01  # seconds; the same pause as the ZooKeeper load makes before it reconnects
-WRITER_PATIENCE = 1.0
+WRITER_TIMEOUT = 1.0
 FINISHED = re.compile(r"finished in [\d.]+\w+, ([\d.]+) req/s")
 COUNTS = re.compile(r"requests: (\d+) total.* (\d+) failed, (\d+) errored, (\d+) timeout")
 
@@ -109,14 +109,14 @@ def longest_gap(addresses: Sequence[Address], duration: float, actions: Sequence
     value = b"x" * size
 
     def write(target: int) -> None:
-        connection = HTTPConnection(*addresses[target % len(addresses)], timeout=WRITER_PATIENCE)
+        connection = HTTPConnection(*addresses[target % len(addresses)], timeout=WRITER_TIMEOUT)
         while not stop.is_set():
             if put(connection, KEY.decode(), value):
                 successes.append(time.monotonic())
             else:
                 target += 1
                 stop.wait(WRITER_PAUSE)
-                connection = HTTPConnection(*addresses[target % len(addresses)], timeout=WRITER_PATIENCE)
+                connection = HTTPConnection(*addresses[target % len(addresses)], timeout=WRITER_TIMEOUT)
         connection.close()
 
     threads = [threading.Thread(target=write, args=(number,), daemon=True) for number in range(WRITERS)]
@@ -130,7 +130,7 @@ def longest_gap(addresses: Sequence[Address], duration: float, actions: Sequence
     end = time.monotonic()
     stop.set()
     for thread in threads:
-        thread.join(2 * WRITER_PATIENCE)
+        thread.join(2 * WRITER_TIMEOUT)
     times = [*sorted(moment for moment in successes if moment < end), end]
     return max(after - before for before, after in pairwise(times))
 

@@ -46,7 +46,7 @@ from tests.bench.turns import Turns, quantile
 from tests.differential.wire import Wire
 
 SESSION_MS: Final = 60_000  # attackers do not ping, and some read for half a minute
-PATIENCE: Final = 30.0  # seconds for one answer
+ANSWER_TIMEOUT: Final = 30.0  # seconds for one answer
 BATCH: Final = 1000  # operations of a multi
 Operation = tuple[OpCode, Record]
 
@@ -55,7 +55,7 @@ class Attacker:
     """A client that sends arbitrary requests."""
 
     def __init__(self, address: Address) -> None:
-        self.wire = Wire(address, PATIENCE)
+        self.wire = Wire(address, ANSWER_TIMEOUT)
         self.wire.send(frame(ConnectRequest(EXTENSIONS_VERSION, 0, SESSION_MS, 0, bytes(16), False).encode()))
         self.take()
 

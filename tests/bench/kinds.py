@@ -16,7 +16,7 @@ from coord_protocol.address import Address
 from tests.bench.ensembles import Layout
 from tests.bench.machine import environment_with_bytecode, require
 
-PROBE_PATIENCE = 1.0  # seconds
+PROBE_TIMEOUT = 1.0  # seconds
 ZOOKEEPER_JAR = "/usr/share/java/zookeeper.jar"  # from Debian's package; its manifest names the other jars
 
 
@@ -122,7 +122,7 @@ class Etcd:
         ]
 
     def is_leading(self, address: Address) -> bool:
-        connection = HTTPConnection(*address, timeout=PROBE_PATIENCE)
+        connection = HTTPConnection(*address, timeout=PROBE_TIMEOUT)
         try:
             connection.request("GET", "/metrics")
             return b"\netcd_server_is_leader 1" in connection.getresponse().read()
@@ -132,7 +132,7 @@ class Etcd:
             connection.close()
 
     def write_once(self, addresses: Sequence[Address]) -> bool:
-        connection = HTTPConnection(*addresses[0], timeout=PROBE_PATIENCE)
+        connection = HTTPConnection(*addresses[0], timeout=PROBE_TIMEOUT)
         try:
             return put(connection, "first", b"write")
         finally:
@@ -143,7 +143,7 @@ def create_once(addresses: Sequence[Address]) -> bool:
     """Create a znode and delete it. Returns whether both were acknowledged."""
     path = f"/coord-bench-probe-{secrets.token_hex(4)}"
     try:
-        with znode_fixture(addresses, PROBE_PATIENCE) as probe:
+        with znode_fixture(addresses, PROBE_TIMEOUT) as probe:
             probe.create([path], b"")
             probe.delete([path])
     except LoadError:

@@ -12,12 +12,12 @@ from coord.cli.bench.load import LoadError, Measured
 from coord.cli.bench.scenario import Scenario, run_scenario
 from coord.local.ports import LOOPBACK, free_ports
 from tests.bench.compare import tell
-from tests.bench.ensembles import STOP_PATIENCE, Ensemble
+from tests.bench.ensembles import STOP_TIMEOUT, Ensemble
 from tests.bench.machine import environment_with_bytecode
 from tests.bench.snapshot_servers import TurnCoord, plant
 
 LOAD: Final = Scenario("set", 64, 1)
-ADD_PATIENCE: Final = 120.0  # seconds
+ADD_TIMEOUT: Final = 120.0  # seconds
 NEWCOMER: Final = 4
 
 
@@ -87,10 +87,10 @@ def _add(ensemble: Ensemble) -> float:
     with open(layout.directory / "newcomer.log", "ab") as log:
         newcomer = subprocess.Popen(serve, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment)
     try:
-        added = subprocess.run(add, capture_output=True, text=True, timeout=ADD_PATIENCE, check=False, env=environment)
+        added = subprocess.run(add, capture_output=True, text=True, timeout=ADD_TIMEOUT, check=False, env=environment)
         if added.returncode:
             raise LoadError(f"the member was not added: {added.stderr.strip()}")
         return time.monotonic() - begin
     finally:
         newcomer.terminate()
-        newcomer.wait(STOP_PATIENCE)
+        newcomer.wait(STOP_TIMEOUT)

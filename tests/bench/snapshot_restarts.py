@@ -7,8 +7,8 @@ from typing import Final
 
 from coord.cli.bench.load import LoadError
 from tests.bench.compare import Results, tell
-from tests.bench.ensembles import START_PATIENCE, Ensemble, Kind
-from tests.bench.kinds import PROBE_PATIENCE, ZooKeeper
+from tests.bench.ensembles import START_TIMEOUT, Ensemble, Kind
+from tests.bench.kinds import PROBE_TIMEOUT, ZooKeeper
 from tests.bench.snapshot_servers import NEVER, TurnCoord, get_once, path_of, plant, take_snapshot
 
 FROM_SNAPSHOT: Final = "coord, from a snapshot"
@@ -59,8 +59,8 @@ def restart(ensemble: Ensemble, path: str) -> float:
     ensemble.wait(0)
     begin = time.monotonic()
     ensemble.launch(0)
-    while not get_once(ensemble.addresses[0], path, PROBE_PATIENCE):
-        if time.monotonic() - begin > START_PATIENCE:
-            raise LoadError(f"{ensemble.kind.name} does not serve {START_PATIENCE:.0f} s after its start")
+    while not get_once(ensemble.addresses[0], path, PROBE_TIMEOUT):
+        if time.monotonic() - begin > START_TIMEOUT:
+            raise LoadError(f"{ensemble.kind.name} does not serve {START_TIMEOUT:.0f} s after its start")
         time.sleep(PROBE_PAUSE)
     return time.monotonic() - begin

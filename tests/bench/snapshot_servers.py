@@ -67,10 +67,10 @@ def plant(address: Address, znodes: int) -> float:
     return time.monotonic() - begin
 
 
-def get_once(address: Address, path: str, patience: float) -> bool:
+def get_once(address: Address, path: str, timeout: float) -> bool:
     """Whether the server answers a getData."""
     try:
-        with znode_fixture([address], patience) as reading:
+        with znode_fixture([address], timeout) as reading:
             reading.ask(OpCode.GET_DATA, [GetDataRequest(path, False).encode()], allowed={Code.OK})
     except LoadError:
         return False

@@ -12,7 +12,7 @@ from tests.bench.ensembles import Ensemble
 from tests.bench.growth.__main__ import RESULTS, main
 from tests.bench.growth.figures import AXES, FIGURES, add, read, superlinear, table
 from tests.bench.growth.plot import plot
-from tests.bench.growth.rounds import START_PATIENCE
+from tests.bench.growth.rounds import START_TIMEOUT
 from tests.bench.growth.trees import write_directories
 from tests.bench.production import Monitored
 from tests.test_conventions import ROOT
@@ -78,7 +78,7 @@ def test_advised_election_timeout_covers_the_rebuild_of_a_large_tree(tmp_path: P
     """Needs 10 GB of memory. With `-s`, it prints the pause."""
     capacity = 2**23 * 2 // 3  # entries of a dictionary before Python rebuilds it
     (tmp_path / "coord.toml").write_text("[timing]\nelection = 3\n[limits]\nmax_state_bytes = 20_000_000_000\n")
-    with Ensemble(Monitored(f"--config={tmp_path}/coord.toml"), patience=START_PATIENCE) as ensemble:
+    with Ensemble(Monitored(f"--config={tmp_path}/coord.toml"), start_timeout=START_TIMEOUT) as ensemble:
         write_directories(ensemble.layout, capacity - 10_000)
         ensemble.start()
         ensemble.await_all()

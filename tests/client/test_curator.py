@@ -12,7 +12,7 @@ from anyio.streams.text import TextReceiveStream
 from coord_protocol.errors import LockTimeout
 from tests.client.test_lock_recipes import standing
 from tests.client.ways import World, in_every_way
-from tests.e2e.clusters import PATIENCE
+from tests.e2e.clusters import TEST_TIMEOUT
 
 pytestmark = pytest.mark.needs("java", "curator", "ci group")
 
@@ -39,7 +39,7 @@ class Curators:
 
     async def _answer(self, expected: str) -> None:
         text = ""
-        with anyio.fail_after(PATIENCE):
+        with anyio.fail_after(TEST_TIMEOUT):
             while not text.endswith("\n"):
                 text += await self._from.receive()
         assert text == expected

@@ -6,7 +6,7 @@ import trio
 from coord_client import connect
 from coord_protocol.records import EventType
 from tests.conformance.kinds import Kind
-from tests.e2e.clusters import PATIENCE
+from tests.e2e.clusters import TEST_TIMEOUT
 
 pytestmark = pytest.mark.e2e
 
@@ -21,7 +21,7 @@ async def test_chroot_above_or_at_the_subtree_changes_only_the_paths(coord_addre
             _, change = await above.exists_and_watch(f"{root}/a")
 
             assert await inside.create("/a", kind.data(1)) == "/a"
-            with trio.fail_after(PATIENCE):
+            with trio.fail_after(TEST_TIMEOUT):
                 event = await change.wait()
             await above.set(f"{root}/a", kind.data(2))
 

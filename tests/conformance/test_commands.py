@@ -18,7 +18,7 @@ from coord_client import connect
 from tests.cli.commands import Shell
 from tests.conformance.exemptions import Exemption
 from tests.conformance.kinds import KINDS, Kind
-from tests.e2e.clusters import PATIENCE
+from tests.e2e.clusters import TEST_TIMEOUT
 from tests.e2e.test_backups import coord
 
 pytestmark = [pytest.mark.e2e, pytest.mark.ci]
@@ -44,7 +44,7 @@ async def write_everywhere(cluster: LocalCluster, member: int, number: int) -> N
         for kind in KINDS:
             write = client.create if number == 1 else client.set
             await write(f"{kind.root}/a", kind.data(number))
-        with trio.fail_after(PATIENCE):
+        with trio.fail_after(TEST_TIMEOUT):
             while (await client.status()).unmerged:
                 await trio.sleep(0.02)
 
@@ -63,7 +63,7 @@ async def play(directory: Path) -> Remains:
         acknowledged = dict.fromkeys(KINDS, 2)
 
         cluster.network.isolate(follower)
-        async with connect(cluster.address(follower), read_only=True, connect_timeout=PATIENCE) as client:
+        async with connect(cluster.address(follower), read_only=True, connect_timeout=TEST_TIMEOUT) as client:
             for kind in filter(Exemption.NO_QUORUM.covers, KINDS):
                 await client.set(f"{kind.root}/a", kind.data(3))
                 acknowledged[kind] = 3

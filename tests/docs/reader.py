@@ -45,14 +45,14 @@ def installations(page: str) -> list[str]:
     return re.findall(r"^pip install .*", text, re.MULTILINE)
 
 
-def run(command: Sequence[str], environment: Environment, directory: Path, patience: int = 40) -> tuple[int, str]:
+def run(command: Sequence[str], environment: Environment, directory: Path, timeout: int = 40) -> tuple[int, str]:
     """Run a command, then kill all processes that it has started. Returns its exit code and its output.
 
-    `patience`: seconds until it gets a Ctrl-C, so that the output shows where it hangs.
+    `timeout`: seconds until it gets a Ctrl-C, so that the output shows where it hangs.
     """
     with (directory / "output").open("w+") as output:
         process = subprocess.Popen(
-            ["timeout", "--signal=INT", str(patience), *command],
+            ["timeout", "--signal=INT", str(timeout), *command],
             cwd=directory,
             env=environment,
             stdout=output,
@@ -75,8 +75,8 @@ def blocks(page: str, section: str) -> list[tuple[str, str]]:
     return re.findall(r"(?:\*\*(\w[\w ]*)\.\*\*(?:(?!```).)*)?```sh\n(.*?)```", found[1], re.DOTALL)
 
 
-def run_script(script: str, environment: Environment, directory: Path, patience: int = 120) -> None:
+def run_script(script: str, environment: Environment, directory: Path, timeout: int = 120) -> None:
     """Run a script that ends at the first command that fails."""
     stop = "set -eo pipefail; trap 'echo \"failed: $BASH_COMMAND\"' ERR\n"
-    code, output = run(["bash", "-c", stop + script], environment, directory, patience)
+    code, output = run(["bash", "-c", stop + script], environment, directory, timeout)
     assert code == 0, output[-4000:]

@@ -13,7 +13,7 @@ from tests.docs.reader import ROOT, blocks, examples_in, run_script
 from tests.packaging.processes import new_network
 
 PAGE = "coord/PRODUCTION.md"
-PATIENCE = 400  # seconds for the whole script
+TEST_TIMEOUT = 400  # seconds for the whole script
 NEXT_RELEASE = f"{__version__}.post1"
 
 FUNCTIONS = """
@@ -102,7 +102,7 @@ def test_each_block_is_part_of_the_script() -> None:
 @pytest.mark.slow
 @pytest.mark.e2e
 @pytest.mark.needs("uv", "prometheus", "openssl", "curl")
-@pytest.mark.timeout(PATIENCE + 60)
+@pytest.mark.timeout(TEST_TIMEOUT + 60)
 def test_no_write_is_lost_from_installation_to_replacement(tmp_path: Path) -> None:
     check_out(tmp_path / "old", __version__)
     check_out(tmp_path / "new", NEXT_RELEASE)
@@ -115,4 +115,4 @@ def test_no_write_is_lost_from_installation_to_replacement(tmp_path: Path) -> No
     }
     script = "".join(text + checks for section, checks in CHECKS.items() for _, text in blocks(PAGE, section))
 
-    run_script(FUNCTIONS + script, environment, tmp_path, PATIENCE)
+    run_script(FUNCTIONS + script, environment, tmp_path, TEST_TIMEOUT)

@@ -13,7 +13,7 @@ import trio
 from tests.docs.reader import ROOT, Environment, installations
 
 COMMAND = re.compile(r"^ {4}(python examples/.*)$", re.MULTILINE)
-PATIENCE = 60.0  # seconds; reached only by a program that hangs
+TEST_TIMEOUT = 60.0  # seconds; reached only by a program that hangs
 
 EXPECTED = {  # output that shows that all commands of a program have worked
     # A suspended leader corrupts an account without its fencing token, but not with it.
@@ -59,7 +59,7 @@ async def test_programs_run_twice(server: str, install: Callable[[str], Environm
     async def run_twice(program: Path) -> None:
         for terminals in (tmp_path / f"{program.stem}-{number}" for number in (1, 2)):
             try:
-                with trio.fail_after(PATIENCE):
+                with trio.fail_after(TEST_TIMEOUT):
                     await run(program, server, environment, terminals)
             except Exception:
                 pytest.fail(f"examples/{program.name} printed:\n{printed(terminals)}")

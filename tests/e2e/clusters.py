@@ -7,7 +7,7 @@ import trio
 
 from coord.local.cluster import LocalCluster
 
-PATIENCE = 20.0  # seconds; reached only by a failing test
+TEST_TIMEOUT = 20.0  # seconds; reached only by a failing test
 
 
 @contextmanager
@@ -21,7 +21,7 @@ def paused(cluster: LocalCluster, member: int) -> Iterator[None]:
 
 
 async def until(condition: Callable[[], bool]) -> None:
-    """Wait until `condition` is true. Fails after `PATIENCE`."""
-    with trio.fail_after(PATIENCE):
+    """Wait until `condition` is true. Fails after `TEST_TIMEOUT`."""
+    with trio.fail_after(TEST_TIMEOUT):
         while not condition():
             await trio.sleep(0.02)

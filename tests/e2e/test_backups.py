@@ -21,7 +21,7 @@ from coord_client import Client, SessionState, connect
 from coord_protocol.extensions import ReadSnapshotRequest, ReadSnapshotResponse
 from coord_protocol.paths import join
 from tests.cli.commands import Ended, Shell
-from tests.e2e.clusters import PATIENCE
+from tests.e2e.clusters import TEST_TIMEOUT
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(180)]
 
@@ -255,7 +255,7 @@ async def test_recovery_from_one_of_three_members_refuses_old_ones(
         await fill(client, 100)
         shown = await numbers_of(client)
         saved = await tree_of(client)
-        with trio.fail_after(PATIENCE):  # until the remaining member has all entries
+        with trio.fail_after(TEST_TIMEOUT):  # until the remaining member has all entries
             async with connect(old.address(1)) as reader:
                 await reader.sync()
         for member in old.members:
@@ -274,7 +274,7 @@ async def test_recovery_from_one_of_three_members_refuses_old_ones(
             async with connect(f"{new.address(1)},{new.address(3)}") as recovered:
                 assert await tree_of(recovered) == saved
                 fresh = await numbers_of(recovered)
-                with trio.fail_after(PATIENCE):
+                with trio.fail_after(TEST_TIMEOUT):
                     while "one of them has the data directory" not in new.log(1).read_text():
                         await trio.sleep(0.05)
                 await recovered.create("/after")
@@ -293,7 +293,7 @@ async def test_sessions_of_old_cluster_expire_in_restored_one(tmp_path: Path) ->
         await client.create("/held", ephemeral=True)
         await coord(old, "backup", backup)
         await new.make(old, "restore", backup)
-        with trio.fail_after(PATIENCE), client.states() as states:
+        with trio.fail_after(TEST_TIMEOUT), client.states() as states:
             await old.kill(1)
             await new.start()
             async for state in states:

@@ -9,7 +9,7 @@ import trio
 from coord.local.cluster import LocalCluster, running
 from coord_client import Client, connect
 from coord_protocol.errors import ConnectionLost, OperationTimeout
-from tests.e2e.clusters import PATIENCE, paused, until
+from tests.e2e.clusters import TEST_TIMEOUT, paused, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120)]
 
@@ -45,7 +45,7 @@ class Register:
 
 
 async def wait_for_leases(clients: dict[int, Client]) -> None:
-    with trio.fail_after(PATIENCE):
+    with trio.fail_after(TEST_TIMEOUT):
         for client in clients.values():
             while (chain := (await client.status()).chain) is None or not chain.is_serving:
                 await trio.sleep(0.05)

@@ -14,7 +14,7 @@ from coord.local.ports import free_ports
 from coord_client import Client, connect
 from coord_client.four_letter_words import ask
 from coord_protocol.errors import CoordError
-from tests.e2e.clusters import PATIENCE, paused, until
+from tests.e2e.clusters import TEST_TIMEOUT, paused, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120)]
 
@@ -81,7 +81,7 @@ async def test_leader_transfers_leadership_on_sigterm(tmp_path: Path) -> None:
             leader = await cluster.leader()
             process = cluster.processes.pop(leader)
             process.send_signal(SIGTERM)
-            with trio.fail_after(PATIENCE):
+            with trio.fail_after(TEST_TIMEOUT):
                 assert await process.wait() == 0
             before = len(writer.acknowledged)
             await until(lambda: len(writer.acknowledged) > before + 50)
@@ -164,7 +164,7 @@ async def test_full_disk_ends_the_process(tmp_path: Path) -> None:
     data = tmp_path / "data"
     command = f"ulimit -f 100; exec {sys.executable} -m coord serve --client 127.0.0.1:{ports[0]} --data {data}"
     process = await trio.lowlevel.open_process(["bash", "-c", command], stderr=subprocess.PIPE)
-    with trio.fail_after(PATIENCE):
+    with trio.fail_after(TEST_TIMEOUT):
         assert await process.wait() == 1
     assert process.stderr is not None
     text = (await process.stderr.receive_some(100_000)).decode()
@@ -175,7 +175,7 @@ async def test_full_disk_ends_the_process(tmp_path: Path) -> None:
 def refusal(*arguments: str) -> str:
     """Start a server that must refuse to start, and return its error output."""
     command = [sys.executable, "-m", "coord", "serve", "--client", f"127.0.0.1:{free_ports(1)[0]}", *arguments]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE, check=False)
+    done = subprocess.run(command, capture_output=True, text=True, timeout=TEST_TIMEOUT, check=False)
     assert done.returncode == 1
     assert "Traceback" not in done.stderr
     return done.stderr

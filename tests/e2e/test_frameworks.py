@@ -17,7 +17,7 @@ import pytest
 
 from coord_client.sync import Client, connect
 from tests.conftest import wait_until
-from tests.e2e.clusters import PATIENCE
+from tests.e2e.clusters import TEST_TIMEOUT
 
 pytestmark = [pytest.mark.e2e, pytest.mark.needs("ci group")]
 
@@ -65,7 +65,7 @@ def running(
 
 def post(listener: socket.socket, path: str) -> str:
     host, port = listener.getsockname()
-    with closing(HTTPConnection(host, port, timeout=PATIENCE)) as connection:
+    with closing(HTTPConnection(host, port, timeout=TEST_TIMEOUT)) as connection:
         connection.request("POST", path)
         return connection.getresponse().read().decode()
 
@@ -73,14 +73,14 @@ def post(listener: socket.socket, path: str) -> str:
 def test_fastapi_fails_only_the_request_that_lost_its_lock(client: Client, listener: socket.socket) -> None:
     def lose_lock(kind: str) -> None:
         path = f"/locks/{kind}/7"
-        slow = pool.submit(post, listener, f"/{kind}/7?seconds={PATIENCE}")
+        slow = pool.submit(post, listener, f"/{kind}/7?seconds={TEST_TIMEOUT}")
         until(lambda: client.lock(path).holder() is not None)
         assert "LockTimeout" in post(listener, f"/{kind}/7")
 
         client.delete(f"{path}/{client.get_children(path)[0]}")
 
         assert "token" in post(listener, f"/{kind}/8")
-        assert "LockLost" in slow.result(PATIENCE / 2)
+        assert "LockLost" in slow.result(TEST_TIMEOUT / 2)
         assert "token" in post(listener, f"/{kind}/7")
 
     descriptor = listener.fileno()
@@ -171,7 +171,7 @@ def test_jupyter_keeps_client_and_lock_between_cells(client: Client) -> None:
     with run_kernel() as kernel:
         for cell in cells:
             if cell["cell_type"] == "code":
-                reply = kernel.execute_interactive("".join(cell["source"]), timeout=PATIENCE)
+                reply = kernel.execute_interactive("".join(cell["source"]), timeout=TEST_TIMEOUT)
                 assert reply["content"]["status"] == "ok", reply["content"]
 
         assert client.get("/results").data == b"42"

@@ -12,7 +12,7 @@ import trio
 from coord.local.cluster import running
 from coord.local.processes import lines_of
 from coord_client import Client, connect
-from tests.e2e.clusters import PATIENCE, until
+from tests.e2e.clusters import TEST_TIMEOUT, until
 
 EXAMPLE = Path(__file__).parents[2] / "examples" / "job_queue.py"
 RESULTS = "/job-queue/results"
@@ -59,7 +59,7 @@ async def test_job_of_killed_worker_is_done_by_another(tmp_path: Path) -> None:
         async with worker(cluster.servers, "w1", printed) as first, worker(cluster.servers, "w2", printed):
             await until(lambda: any(line.startswith("w1 begins") for line in printed))
             first.kill()
-            with trio.fail_after(PATIENCE):
+            with trio.fail_after(TEST_TIMEOUT):
                 while len(await client.get_children(RESULTS)) < JOBS:
                     await trio.sleep(0.05)
 

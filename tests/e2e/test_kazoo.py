@@ -16,7 +16,7 @@ from kazoo.retry import KazooRetry
 
 from coord import Cluster, EmbeddedServer
 from coord.local.cluster import LocalCluster
-from tests.e2e.clusters import PATIENCE
+from tests.e2e.clusters import TEST_TIMEOUT
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120)]
 
@@ -33,11 +33,11 @@ def client_of(cluster: Cluster | LocalCluster) -> Iterator[KazooClient]:
         command_retry=KazooRetry(max_tries=-1, delay=0.05, max_delay=0.5),
         randomize_hosts=True,
     )
-    end = time.monotonic() + PATIENCE
+    end = time.monotonic() + TEST_TIMEOUT
     while not client.connected:
         # `start` may raise although the client was connected, if the server was killed just then.
         with suppress(KazooTimeoutError):
-            client.start(timeout=PATIENCE)
+            client.start(timeout=TEST_TIMEOUT)
         assert time.monotonic() < end
     try:
         yield client
@@ -60,8 +60,8 @@ def beside(over: threading.Event, *functions: Callable[[], None]) -> Iterator[No
 
 
 def until(condition: Callable[[], bool]) -> None:
-    """Wait until `condition` is true. Fails after `PATIENCE`."""
-    end = time.monotonic() + PATIENCE
+    """Wait until `condition` is true. Fails after `TEST_TIMEOUT`."""
+    end = time.monotonic() + TEST_TIMEOUT
     while not condition():
         assert time.monotonic() < end
         time.sleep(0.02)
@@ -253,7 +253,7 @@ def test_client_with_many_large_replies_gets_all(coord_server: EmbeddedServer) -
         for path, size, count in (("/large", 1_000_000, 40), ("/small", 4_000, 5_000)):
             client.create(path, bytes(size))
             answers = [client.get_async(path) for _ in range(count)]
-            assert all(len(answer.get(PATIENCE)[0]) == size for answer in answers)
+            assert all(len(answer.get(TEST_TIMEOUT)[0]) == size for answer in answers)
     finally:
         client.stop()
         client.close()

@@ -13,7 +13,7 @@ from coord.local.cluster import LocalCluster, running
 from coord_client import Client, connect
 from coord_protocol.errors import OperationTimeout
 from coord_protocol.extensions import JoiningMember
-from tests.e2e.clusters import PATIENCE, until
+from tests.e2e.clusters import TEST_TIMEOUT, until
 from tests.platform.processes import PROC
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(180)]
@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.timeout(180)]
 async def bootstrapped(directory: Path) -> AsyncIterator[tuple[LocalCluster, Client]]:
     """A cluster of three members and a client. Its log has a configuration that can be changed."""
     async with running(directory) as cluster, connect(cluster.servers) as client:
-        with trio.fail_after(PATIENCE):
+        with trio.fail_after(TEST_TIMEOUT):
             while not (await client.status()).change.index:
                 await trio.sleep(0.05)
         yield cluster, client
@@ -31,7 +31,7 @@ async def bootstrapped(directory: Path) -> AsyncIterator[tuple[LocalCluster, Cli
 
 async def is_done(client: Client) -> None:
     """Wait until the requested change of members is done."""
-    with trio.fail_after(PATIENCE):
+    with trio.fail_after(TEST_TIMEOUT):
         while (change := (await client.status()).change).doing:
             await trio.sleep(0.05)
     assert not change.failure
@@ -164,5 +164,5 @@ async def test_initial_member_recovers_although_all_other_initial_members_were_r
 
             await cluster.start(1)
 
-            async with connect(cluster.address(1), connect_timeout=PATIENCE) as reader:
+            async with connect(cluster.address(1), connect_timeout=TEST_TIMEOUT) as reader:
                 assert (await reader.get("/a")).data == b"kept"

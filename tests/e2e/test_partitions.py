@@ -9,7 +9,7 @@ from kazoo.client import KazooClient, KazooState
 from coord import Cluster
 from coord_client import EventType, SessionState, connect
 from coord_protocol.errors import CoordError
-from tests.e2e.clusters import PATIENCE, until
+from tests.e2e.clusters import TEST_TIMEOUT, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120)]
 
@@ -21,7 +21,7 @@ def addresses(cluster: Cluster, *members: int) -> str:
 
 
 async def leader_other_than(cluster: Cluster, old: int) -> int:
-    with trio.fail_after(PATIENCE):
+    with trio.fail_after(TEST_TIMEOUT):
         while (leader := await trio.to_thread.run_sync(cluster.leader)) == old:
             await trio.sleep(0.05)
         return leader
@@ -31,7 +31,7 @@ async def agree_on(cluster: Cluster, path: str) -> bytes:
     """The value at `path`, which must be the same on every member after a sync."""
     values = set()
     for member in cluster.members:
-        async with connect(cluster.address(member), connect_timeout=PATIENCE) as client:
+        async with connect(cluster.address(member), connect_timeout=TEST_TIMEOUT) as client:
             await client.sync(path)
             values.add((await client.get(path)).data)
     (value,) = values

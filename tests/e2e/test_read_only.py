@@ -13,7 +13,7 @@ from kazoo.exceptions import NotReadOnlyCallError
 from coord.local.cluster import LocalCluster, running
 from coord_client.four_letter_words import ask
 from tests.bench.kinds import ZOOKEEPER_JAR
-from tests.e2e.clusters import PATIENCE, until
+from tests.e2e.clusters import TEST_TIMEOUT, until
 from tests.java import SHORT_LIVED
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120)]
@@ -33,7 +33,7 @@ async def last_of_three(directory: Path) -> AsyncIterator[LocalCluster]:
 
 def prepare(servers: str) -> None:
     client = KazooClient(servers)
-    client.start(timeout=PATIENCE)
+    client.start(timeout=TEST_TIMEOUT)
     client.create("/a", b"old")
     client.sync("/a")
     client.stop()
@@ -41,7 +41,7 @@ def prepare(servers: str) -> None:
 
 
 def read_only(client: KazooClient) -> None:
-    client.start(timeout=PATIENCE)
+    client.start(timeout=TEST_TIMEOUT)
     assert client.client_state == KeeperState.CONNECTED_RO
     assert client.get("/a")[0] == b"old"
     with pytest.raises(NotReadOnlyCallError):
@@ -101,7 +101,7 @@ async def hear(shell: trio.Process, text: str) -> None:
     """Wait until the shell prints `text`, ignoring other output."""
     assert shell.stdout is not None
     said = b""
-    with trio.fail_after(PATIENCE):
+    with trio.fail_after(TEST_TIMEOUT):
         while text.encode() not in said:
             more = await shell.stdout.receive_some()
             assert more, said.decode()

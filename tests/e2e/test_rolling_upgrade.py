@@ -17,7 +17,7 @@ from coord.local.ports import free_ports
 from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
 from coord_client import Client, connect
 from coord_protocol.errors import CoordError
-from tests.e2e.clusters import PATIENCE, until
+from tests.e2e.clusters import TEST_TIMEOUT, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120)]
 
@@ -155,7 +155,7 @@ async def upgrade_one_by_one(
                 cluster.environments[member] = after
                 await cluster.start(member)
                 await load.progress()
-            with trio.fail_after(PATIENCE):
+            with trio.fail_after(TEST_TIMEOUT):
                 while await levels_in_force(cluster) != {levels[1]}:
                     await trio.sleep(0.05)
             await load.progress()
@@ -191,7 +191,7 @@ async def test_release_with_lower_level_refuses_log(tmp_path: Path) -> None:
     async with LocalCluster(tmp_path / "data", ports[:1], ports[1:]) as cluster:
         cluster.environments = {1: next_release(tmp_path / "next")}
         await cluster.start()
-        with trio.fail_after(PATIENCE):
+        with trio.fail_after(TEST_TIMEOUT):
             while await levels_in_force(cluster) != {NEXT_LEVEL}:
                 await trio.sleep(0.05)
         await cluster.kill(1)

@@ -10,7 +10,7 @@ from kazoo.exceptions import AuthFailedError, ConnectionClosedError, NoAuthError
 from kazoo.security import make_acl
 
 from coord.local.cluster import running
-from tests.e2e.clusters import PATIENCE
+from tests.e2e.clusters import TEST_TIMEOUT
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120), pytest.mark.ci]
 
@@ -23,8 +23,8 @@ def client_of(servers: str, password: str = "") -> KazooClient:
 def use(servers: str) -> None:
     bob, stranger, liar = client_of(servers, "secret"), client_of(servers), client_of(servers, "wrong")
     try:
-        bob.start(timeout=PATIENCE)
-        stranger.start(timeout=PATIENCE)
+        bob.start(timeout=TEST_TIMEOUT)
+        stranger.start(timeout=TEST_TIMEOUT)
         bob.create("/a", b"his", acl=[make_acl("sasl", "bob", all=True)])
         stranger.sync("/a")
         with pytest.raises(NoAuthError):

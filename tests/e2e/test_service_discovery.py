@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.e2e.clusters import PATIENCE
+from tests.e2e.clusters import TEST_TIMEOUT
 
 pytestmark = [pytest.mark.e2e, pytest.mark.ci]
 
@@ -26,7 +26,7 @@ class Program:
 
     async def prints(self, expected: str) -> None:
         """Wait for a printed line that begins with `expected`."""
-        with trio.fail_after(PATIENCE):
+        with trio.fail_after(TEST_TIMEOUT):
             while not (line := await self._line()).startswith(expected):
                 assert "Traceback" not in line
 
@@ -42,7 +42,7 @@ class Program:
     async def interrupt(self) -> None:
         """Send SIGINT, as Ctrl-C does; the example must exit with 0."""
         self.process.send_signal(signal.SIGINT)
-        with trio.fail_after(PATIENCE):
+        with trio.fail_after(TEST_TIMEOUT):
             assert await self.process.wait() == 0
 
 

@@ -7,7 +7,7 @@ import trio
 
 from coord.local.cluster import LocalCluster, running
 from coord_client import Client, connect
-from tests.e2e.clusters import PATIENCE
+from tests.e2e.clusters import TEST_TIMEOUT
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(180)]
 
@@ -48,7 +48,7 @@ async def test_members_restart_from_snapshots_after_kill(tmp_path: Path) -> None
         async with client.lease(60.0, name="kept") as lease:
             await lease.create("/owned", b"by a lease")
             await fill(client, 0, 1500)
-            with trio.fail_after(PATIENCE):
+            with trio.fail_after(TEST_TIMEOUT):
                 while not all(len(snapshots_of(cluster, member)) == 2 for member in cluster.members):
                     await overwrite(client, 250)
             for member in cluster.members:
@@ -69,7 +69,7 @@ async def test_lagging_member_receives_snapshot_while_others_serve(tmp_path: Pat
         await fill(client, 0, 500)
         await overwrite(client, 2500)  # more than the leader keeps in memory for lagging members
         await cluster.start(behind)
-        with trio.fail_after(PATIENCE):
+        with trio.fail_after(TEST_TIMEOUT):
             while "snapshot installed" not in cluster.log(behind).read_text():
                 await trio.sleep(0.05)
         await fill(client, 500, 100)

@@ -12,7 +12,7 @@ from coord_client.sync import connect
 pytestmark = pytest.mark.e2e
 
 PROGRAM = Path(__file__).resolve().parents[2] / "examples" / "threads_lock.py"
-PATIENCE = 30
+TEST_TIMEOUT = 30
 
 
 def test_threads_of_two_processes_take_turns(coord_address: str) -> None:
@@ -26,7 +26,7 @@ def test_threads_of_two_processes_take_turns(coord_address: str) -> None:
         for name in ("w1", "w2")
     ]
 
-    lines = [line for process in processes for line in process.communicate(timeout=PATIENCE)[0].splitlines()]
+    lines = [line for process in processes for line in process.communicate(timeout=TEST_TIMEOUT)[0].splitlines()]
 
     assert [process.returncode for process in processes] == [0, 0]
     turns = sorted([int(part.partition("=")[2]) for part in line.split()[1:]] for line in lines)

@@ -19,7 +19,7 @@ from coord_protocol.address import Address
 from tests.bench.kinds import ZOOKEEPER_JAR
 from tests.certificates import Authority, Papers
 from tests.conftest import serving, zookeeper_command
-from tests.e2e.clusters import PATIENCE, until
+from tests.e2e.clusters import TEST_TIMEOUT, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120)]
 
@@ -46,11 +46,11 @@ def java_options(authority: Authority, papers: Papers) -> tuple[str, ...]:
 
 
 @contextmanager
-def client(servers: str, authority: Authority, papers: Papers, patience: float = PATIENCE) -> Iterator[KazooClient]:
+def client(servers: str, authority: Authority, papers: Papers, timeout: float = TEST_TIMEOUT) -> Iterator[KazooClient]:
     files = {"ca": str(authority.pem), "certfile": str(papers.cert), "keyfile": str(papers.key)}
     one = KazooClient(servers, use_ssl=True, **files)
     try:
-        one.start(timeout=patience)
+        one.start(timeout=timeout)
         yield one
     finally:
         one.stop()
@@ -136,9 +136,9 @@ def use_much(servers: str, authority: Authority, papers: Papers) -> None:
         kazoo.create("/large", value)
         kazoo.create("/many")
         asked = [kazoo.create_async(f"/many/{number}", b"%d" % number) for number in range(1000)]
-        assert [made.get(timeout=PATIENCE) for made in asked] == [f"/many/{number}" for number in range(1000)]
+        assert [made.get(timeout=TEST_TIMEOUT) for made in asked] == [f"/many/{number}" for number in range(1000)]
         read = [kazoo.get_async("/large") for _ in range(6)]
-        assert all(got.get(timeout=PATIENCE)[0] == value for got in read)
+        assert all(got.get(timeout=TEST_TIMEOUT)[0] == value for got in read)
         assert len(kazoo.get_children("/many")) == 1000
 
 
@@ -153,7 +153,7 @@ def serial_of(address: str, context: ssl.SSLContext) -> object:
     """Serial number of the server's certificate."""
     server = Address.parse(address)
     with (
-        socket.create_connection(server, PATIENCE) as plain,
+        socket.create_connection(server, TEST_TIMEOUT) as plain,
         context.wrap_socket(plain, server_hostname=server.host) as sock,
     ):
         certificate = sock.getpeercert()
@@ -186,7 +186,7 @@ async def test_renewed_certificate_is_used_without_restart(authority: Authority,
 async def test_client_with_expired_certificate_is_refused(authority: Authority, tmp_path: Path) -> None:
     def come_late() -> None:
         late = authority.issue("late@example.org", days=-1)
-        with pytest.raises(KazooTimeoutError), client(cluster.servers, authority, late, patience=1.0):
+        with pytest.raises(KazooTimeoutError), client(cluster.servers, authority, late, timeout=1.0):
             pass
 
     async with running(tmp_path, 1, options(authority, authority.issue(LOOPBACK))) as cluster:

@@ -11,7 +11,7 @@ import trio
 from coord.cli.tryout.worker_pool import RESULTS, WorkerPool, add_jobs, faulty_jobs, open_pool
 from coord.local.cluster import running
 from coord_client import Client, connect
-from tests.e2e.clusters import PATIENCE
+from tests.e2e.clusters import TEST_TIMEOUT
 
 pytestmark = pytest.mark.e2e
 
@@ -22,7 +22,7 @@ WORKERS = "/pool/workers"  # the layout of examples/worker_pool.py
 
 
 async def until(condition: Callable[[], bool]) -> None:
-    with trio.fail_after(PATIENCE):
+    with trio.fail_after(TEST_TIMEOUT):
         while not condition():
             await trio.sleep(0.01)
 
@@ -40,7 +40,7 @@ class Scene:
 
     async def all_ready(self) -> None:
         await until(lambda: self.pool.token > 0)
-        with trio.fail_after(PATIENCE):
+        with trio.fail_after(TEST_TIMEOUT):
             while len(await self.client.get_children(WORKERS)) < len(NAMES):
                 await trio.sleep(0.05)
 
@@ -55,7 +55,7 @@ class Scene:
         assert self.pool.leader != old
 
     async def all_done_once(self) -> None:
-        with trio.fail_after(PATIENCE):
+        with trio.fail_after(TEST_TIMEOUT):
             assert await faulty_jobs(self.client, self.jobs, self.pool) == []
         assert len(await self.client.get_children(RESULTS)) == JOB_COUNT
 

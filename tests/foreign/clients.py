@@ -14,7 +14,7 @@ from typing import Final
 import trio
 
 from coord.local.processes import end, lines_of
-from tests.e2e.clusters import PATIENCE
+from tests.e2e.clusters import TEST_TIMEOUT
 from tests.java import SHORT_LIVED
 
 ZKCLI: Final = "/usr/share/zookeeper/bin/zkCli.sh"
@@ -74,7 +74,7 @@ async def java(classes: Path, program: str, address: str) -> list[str]:
 def compile_java(sources: Sequence[Path], classes: Path) -> None:
     """Compile with Eclipse's compiler, because a JDK is ten times as large."""
     command = ["ecj", "-11", "-proc:none", "-nowarn", "-cp", CLASSPATH, "-d", str(classes), *map(str, sources)]
-    subprocess.run(command, check=True, timeout=PATIENCE)
+    subprocess.run(command, check=True, timeout=TEST_TIMEOUT)
 
 
 async def node(program: Path, modules: Path, address: str) -> list[str]:
@@ -111,7 +111,7 @@ async def run(
     commands = "".join(f"{line}\n" for line in told).encode()
     printed = []
     try:
-        with trio.fail_after(PATIENCE):
+        with trio.fail_after(TEST_TIMEOUT):
             if not first:
                 await process.stdin.send_all(commands)
             async for line in lines_of(process.stdout):

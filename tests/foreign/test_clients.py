@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.e2e.clusters import PATIENCE
+from tests.e2e.clusters import TEST_TIMEOUT
 from tests.foreign import clients, servers
 from tests.foreign.known import KNOWN
 from tests.foreign.masks import masked
@@ -53,7 +53,9 @@ def modules(tmp_path_factory: pytest.TempPathFactory) -> Path:
     directory = tmp_path_factory.mktemp("node")
     for name in ("package.json", "package-lock.json"):
         shutil.copy(HERE / "node" / name, directory)
-    subprocess.run(["npm", "ci", "--no-audit", "--no-fund", "--silent"], cwd=directory, check=True, timeout=PATIENCE)
+    subprocess.run(
+        ["npm", "ci", "--no-audit", "--no-fund", "--silent"], cwd=directory, check=True, timeout=TEST_TIMEOUT
+    )
     return directory / "node_modules"
 
 
@@ -109,7 +111,7 @@ async def test_node_program_prints_the_same(scenario: Path, modules: Path, addre
 def test_every_command_of_zkcli_is_in_a_scenario(addresses: tuple[str, str]) -> None:
     """zkCli.sh lists all its commands after an unknown one."""
     command = [clients.ZKCLI, "-server", addresses[0], "help"]
-    said = subprocess.run(command, capture_output=True, text=True, check=False, timeout=PATIENCE)
+    said = subprocess.run(command, capture_output=True, text=True, check=False, timeout=TEST_TIMEOUT)
     commands = {line.split()[0] for line in said.stderr.splitlines() if line.startswith("\t")}
 
     tried = {line.split()[0] for path in HERE.glob("zkcli/*.txt") for line in clients.commands_of(path)}

@@ -12,7 +12,7 @@ from pathlib import Path
 from coord.local.ports import free_ports
 from tests.conftest import wait_until
 from tests.docs.reader import ROOT
-from tests.e2e.clusters import PATIENCE
+from tests.e2e.clusters import TEST_TIMEOUT
 
 PACKAGING = ROOT / "coord" / "packaging"
 PATH = {"PATH": f"{Path(sys.executable).parent}:/usr/bin:/bin"}
@@ -47,7 +47,7 @@ class Server:
 
     def stop(self) -> None:
         self.process.terminate()
-        assert self.process.wait(PATIENCE) == 0, self.log.read_text()
+        assert self.process.wait(TEST_TIMEOUT) == 0, self.log.read_text()
 
 
 @contextmanager
@@ -64,4 +64,4 @@ def started(command: Sequence[str], variables: Mapping[str, str], log: Path) -> 
 
 def finished(command: Sequence[str], variables: Mapping[str, str]) -> subprocess.CompletedProcess[str]:
     environment = {**PATH, **variables}
-    return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=PATIENCE, check=False)
+    return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=TEST_TIMEOUT, check=False)

@@ -22,7 +22,7 @@ from coord_client import ACL
 from coord_client.sync import Client, connect
 from coord_protocol.errors import NoAuth, NoNode, QuotaExceeded
 from tests.certificates import Authority
-from tests.e2e.clusters import PATIENCE
+from tests.e2e.clusters import TEST_TIMEOUT
 from tests.packaging.api_server import api_server
 from tests.packaging.processes import PACKAGING, Server, finished, new_network, started, without_init
 from tests.platform.processes import PROC
@@ -225,7 +225,7 @@ class Pods(ExitStack):
     def passes(self, probe: str, ordinal: int) -> bool:
         request = self._container[f"{probe}Probe"]["httpGet"]
         (port,) = [each["containerPort"] for each in self._container["ports"] if each["name"] == request["port"]]
-        with closing(HTTPConnection(self.host(ordinal), port, timeout=PATIENCE)) as connection:
+        with closing(HTTPConnection(self.host(ordinal), port, timeout=TEST_TIMEOUT)) as connection:
             try:
                 connection.request("GET", request["path"])
             except ConnectionRefusedError:
@@ -287,7 +287,7 @@ def test_pods_form_a_cluster_and_restart_one_by_one(tmp_path: Path, values: str)
 
         for ordinal in 2, 1, 0:
             pods.servers[ordinal].stop()
-            with connect(f"{pods.host((ordinal + 1) % 3)}:2181", connect_timeout=PATIENCE, tls=tls) as client:
+            with connect(f"{pods.host((ordinal + 1) % 3)}:2181", connect_timeout=TEST_TIMEOUT, tls=tls) as client:
                 client.create(f"/without-{ordinal}")
             if ordinal == 1:
                 shutil.rmtree(tmp_path / "data-1")
@@ -295,7 +295,7 @@ def test_pods_form_a_cluster_and_restart_one_by_one(tmp_path: Path, values: str)
             pods.until("readiness", ordinal)
 
         for ordinal in range(3):
-            with connect(f"{pods.host(ordinal)}:2181", connect_timeout=PATIENCE, tls=tls) as client:
+            with connect(f"{pods.host(ordinal)}:2181", connect_timeout=TEST_TIMEOUT, tls=tls) as client:
                 assert all(client.exists(f"/without-{other}") for other in range(3))
 
 
@@ -334,7 +334,7 @@ def test_closed_root_is_left_to_the_superuser_and_stays_as_the_superuser_sets_it
         address = f"{pods.host(0)}:2181"
         pods.start(0)
         pods.until("startup", 0)
-        with connect(address, connect_timeout=PATIENCE) as first_client, pytest.raises(NoAuth):
+        with connect(address, connect_timeout=TEST_TIMEOUT) as first_client, pytest.raises(NoAuth):
             first_client.set_acl("/", chosen)
         notes = helm(f"{SINGLE},closedRoot=true", "install", "--dry-run=client").stdout
         (create,) = re.findall(r" -- (sh -c .*)", notes)
@@ -345,7 +345,7 @@ def test_closed_root_is_left_to_the_superuser_and_stays_as_the_superuser_sets_it
         pods.servers[0].stop()
         pods.start(0)
 
-        with connect(address, connect_timeout=PATIENCE) as client:
+        with connect(address, connect_timeout=TEST_TIMEOUT) as client:
             assert list(client.get_acl("/")[0]) == chosen
 
 
@@ -367,7 +367,7 @@ def test_full_state_with_snapshots_fits_into_its_share_of_the_memory(tmp_path: P
     with Pods(tmp_path, render(f"{SINGLE},limits.stateMiB={state_mib}")[-1]) as pods:
         pods.start(0)
         pods.until("readiness", 0)
-        with connect(f"{pods.host(0)}:2181", session_timeout=PATIENCE) as client:
+        with connect(f"{pods.host(0)}:2181", session_timeout=TEST_TIMEOUT) as client:
             batches = [[f"/{batch}-{each}" for each in range(10)] for batch in range(4 * state_mib)]
             for version in range(3):
                 with pytest.raises(NoNode if version else QuotaExceeded):

@@ -14,7 +14,7 @@ from coord.server.configuration.settings import ConfigError, Settings
 from coord.server.configuration.zookeeper_data import require_import
 from coord_client.sync import connect
 from coord_protocol.address import Address
-from tests.e2e.clusters import PATIENCE
+from tests.e2e.clusters import TEST_TIMEOUT
 from tests.packaging.processes import finished, image_command, new_network, started
 from tests.zookeeper_import.writing import SnapshotFile, create, entry, log_file
 
@@ -126,7 +126,7 @@ def test_volume_of_zookeeper_is_served_only_after_the_printed_import(tmp_path: P
         server.until_logged("became leader")
         server.process.send_signal(signal.SIGHUP)
         server.until_logged("SIGHUP: reloading")
-        with connect(f"{host}:2181", connect_timeout=PATIENCE) as client:
+        with connect(f"{host}:2181", connect_timeout=TEST_TIMEOUT) as client:
             assert client.get("/old")[0] == b"kept"
         assert finished(image_command("HEALTHCHECK"), variables).returncode == 0
         server.stop()
@@ -144,5 +144,5 @@ def test_zoo_servers_form_a_cluster(tmp_path: Path) -> None:
             stack.enter_context(started(ENTRYPOINT, volumes(tmp_path / n) | variables, tmp_path / f"{n}.log"))
 
         for n, path in {"1": "/a", "2": "/a/b", "3": "/a/b/c"}.items():
-            with connect(f"{network}.{n}:2181", connect_timeout=PATIENCE) as client:
+            with connect(f"{network}.{n}:2181", connect_timeout=TEST_TIMEOUT) as client:
                 client.create(path)

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.certificates import Authority
-from tests.e2e.clusters import PATIENCE
+from tests.e2e.clusters import TEST_TIMEOUT
 from tests.e2e.test_tls import serial_of
 from tests.packaging.processes import PACKAGING, finished, new_network, started
 
@@ -64,7 +64,7 @@ def test_server_notifies_systemd_and_reloads_on_sighup(tmp_path: Path) -> None:
     }
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
         systemd.bind(f"\0{host}")
-        systemd.settimeout(PATIENCE)
+        systemd.settimeout(TEST_TIMEOUT)
         with started(command, variables, tmp_path / "log") as server:
             assert systemd.recv(100) == b"READY=1"
             server.until_logged("certificates for clients have changed, and are in use")

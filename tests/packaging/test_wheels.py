@@ -9,7 +9,7 @@ import pytest
 from coord.version import __version__
 from coord_client.sync import connect
 from tests.docs.conftest import uv
-from tests.e2e.clusters import PATIENCE
+from tests.e2e.clusters import TEST_TIMEOUT
 from tests.packaging.processes import new_network, started
 
 pytestmark = pytest.mark.needs("uv")
@@ -33,7 +33,7 @@ def test_installed_wheels_serve(dist: Path, tmp_path: Path) -> None:
 
     with started([str(scripts / "coord"), "serve"], {"COORD_CLIENT": address}, tmp_path / "log") as server:
         server.until_logged("became leader")
-        with connect(address, connect_timeout=PATIENCE) as client:
+        with connect(address, connect_timeout=TEST_TIMEOUT) as client:
             client.create("/installed")
         server.stop()
 

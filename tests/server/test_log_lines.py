@@ -25,7 +25,7 @@ from coord.server.logs.log_lines import (
 )
 from coord_client.four_letter_words import ask
 from tests.conftest import serving
-from tests.e2e.clusters import PATIENCE
+from tests.e2e.clusters import TEST_TIMEOUT
 
 
 def written(text: str, *details: object) -> str:
@@ -79,7 +79,9 @@ def test_folded_lines_are_reported_without_a_further_line() -> None:
         log.warning("again")
     log.handlers[0].release()
 
-    assert [lines.get(timeout=PATIENCE).msg for _ in range(MAX_EQUAL + 1)][-1] == "again (the last of 2 folded lines)"
+    assert [lines.get(timeout=TEST_TIMEOUT).msg for _ in range(MAX_EQUAL + 1)][
+        -1
+    ] == "again (the last of 2 folded lines)"
 
 
 def test_json_has_hostile_text_and_a_traceback_in_one_line() -> None:
@@ -98,7 +100,7 @@ def test_server_logs_only_json_and_folds_a_flood(tmp_path: Path) -> None:
         for _ in range(MAX_EQUAL + 20):
             ask(address, "junk")
         process.terminate()
-        process.wait(PATIENCE)
+        process.wait(TEST_TIMEOUT)
 
     lines = [json.loads(line) for line in (tmp_path / "log").read_text().splitlines()]
     assert list(lines[0]) == ["time", "level", "member", "logger", "message"]
@@ -119,7 +121,9 @@ def test_error_that_ends_the_server_is_json(
 ) -> None:
     arguments, variables = [sys.executable, "-m", *command.split()], {"COORD_LOG_FORMAT": variable}
 
-    ended = subprocess.run(arguments, env=variables, cwd=tmp_path, capture_output=True, timeout=PATIENCE, check=False)
+    ended = subprocess.run(
+        arguments, env=variables, cwd=tmp_path, capture_output=True, timeout=TEST_TIMEOUT, check=False
+    )
 
     *_, last = map(json.loads, ended.stderr.splitlines())
     assert (ended.returncode, last["level"], last["member"]) == (1, "critical", member)

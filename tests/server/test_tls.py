@@ -24,7 +24,7 @@ from coord.storage.memory import MemoryFiles
 from coord_protocol.address import Address
 from coord_protocol.frames import frame
 from tests.certificates import Authority, Papers
-from tests.e2e.clusters import PATIENCE
+from tests.e2e.clusters import TEST_TIMEOUT
 from tests.server.stage import FIRST_REQUEST, Stage, is_closed, stage
 
 T = TypeVar("T")
@@ -288,7 +288,7 @@ def client_hello(authority: Authority) -> bytes:
 async def test_incomplete_handshake_times_out(
     authority: Authority, certificates: Certificates, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(hub, "PATIENCE", 0.2)
+    monkeypatch.setattr(hub, "TEST_TIMEOUT", 0.2)
     hello = client_hello(authority)
     async with stage(certificates) as one:
         with one.client() as cut, one.client() as silent:
@@ -340,7 +340,7 @@ async def test_many_handshakes_are_spread_over_turns(
                 client.step()
             await one.hub.gather(monotonic(), True)
             assert 0 < sum(client.is_answered for client in crowd) < 70
-            with trio.fail_after(PATIENCE):
+            with trio.fail_after(TEST_TIMEOUT):
                 while not all(client.is_answered for client in crowd):
                     await one.gather(0.05)
         for client in crowd:

@@ -17,7 +17,7 @@ from OpenSSL import crypto
 
 from coord.local.blocking import Cluster, open_cluster
 from coord_client.sync import connect
-from tests.e2e.clusters import PATIENCE
+from tests.e2e.clusters import TEST_TIMEOUT
 
 READERS = int(os.environ.get("COORD_READERS", "0"))
 SUPER_DIGEST = "-Dzookeeper.DigestAuthenticationProvider.superDigest="
@@ -98,8 +98,8 @@ class CoordCluster(common.ZookeeperCluster):  # type: ignore[misc]
         The main process keeps its first client, and most tests have only one. Without the idle client, these tests
         would never reach a reader.
         """
-        idle = self._scope.enter_context(connect(address, session_timeout=40, connect_timeout=PATIENCE))
-        end = time.monotonic() + PATIENCE
+        idle = self._scope.enter_context(connect(address, session_timeout=40, connect_timeout=TEST_TIMEOUT))
+        end = time.monotonic() + TEST_TIMEOUT
         while time.monotonic() < end:
             with connect(address):
                 if any(reader.connections for reader in idle.status().readers):

@@ -16,8 +16,7 @@ from coord.tui.model import Sample, ServerAnswer
 from coord.tui.poll import ANSWER_TIMEOUT, LATE, NO_ANSWER, NO_LEADER, NOT_COORD, ClusterPoller, following
 from coord_client import Create, connect
 from coord_protocol.address import Address
-from tests.e2e.clusters import PATIENCE as TEST_TIMEOUT
-from tests.e2e.clusters import paused
+from tests.e2e.clusters import TEST_TIMEOUT, paused
 
 pytestmark = [pytest.mark.e2e, pytest.mark.ci]
 

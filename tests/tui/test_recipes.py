@@ -19,7 +19,7 @@ from coord.tui.screen import Screen
 from coord.tui.view import ScreenSize, view
 from coord_client import Client, connect
 from coord_client.recipes import DoubleBarrier, Election, Party, Semaphore
-from tests.e2e.clusters import PATIENCE
+from tests.e2e.clusters import TEST_TIMEOUT
 
 
 @pytest.fixture
@@ -46,7 +46,7 @@ def summary(model: ClusterView) -> dict[str, str]:
 
 async def until_znodes(client: Client, number: int) -> Holding:
     """Wait for this number of ephemeral znodes, and return the only holding that has any."""
-    with trio.fail_after(PATIENCE):
+    with trio.fail_after(TEST_TIMEOUT):
         while sum(len(lease.znodes) for lease in await client.leases()) != number:
             await trio.sleep(0.02)
     (holding,) = [holding for holding in (await observed(client)).holdings if holding.path]
@@ -123,7 +123,7 @@ async def curator(servers: str, kind: str) -> AsyncIterator[None]:
 )
 async def test_recipes_of_curator(coord_address: str, recipe: str, kind: str, znodes: int) -> None:
     async with connect(coord_address) as client, curator(coord_address, recipe):
-        with trio.fail_after(PATIENCE):
+        with trio.fail_after(TEST_TIMEOUT):
             while not any(each.kind == kind and not each.waiting for each in (await observed(client)).holdings):
                 await trio.sleep(0.1)
         async with curator(coord_address, recipe):

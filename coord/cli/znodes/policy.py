@@ -28,8 +28,8 @@ def policy() -> None:
         kind=chain               any server answers linearizable reads from memory; writes pass each server
 
     The policy holds for all clients, also for those written for ZooKeeper. Linearizable reads need a majority of the
-    servers. When a server fails, writes to a chain subtree wait until the chain has been rebuilt without it. Only
-    clients with ADMIN permission on PATH may change its policy.
+    servers. When a server fails, writes to a chain subtree wait until its read lease has expired. Only clients with
+    ADMIN permission on PATH may change its policy.
 
     If several ancestors of a znode have a reads= policy, the policy of the nearest ancestor applies. A chain or CRDT
     policy covers all znodes below PATH. A CRDT subtree cannot be inside a chain or CRDT subtree, nor contain a chain or

@@ -25,7 +25,7 @@ PING_INTERVAL: Final = TIMEOUT_MS / 3000
 TICK: Final = 0.005  # seconds between two groups of pings
 PER_PROCESS: Final = 10_000
 PER_ADDRESS: Final = 1000  # below `limits.max_connections_per_address`, and far below the number of ports
-PATIENCE: Final = 60.0
+CROWD_TIMEOUT: Final = 60.0
 IP_BIND_ADDRESS_NO_PORT: Final = 24  # ip(7); Python names it from 3.12 on
 
 _PING: Final = frame(REQUEST_HEADER.pack(PING_XID, OpCode.PING))
@@ -45,10 +45,12 @@ class Crowd:
         return sum(counter.arrivals for counter in self.parts.values())
 
     def await_arrivals(self, count: int) -> None:
-        deadline = time.monotonic() + PATIENCE
+        deadline = time.monotonic() + CROWD_TIMEOUT
         while self.arrivals < count:
             if time.monotonic() > deadline:
-                raise LoadError(f"{count - self.arrivals} clients have no session after {PATIENCE:g} s: see ulimit -Hn")
+                raise LoadError(
+                    f"{count - self.arrivals} clients have no session after {CROWD_TIMEOUT:g} s: see ulimit -Hn"
+                )
             time.sleep(TICK)
 
 

@@ -11,7 +11,7 @@ from coord.cli.bench.load import LoadError, Measured
 from coord.cli.bench.scenario import Scenario, run_scenario, znode_fixture
 from coord_client.four_letter_words import monitor
 from tests.bench.ensembles import SIZE, Ensemble, Layout
-from tests.bench.growth.crowd import PATIENCE, Crowd, connected
+from tests.bench.growth.crowd import CROWD_TIMEOUT, Crowd, connected
 from tests.bench.growth.figures import Round
 from tests.bench.growth.trees import write_directories
 from tests.bench.snapshot_servers import TurnCoord, take_snapshot, turns_file
@@ -20,7 +20,7 @@ from tests.bench.turns import Turns
 
 WATCHERS: Final = 1000  # clients that share the watches
 SESSIONS: Final = 64  # sessions of the load, with one outstanding request each
-START_PATIENCE: Final = 300.0  # seconds; three servers load 10⁷ znodes at once
+START_TIMEOUT: Final = 300.0  # seconds; three servers load 10⁷ znodes at once
 POLL_PAUSE: Final = 0.5
 MEGABYTE: Final = 1024 * 1024
 
@@ -37,7 +37,7 @@ class _Coord(TurnCoord):
 def measure(axis: str, size: int, duration: float) -> Round:
     """Return the figures of a new cluster. `duration`: seconds of each load. Raises `LoadError`."""
     clients = {"clients": size, "watches": min(size, WATCHERS)}.get(axis, 0)
-    with Ensemble(_Coord(), size if axis == "members" else SIZE, START_PATIENCE) as ensemble:
+    with Ensemble(_Coord(), size if axis == "members" else SIZE, START_TIMEOUT) as ensemble:
         if axis == "znodes":
             empty = _empty_megabytes()
             with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:  # its end frees the memory
@@ -114,11 +114,11 @@ def _snapshot_gap(ensemble: Ensemble, duration: float) -> float:
 
 def _expire(ensemble: Ensemble) -> float:
     """Wait until all sessions have expired. Return the processor time of all servers for it, in seconds."""
-    before, deadline = ensemble.cpu_seconds(), time.monotonic() + PATIENCE
+    before, deadline = ensemble.cpu_seconds(), time.monotonic() + CROWD_TIMEOUT
     # Probes that gave up may have left a few sessions with a longer timeout.
     while (left := int(monitor(str(ensemble.addresses[ensemble.leader()]))["zk_global_sessions"])) > SESSIONS:
         if time.monotonic() > deadline:
-            raise LoadError(f"{left} sessions have not expired {PATIENCE:g} s after their clients ended")
+            raise LoadError(f"{left} sessions have not expired {CROWD_TIMEOUT:g} s after their clients ended")
         time.sleep(POLL_PAUSE)
     return ensemble.cpu_seconds() - before
 
