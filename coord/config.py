@@ -14,22 +14,22 @@ from coord_protocol.status import OperatorSocketAddress
 MAX_FRAME_BYTES = 1_048_575  # ZooKeeper's jute.maxbuffer default (0xfffff), as clients expect
 
 # Upper limit for `max_frame_bytes`. A command is up to twice as long as its request and is never split between entry
-# batches, and members accept batches of up to 64 MiB (`coord.raft.types.MAX_BATCH_BYTES`).
+# batches, and members accept entry batches of up to 64 MiB (`coord.raft.types.MAX_BATCH_BYTES`).
 LARGEST_FRAME_BYTES = 16 * 1024 * 1024
 
 # Size limit of an entry batch. A batch is sent in one piece, and the leader checks it in one turn.
 MAX_BATCH_BYTES = 512 * 1024
 
-# Memory of our own clients' commands that are not applied yet, about 8,000 small ones. Above this limit the server
-# stops reading from clients until the log catches up. A new request waits until all of them are applied, which takes
-# about 50 ms.
+# Memory limit for the commands of this server's clients that are not applied yet: about 8,000 small commands. Above
+# this limit the server stops reading from clients until the log catches up. A new request waits until all these
+# commands are applied, which takes about 50 ms.
 MAX_OUTSTANDING_BYTES = 5 * 1024 * 1024
 
 MAX_WAITING_BYTES = 256 * 1024 * 1024  # 250 requests of the maximum length
 
-# A snapshot begins when this many bytes of the log were applied since the last one, or as many bytes as the last
-# snapshot has, if it is larger. This limits the log on disk to twice that size, plus a segment of 64 MiB at each end,
-# plus what is written while a snapshot is being saved.
+# A snapshot begins when this many bytes of the log were applied since the previous snapshot. If the previous snapshot
+# is larger than that, its size is the limit. So the log on disk has at most twice that size, plus a segment of 64 MiB
+# at each end, plus the entries that are written while a snapshot is being saved.
 SNAPSHOT_LOG_BYTES = 64 * 1024 * 1024
 
 # Bytes of the log before the newest snapshot that stay in memory. A follower that lags by no more than this receives
@@ -39,13 +39,16 @@ RETAINED_LOG_BYTES = 16 * 1024 * 1024
 
 @dataclass(frozen=True, slots=True)
 class ReplicaConfig:
+    """Settings of one replica. They do not change while the replica runs."""
+
     raft: RaftConfig
 
     client_address: str = ""
     """`host:port` at which clients should connect to this server; published in /zookeeper/config."""
 
     peer_address: str = ""
-    """`host:port` at which other members connect to this server; published there, too. Empty in a cluster of one."""
+    """`host:port` at which other members connect to this server; also published in /zookeeper/config. Empty in a
+    cluster of one."""
 
     operator_socket: OperatorSocketAddress | None = None
     """Socket whose clients are operators; published in the status."""
@@ -57,18 +60,19 @@ class ReplicaConfig:
     """Highest feature level of this release. Tests run other releases with other values."""
 
     tick: float = 0.1
-    """Interval at which keep-alives are collected into one log entry. Our SDK's pings are answered after that."""
+    """Interval at which keep-alives are collected into one log entry. The pings of coord's SDK are answered after that
+    entry is applied."""
 
     turn_budget: float = 0.005
     """Seconds of a turn after which client requests wait for the next turn. Heartbeats are sent between turns."""
 
     max_hold: float = 0.010
-    """Maximum seconds for which a proposal delays the next one while it is uncommitted (`leadership.proposer`). So
-    slow links still have several entry batches in flight."""
+    """Maximum seconds for which the leader holds new commands while its previous proposal is uncommitted
+    (`leadership.proposer`). With this limit, slow links still have several entry batches in flight."""
 
     burst_gap: float = 0.002
-    """Seconds within which the proposals of a burst follow each other (`leadership.proposer`); above 0. Held messages
-    are sent this long after the last proposal, so a write that needs a spare follower can wait as long."""
+    """Maximum seconds between two proposals of a burst (`leadership.proposer`); above 0. The leader sends held messages
+    this long after the last proposal, so a write that needs a spare follower may be delayed by this time."""
 
     min_session_timeout: float = 2.0
     max_session_timeout: float = 60.0
@@ -89,7 +93,7 @@ class ReplicaConfig:
 
     super_digest: str = ""
     """`super:base64(sha1("super:password"))`. A client that proves to know the password passes every ACL and is an
-    operator (`coord.frontend.operators`). Empty: no client can."""
+    operator (`coord.frontend.operators`). Empty: there is no such password."""
 
     closed_root: bool = False
     """Whether a new cluster begins with a closed root, if this member is its first leader (`Tree.close_root`)."""
@@ -101,11 +105,11 @@ class ReplicaConfig:
     """Whether requests that change something are reported as `Audited` events."""
 
     read_only_mode: bool = False
-    """Whether clients that accept it are served possibly stale data while no leader is known
+    """Whether clients that allow read-only sessions are served possibly stale data while no leader is known
     (`coord.frontend.read_only`)."""
 
     member_change_timeout: float = 60.0
-    """Seconds without progress after which a new member that is to become a voter is given up."""
+    """Seconds after which the leader gives up a membership change if a new member makes no progress in catching up."""
 
     link_problem: Callable[[MemberId], str] = lambda member: ""
     """Function that returns why there is no link to a member, or "". Only for messages: no decision depends on it."""
@@ -133,12 +137,13 @@ class ReplicaConfig:
     """Number of znodes encoded into the snapshot in one turn: about a millisecond of work."""
 
     snapshot_piece_bytes: int = PIECE_BYTES
+    """Approximate size limit of a piece of a snapshot, and size of the chunks in which a snapshot is fetched."""
 
     snapshot_piece_pause: float = 0.01
-    """Seconds between the starts of two such turns. Each piece wakes the writing thread, which shares the interpreter
-    with the event loop, so few large pieces cost less than many small ones. Measured with a million znodes and 64
-    writers: 500 znodes every 2 ms reduced the write rate by 28 % for 5 s; 1,500 every 10 ms reduce it by less than 20 %
-    for 7 s."""
+    """Seconds between the starts of two turns that encode a piece of a snapshot. Each piece wakes the writing thread,
+    which shares the interpreter with the event loop, so few large pieces cost less than many small pieces. Measured
+    with a million znodes and 64 writers: 500 znodes every 2 ms reduced the write rate by 28 % for 5 s; 1,500 every 10
+    ms reduce it by less than 20 % for 7 s."""
 
     def __post_init__(self) -> None:
         assert 0 < self.min_session_timeout <= self.max_session_timeout

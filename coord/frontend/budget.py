@@ -24,6 +24,6 @@ class Budget:
 
     @property
     def is_overspent(self) -> bool:
-        """Whether twice the budget is spent, so that even work that should run in one piece must be interrupted. Reads
-        the stopwatch."""
+        """Whether the turn has used twice its budget. Then even work that normally runs in one piece is interrupted.
+        Reads the stopwatch."""
         return self._stopwatch() > self._ends_at + self._seconds

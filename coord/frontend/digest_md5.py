@@ -98,6 +98,7 @@ def _digest(key: bytes, directives: Mapping[str, bytes], purpose: bytes) -> byte
 
 
 def _text(name: bytes) -> str:
+    """Decode a user name as UTF-8, or as Latin-1 if it is not valid UTF-8."""
     try:
         return name.decode()
     except UnicodeDecodeError:

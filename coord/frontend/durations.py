@@ -1,6 +1,6 @@
 """Statistics of repeated durations: totals since the start, and quantiles of recent values.
 
-Adding a value costs a few assignments. Recent values are sorted only when quantiles are requested, which is exact and
+Adding a value takes constant time. Recent values are sorted only when quantiles are requested, which is exact and
 cheaper than sorting every value into histogram buckets.
 """
 
@@ -10,7 +10,7 @@ from typing import Final
 
 from coord_protocol.status import DurationStatistics
 
-NEWEST_KEPT: Final = 512  # enough for a 99th percentile, and sorted in 40 µs
+NEWEST_KEPT: Final = 512  # number of recent values: enough for a 99th percentile, and sorted in 40 µs
 
 
 class Durations:
@@ -38,6 +38,7 @@ class Durations:
         self.greatest = 0.0
 
     def statistics(self) -> DurationStatistics:
+        """Return the totals and the recent quantiles in milliseconds, for the status."""
         p50, p95, p99, p999 = (None if each is None else _ms(each) for each in self.quantiles(0.5, 0.95, 0.99, 0.999))
         return DurationStatistics(
             samples=self.count,

@@ -1,9 +1,9 @@
 """Encoded answers to getChildren, shared by all clients that ask for the same znode.
 
 After a change, all clients that watch a znode list it at once. So the names of many children are kept encoded, in
-chunks, in the order in which the children were created: new ones come last, and a deletion changes one chunk. Updating
-a listing of 300,000 names takes 5 ms, or 20 ms if the names are not in the processor's cache. Encoding them all takes
-75 ms, over several turns.
+chunks, in the order in which the children were created: new children come last, and a deletion changes one chunk.
+Updating a listing of 300,000 names takes 5 ms, or 20 ms if the names are not in the processor's cache. Encoding them
+all takes 75 ms, over several turns.
 """
 
 from collections.abc import Iterable, Sequence
@@ -29,15 +29,16 @@ MAX_ENCODED: Final = 10_000
 """Number of names that one call of `Listings.update` encodes: two or three milliseconds of work."""
 
 ATTEMPTS_PER_SPEEDUP: Final = 50
-"""Number of calls of `Listings.update` for one request after which each call encodes more."""
+"""Number of unsuccessful calls of `Listings.update` for one request after which each call encodes `MAX_ENCODED` more
+names."""
 
-_PATH_BYTES: Final = 8  # for the reference to a path
+_PATH_BYTES: Final = 8  # size of the reference to a path in a chunk's tuple
 
 _LENGTH: Final = Struct(">i")
 _NO_NAMES: Final = _LENGTH.pack(0)
 
 _State = tuple[int, int, int]
-"""Value that changes with every change of a znode's children."""
+"""A znode's `pzxid`, `creates` and `child_count`. This value changes with every change of the znode's children."""
 
 
 class _Chunk(NamedTuple):
@@ -45,8 +46,8 @@ class _Chunk(NamedTuple):
     names: bytes
     """Encoded names of the children."""
     size: int
-    """Memory in bytes. The names are stored twice: here, and joined. The paths count too, because the chunk keeps them
-    in memory after their znodes are deleted."""
+    """Memory in bytes. The names count twice, because `Listing.encoded` keeps a joined copy. The paths count too,
+    because the chunk keeps them in memory after their znodes are deleted."""
 
 
 class Listing:
@@ -56,17 +57,19 @@ class Listing:
         self.path = path
         self.chunks: list[_Chunk] = []
         self.state: _State | None = None
-        """State of the znode whose children `chunks` contains completely; None if children are missing."""
+        """State of the znode at the time for which `chunks` contains all its children; None if the listing is
+        incomplete."""
         self._paths: tuple[_State, list[str]] | None = None
-        """All children of an incomplete listing, and the state of the znode at that time."""
+        """State of the znode and paths of its children at the start of the current pass; None if no pass is in
+        progress."""
         self.passes = 0
-        """Number of passes in a row that ended after the children had changed again."""
+        """Number of consecutive passes over the children that were already out of date when they ended."""
         self._encoded = b""
         """Cached result of `encoded`; empty after a change."""
 
     def encoded(self) -> bytes:
         """Return the names as a vector of strings, in no particular order."""
-        assert self.state is not None, "the listing is complete"
+        assert self.state is not None, "only a complete listing is encoded"
         if not self._encoded:
             count = sum(len(chunk.paths) for chunk in self.chunks)
             self._encoded = b"".join([_LENGTH.pack(count), *(chunk.names for chunk in self.chunks)])
@@ -78,13 +81,14 @@ class Listing:
         return sum(chunk.size for chunk in self.chunks)
 
     def follow(self, znode: Znode, limit: int) -> bool:
-        """Encode the names of new children of `znode`, about `limit`; return whether the listing is complete."""
+        """Bring the listing up to date with the children of `znode`, encoding about `limit` names. Return whether the
+        listing is complete."""
         state = znode.pzxid, znode.creates, znode.child_count
         if state == self.state:
             return True
         self.state = None
         self._encoded = b""
-        if self._paths is None:  # not after each change: a copy in each step would take quadratic time
+        if self._paths is None:  # the paths are copied once per pass: a copy in each step would take quadratic time
             self._paths = state, list(znode.children or ())
         copied, paths = self._paths
         chunks: list[_Chunk] = []
@@ -130,7 +134,8 @@ class Listings:
 
     def __init__(self) -> None:
         self._all = WeakValueDictionary[str, Listing]()
-        """All listings in use, by path. Requests for the same znode share one, even if it is no longer cached."""
+        """All listings in use, by path. Requests for the same znode share one listing, even if it is no longer
+        cached."""
         self._cached: dict[str, tuple[Listing, int]] = {}
         """Listings and their sizes by path, the least recently used first."""
         self._cached_bytes = 0
@@ -143,7 +148,7 @@ class Listings:
         return listing
 
     def update(self, listing: Listing, znode: Znode, attempt: int) -> bool:
-        """Update a listing as far as one turn has time for it; return whether it is complete.
+        """Update a listing for as long as one turn allows; return whether the listing is complete.
 
         `attempt` counts the calls for one request. Later calls do more work, so that the listing gets complete even if
         other clients create and delete children all the time.
@@ -151,7 +156,7 @@ class Listings:
         is_complete = listing.follow(znode, MAX_ENCODED * (1 + listing.passes + attempt // ATTEMPTS_PER_SPEEDUP))
         _, before = self._cached.pop(listing.path, (None, 0))
         self._cached_bytes -= before
-        if is_complete:  # until then, the listing's requests keep it
+        if is_complete:  # an incomplete listing is kept in memory only by its requests
             size = listing.size
             self._cached[listing.path] = listing, size
             self._cached_bytes += size
@@ -166,8 +171,9 @@ def encode_names(path: str, znode: Znode) -> bytes:
     """Return the names of the children of the znode at `path` as a vector of strings, sorted."""
     if not znode.children:
         return _NO_NAMES
-    assert len(znode.children) == znode.child_count, "the znode was not replaced since"
-    # Not sorted as paths: each comparison would read the parent's path, which may have 4,000 characters.
+    assert len(znode.children) == znode.child_count, "the znode is the tree's current version"
+    # The names are sorted, not the paths: each comparison of paths would read the parent's path, which may have 4,000
+    # characters.
     return _LENGTH.pack(znode.child_count) + encode_texts(sorted(_names(path, znode.children)))
 
 

@@ -2,8 +2,8 @@
 
 The server keeps no state between two pages. Sessions and leases are listed by id, and a request names the last id that
 the client has. Paths are listed from the newest to the oldest, and a request names a position, counted from the oldest
-path. New paths come last and deletions only lower positions, so a path that exists all the time is never skipped. It
-may be listed twice. A delete in a multi that fails counts as a deletion and a new path.
+path. New paths come last and deletions only lower positions, so a path that exists during the whole listing is never
+skipped. A path may be listed twice. A delete in a multi that fails counts as a deletion and a new path.
 """
 
 from collections.abc import Iterator
@@ -26,7 +26,7 @@ lease, a page is still shorter than the 1 MiB that all clients accept."""
 
 
 class Page:
-    """One reply to a client. It ends at a limit, but always has at least one item if the list has one."""
+    """One reply to a client. The page ends at a limit, but has at least one item unless the list is empty."""
 
     def __init__(self, machine: Machine, connection: Connection) -> None:
         self._machine = machine
@@ -36,7 +36,8 @@ class Page:
         self._characters = 0
 
     def leases(self, kind: str, after: int, *, with_znodes: bool) -> LeaseListResponse:
-        """Return the first leases of a kind, or with "" of both kinds, whose ids are higher than `after`."""
+        """Return the first leases of `kind` whose ids are higher than `after`. The kind "" selects both sessions and
+        leases."""
         found: list[LeaseInfo] = []
         for lease in self._machine.leases.after(after, kind):
             if found and self._is_full:
@@ -69,8 +70,8 @@ class Page:
 
     def _take(self, paths: dict[str, Any], end: int) -> Iterator[str]:
         """Yield the paths before the position `end`, the newest first, until the page is full."""
-        # A dict has no access by position, so it is entered from the nearer side, in C. An index would avoid this, but
-        # every create and delete would have to update it. The middle of a million paths takes 5 ms (measured).
+        # A dict has no access by position, so `islice` skips paths from the nearer end. An index would avoid this, but
+        # every create and delete would have to update it. Reaching the middle of a million paths takes 5 ms (measured).
         start, newer = max(end - MAX_PAGE_ITEMS, 0), len(paths) - end
         window = reversed(list(islice(paths, start, end))) if start < newer else islice(reversed(paths), newer, None)
         for path in window:

@@ -1,8 +1,9 @@
 """Passwords of sessions and secrets of leases. They are derived and need not be stored.
 
 A password is HMAC-SHA256(cluster secret, id), truncated to the 16 bytes that ZooKeeper's handshake has room for. The
-cluster secret is part of the replicated state; without it a client cannot forge the password of another session. In
-ZooKeeper any client can, because its passwords are derived from the id and a constant.
+cluster secret is part of the replicated state; without the secret a client cannot forge the password of another
+session. In ZooKeeper any client can forge a password, because ZooKeeper's passwords are derived from the id and a
+constant.
 """
 
 import hmac
@@ -14,9 +15,11 @@ SECRET_BYTES = 32
 
 
 def password_of(cluster_secret: bytes, lease: int) -> bytes:
+    """Return the password of a session, or the secret of a lease, with the id `lease`."""
     return hmac.digest(cluster_secret, lease.to_bytes(8, "big", signed=True), "sha256")[:PASSWORD_BYTES]
 
 
 def is_password_of(password: bytes | None, cluster_secret: bytes, lease: int) -> bool:
-    """Compare in constant time, so that the response time reveals nothing."""
+    """Return whether `password` belongs to the session or lease. The comparison takes constant time, so that the
+    response time reveals nothing."""
     return hmac.compare_digest(password or b"", password_of(cluster_secret, lease))

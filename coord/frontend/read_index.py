@@ -1,8 +1,9 @@
 """Linearizable reads with ReadIndex: wait until this server has applied everything that was committed before the
 request (Ongaro's thesis, section 6.4).
 
-All requests of one turn share one round. The answer is an index; the requests continue when this server has applied it.
-Raft drops ReadIndex requests when the leader changes, so an unanswered round is repeated.
+All requests of one turn share one round. Raft answers with a log index. The requests continue when this server has
+applied the log up to that index. Raft drops ReadIndex requests when the leader changes, so an unanswered round is
+repeated.
 """
 
 from collections import deque
@@ -17,18 +18,18 @@ from coord.raft.types import Index
 Waiter = Callable[[Index], None]
 """Callback that is called once, with the confirmed index, when everything up to that index is applied."""
 
-# A round takes a round trip to the leader and another from the leader to a quorum. During an election it takes until
-# there is a new leader. Repeating it costs one message.
+# Seconds after which an unanswered round is repeated. A round takes a round trip to the leader and another from the
+# leader to a quorum. During an election it lasts until there is a new leader. Repeating a round costs one message.
 RETRY_AFTER = 0.25
 
 
 _STEP = 8
-"""Number of waiters called between two checks of the budget. Each may release as many writes as one connection can have
-waiting."""
+"""Number of waiters called between two checks of the budget. The number is small, because one waiter may release all
+waiting writes of a connection."""
 
 
 class IndexSource(Protocol):
-    """Raft, or a reader's link to its member."""
+    """Provider of read indexes, such as Raft. The answer to a request is passed to `ReadIndexWaiters.confirm`."""
 
     def read_index(self, request: int, now: float, /) -> None: ...
 
@@ -40,17 +41,24 @@ class _Round:
 
 
 class ReadIndexWaiters:
+    """Requests that wait for a read index, and then until that index is applied."""
+
     def __init__(self, retry_after: float = RETRY_AFTER) -> None:
         self._retry_after = retry_after
         self._fresh: list[Waiter] = []
+        """Waiters for which the next `ask` requests an index."""
         self._asked: dict[int, _Round] = {}
+        """Unanswered rounds by request number, the oldest first."""
         self._confirmed: list[tuple[Index, list[Waiter]]] = []
+        """Waiters whose index is known, but not applied yet."""
         self._due: deque[tuple[Index, Waiter]] = deque()
+        """Waiters whose index is applied, and that were not called yet."""
         self.is_due = False
         """Whether `release` has left waiters for the next turn."""
         self._next_request = 1
 
     def add(self, waiter: Waiter) -> None:
+        """Call `waiter` when this server has applied everything that is committed now."""
         self._fresh.append(waiter)
 
     def ask(self, source: IndexSource, now: float) -> None:
@@ -92,6 +100,7 @@ class ReadIndexWaiters:
         self.is_due = bool(due)
 
     def next_deadline(self) -> float:
+        """Return the time at which the oldest unanswered round is repeated; infinity if all rounds are answered."""
         return self._oldest() + self._retry_after if self._asked else inf
 
     def _oldest(self) -> float:

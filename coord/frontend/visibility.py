@@ -1,4 +1,4 @@
-"""The rule for paths and names in replies that the client did not name itself: lists of leases, the status, `dump`.
+"""Decide which paths and names a client may see in replies that list them: lists of leases, the status, `dump`.
 
 A client sees a path if it could find the path with getChildren, starting at the root. So it needs READ on every
 ancestor. READ on the parent is not enough: ACLs are not inherited, and a path contains the names of all its ancestors.
@@ -21,7 +21,8 @@ MAX_CHECKED_ENTRIES: Final = 4000
 
 
 class Viewer:
-    """Decides what one reply may show to its client. It caches its decisions, so it is valid for one state only."""
+    """Decides what one reply may show to its client. A viewer caches its decisions, so it must not be used after the
+    tree has changed."""
 
     def __init__(
         self, znodes: Mapping[str, Znode], identities: tuple[Identity, ...] = (), *, is_operator: bool = False
@@ -42,7 +43,8 @@ class Viewer:
 
     @property
     def is_spent(self) -> bool:
-        """Whether the reply should end. Clients choose the depth of paths and the length of ACLs."""
+        """Whether the ACL checks have taken so long that the reply should end. The limit is needed because clients
+        choose the depth of paths and the length of ACLs."""
         return self._checked_entries >= MAX_CHECKED_ENTRIES
 
     def sees(self, path: str) -> bool:
@@ -57,12 +59,13 @@ class Viewer:
         return decision
 
     def sees_place(self, path: str) -> bool:
-        """Like `sees`, for a znode that may have been deleted. Without its parent, the ACLs that hid it are unknown."""
+        """Like `sees`, for a znode that may have been deleted. If its parent is deleted too, the ACLs that hid the path
+        are unknown, and only operators see the path."""
         return self.sees(path) if parent_of(path) in self._znodes else self.sees_as_operator()
 
     def sees_data(self, path: str) -> bool:
         """Return whether the client sees `path`, and has READ on the znode itself."""
-        return self.sees(f"{path}/")  # a child of the znode
+        return self.sees(f"{path}/")  # seeing a child of the znode requires READ on the znode
 
     def sees_leases(self) -> bool:
         """Return whether the client may see names, addresses and metadata of other clients' sessions and leases."""

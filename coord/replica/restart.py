@@ -1,4 +1,4 @@
-"""Reasons for which a server must start again. It does so by itself."""
+"""Errors after which a server restarts itself."""
 
 from coord.raft.types import Index, MemberId
 
@@ -8,14 +8,15 @@ class RestartNeeded(Exception):
 
 
 class AddedAgain(RestartNeeded):
-    """This member was removed and added again while it ran. The others expect its commands from 1 on."""
+    """This member was removed and added again while it ran. The other members expect the sequence numbers of its
+    commands to start at 1 again."""
 
     def __init__(self, member: MemberId) -> None:
         super().__init__(f"member {member} was removed and has been added again while it ran: it starts again")
 
 
 class StateDiverged(RestartNeeded):
-    """The state of this member differs from that of the majority. Its data must not be used any more."""
+    """The state of this member differs from the majority's state. This member's data must not be used any more."""
 
     def __init__(self, index: Index) -> None:
         super().__init__(

@@ -1,7 +1,8 @@
-"""Starts of other members that the stored log contains.
+"""The incarnations of the members, as the log on this member's disk records them.
 
-After a restart, the machine has only the state of the last snapshot until a leader commits again. But before that, this
-member must recognize a member that returns with an old copy of its directory, and would elect with it.
+After a restart, the state machine has only the state of the last snapshot, until a leader commits again. Even before
+that, this member must recognize a peer that returns with an old copy of its data directory. Otherwise the two could
+elect a leader together.
 """
 
 from collections.abc import Iterator, Sequence
@@ -11,6 +12,8 @@ from coord.tree.commands import BATCH_HEAD, BLOCK_HEAD
 
 
 class StoredStarts:
+    """Highest incarnation of each member in the entry batches that were loaded from the disk."""
+
     def __init__(self, batches: Sequence[EntryBatch]) -> None:
         self._end = batches[-1].last if batches else Index(0)
         self._incarnations: dict[int, int] = {}
@@ -20,8 +23,9 @@ class StoredStarts:
                     self._incarnations[member] = max(incarnation, self._incarnations.get(member, 0))
 
     def incarnation_of(self, member: MemberId, applied: int) -> int:
-        """Return the latest start of a member; 0 if the log contains none, or if the machine has applied the log up to
-        `applied` and knows it."""
+        """Return the highest incarnation of `member` in the stored log, or 0 if the log has no command of that member.
+        Also returns 0 once `applied` has reached the end of the stored log, because the state machine then knows the
+        incarnation."""
         return self._incarnations.get(member, 0) if applied < self._end else 0
 
 

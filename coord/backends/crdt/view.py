@@ -24,7 +24,8 @@ from coord_protocol.paths import parent_of
 from coord_protocol.policies import DataType
 
 _ANCESTORS_PER_WORK_UNIT: Final = 16
-"""Number of ancestors whose sizes take as long to update as the rest of a refresh."""
+"""Number of ancestors that count as one unit in `View.work_for`: updating their sizes takes about as long as the rest
+of a refresh."""
 
 _NO_ENTRIES: Final[dict[DeltaId, Entry]] = {}
 
@@ -54,17 +55,20 @@ class View:
         self._entries: dict[str, dict[DeltaId, Entry]] = {}
         """Unmerged entries by path."""
         self._repeated: dict[str, int] = {}
-        """Amount to subtract from each counter: the total of the additions that another delta or the tree has, too."""
+        """Amount to subtract from each counter: the total of the additions that are in a delta and also in another
+        delta or in the tree."""
         self._new: dict[str, Znode] = {}
         """Initial state of each znode that exists only in unmerged deltas."""
         self._new_children: dict[str, dict[str, None]] = {}
         """Paths of the znodes in `_new`, by parent."""
         self._growth: dict[str, int] = {}
-        """Size that the deltas add to each znode, as a value of `size_of`. Shrinking counts only when it is merged."""
+        """Size that the deltas add to each znode, as a value of `size_of`. A delta that shrinks a znode counts as 0
+        until it is merged."""
         self.sizes: dict[str, int] = {}
         """Sum of `_growth` for each subtree, its root included."""
         self._hidden: dict[str, None] = {}
-        """Paths with entries that fit no policy here. The member that sent them may have applied more of the log."""
+        """Paths with entries that fit no policy in this member's tree. The member that sent the entries may have
+        applied more of the log, and know a newer policy."""
 
     # Reading
 
@@ -128,7 +132,8 @@ class View:
         return policies.type_of(path) if policies is not None else None
 
     def _fitting(self, path: str, changed: dict[DeltaId, Entry] = _NO_ENTRIES) -> list[Entry]:
-        """Return the entries of a znode that the log would merge now."""
+        """Return the unmerged entries of a znode that fit its current policy, so that a merge would accept them.
+        `changed` adds or replaces entries."""
         entries = self._entries.get(path, _NO_ENTRIES) | changed
         return [entry for entry in entries.values() if fits_policy(self._machine.tree, path, entry)]
 
@@ -147,7 +152,7 @@ class View:
         self._entries.setdefault(path, {})[id_] = entry
 
     def remove(self, id_: DeltaId, path: str) -> None:
-        """Remove the entry of a delta, if there is one. The caller then calls `refresh_merged`."""
+        """Remove the entry of a delta, if the entry exists. The caller then calls `refresh_merged`."""
         entries = self._entries.get(path, {})
         if entries.pop(id_, None) is not None and not entries:
             del self._entries[path]
@@ -161,7 +166,7 @@ class View:
         appeared: list[str] = []
         self._hidden.pop(path, None)
         is_changed = True
-        while is_changed:  # the parent may appear, disappear or have been merged with its child
+        while is_changed:  # if a znode appears or disappears, its parent may do so too, or may have been merged
             base, entries = self._machine.znodes.get(path), self._fitting(path)
             if len(entries) < len(self._entries.get(path, ())):
                 self._hidden[path] = None

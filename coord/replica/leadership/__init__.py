@@ -6,5 +6,6 @@ Periodic tasks, which the proposer owns:
 
 membership_changes   changes of the cluster's members that operators requested
 expiry               deletion of empty containers and of znodes whose TTL has passed
+state_limit          making the leader's setting the size limit of the state
 upgrades             raising the feature level when all members support it
 """

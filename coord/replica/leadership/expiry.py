@@ -1,8 +1,8 @@
 """Deletion of empty containers and of znodes whose TTL has passed.
 
-The leader looks for them and proposes a command that deletes them. When members apply it, they check each znode again
-(`Znode.is_over`), at the lease clock of the entry batch: a znode that was written or got a child in the meantime stays.
-The same is done in ZooKeeper, once a minute, but by the wall clock.
+The leader looks for such znodes and proposes a command that deletes them. When members apply the command, they check
+each znode again (`Znode.is_over`), at the lease clock of the entry batch: a znode that was written or got a child in
+the meantime stays. ZooKeeper does the same once a minute, but by the wall clock.
 """
 
 from itertools import islice
@@ -16,14 +16,14 @@ MAX_CHECKED_ZNODES: Final = 100
 """Number of znodes checked in one turn. With paths of the maximum length they make a command of 1.6 MB."""
 
 TURN_INTERVAL: Final = 0.001
-"""Seconds between two such turns."""
+"""Seconds between two turns of one search."""
 
 
 class Expiry:
     """Search for expired znodes during one leadership."""
 
     def __init__(self, machine: Machine, now: float, interval: float) -> None:
-        """`interval`: seconds from the end of one search to the start of the next."""
+        """`interval`: seconds from the end of one search to the start of the next search."""
         self._machine = machine
         self._interval = interval
         self._check_at = now + interval
@@ -39,7 +39,8 @@ class Expiry:
         """
         if now < self._check_at:
             return None
-        # Not a copy of the paths: for a million of them, it would take longer than a turn may.
+        # The search rotates the table instead of copying it: a copy of a million paths would take too long for one
+        # turn.
         expirable = self._machine.tree.expirable
         rest = min(self._unchecked or len(expirable), len(expirable))
         paths = list(islice(expirable, min(rest, MAX_CHECKED_ZNODES)))

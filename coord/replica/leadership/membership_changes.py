@@ -4,7 +4,7 @@
   2  They catch up in rounds. Each round replicates what was committed when it began. A new member is ready when a round
      took no longer than an election timeout, so that commits do not have to wait for it once it is a voter (Ongaro's
      thesis, section 4.2.1).
-  3  One joint configuration change makes all requested members voters and takes the votes of the others.
+  3  One joint configuration change makes all requested members voters and takes the vote from all other members.
      A leader that would lose its own vote transfers leadership first.
 
 A new member that makes no progress for `member_change_timeout` is given up, and the old members are restored. A wrong
@@ -32,12 +32,12 @@ from coord.tree.machine import Machine
 from coord.tree.members import Desired, Members
 
 CATCH_UP_TIMEOUT_FACTOR = 10
-"""Multiple of `member_change_timeout` after which a new member is given up that makes progress, but slower than the log
-grows."""
+"""Multiple of `member_change_timeout` after which the leader gives up a new member that does make progress, but more
+slowly than the log grows."""
 
 LEADERSHIP_TRANSFER_ATTEMPTS = 3
-"""Number of attempts to transfer leadership before the leader removes its own vote; it then steps down when that change
-is committed."""
+"""Number of attempts to transfer leadership before the leader removes its own vote; the leader then steps down when
+that change is committed."""
 
 
 class _Newcomer:
@@ -45,12 +45,15 @@ class _Newcomer:
 
     def __init__(self, now: float, goal: int) -> None:
         self.since = now
+        """Time at which the leader began to wait for this member."""
         self.moved_at = now
+        """Time at which the member's `match_index` last increased."""
         self.match_index = 0
         self.goal = goal
         """Commit index at the start of the current round."""
         self.round_since = now
         self.is_ready = False
+        """Whether the member completed its latest round fast enough to become a voter."""
 
     def tick(self, peer: Progress, committed: int, now: float, max_round_seconds: float) -> None:
         if peer.match_index > self.match_index:
@@ -83,10 +86,12 @@ class MembershipChanges:
         """Time since which the change waits only for the unmerged writes of leaving members."""
 
     def tick(self, now: float) -> bytes | None:
-        """Take the next step, at most once per heartbeat interval. Return a command for the log if the step is one."""
+        """Take the next step, at most once per heartbeat interval. Return the command that gives up a change, if the
+        leader has decided that."""
         raft, members = self._raft, self._machine.members
         newest = raft.log.memberships[-1]
-        # A new cluster writes its first configuration without the pause, so that its first clients find it complete.
+        # A new cluster writes its first configuration without the pause, so that its first clients find the
+        # configuration complete.
         is_bootstrap_complete = not newest.index and members.announced.keys() >= set(newest.configuration.members)
         if now < self._next_step_at and not is_bootstrap_complete:
             return None
@@ -106,7 +111,8 @@ class MembershipChanges:
         return None
 
     def _advance(self, desired: Desired, present: Configuration, now: float) -> bytes | None:
-        assert not present.is_joint, "the last step is committed"
+        """Take the next step towards the requested members. Return the command that gives up the change, or None."""
+        assert not present.is_joint, "a step begins only after the previous step is committed"
         assert desired.index >= self._change_index, "changes are made one after another"
         if desired.index != self._change_index:
             self._change_index = desired.index
@@ -139,7 +145,7 @@ class MembershipChanges:
         role = raft.role
         assert isinstance(role, Leader)
         if final.voters != present.voters and not role.can_decide(final.voters):
-            return None  # wait until they have restored their data
+            return None  # wait until the new voters have restored their lost data
         if not self._have_left(desired, present, now):
             return None
         if (
@@ -151,9 +157,9 @@ class MembershipChanges:
         return None
 
     def _have_left(self, desired: Desired, present: Configuration, now: float) -> bool:
-        """Return whether the members that are to be removed have handed over what only they may have: writes to CRDT
-        subtrees (`coord.backends.crdt.exchange`). A forced change does not wait for members that do not answer, and
-        waits for the other members at most `member_change_timeout`."""
+        """Return whether the members that are to be removed have handed over their unmerged writes to CRDT subtrees
+        (`coord.backends.crdt.exchange`). A forced change does not wait for members that do not answer, and waits for
+        the other members at most `member_change_timeout`."""
         silences = self._unmerged(desired, present, now).values()
         if not silences:
             return True
@@ -191,6 +197,8 @@ class MembershipChanges:
         return ""
 
     def _are_ready(self, newcomers: list[MemberId], now: float) -> bool:
+        """Update the progress of the new members. Return whether all of them have caught up and support the cluster's
+        feature level."""
         role = self._raft.role
         assert isinstance(role, Leader)
         committed = self._raft.commit_index
@@ -206,6 +214,8 @@ class MembershipChanges:
         )
 
     def _give_up_on_newcomers(self, desired: Desired, now: float) -> bytes | None:
+        """Return the command that gives up the change if a new member is stalled, too slow or of too old a release;
+        otherwise None."""
         if self._given_up == desired.index:
             return None
         assert self._given_up < desired.index, "changes are made one after another"
@@ -219,6 +229,7 @@ class MembershipChanges:
         return None
 
     def _reason(self, member: MemberId, newcomer: _Newcomer, now: float) -> str:
+        """Return a message for the operator that says why a new member did not become ready."""
         role = self._raft.role
         assert isinstance(role, Leader)
         peer = role.progress[member]
@@ -238,7 +249,7 @@ class MembershipChanges:
         )
 
     def _transfer_leadership(self, desired: Desired, now: float) -> bool:
-        """Transfer leadership to a voter that stays. Return False if there is none."""
+        """Transfer leadership to a voter that stays. Return False if no voter stays."""
         role = self._raft.role
         assert isinstance(role, Leader)
         staying = [peer for peer in role.progress.values() if peer.member in desired.voters]
@@ -255,8 +266,8 @@ class MembershipChanges:
 def _infos(
     wanted: Iterable[MemberInfo], present: Configuration, members: Iterable[MemberId], known: Members
 ) -> tuple[MemberInfo, ...]:
-    """Return the `MemberInfo` of each of `members`: the requested address or else the present or announced one, and the
-    directory that the member announced."""
+    """Return the `MemberInfo` of each of `members`. The address is the requested address, or else the present address,
+    or else the announced address. The directory id is the id that the member announced."""
     requested = {info.member: info for info in wanted}
     infos = []
     for member in sorted(set(members)):

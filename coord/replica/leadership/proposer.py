@@ -6,15 +6,16 @@ proposer is dropped, with all its state, when leadership ends.
 
 The lease clock advances with the local monotonic clock, but by at most `max_step` between two calls of `advance_time`.
 A leader process that was stopped, or a leader that was partitioned, therefore never advances the clock by more than
-that: leases do not expire because of time in which clients could not renew them.
+`max_step` at once. So leases do not expire because of time in which clients could not renew them.
 
 Group commit: blocks are held while the previous entry batch waits for its majority, because the disks are busy anyway.
 The next batch is then fuller, and its Append carries the commit index, which saves each follower a turn.
 
-Bursts: if many proposals follow each other within `burst_gap`, the next Append will probably follow as soon, and can
-carry the commit index as well; for a spare follower, also the last few entries (`coord.raft.leader`). Followers with
-active clients do not wait for it. The leader knows them by their blocks: a member whose clients only read sends a
-keep-alive command in each tick.
+Bursts: if many proposals follow each other within `burst_gap`, another Append will probably follow just as soon. So the
+leader does not send the commit index in a message of its own, but leaves it to that Append. It also holds the last few
+entries for a spare follower (`coord.raft.leader`). Followers with active clients get the commit index at once. The
+leader recognizes these followers by their blocks: even a member whose clients only read sends a keep-alive command in
+each tick.
 """
 
 from collections.abc import Collection
@@ -35,13 +36,17 @@ MAX_HELD_BYTES = 128 * 1024
 """Bytes of held blocks at which they are proposed at once: a larger batch saves nothing."""
 
 MIN_BURST = 16
-"""Score from which proposals are a burst. A recipe, such as a lock, makes fewer proposals in a row."""
+"""Value of `Proposer._burst_score` from which proposals count as a burst. A recipe, such as a lock, makes fewer
+proposals in a row."""
 
 PAUSE_COST = 2
-"""Score that a pause costs for each `burst_gap` of its length. A long burst thus survives a slow sync."""
+"""Amount by which a pause between two proposals lowers the burst score, per `burst_gap` of its length. So one slow sync
+does not end a long burst."""
 
 
 class Proposer:
+    """The leader's queue of commands, and its lease clock. Exists for one term."""
+
     def __init__(
         self, config: ReplicaConfig, raft: Raft, machine: Machine, snapshots: SnapshotWriter, now: float
     ) -> None:
@@ -57,22 +62,29 @@ class Proposer:
         self._state_limit = StateLimit(machine, config.max_state_bytes)
         self._expiry = Expiry(machine, now, config.prune_interval)
         self._clock = machine.clock_ms / 1000
+        """Lease clock in seconds."""
         self._advanced_at = now
+        """Time of the last call of `advance_time`, by the local clock."""
         self._blocks: list[tuple[bytes, int]] = []
+        """Accepted blocks that are not proposed yet, each with its number of commands."""
         self._bytes = 0
         self._proposed_at = -inf
         self._burst_score = 0.0
-        """Rises by 1 with each proposal within `burst_gap` of the previous one, up to twice `MIN_BURST`."""
+        """Rises by 1 with each proposal within `burst_gap` of the previous proposal, up to twice `MIN_BURST`."""
         self.held_until = inf
         """Latest time at which held blocks are proposed, or held messages are sent; infinity if none are held."""
         self.is_disk_full = False
         """Whether to refuse commands that need space (`coord.replica.integrity.disk_space`)."""
         self._last_taken = {member: (origin.incarnation, origin.last_seq) for member, origin in machine.origins.items()}
+        """Incarnation and sequence number of the last accepted command, by member."""
         self._is_lease_due = False
+        """Whether a lease has expired by the lease clock, so that an entry must be proposed even without commands."""
         self._clock_in_flight = machine.clock_ms
-        """The newest proposed clock value. An expiry before it needs no entry of its own."""
+        """Lease clock of the newest proposal, in milliseconds. A lease that expires before that time needs no further
+        entry."""
 
     def advance_time(self, now: float) -> None:
+        """Advance the lease clock by the time since the last call, but by at most `max_clock_step`."""
         step = max(now - self._advanced_at, 0.0)
         self._clock += min(step, self._max_step)
         self._advanced_at = now
@@ -100,7 +112,8 @@ class Proposer:
         return now + max(0.0, (ends_ms + 1) / 1000 - self._clock)
 
     def members_are(self, members: Collection[int]) -> None:
-        """Forget members that were removed. If one of them returns with an empty directory, it counts from 1 again."""
+        """Forget members that were removed. If one of them returns with an empty directory, its sequence numbers start
+        at 1 again."""
         self._last_taken = {member: last for member, last in self._last_taken.items() if member in members}
 
     def accept(self, block: bytes) -> None:
@@ -120,8 +133,8 @@ class Proposer:
         self._bytes += len(block)
 
     def propose(self, now: float, wall_ms: int) -> None:
-        """Propose all accepted blocks, in entry batches of bounded size, or an empty batch if a lease is due. They wait
-        while this is not possible."""
+        """Propose all accepted blocks, in entry batches of bounded size. Without blocks, propose an empty batch if a
+        lease is due. The blocks wait during a leadership transfer, and for group commit."""
         leader = self._leader
         self.held_until = leader.notices_at if now < leader.notices_at else inf
         if not (self._blocks or self._is_lease_due) or not self._raft.can_propose:
@@ -151,7 +164,8 @@ class Proposer:
         self._blocks, self._bytes = [], 0
 
     def _update_burst(self, now: float) -> None:
-        """Add a proposal to the score, and hold the leader's messages in a burst. A full batch ends the burst."""
+        """Add a proposal to the burst score, and hold the leader's notices during a burst. A proposal of
+        `MAX_HELD_BYTES` or more ends the burst."""
         pause = now - self._proposed_at
         if self._bytes >= MAX_HELD_BYTES:
             self._burst_score, self._leader.notices_at = 1.0, now

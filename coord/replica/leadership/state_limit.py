@@ -1,7 +1,7 @@
 """Make the leader's setting `limits.max_state_bytes` the limit of the state.
 
 All members must refuse the same writes, so a member cannot apply its own setting. The limit is part of the replicated
-state (`Tree.max_bytes`), and each leader changes it to its setting.
+state (`Tree.max_bytes`), and each leader changes the limit to its own setting.
 """
 
 from coord.tree import commands
@@ -10,7 +10,7 @@ from coord.tree.machine import Machine
 
 
 class StateLimit:
-    """Changes of the limit during one leadership."""
+    """Keeps the state's size limit equal to this leader's setting. Exists for one term."""
 
     def __init__(self, machine: Machine, max_bytes: int) -> None:
         self._machine = machine

@@ -1,6 +1,6 @@
 """Snapshots of the state machine.
 
-writer       writes snapshots of our own state, and sends them to members that are behind
+writer       writes snapshots of this member's state, and sends them to members that are behind
 installer    receives another member's snapshot and loads it
-disk_work    what both ask the disk to do, and its answers
+disk_work    the requests of the writer and the installer to the disk, and the disk's answers
 """

@@ -1,23 +1,24 @@
 """Snapshot work that a replica requests from its disk, and the answers.
 
-Snapshots are separate files, so this work is not ordered with `Persist` and does not delay the log. It is done in the
-order in which it was requested. Answers come back as inputs.
+Snapshots are separate files, so this work is not ordered with `Persist` and does not delay the log. The disk does the
+work in the order of the requests. Its answers come back as inputs of the replica.
 
   request            answer
   BeginSnapshot      none; begins a snapshot of our own state
   WritePiece         SnapshotWritten, one for each piece
   EndSnapshot        SnapshotSaved, when the file is durable under its final name
-                     The answer to each of these two is SnapshotAbandoned if the disk is full.
+                     If the disk is full, the answer to WritePiece and to EndSnapshot is SnapshotAbandoned.
   ReadChunk          ChunkRead: bytes of a file, for a lagging member or a client
-  BeginReceive       SnapshotReceived: offset from which the file is needed, as a part of it may already be here
-  WriteReceived      SnapshotReceived, one for each
+  BeginReceive       SnapshotReceived: offset from which the file is needed; the disk may have a part of it already
+  WriteReceived      SnapshotReceived, one for each write
   ReadPieces         PiecesRead: pieces of state of a received snapshot, to be loaded
   CutLog             none; deletes log segments that are older than all snapshots
   ReadLogHash        LogHashRead: the log's hash chain at a position; no answer if the log does not have it
   ReadProof          ProofRead: proofs about the history of the log, for a client
 
-A file is identified by the place (log index and term) of its snapshot and by `id`, a random number chosen by the member
-that wrote it: snapshots of the same place on two members contain the same state, but not the same bytes.
+A snapshot file is identified by its log position (index and term) and by `id`, a random number chosen by the member
+that wrote it. The id is needed because two members' snapshots of the same log position contain the same state, but not
+the same bytes.
 """
 
 from collections.abc import Callable
@@ -40,15 +41,20 @@ class BeginSnapshot(msgspec.Struct, frozen=True, gc=False):
 
 
 class WritePiece(msgspec.Struct, frozen=True, gc=False):
+    """Append a piece of the state to the snapshot that is being written."""
+
     data: bytes
 
 
 class EndSnapshot(msgspec.Struct, frozen=True, gc=False):
+    """Complete the snapshot at `log_id`, and make it durable under its final name."""
+
     log_id: LogId
 
 
 class ReadChunk(msgspec.Struct, frozen=True, gc=False):
-    """Read up to `length` bytes from `offset`. If `id` is not that of our file, read from its beginning."""
+    """Read up to `length` bytes from `offset` of the snapshot file at `log_id`. If this member's file has another id
+    than `id`, read from the beginning of the file."""
 
     requester: "MemberId | Reader"
     """The member that asked, or the function that answers a client's request. Returned with the answer."""
@@ -59,14 +65,14 @@ class ReadChunk(msgspec.Struct, frozen=True, gc=False):
 
 
 class BeginReceive(msgspec.Struct, frozen=True, gc=False):
-    """Prepare to receive another member's snapshot file. It replaces a file that is being received."""
+    """Prepare to receive another member's snapshot file. A partly received file of another log position is deleted."""
 
     log_id: LogId
 
 
 class WriteReceived(msgspec.Struct, frozen=True, gc=False):
-    """Write bytes of the file `id`, which is `size` bytes long. If the id differs from the previous one, the file
-    starts again at offset 0."""
+    """Write received bytes of the snapshot file `id`, which is `size` bytes long in total. When the source sends a file
+    with another id, the writes start again at offset 0."""
 
     log_id: LogId
     id: int
@@ -90,14 +96,17 @@ class CutLog(msgspec.Struct, frozen=True, gc=False):
 
 
 class ReadLogHash(msgspec.Struct, frozen=True, gc=False):
+    """Read the log hash at `log_id`, for the comparison with other members' logs."""
+
     log_id: LogId
 
 
 class ReadProof(msgspec.Struct, frozen=True, gc=False):
-    """Prove something about the log up to `committed`. `old_size`, `zxid`: see `HistoryRequest`."""
+    """Compute the proofs that a client has requested about the log up to `committed`. `HistoryRequest` describes
+    `old_size` and `zxid`."""
 
     answer: "Callable[[HistoryProof | Index], None]"
-    """Called with the proof, or with the index up to which the log that it needs is deleted."""
+    """Called with the proof. If the proof needs deleted entries, it is called with the last deleted index instead."""
     committed: Index
     old_size: int
     zxid: int
@@ -118,19 +127,21 @@ SnapshotWork = (
 
 
 class LogHashRead(msgspec.Struct, frozen=True, gc=False):
+    """Answer to `ReadLogHash`."""
+
     log_id: LogId
     log_hash: bytes
 
 
 class ProofRead(msgspec.Struct, frozen=True, gc=False):
-    """Answer to `question`: the proof, or the index up to which the log that it needs is deleted."""
+    """Answer to `question`. If the proof needs deleted entries, `proof` is the last deleted index instead."""
 
     question: ReadProof
     proof: HistoryProof | Index
 
 
 class SnapshotWritten(msgspec.Struct, frozen=True, gc=False):
-    """Another piece is written, but not necessarily durable. There is room for one more."""
+    """The disk has written one more piece, which is not necessarily durable yet. The writer may send the next piece."""
 
     log_id: LogId
 
@@ -141,12 +152,12 @@ class SnapshotSaved(msgspec.Struct, frozen=True, gc=False):
     log_id: LogId
     size: int
     keeps_from: LogId
-    """Place of the older of the two snapshots that are kept. This disk does not need the log before it. BEGINNING while
-    there is only one snapshot."""
+    """Log position of the older of the two snapshots that the disk keeps. The log before that position is no longer
+    needed. BEGINNING while there is only one snapshot."""
 
 
 class SnapshotAbandoned(msgspec.Struct, frozen=True, gc=False):
-    """The disk is full. What was written of the snapshot is deleted."""
+    """The disk is full, and has deleted the unfinished snapshot."""
 
     log_id: LogId
 
@@ -164,11 +175,11 @@ class ChunkRead(msgspec.Struct, frozen=True, gc=False):
 
 
 class SnapshotReceived(msgspec.Struct, frozen=True, gc=False):
-    """State of the received file: all bytes before `offset` are here. `is_whole`: the file is complete, checked,
-    durable and has its final name.
+    """Progress of the snapshot file that is being received: the disk has all bytes before `offset`. `is_whole`: the
+    file is complete, checked, durable and has its final name.
 
-    An id of 0 means that nothing is here yet. A file that cannot be used is deleted: `offset` is 0 again, and `refusal`
-    contains the reason.
+    An id of 0 means that the disk has no part of the file yet. A file that cannot be used is deleted: `offset` is 0
+    again, and `refusal` contains the reason.
     """
 
     log_id: LogId
@@ -177,11 +188,12 @@ class SnapshotReceived(msgspec.Struct, frozen=True, gc=False):
     is_whole: bool
     refusal: str = ""
     is_start: bool = False
-    """Whether this answers `BeginReceive`. Answers to earlier writes may still arrive before it."""
+    """Whether this is the answer to `BeginReceive`. Answers to the writes of an earlier transfer may still arrive
+    before that answer."""
 
 
 class PiecesRead(msgspec.Struct, frozen=True, gc=False):
-    """Pieces of state. `next_offset` is 0 after the last piece."""
+    """Answer to `ReadPieces`. `next_offset` is the offset for the next request, or 0 after the last piece."""
 
     log_id: LogId
     pieces: list[bytes]

@@ -1,15 +1,15 @@
 """Receive and install another member's snapshot, when this server lags so far behind that the log entries it needs are
 deleted.
 
-  offered     the leader announces the place of its snapshot (`raft.follower`)
+  offered     the leader announces the log position of its snapshot (`raft.follower`)
   asked       our disk checks which part of that file it already has: after a crash the transfer continues
   fetched     we request the file chunk by chunk, a few at a time, so that we control the rate; log entries still arrive
-  loaded      the file is complete, checked and durable; its state is built beside the present one, a piece per turn
+  loaded      the file is complete, checked and durable; its state is built beside the old state, a piece per turn
   installed   log and state are replaced in one turn
 
 A snapshot contains only committed entries, so a snapshot from any member stays valid. A transfer that makes progress is
-therefore not aborted when another leader offers another snapshot. If it makes no progress, the next offer is accepted.
-If the file turns out to be damaged or unusable, the next offer is accepted only after `REFUSAL_PAUSE`.
+therefore not aborted when another leader offers another snapshot. If the transfer makes no progress, the next offer is
+accepted. If the file turns out to be damaged or unusable, the next offer is accepted only after `REFUSAL_PAUSE`.
 """
 
 from collections.abc import Callable
@@ -32,11 +32,14 @@ from coord.tree.snapshots import Loader
 from coord.tree.state import ReplicatedState
 
 CHUNKS_UNDER_WAY = 4
+"""Maximum number of chunks that are requested from the source and not yet written to the disk."""
 
-REFUSAL_PAUSE = 10.0  # seconds; a whole file was transferred in vain, and the next one may be no better
+REFUSAL_PAUSE = 10.0  # seconds; a whole file was transferred in vain, and the next file may be no better
 
 
 class SnapshotInstaller:
+    """Fetches the snapshot that the leader offers, and loads its state."""
+
     def __init__(self, config: ReplicaConfig, raft: Raft, on_event: Callable[[Event], None]) -> None:
         self._on_event = on_event
         self._feature_level = config.feature_level
@@ -44,25 +47,28 @@ class SnapshotInstaller:
         self._resend_timeout = config.resend_after
         self._raft = raft
         self.log_id = BEGINNING
-        """Place of the snapshot that is being received; BEGINNING if there is none."""
+        """Log position of the snapshot that is being received; BEGINNING if there is none."""
         self.source = MemberId(0)
+        """Member that sends the snapshot. Valid only while `is_under_way`."""
         self._id = 0
+        """Id of the snapshot file; 0 if not known yet."""
         self.size = 0
-        """Size of its file in bytes; 0 if not known yet."""
+        """Size of the snapshot file in bytes; 0 if not known yet."""
         self.written = 0
         """Bytes of the file that our disk has."""
         self._arrived = 0
         """Contiguous bytes that have arrived, from the beginning of the file."""
         self._asked = 0
-        """Bytes that were requested."""
+        """Offset in the file up to which chunks were requested."""
         self._is_fetching = False
         self._moved_at = 0.0
-        """Time of the last progress."""
+        """Time at which the transfer last made progress."""
         self._asked_at = 0.0
         """Time when chunks were last requested again because there was no progress."""
         self._paused_until = float("-inf")
         """No offer is accepted before this time, because a snapshot was refused."""
         self._loader: Loader | None = None
+        """Builds the state from the snapshot's pieces; None until the file is complete."""
         self.is_read = False
         """Whether the loader has all pieces."""
         self._work: list[SnapshotWork] = []
@@ -97,7 +103,7 @@ class SnapshotInstaller:
         if now >= max(self._asked_at, self._moved_at) + self._resend_timeout:
             self._asked = self._arrived  # requests or answers were lost
             self._asked_at = now
-        assert self.written <= self._arrived <= self._asked, "bytes are requested, arrive, and are written"
+        assert self.written <= self._arrived <= self._asked, "a byte is written only after it has arrived"
         fetches = []
         # The size of the file is not known before the first chunk.
         limit = min(self.written + CHUNKS_UNDER_WAY * self._chunk_bytes, self.size or self._arrived + 1)
@@ -119,7 +125,7 @@ class SnapshotInstaller:
     def take_state(self) -> ReplicatedState | None:
         """Return the state at `log_id` once it is loaded; this ends the installation. Called once per turn while
         `is_read`."""
-        assert self._loader is not None, "it has all pieces"
+        assert self._loader is not None, "the state is taken only after all pieces were read"
         state = self._loader.finish_some()
         if state is not None:
             self._reset()
@@ -152,7 +158,7 @@ class SnapshotInstaller:
             self.written = received.offset
 
     def on_chunk(self, sender: MemberId, chunk: SnapshotChunk) -> None:
-        """Handle a chunk of the file. A chunk that does not follow the previous one is dropped and requested again
+        """Handle a chunk of the file. A chunk that does not follow the previous chunk is dropped and requested again
         later."""
         if sender != self.source or chunk.log_id != self.log_id or not self._is_fetching:
             return

@@ -1,16 +1,17 @@
 """Write snapshots of this server's state, and send them to lagging members.
 
-A snapshot is the state after exactly one entry batch of the log. It starts as a frozen view of the state
-(`coord.tree.snapshots`), which is made over several turns, in which nothing is applied. The view is then encoded piece
-by piece, one piece per turn, after all clients of that turn were answered and with a pause between pieces. This costs
-about a millisecond per turn, however large the state is. When the snapshot is durable under its final name, the log
-before the older of the two kept snapshots is deleted, in memory and on disk.
+A snapshot is the state at the end of an entry batch. The writer first makes a frozen view of the state
+(`coord.tree.snapshots`). That takes several turns, in which no entry is applied. The writer then encodes the view, at
+most one piece per turn, after the clients of that turn were answered and with a pause between pieces. This costs about
+a millisecond per turn, however large the state is. When the snapshot is durable under its final name, the log on disk
+is deleted up to the older of the two kept snapshots, and the log in memory is shortened.
 
-A snapshot begins when `snapshot_log_bytes` of the log were applied since the last one, or as many bytes as the last one
-has, if it is larger. The cost of snapshots is therefore at most that of the log itself. `request` begins one at once.
+A snapshot begins when `snapshot_log_bytes` of the log were applied since the previous snapshot. If the previous
+snapshot is larger than that, its size is the limit. So snapshots never cost more than the log itself. `request` begins
+a snapshot at once.
 
-While a member fetches the newest snapshot, no new one begins, because the log after the fetched snapshot must still
-exist when the transfer is complete. The exception: the log has grown to four times the usual limit.
+While a member fetches the newest snapshot, no new snapshot begins, because the log after the fetched snapshot must
+still exist when the transfer is complete. The exception: the log has grown to four times the usual limit.
 """
 
 from collections.abc import Callable
@@ -38,13 +39,14 @@ from coord.replica.snapshots.disk_work import (
 from coord.tree.machine import Machine
 from coord.tree.snapshots import Frozen
 
-PIECES_UNDER_WAY = 8  # pieces not yet written by the disk; limits the memory for a snapshot
+PIECES_UNDER_WAY = 8  # pieces that the disk has not written yet; limits the memory that a snapshot needs
 
-MAX_COMPACTED_BATCHES = 5000  # entry batches dropped per turn: a millisecond
+MAX_COMPACTED_BATCHES = 5000  # entry batches that one turn removes from the log in memory: a millisecond of work
 
 TRANSFER_TIMEOUT = 2.0  # seconds after a member's last request for a chunk until the transfer counts as aborted
 MAX_LOG_GROWTH_FACTOR = 4
-RETRY_AFTER = 5.0  # seconds after a snapshot that did not fit on the disk
+"""Multiple of the usual log size at which a snapshot begins even while a member fetches the newest snapshot."""
+RETRY_AFTER = 5.0  # seconds until the next attempt, after a snapshot did not fit on the disk
 
 _SECTOR = 512  # bytes that the shortest write takes in the files of the log
 
@@ -56,6 +58,9 @@ Waiter = Callable[[LogId], None]
 
 
 class SnapshotWriter:
+    """Decides when this member takes a snapshot, encodes it piece by piece, and reads snapshot files for other members
+    and for backups."""
+
     def __init__(
         self, config: ReplicaConfig, raft: Raft, machine: Machine, newest: LogId, on_event: Callable[[Event], None]
     ) -> None:
@@ -64,7 +69,7 @@ class SnapshotWriter:
         self._machine = machine
         self._on_event = on_event
         self.newest = newest
-        """Place of the newest snapshot; BEGINNING if there is none."""
+        """Log position of the newest snapshot; BEGINNING if there is none."""
         self.size = 0
         """Size of the newest snapshot in bytes; 0 if this process did not write it."""
         self.durations = Durations()
@@ -75,29 +80,34 @@ class SnapshotWriter:
         self._log_bytes_frozen = 0
         """The part of `_log_bytes` that the snapshot being written contains."""
         self._frozen: Frozen | None = None
+        """View of the state that is being encoded; None if no snapshot is being encoded."""
         self._log_id = newest
-        """Place of the snapshot being written."""
+        """Log position of the snapshot being written."""
         self.is_freezing = False
-        """Whether the view is being copied. No entry batch may be applied meanwhile."""
+        """Whether the state is being copied into the frozen view. No entry batch may be applied meanwhile."""
         self._pieces_under_way = 0
         self._next_piece_at = -inf
         self._is_ending = False
+        """Whether all pieces are encoded, and the writer waits for `SnapshotSaved`."""
         self._retry_at = -inf
         """Time before which no snapshot begins, because the disk was full."""
         self._compact_until = newest.index
-        """Index up to which the log in memory may be dropped; BEFORE_FIRST if nothing is to be dropped. The stored log
-        begins before the newest snapshot."""
+        """Index up to which entries may be removed from the log in memory; BEFORE_FIRST if there is nothing to remove.
+        It starts at the newest snapshot, because the log that was loaded from the disk begins before that snapshot."""
         self._kept_bytes = config.retained_log_bytes
-        """Bytes of the log that stay in memory then."""
+        """Size in bytes at which `_compact_log` stops shortening the log in memory."""
         self._waiting: list[Waiter] = []
+        """Waiters that need a snapshot which has not begun yet."""
         self._served: list[Waiter] = []
         """Waiters that the snapshot being written will serve."""
         self.fetched_at: dict[MemberId, float] = {}
         """Time when each member last requested a chunk of a snapshot. All clients share the key `CLIENTS`."""
         self._work: list[SnapshotWork] = []
         self.chunks: list[tuple[MemberId, SnapshotChunk]] = []
+        """Chunks of snapshot files to send in this turn, each with its receiver."""
         self._previous = newest
-        """Place of the snapshot before the newest, which is also kept; that of the newest if no other is known."""
+        """Log position of the previous snapshot, which the disk also keeps. Equal to `newest` if no previous snapshot
+        is known."""
 
     def applied(self, size: int) -> None:
         """Count an applied entry batch of `size` bytes."""
@@ -105,12 +115,14 @@ class SnapshotWriter:
         self._log_bytes += size
 
     def stored(self, values: dict[bytes, bytes]) -> None:
-        """Count values of this member alone. They fill the same files as entries, and only a snapshot frees these."""
+        """Count local values (`Persist.values`) towards the next snapshot. They fill the log's files as entries do, and
+        these files can be deleted only after a snapshot."""
         if size := sum(len(key) + len(value) for key, value in values.items() if key != COMMITTED):
             self._log_bytes += max(size, _SECTOR)
 
     def request(self, waiter: Waiter) -> None:
-        """Begin a snapshot now, unless the newest one contains everything applied."""
+        """Call `waiter` when a durable snapshot contains everything that is applied now. Begins a snapshot if the
+        newest one is older."""
         if self._machine.applied_index <= self.newest.index:
             waiter(self.newest)
         else:
@@ -124,13 +136,14 @@ class SnapshotWriter:
         self._work.append(ReadChunk(member, fetch.log_id, fetch.id, fetch.offset, fetch.length))
 
     def read(self, index: int, id_: int, offset: int, length: int, reader: Reader, now: float) -> None:
-        """Read bytes of the newest snapshot file, or the one before it, for a client. While clients read, no new
-        snapshot replaces these, as with `lend`."""
+        """Read bytes of the newest or the previous snapshot file for a client. While clients read, the next snapshot is
+        delayed, as it is for `lend`."""
         self.fetched_at[CLIENTS] = now
         log_id = next((log_id for log_id in (self.newest, self._previous) if log_id.index == index), BEGINNING)
         self._work.append(ReadChunk(reader, log_id, id_, offset, length))
 
     def on_read(self, read: ChunkRead) -> None:
+        """Pass bytes that the disk has read to the client or the member that requested them."""
         if callable(read.requester):
             read.requester(read)
         else:
@@ -157,6 +170,7 @@ class SnapshotWriter:
         return self._next_piece_at if has_room else inf
 
     def take_work(self, now: float) -> list[SnapshotWork]:
+        """Take the next step of the snapshot and of the log's compaction. Return the new requests for the disk."""
         if self._frozen is None:
             if not self._is_ending and self._is_due(now):
                 self._begun_at = now
@@ -183,7 +197,7 @@ class SnapshotWriter:
         return now >= fetched_at + TRANSFER_TIMEOUT or self._log_bytes >= MAX_LOG_GROWTH_FACTOR * due
 
     def _begin(self) -> None:
-        assert not self._pieces_under_way, "one snapshot is written at a time"
+        assert not self._pieces_under_way, "only one snapshot is written at a time"
         machine = self._machine
         index = Index(machine.applied_index)
         self._log_id = LogId(index, self._raft.log.term_at(index))
@@ -205,7 +219,7 @@ class SnapshotWriter:
             self._is_ending = True
             self._work.append(EndSnapshot(self._log_id))
         else:
-            assert self._pieces_under_way < PIECES_UNDER_WAY, "the disk has room"
+            assert self._pieces_under_way < PIECES_UNDER_WAY, "a piece is encoded only if the disk's queue has room"
             self._pieces_under_way += 1
             self._work.append(WritePiece(piece))
 
@@ -217,8 +231,8 @@ class SnapshotWriter:
 
     def on_saved(self, saved: SnapshotSaved, now: float) -> None:
         if saved.log_id != self._log_id or not self._is_ending:
-            return  # given up, because another member's snapshot was installed meanwhile
-        assert self._frozen is None, "the last piece was written before"
+            return  # this snapshot was abandoned, because another member's snapshot was installed meanwhile
+        assert self._frozen is None, "a snapshot is saved only after its last piece was encoded"
         assert self._log_bytes >= self._log_bytes_frozen, "bytes of the log are counted once"
         self._is_ending = False
         self._log_bytes -= self._log_bytes_frozen
@@ -230,13 +244,13 @@ class SnapshotWriter:
             waiter(saved.log_id)
 
     def on_abandoned(self, log_id: LogId, now: float) -> None:
-        """Try again later, because the disk is full."""
+        """Abandon the snapshot, because the disk is full. The next attempt is after `RETRY_AFTER`."""
         if log_id == self._log_id and (self._frozen is not None or self._is_ending):
             self._drop()
             self._retry_at = now + RETRY_AFTER
 
     def _drop(self) -> None:
-        """Forget the snapshot that is being written. Its waiters wait for the next one."""
+        """Forget the snapshot that is being written. Its waiters wait for the next snapshot."""
         self._frozen = None
         self.is_freezing = self._is_ending = False
         self._pieces_under_way = 0
@@ -266,7 +280,8 @@ class SnapshotWriter:
         self._work.append(CutLog(saved.keeps_from.index))
 
     def _compact_log(self) -> None:
-        """Drop the oldest batches of the log in memory while more than `_kept_bytes` are kept."""
+        """Remove some of the oldest entry batches from the log in memory, as long as the log is larger than
+        `_kept_bytes`."""
         log = self._raft.log
         surplus = log.size - self._kept_bytes
         index = log.start.index
@@ -275,7 +290,7 @@ class SnapshotWriter:
                 break
             surplus -= len(batch.data)
             index = batch.last
-        assert index <= max(self._compact_until, log.start.index), "the newest snapshot contains what is dropped"
+        assert index <= max(self._compact_until, log.start.index), "only entries of a snapshot are removed"
         if index > log.start.index:
             self._raft.compact(index)
         else:
