@@ -10,4 +10,6 @@ multi       encoding of transactions
 extensions  opcodes from 1000 on: status, leases, named sessions, requests of operators
 status      the JSON document about a server and its cluster
 frames      lengths, headers, special xids
+policies    policies of subtrees: read consistency, chain and CRDT
+history     Merkle proofs about the log
 """

@@ -27,8 +27,9 @@ class Address(NamedTuple):
     def parse(cls, text: str, default_port: int | None = None, lowest_port: int = 1) -> Address:
         """Parse HOST:PORT. Raises `LocalProtocolError`.
 
-        `default_port`: port if `text` has none. `lowest_port`: 0 for an address to listen on, because the kernel then
-        chooses a port. An IPv6 address needs brackets if the port may be omitted: `::1:5` would be ambiguous.
+        `default_port` is used if `text` has no port. Pass 0 as `lowest_port` for an address to listen on, where port 0
+        lets the kernel choose a port. An IPv6 address needs brackets if the port may be omitted: `::1:5` would be
+        ambiguous.
 
         >>> Address.parse("db1:2181"), Address.parse("[::1]", default_port=2181), str(Address.parse("::1:2181"))
         (Address(host='db1', port=2181), Address(host='::1', port=2181), '[::1]:2181')

@@ -1,11 +1,12 @@
-"""The error for arguments of a wrong type.
+"""Checks and error messages for arguments of a wrong type.
 
 Requests are not checked in advance: `jute` and `paths` look for the wrong argument after they have failed to use it.
 """
 
 
 def wrong_type(name: str, value: object, expected: str) -> TypeError:
-    """Return the error for an argument. It does not show the value, which may be large or secret.
+    """Return the error for an argument of a wrong type. The message does not show the value, which may be large or
+    secret.
 
     >>> wrong_type("data", "text", "bytes")
     TypeError('data must be bytes, not str: use data.encode()')

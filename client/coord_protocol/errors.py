@@ -98,7 +98,7 @@ class CoordError(PicklableError):
     def __str__(self) -> str:
         """Return the message in one line, safe for logs and terminals.
 
-        Attributes such as `path` have no escapes.
+        Control characters are escaped in the message, but not in attributes such as `path`.
         """
         return printable(super().__str__())
 
@@ -114,7 +114,8 @@ class ApiError(CoordError):
     """Index of the refused operation of a transaction, from 0; None outside of transactions."""
 
     def __init__(self, path: str = "", detail: str = "", *, summary: str = "") -> None:
-        """`summary`: replaces the summary of the class where that text would mislead."""
+        """Build the message from `path`, the summary and `detail`. Pass `summary` where the class's own summary would
+        mislead."""
         summary = summary or self.summary
         text = f"{summary}: {detail}" if detail else summary
         super().__init__(f"{path}: {text}" if path else text)
@@ -129,7 +130,7 @@ class SystemFault(ApiError):
 
 
 class RuntimeInconsistency(ApiError):
-    """The operation was not applied. Result of all operations of a transaction after the refused one."""
+    """The operation was not applied, because an earlier operation of its transaction was refused."""
 
     code = Code.RUNTIME_INCONSISTENCY
     summary = "not tried, because an earlier operation was refused"
@@ -153,7 +154,8 @@ class MarshallingError(ApiError):
 
 
 class TooManyItems(MarshallingError):
-    """The request has more elements than a server of coord decodes. This limits the time for decoding."""
+    """The request has more elements than a server of coord decodes. The limit bounds the time that a server spends on
+    decoding."""
 
     def __init__(self, limit: str) -> None:
         """`limit`: name and value of the exceeded limit."""
@@ -257,7 +259,7 @@ class NotEmpty(ApiError):
 
 
 class InvalidCallback(ApiError):
-    """A code that only other clients use; no server sends it."""
+    """An error code that only ZooKeeper's own client libraries use; no server sends it."""
 
     code = Code.INVALID_CALLBACK
     summary = "invalid callback"
@@ -281,7 +283,7 @@ class AuthFailed(ApiError):
 
 
 class SessionMoved(ApiError):
-    """The session has a newer connection; this one cannot write any more."""
+    """The session has a newer connection, so the old connection cannot write any more."""
 
     code = Code.SESSION_MOVED
     summary = "the session has moved to another connection"
@@ -309,7 +311,8 @@ class NoWatcher(ApiError):
 
 
 class RequestTimeout(ApiError):
-    """The server had no quorum within its timeout. The only answer that leaves the outcome unknown."""
+    """The server had no quorum within its timeout. This is the only `ApiError` after which the request may have been
+    applied."""
 
     code = Code.REQUEST_TIMEOUT
     definite = False
@@ -389,7 +392,7 @@ class ProofUnavailable(ExtensionError):
 
 
 class StaleState(ExtensionError):
-    """The server's state is older than the read allows; the text tells its age."""
+    """The server's state is older than the read allows. The message contains the age of the state."""
 
     code = Code.STALE_STATE
     summary = "too old"
@@ -428,7 +431,8 @@ class OperationTimeout(CoordError):
 
 
 class SessionExpired(CoordError):
-    """The session has ended, with its ephemeral znodes and locks. `definite` as in `ConnectionLost`."""
+    """The session has ended, with its ephemeral znodes and locks. `definite` is True only if the request had no
+    effect."""
 
     code = Code.SESSION_EXPIRED
 
@@ -482,7 +486,7 @@ class PermitsDiffer(LockError):
 
 
 class LockLost(LockError):
-    """The lock was lost while the body ran, so the body was cancelled. Another client may hold the lock now."""
+    """The lock was lost, so the body of its `with` block was cancelled. Another client may hold the lock now."""
 
 
 class StaleToken(CoordError):
@@ -499,14 +503,14 @@ class StaleToken(CoordError):
 
 
 class LeaseLost(CoordError):
-    """The lease ended while the body ran, or could not be renewed in time, so the body was cancelled.
+    """The lease ended or could not be renewed in time, so the body of its `with` block was cancelled.
 
-    Its znodes are deleted, or may be. Other clients may have created them again since.
+    The lease's znodes may have been deleted. Other clients may have created them again since.
     """
 
 
 class ProtocolError(CoordError):
-    """Bug on one side of the connection."""
+    """The client or the server has violated the protocol, which indicates a bug."""
 
     code = Code.MARSHALLING_ERROR
 
@@ -529,7 +533,8 @@ class FrameTooLarge(RemoteProtocolError):
         self.length = length
         self.limit = limit
         self.frames = frames
-        """Complete frames before this one in the same piece of data; the receiver must still handle them."""
+        """Complete frames that preceded the invalid length in the same piece of data; the receiver must still handle
+        them."""
 
 
 _ERRORS: Final[dict[int, type[CoordError]]] = {
@@ -588,7 +593,7 @@ def error_for(code: int, path: str = "", detail: str = "") -> CoordError:
         return ApiError(path, detail or f"error code {code}")
     if issubclass(error, ApiError):
         return error(path, detail)
-    # The other classes have no path. As the server answered, the request had no effect.
+    # Errors outside of `ApiError` have no path. Because the server answered, the request had no effect.
     failure = error()
     failure.definite = True
     return failure

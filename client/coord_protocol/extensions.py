@@ -1,9 +1,9 @@
 """Extensions of ZooKeeper's protocol: status, leases, named sessions, and requests of operators.
 
 A client must not probe for extensions, as ZooKeeper closes the connection after an unknown opcode. They are negotiated
-in the handshake: the client sends `protocol_version` = EXTENSIONS_VERSION. ZooKeeper ignores that and answers 0; coord
-answers EXTENSIONS_VERSION, but 0 to clients that sent 0. Users and plain clients can read the read-only znode
-EXTENSIONS_PATH.
+in the handshake: the client sends `protocol_version` = EXTENSIONS_VERSION. ZooKeeper ignores this field and answers 0.
+coord answers EXTENSIONS_VERSION to such a client, and 0 to a client that sent 0. Users and plain clients can read the
+read-only znode EXTENSIONS_PATH.
 
     1001 status            StatusRequest            StatusResponse
     1010 leaseGrant        LeaseGrantRequest        LeaseGrantResponse
@@ -53,7 +53,8 @@ def _decode_cursor(frame: bytes, offset: int) -> tuple[int, int]:
 
 
 Cursor = Annotated[int, Custom(_CURSOR.pack, _decode_cursor)]
-"""Place at which a list continues; 0 for its first page. The request for a first page may end before this field."""
+"""Position at which a paged list continues; 0 for its first page. The request for a first page may end before this
+field."""
 
 
 class StatusRequest(Record):
@@ -61,13 +62,13 @@ class StatusRequest(Record):
 
 
 class StatusResponse(Record):
-    """`json`: see `coord_protocol.status`."""
+    """The server's status. `json` is a `coord_protocol.status.ServerStatus` as a JSON document."""
 
     json: ustring
 
 
 class LeaseGrantRequest(Record):
-    """Grant a lease. `lease_id` 0 asks for a new one."""
+    """Grant a lease. A `lease_id` of 0 asks for a new lease."""
 
     ttl_ms: int64
     name: ustring
@@ -76,7 +77,8 @@ class LeaseGrantRequest(Record):
 
 
 class LeaseGrantResponse(Record):
-    """`secret`: 16 bytes; every client that knows it may keep the lease alive, use it and revoke it."""
+    """The granted lease. `secret` has 16 bytes. Every client that knows the secret may keep the lease alive, create
+    znodes with it, and revoke it."""
 
     lease_id: int64
     ttl_ms: int64
@@ -89,7 +91,8 @@ class LeaseAndSecret(Record):
 
 
 MAX_LEASES_PER_REQUEST: Final = 2000
-"""Limit for one `LeaseKeepAliveRequest`: the server checks each secret, which takes some microseconds."""
+"""Maximum number of leases in one `LeaseKeepAliveRequest`: the server checks each secret, which takes some
+microseconds."""
 
 
 class LeaseKeepAliveRequest(Record):
@@ -112,7 +115,8 @@ class LeaseRevokeRequest(Record):
 
 
 class LeaseInfoRequest(Record):
-    """`before`: `older_znodes` of the previous page."""
+    """Ask for a lease or session, with one page of its znodes. `before` is `LeaseInfo.older_znodes` of the previous
+    page."""
 
     lease_id: int64
     before: Cursor
@@ -145,7 +149,8 @@ class LeaseInfo(Record):
 
 
 class LeaseListRequest(Record):
-    """`kind`: "lease", "session", or "" for both. `after`: last id of the previous page."""
+    """List one page of leases. `kind` is "lease", "session", or "" for both. `after` is the last id of the previous
+    page."""
 
     kind: ustring
     after: Cursor
@@ -160,14 +165,15 @@ class LeaseListResponse(Record):
 
 
 class ChildrenPageRequest(Record):
-    """List one page of a znode's children, the newest first. `before`: `older` of the previous page."""
+    """List one page of a znode's children, the newest first. `before` is `ChildrenPage.older` of the previous page."""
 
     path: pathname
     before: Cursor
 
 
 class ChildrenPage(Record):
-    """`older`: position at which the next page begins; 0 after the last page. A later page may repeat names."""
+    """One page of a znode's children. `older` is the position at which the next page begins, or 0 after the last page.
+    A later page may repeat names."""
 
     names: list[ustring]
     older: int32
@@ -185,7 +191,7 @@ class CreateWithLeaseRequest(Record):
 
 
 class NameSessionRequest(Record):
-    """Name the connection's session. Lists show this as the holder's name."""
+    """Name the connection's session. Lists of sessions show this name."""
 
     name: ustring
 
@@ -193,8 +199,8 @@ class NameSessionRequest(Record):
 class EndLeaseRequest(Record):
     """End any lease or session without its secret. Requires operator rights.
 
-    A lease ends as if revoked, a session as if closed. Operators have authenticated as `super`, or are connected
-    through the server's socket for operators. Path and name of that socket are in the server's status as
+    A lease ends as if it were revoked, and a session as if it were closed. Operators have authenticated as `super`, or
+    are connected through the server's socket for operators. Path and name of that socket are in the server's status as
     `operator_socket`. Other clients get `NotOperator`.
     """
 
@@ -208,8 +214,8 @@ class SnapshotRequest(Record):
 class SnapshotResponse(Record):
     """The snapshot is durable, and contains everything that was applied before the request.
 
-    `zxid`: last zxid in the snapshot. If it is not higher than before, the newest snapshot was up to date already.
-    `file_bytes`: size of the file; 0 if this server has not written it since its start.
+    `zxid`: last zxid in the snapshot. If this zxid is not higher than before the request, the newest snapshot was up to
+    date already. `file_bytes`: size of the file; 0 if this server has not written it since its start.
     """
 
     zxid: int64
@@ -225,7 +231,8 @@ class JoiningMember(Record):
 
 
 class ChangeMembersRequest(Record):
-    """Change the cluster's members. Requires operator rights (`NotOperator`). Answered when the change has begun.
+    """Change the cluster's members. Requires operator rights (`NotOperator`). The server answers when the change has
+    begun.
 
     `version`: index of the configuration to change; -1 for any. `needs_hand_over`: whether to give up the change if a
     leaving member cannot hand over its writes to CRDT subtrees; None for older clients, whose record ends before it.
@@ -240,7 +247,7 @@ class ChangeMembersRequest(Record):
 class TransferLeadershipRequest(Record):
     """Transfer leadership to `member`, or with 0 to any other voter. Requires operator rights.
 
-    Only the leader accepts it. Answered when the transfer has begun.
+    Only the leader accepts this request. It answers when the transfer has begun.
     """
 
     member: int32
@@ -249,8 +256,9 @@ class TransferLeadershipRequest(Record):
 class ReadSnapshotRequest(Record):
     """Read a part of a snapshot's file, for a backup. Requires operator rights (`NotOperator`).
 
-    `zxid`: last zxid in the snapshot, which must be the newest or the one before. `file_id`: id of the file from which
-    the bytes before `offset` were read; 0 for none. `length`: maximum number of bytes; the server may send fewer.
+    `zxid`: last zxid in the snapshot, which must be the server's newest or second newest snapshot. `file_id`: id of the
+    file from which the bytes before `offset` were read; 0 for none. `length`: maximum number of bytes; the server may
+    send fewer.
     """
 
     zxid: int64
@@ -262,8 +270,9 @@ class ReadSnapshotRequest(Record):
 class ReadSnapshotResponse(Record):
     """A part of a snapshot's file. The file has its own checksums.
 
-    `file_bytes` is 0 if the snapshot does not exist any more, or if this is another server. If `offset` is 0 and
-    `file_id` is not the requested one, the snapshot is now in another file, and `data` is the beginning of that file.
+    `file_bytes` is 0 if the snapshot does not exist any more, or if the client has reconnected to a server that does
+    not have it. If `offset` is 0 and `file_id` is not the requested one, the snapshot is now in another file, and
+    `data` is the beginning of that file.
     """
 
     file_id: int64
@@ -275,8 +284,8 @@ class ReadSnapshotResponse(Record):
 class ReadLogRequest(Record):
     """Read the log entries that were applied after a given entry, for a backup. Requires operator rights.
 
-    `zxid`, `term`: those of the given entry, which must be the last of an entry batch. `max_bytes`: approximate size of
-    the answer, which has at least one entry batch if there is one.
+    `zxid` and `term` identify the given entry, which must be the last of an entry batch. `max_bytes`: approximate size
+    of the answer, which has at least one entry batch if there is one.
     """
 
     zxid: int64
@@ -312,8 +321,9 @@ class ReadLogResponse(Record):
 class HistoryRequest(Record):
     """Prove that the log was only appended to (`coord_protocol.history`).
 
-    `old_size`: size of an earlier head, which the proof extends; 0 for none. `zxid`: a write whose place in the history
-    is to be proven; 0 for none. The server answers `ProofUnavailable` if it has deleted the log that the proof needs.
+    `old_size`: size of an earlier head, which the proof extends; 0 for none. `zxid`: a write whose inclusion in the
+    history is to be proven; 0 for none. The server answers `ProofUnavailable` if it has deleted the log that the proof
+    needs.
     """
 
     old_size: int64
@@ -323,10 +333,10 @@ class HistoryRequest(Record):
 class HistoryProof(Record):
     """Current head of the history, with the requested proofs. `consistency` and `inclusion` are concatenated hashes.
 
-    `zxid`, `tree_size`, `root`: see `HistoryHead`. `consistency`: proof that the older history is a part of this
-    one; empty if that is longer. `leaf`: number of the entry batch that contains the write, or -1 if the history does
-    not have it.
-    `first_zxid`, `last_zxid`, `term`, `digest`: see `Batch`. `inclusion`: proof that the history contains this batch.
+    `zxid`, `tree_size`, `root`: see `HistoryHead`. `consistency`: proof that the current history extends the older
+    history; empty if the older history is longer. `leaf`: number of the entry batch that contains the write, or -1 if
+    the history does not have it. `first_zxid`, `last_zxid`, `term`, `digest`: see `Batch`. `inclusion`: proof that the
+    history contains this batch.
     """
 
     zxid: int64
@@ -357,7 +367,7 @@ def _decode_type(frame: bytes, offset: int) -> tuple[DataType | None, int]:
 
 
 OptionalDataType = Annotated[DataType | None, Custom(_encode_type, _decode_type)]
-"""One byte, or nothing: 0 counter, 1 max, 2 register, 3 set."""
+"""A CRDT data type as one byte, or no byte for None: 0 counter, 1 max, 2 register, 3 set."""
 
 
 class CrdtRequest(Record):
@@ -365,11 +375,12 @@ class CrdtRequest(Record):
     if necessary. A write needs the permission READ, too, because the response contains data.
 
     `client`, `number`: random id of the client's connection, and the number of this addition to a counter on it. If the
-    connection is lost before the reply, the client sends the same request on the next one, and it counts once. `first`:
-    the client had the replies to all additions with lower numbers when it made this request, or no longer waited.
+    connection is lost before the reply, the client sends the same request on its next connection, and the addition
+    counts once. `first`: the client had the replies to all additions with lower numbers when it made this request, or
+    had stopped waiting for them.
 
-    `seen`: the value of an earlier response; texts that other clients have written to a register since are not
-    replaced. Null replaces everything that the server shows.
+    `seen`: `CrdtResponse.seen` of an earlier response. A write to a register does not replace the texts that other
+    clients have written since that response. With null, the write replaces all texts that the server shows.
 
     `type`: the request is refused unless the subtree has this type.
     """
@@ -391,7 +402,7 @@ class CrdtResponse(Record):
 
 
 class FreshnessRequest(Record):
-    """Check the server that answers the next request of this connection, which is a read.
+    """Ask the server to check how recent its state is, before it answers the read that follows on this connection.
 
     `check`: a `ConsistencyCheck`. `max_age_ms`: highest accepted age of the server's state (`StaleState`); -1 for any.
     """
@@ -401,7 +412,7 @@ class FreshnessRequest(Record):
 
 
 class ConsistencyCheck(IntEnum):
-    """Demand on the server that answers a read."""
+    """The check that a server makes for a `FreshnessRequest`, according to the consistency of the read."""
 
     ANY = 0
     LINEARIZABLE = 1
@@ -411,8 +422,8 @@ class ConsistencyCheck(IntEnum):
 
 
 class Freshness(Record):
-    """Member id of the server, and the age of its state in milliseconds: the time since it had all committed writes, as
-    far as a leader has told it; -1 if it has not heard from a leader since its start."""
+    """Member id of the server, and the age of its state in milliseconds: the time since the server last had all writes
+    that a leader reported as committed. The age is -1 if the server has not heard from a leader since its start."""
 
     member: int32
     age_ms: int64
@@ -424,8 +435,8 @@ _BATCH_FIELDS = Struct(">qqq?")
 def check_of_batch(first: int, count: int, term: int, is_configuration: bool, data: bytes) -> int:
     """Return the CRC-32 of an entry batch.
 
-    TCP's own checksum does not detect one in 65,536 damaged packets, and a backup is needed when all other copies are
-    lost.
+    Backups need this checksum: TCP's own checksum misses one in 65,536 damaged packets, and a backup is only used when
+    all other copies are lost.
     """
     return crc32(data, crc32(_BATCH_FIELDS.pack(first, count, term, is_configuration)))
 

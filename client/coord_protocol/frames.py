@@ -41,7 +41,7 @@ class FrameSplitter:
         self.max_bytes = max_bytes
         self._rest = bytearray()
         self._needed = 4
-        """Number of bytes in `_rest` that completes the next length or frame."""
+        """Length that `_rest` must reach to contain the next length field or the next whole frame."""
 
     def feed(self, data: bytes) -> list[bytes]:
         """Return the frames that `data` completes, without their lengths.

@@ -4,8 +4,8 @@ The tree is that of RFC 6962, section 2.1, and the verification follows RFC 9162
 batches that the cluster has committed, in the order of the log. `HistoryHead` identifies such a tree: two logs with the
 same head have the same batches.
 
-A leaf contains no data of clients, but a hash of the log's hash chain up to this batch. The chain itself stays secret:
-a client that knows it could test guesses about the data of others.
+A leaf contains no data of clients, but a hash of the log's hash chain up to this batch. The value of the hash chain
+stays secret: a client that knows it could test guesses about the data of other clients.
 """
 
 from __future__ import annotations
@@ -23,10 +23,10 @@ _PARTS: Final = 3
 
 
 class Batch(NamedTuple):
-    """An entry batch in the tree."""
+    """An entry batch of the log, as a leaf of the Merkle tree."""
 
     first: int
-    """Zxid of its first entry."""
+    """Zxid of the batch's first entry. `last` is the zxid of its last entry."""
 
     last: int
     term: int
@@ -70,17 +70,18 @@ class HistoryHead(NamedTuple):
 
 
 def leaf_hash(first: int, last: int, term: int, digest: bytes) -> bytes:
-    """Return the hash of a leaf. Arguments: see `Batch`."""
+    """Return the hash of a leaf. The arguments are the fields of a `Batch`."""
     return hashlib.sha256(b"\0" + _LEAF.pack(first, last, term, digest)).digest()
 
 
 def node_hash(left: bytes, right: bytes) -> bytes:
+    """Return the hash of an inner node from the hashes of its children."""
     return hashlib.sha256(b"\1" + left + right).digest()
 
 
 def is_included(leaf: int, batch: Batch, size: int, root: bytes, path: Sequence[bytes]) -> bool:
-    """Whether the tree with this size and root has the batch as leaf number `leaf`, counted from 0 (RFC 9162,
-    2.1.3.2)."""
+    """Return whether `path` proves that the tree with this size and root has the batch as leaf number `leaf`, counted
+    from 0 (RFC 9162, 2.1.3.2)."""
     if not 0 <= leaf < size:
         return False
     node, last = leaf, size - 1
@@ -99,13 +100,14 @@ def is_included(leaf: int, batch: Batch, size: int, root: bytes, path: Sequence[
 
 
 def is_extension(old_size: int, old_root: bytes, size: int, root: bytes, path: Sequence[bytes]) -> bool:
-    """Whether the tree with this size and root begins with all leaves of the older tree (RFC 9162, 2.1.4.2)."""
+    """Return whether `path` proves that the tree with this size and root begins with all leaves of the older tree (RFC
+    9162, 2.1.4.2)."""
     if old_size == size:
         return not path and old_root == root
     if not 0 < old_size < size:
         return False
     hashes = list(path)
-    if not old_size & (old_size - 1):  # the old tree is complete, so its root is a node of the new one
+    if not old_size & (old_size - 1):  # the old tree is complete, so its root is a node of the new tree
         hashes.insert(0, old_root)
     if not hashes:
         return False

@@ -14,7 +14,7 @@ length, vectors with their count; -1 means null. A null vector is read as an emp
 
 The codec of a class is generated as source code, compiled and added to the class at its first use. Consecutive fields
 of fixed size become one `struct`, which also contains the length of a string that follows them. Decoders do not trust
-lengths: each is compared with the number of remaining bytes before memory is allocated.
+lengths: each length is compared with the number of remaining bytes before memory is allocated.
 """
 
 from collections.abc import Callable, Sequence
@@ -43,7 +43,11 @@ class Fixed(NamedTuple):
 
 
 class Counted(NamedTuple):
-    """Bytes after their length. `text`: UTF-8. `nullable`: -1 means None, or "" for text; else -1 is an error."""
+    """A field that consists of a length and that many bytes.
+
+    If `text` is true, the bytes are a string in UTF-8. If `nullable` is true, the length -1 is read as None, or as ""
+    for text. Otherwise the length -1 is an error.
+    """
 
     text: bool
     nullable: bool
@@ -80,7 +84,7 @@ _DECODE_FAILED: Final = "except struct_error: refuse(cls, frame, o)"
 _ENCODE_FAILED: Final = "except (struct_error, TypeError, AttributeError) as e: _refuse_values(self, e)"
 
 
-# The encoded length of a text of up to 127 bytes, as text.
+# The length prefixes of texts of up to 127 bytes, as strings, so that they can be joined with the texts.
 _LENGTHS: Final = tuple("\0\0\0" + chr(length) for length in range(128))
 
 _pack_length: Final = Struct(">i").pack
@@ -209,7 +213,8 @@ def _guarded(body: list[str], handler: str) -> list[str]:
 
 
 def _as_buffer(name: str, value: object) -> bytes:
-    """Convert a value that is not `bytes`. The `len` of other buffers counts items, which may have several bytes."""
+    """Convert the value of a buffer field to `bytes`, or raise `TypeError`. The conversion is needed because the `len`
+    of a memoryview counts items, which may have several bytes."""
     if isinstance(value, bytes | bytearray | memoryview):
         return bytes(value)
     raise wrong_type(name, value, "bytes")
@@ -253,7 +258,7 @@ def _wire_of(hint: Any) -> Wire:
         return wire
     assert isinstance(hint, type), f"not a type of the wire: {hint}"
     assert issubclass(hint, Record), f"not a type of the wire: {hint}"
-    compile_codec(hint)  # now, else the codec would keep the placeholder methods
+    compile_codec(hint)  # otherwise the outer record's codec would keep the placeholder methods
     return Custom(hint.encode, hint.decode_from)
 
 
@@ -264,7 +269,7 @@ class _Decoder:
         self.scope = scope
         self.lines: list[str] = []
         self.run: list[tuple[str, str]] = []
-        """Fixed-size fields since the last statement, as struct letter and variable."""
+        """Fixed-size fields that `read_run` will unpack with one struct, each as its struct letter and its variable."""
 
     def source(self, declared: dict[str, Any]) -> list[str]:
         for name, hint in declared.items():
@@ -310,7 +315,7 @@ class _Decoder:
     def vector(self, name: str, element: Any) -> None:
         self.run.append(("i", "n"))
         self.read_run()
-        # The smallest element has one byte, so a count above the remaining bytes is invalid. Checked before allocation.
+        # An element has at least one byte, so a count above the number of remaining bytes is invalid.
         self.lines += ["if n > size - o: refuse(cls, frame, o)", f"{name} = []"]
         inner = _Decoder(self.scope)
         inner.field("item", element)
@@ -408,6 +413,7 @@ def _joined(pieces: list[str]) -> str:
 
 
 def _constant(scope: dict[str, Any], value: Any) -> str:
+    """Add a value to the globals of the generated code, and return its name there."""
     name = f"_{len(scope)}"
     scope[name] = value
     return name

@@ -1,14 +1,14 @@
 """Encoding of multi (14) and multiRead (22), in both directions.
 
 Each operation and each result has a header (type, done, err); a header with `done` ends the list. The answer to a
-refused multi has error code 0 in the reply's header, like a successful one, but each result is an error: 0 before the
-refused operation, the error code for that operation, and RUNTIME_INCONSISTENCY after it. In a multiRead, each operation
-has its own error.
+refused multi has error code 0 in the reply's header, like the answer to a successful multi, but each result is an
+error: 0 before the refused operation, the error code for that operation, and RUNTIME_INCONSISTENCY after it. In a
+multiRead, each operation has its own error.
 
-Rules for valid operations are those of ZooKeeper 3.9 (`MultiOperationRecord`; before 3.9.0, a create2 was answered as a
-create, see ZOOKEEPER-4026). The flags, not the opcode, decide between create and createContainer. createTTL without a
-TTL flag becomes create. These do not decode: a create with unknown flags or a TTL flag, a read in a multi, and a write
-in a multiRead.
+The rules for valid operations are the same as in ZooKeeper 3.9 (`MultiOperationRecord`; before 3.9.0, a create2 was
+answered as a create, see ZOOKEEPER-4026). The flags, not the opcode, decide between create and createContainer.
+createTTL without a TTL flag becomes create. These operations raise `MarshallingError`: a create with unknown flags or a
+TTL flag, a read in a multi, and a write in a multiRead.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -40,7 +40,8 @@ _CODE: Final = Struct(">i")
 END: Final = _HEADER.pack(-1, True, -1)
 
 MAX_OPERATIONS: Final = 10_000
-"""Maximum of operations in one request, counting additional ACL entries; decoding them takes about 30 ms."""
+"""Maximum number of operations in one request. Each ACL entry after a create's first entry counts as an operation.
+Decoding this many operations takes about 30 ms."""
 
 _WRITES: Final[dict[int, tuple[OpCode, type[Record]]]] = {
     opcode: (opcode, record)
@@ -117,6 +118,7 @@ def _decode_operations(
 
 
 def _normalize_create(opcode: OpCode, create: CreateRequest | CreateTTLRequest) -> Operation:
+    """Return the opcode and the record that ZooKeeper uses for a create in a multi; see the module's docstring."""
     flags = create.flags
     if isinstance(create, CreateTTLRequest):
         if flags in _TTL_FLAGS:
@@ -153,12 +155,14 @@ def encode_result(opcode: int, body: bytes = b"") -> bytes:
 
 
 def encode_error_result(code: int) -> bytes:
-    """Return the encoded result of an operation that was refused, or not applied because another one was refused."""
+    """Return the encoded result of an operation that was refused, or not applied because another operation was
+    refused."""
     return _HEADER.pack(-1, False, code) + _CODE.pack(code)
 
 
 def encode_multi_failure(count: int, culprit: int, code: int) -> bytes:
-    """Return the body of the answer to a multi of `count` operations, of which the one at `culprit` was refused."""
+    """Return the body of the answer to a refused multi of `count` operations. `culprit` is the index of the refused
+    operation."""
     before, after = encode_error_result(Code.OK), encode_error_result(Code.RUNTIME_INCONSISTENCY)
     return before * culprit + encode_error_result(code) + after * (count - culprit - 1) + END
 

@@ -106,7 +106,8 @@ def with_sequence(path: str, counter: int) -> str:
 def sequence_of(path: str) -> int | None:
     """Return the number at the end of a sequential znode's name; None if there is none.
 
-    Counters above 2^31 wrap to negative numbers. These look like names that end in a dash, so the result is positive.
+    Counters from 2^31 on wrap to negative numbers. Their minus sign cannot be told from a dash at the end of the name,
+    so the result is never negative.
 
     >>> sequence_of("/q/n-0000000007"), sequence_of("/q/n")
     (7, None)

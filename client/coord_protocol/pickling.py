@@ -1,4 +1,4 @@
-"""Base class of exceptions that can pass from one process to another."""
+"""Base class of exceptions that can be pickled, and so passed from one process to another."""
 
 
 class PicklableError(Exception):

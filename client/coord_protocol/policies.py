@@ -24,8 +24,8 @@ from coord_protocol.errors import Code, LocalProtocolError
 POLICY_PATH: Final = "/zookeeper/policy"
 
 MAX_SUBTREE_DEPTH: Final = 16
-"""Maximum number of components in the path of a subtree with a policy or a quota. Each write looks at so many of its
-ancestors."""
+"""Maximum number of components in the path of a subtree with a policy or a quota. Each write looks up at most this many
+ancestors of its znode."""
 
 MAX_SUBTREE_LENGTH: Final = 512
 """Maximum number of characters in the path of a subtree with a policy or a quota."""
@@ -37,21 +37,23 @@ _SYSTEM_RULE: Final = (
 
 
 class SubtreeConsistency(StrEnum):
-    """Guarantee for the reads of one subtree."""
+    """Read consistency of a subtree: how recent the data is that its reads return."""
 
     SESSION = "session"
-    """A client sees its own writes, and never an older state than before; the default. Any server answers alone."""
+    """The default: a client sees its own writes, and never an older state than before. A server answers without asking
+    another server."""
 
     ANY = "any"
-    """Also servers without a quorum answer, to clients that accept read-only servers. With a quorum, as above."""
+    """Servers without a quorum also answer, to clients that accept read-only servers. With a quorum, this is the same
+    as `SESSION`."""
 
     LINEARIZABLE = "linearizable"
-    """A client sees all writes that any client was told before the read began. Each server asks the leader, once for
-    all reads of a turn. Without a quorum there is no answer."""
+    """A read sees all writes that were acknowledged to any client before the read began. Each server asks the leader,
+    once for all reads of a turn. Without a quorum there is no answer."""
 
 
 class DataType(StrEnum):
-    """What the znodes of a CRDT subtree (`kind=crdt`) contain.
+    """Type of the data in the znodes of a CRDT subtree (`kind=crdt`).
 
     Each server accepts writes alone, also without a quorum, and the servers merge them later. Concurrent writes do
     not overwrite each other.
@@ -92,7 +94,11 @@ class Policy(NamedTuple):
         return f"reads={self.reads}"
 
     def may_contain(self, inner: "Policy") -> bool:
-        """Return whether a subtree with this policy may contain a subtree with the policy `inner`."""
+        """Return whether a subtree with this policy may contain a subtree with the policy `inner`.
+
+        A CRDT subtree cannot be inside a CRDT or chain subtree, and cannot contain a chain or linearizable subtree. The
+        cluster enforces this rule, and clients use it to name the conflicting policy.
+        """
         if inner.type is not None:
             return self.type is None and not self.is_chain
         return self.type is None or not (inner.is_chain or inner.reads is SubtreeConsistency.LINEARIZABLE)
@@ -120,7 +126,8 @@ def parse_policy(text: str) -> Policy:
 
 
 def type_mismatch(expected: DataType | None, actual: DataType | None) -> str:
-    """Return why a request for the CRDT type `expected` is refused in a subtree of the type `actual`; "" if it is not.
+    """Return why a request for the CRDT type `expected` is refused in a subtree of the type `actual`. Return "" if the
+    request is not refused.
 
     `expected` is None for a request that accepts any type. `actual` is None outside of CRDT subtrees.
 

@@ -1,4 +1,4 @@
-"""Values from other clients and servers, as terminals and logs may show them.
+"""Make values from other clients and servers safe to show in terminals and logs.
 
 Any client can choose the names of znodes, sessions and leases, and their data. These texts may contain control
 sequences for a terminal (`\\x1b]0;…`), a newline that fakes a line in a log, or characters that change the writing

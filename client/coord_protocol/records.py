@@ -115,7 +115,8 @@ def decode_acls(frame: bytes, offset: int) -> tuple[tuple[ACL, ...], int]:
 
 
 def decode_few_acls(frame: bytes, offset: int) -> tuple[tuple[ACL, ...], int]:
-    """Like `decode_acls`, for requests: raises `TooManyItems` above `MAX_ACL_ENTRIES`."""
+    """Decode the ACL of a request as `decode_acls` does. Raises `TooManyItems` if it has more than `MAX_ACL_ENTRIES`
+    entries."""
     if not frame.startswith(OPEN_ACL_BYTES, offset) and len(frame) >= offset + 4:
         (count,) = _COUNT.unpack_from(frame, offset)
         if count > MAX_ACL_ENTRIES:
@@ -140,7 +141,8 @@ RequestAclsField = Annotated[tuple[ACL, ...], Custom(encode_acls, decode_few_acl
 
 
 class EventType(IntEnum):
-    """Type of a watch event. Only clients create NONE and those from 5 on; servers never send them."""
+    """Type of a watch event. NONE and the `…_WATCH_REMOVED` types are created only by clients; servers never send
+    them."""
 
     NONE = -1
     CREATED = 1

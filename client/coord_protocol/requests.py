@@ -11,7 +11,7 @@ from coord_protocol.records import AclsField, ClientInfo, RequestAclsField, Stat
 
 
 class OpCode(IntEnum):
-    """Type of a request: those of ZooKeeper's `ZooDefs.OpCode`, and coord's from 1000 on."""
+    """Type of a request: the opcodes of ZooKeeper's `ZooDefs.OpCode`, and coord's extensions from 1000 on."""
 
     ERROR = -1
     NOTIFICATION = 0
@@ -111,12 +111,13 @@ def _decode_flag(frame: bytes, offset: int) -> tuple[bool | None, int]:
 
 
 OptionalFlag = Annotated[bool | None, Custom(_encode_flag, _decode_flag)]
+"""A boolean at the end of a record; None if the record ends before it."""
 
 
 class ConnectRequest(Record):
     """First packet of a connection, without a header.
 
-    `read_only` is None for clients up to 3.3, whose record ends before it; they get an answer in the same form.
+    `read_only` is None for clients up to 3.3, whose record ends before this field. Their answer omits the field too.
     `protocol_version` is 0 for ZooKeeper's clients; for coord's, see `extensions.py`.
     """
 
@@ -221,7 +222,8 @@ class GetACLResponse(Record):
 
 
 class SetACLRequest(Record):
-    """`version` is compared with `Stat.aversion`. A null path is read as "", as in `SetDataRequest`."""
+    """Request for setACL. `version` is compared with `Stat.aversion`. A null path is read as "", as in
+    `SetDataRequest`."""
 
     path: ustring
     acl: RequestAclsField
@@ -277,21 +279,21 @@ class ReconfigRequest(Record):
 
 
 class CheckWatchesRequest(Record):
-    """`type` is a `WatcherType`."""
+    """Request for checkWatches. `type` is a `WatcherType`."""
 
     path: pathname
     type: int32
 
 
 class RemoveWatchesRequest(Record):
-    """`type` is a `WatcherType`."""
+    """Request for removeWatches. `type` is a `WatcherType`."""
 
     path: ustring
     type: int32
 
 
 class AddWatchRequest(Record):
-    """`mode` is an `AddWatchMode`."""
+    """Request for addWatch. `mode` is an `AddWatchMode`."""
 
     path: ustring
     mode: int32

@@ -5,10 +5,11 @@ On the wire it is a JSON document. Each record is an object, and the names of it
     {"member": 1, "role": "leader", …, "snapshot": {"index": 4120, "bytes": 81920}, "members": {"1": {…}, "2": {…}}, …}
 
 Servers and clients of different releases work together. So unknown keys are ignored, and an unknown word is read as
-`UNKNOWN`. A missing key is an error unless its field has a default: a new field needs one.
+`UNKNOWN`. A missing key is an error unless its field has a default: a new field needs a default.
 
-Numbers of sessions, leases and znodes are those of the cluster, everything else is that of the server. Counters start
-with the server; to compute a rate, divide the difference of two values by the difference of `uptime_s`.
+The numbers of sessions, leases and znodes describe the cluster. All other values describe the server that answers.
+Counters start at 0 when the server starts; to compute a rate, divide the difference of two values by the difference of
+`uptime_s`.
 """
 
 import json
@@ -45,13 +46,13 @@ class Role(StrEnum):
     """A server that waits to be added to a cluster."""
 
     REMOVED = "removed"
-    """The newest configuration that the server knows does not contain it."""
+    """A server that is not a member in the newest configuration that it knows."""
 
     UNKNOWN = "unknown"
 
 
 class Part(StrEnum):
-    """Part of a member in the cluster's configuration."""
+    """Whether a member votes, according to the cluster's configuration."""
 
     VOTER = "voter"
     LEARNER = "learner"
@@ -68,7 +69,7 @@ class ReaderState(StrEnum):
     SERVING = "serving"
 
     LAGGING = "lagging"
-    """It gets no new clients, and is replaced unless it catches up."""
+    """The reader is behind the main process. It gets no new clients, and is replaced unless it catches up."""
 
     RESTARTING = "restarting"
     UNKNOWN = "unknown"
@@ -149,12 +150,13 @@ class FeatureLevelStatus:
     """Feature levels, which let two releases work together during an upgrade."""
 
     in_force: int
+    """The feature level that is active in the cluster."""
 
     known: int
-    """Highest level that the server supports."""
+    """Highest feature level that the server supports."""
 
     waits_for: tuple[int, ...] = ()
-    """Members that prevent a higher level. Only the leader knows them."""
+    """Members that prevent a higher feature level, because they have not announced it. Only the leader reports them."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -183,7 +185,7 @@ class MemberStatus:
     """Round-trip time of the newest heartbeat that the member answered."""
 
     silent_ms: int | None = None
-    """Time since the member's last answer."""
+    """Time since the member's last answer to the leader."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -207,7 +209,7 @@ class SubtreeStatus:
     path: str
 
     policy: str
-    """For example "kind=crdt type=counter"."""
+    """The policy as text, for example "kind=crdt type=counter"."""
 
     unmerged: int = 0
     """Number of entries of this subtree that the server has, and that the log does not contain yet. An entry is the
@@ -228,7 +230,8 @@ class ChainStatus:
     """Whether the server holds a valid read lease. Without one, each read of a chain subtree asks a majority."""
 
     dirty: int
-    """Number of log entries, up to the server's last chain write, that it does not know all of `members` to have."""
+    """Number of log entries, up to the server's last chain write, for which the server does not yet know that all
+    `members` have them."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -237,27 +240,28 @@ class ReaderStatus:
     continue over the restarts of a reader."""
 
     number: int
-    """1, 2, …; a new process keeps the number."""
+    """Number of the reader: 1, 2, …. A process that replaces a reader keeps the number."""
 
     pid: int | None
-    """None while it restarts."""
+    """Process id; None while the reader restarts."""
 
     state: ReaderState
 
     lag_ms: int
-    """Time by which it is behind its member, in steps of 250 ms."""
+    """Time by which the reader is behind the main process, in steps of 250 ms."""
 
     connections: int
 
     restarts: int
-    """Number of its processes that failed or could not be started. A replacement after a snapshot is not counted."""
+    """Number of the reader's processes that failed or could not be started. A replacement after a snapshot is not
+    counted."""
 
     reported_s: float
     """The server's `uptime_s` at which the reader measured the following fields; use it for exact rates. A serving
     reader reports every 250 ms."""
 
     applied_index: int
-    """0 before the first report of a process."""
+    """Index of the last entry that the reader has applied; 0 before the first report of a process."""
 
     watches: int
 
@@ -265,7 +269,7 @@ class ReaderStatus:
     """Number of received requests."""
 
     cpu_s: float
-    """Processor time."""
+    """Processor time that the reader has used."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -296,8 +300,8 @@ class OperatorSocketAddress:
     """Path to connect to."""
 
     name: str
-    """Path that the socket was bound to, which may not exist any more. It is random, so that clients can tell this
-    socket from that of a server in another container, which may have the same `path`."""
+    """Path that the socket was bound to, which may not exist any more. It is random, so that clients can distinguish
+    this socket from the socket of a server in another container, which may have the same `path`."""
 
     listeners: tuple[str, ...] = ()
     """`IP:PORT` of the server's client ports, as they are bound. Clients read them through this socket, to check that
@@ -336,19 +340,19 @@ class ServerStatus:
     znodes: int
 
     state_bytes: int = 0
-    """Counted memory of all znodes and leases."""
+    """Memory of all znodes and plain leases, as the limit of the state counts it."""
 
     max_state_bytes: int = 0
     """Limit of `state_bytes`; 0 if the server does not report it."""
 
     connections: int
-    """Number of clients."""
+    """Number of client connections."""
 
     watches: int
     uptime_s: float
 
     wall_ms: int
-    """The server's wall clock."""
+    """The server's wall clock, in ms since 1970."""
 
     requests: RequestCounts
 
@@ -363,7 +367,7 @@ class ServerStatus:
     feature_level: FeatureLevelStatus
 
     cluster_id: str | None
-    """None until the cluster has had a leader."""
+    """Id of the cluster; None until the cluster has had a leader."""
 
     members: dict[int, MemberStatus]
 
@@ -378,7 +382,8 @@ class ServerStatus:
     operator_socket: OperatorSocketAddress | None = None
 
     subtrees: tuple[SubtreeStatus, ...] = ()
-    """Subtrees with a policy, sorted by path. There are more if there are many policies, or if ACLs hide some."""
+    """Subtrees with a policy, sorted by path. The list is incomplete if there are many policies, or if ACLs hide some
+    subtrees."""
 
     more_subtrees: int = 0
     """Number of subtrees with a policy that are not in `subtrees`."""
@@ -387,7 +392,7 @@ class ServerStatus:
     """Sum of `SubtreeStatus.unmerged` for all subtrees."""
 
     chain: ChainStatus | None = None
-    """None if the cluster has no chain subtree."""
+    """State of chain replication; None if the cluster has no chain subtree."""
 
     readers: tuple[ReaderStatus, ...] = ()
     """All configured readers, by number."""
@@ -434,7 +439,7 @@ def _decoder(kind: Any) -> Callable[[Any], Any]:
 
 
 def _decode_record(record: Any, decoders: dict[str, tuple[Callable[[Any], Any], bool]], value: Any) -> Any:
-    """`decoders`: a decoder for each field, and whether the field is required."""
+    """Build a record from a JSON object. `decoders` has a decoder for each field, and whether the field is required."""
     document = _checked(dict, value)
     known = {}
     for name, (decode, is_required) in decoders.items():
@@ -455,6 +460,6 @@ def _checked(kind: type[T], value: Any) -> T:
 
 
 def _checked_number(kind: type, value: Any) -> Any:
-    if type(value) not in (int, kind) or not abs(value) <= _MAX_NUMBER:  # NaN is not, either
+    if type(value) not in (int, kind) or not abs(value) <= _MAX_NUMBER:  # written with `not`, so that NaN is refused
         raise ValueError(f"expected {kind.__name__}, not {value!r:.50}")
     return value

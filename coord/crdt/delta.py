@@ -18,18 +18,19 @@ MAX_BYTES: Final = 8 * 1024 * 1024
 """Maximum bytes of a delta with several writes. A command that is too long for the log would never be merged."""
 
 MAX_UNACKNOWLEDGED: Final = 1000
-"""Number of additions that a client may send without having the reply to the first of them."""
+"""Maximum number of unacknowledged additions of one client: additions that it has sent, counted from the oldest one
+whose reply it lacks."""
 
 MAX_CLIENTS: Final = 100_000
-"""Number of connections whose last additions the state remembers. A repeated addition counts twice if so many other
-connections add between the merges of its two copies."""
+"""Number of connections whose last additions the state remembers. An addition that a client sends again counts twice if
+this many other connections add between the merges of its two copies."""
 
 VERSION_BITS: Final = 32
 """Number of low bits of a serial number that contain the version of the delta: the number of its writes so far. The
 higher bits contain the number of the delta."""
 
 _Number: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=(1 << 62) - 1)]
-"""Decoders refuse other numbers, which a key on the disk cannot contain."""
+"""A number that fits into a key on the disk. Decoders refuse other numbers."""
 
 
 class DeltaId(NamedTuple):
@@ -37,10 +38,10 @@ class DeltaId(NamedTuple):
 
     member: Annotated[int, msgspec.Meta(ge=0, lt=1 << 32)]
     process: _Number
-    """Random id of the process. Its incarnation is not unique: that can repeat on an old copy of a disk, in a restored
-    cluster, or if the clock is wrong."""
+    """Random id of the process. The incarnation would not be unique: it can repeat on an old copy of a disk, in a
+    restored cluster, or if the clock is wrong."""
     number: _Number
-    """1, 2, 3, … for each process."""
+    """Sequence number of the delta: 1, 2, 3, … for each process."""
 
     @classmethod
     def first(cls, member: int, incarnation: int, random: bytes) -> "DeltaId":
@@ -49,7 +50,7 @@ class DeltaId(NamedTuple):
 
     @property
     def writer(self) -> str:
-        """Name of the process."""
+        """Name of the process that writes this delta, unique in the cluster."""
         return f"{self.member}.{self.process:x}"
 
     def serial(self, version: int) -> int:
@@ -69,14 +70,14 @@ class Addition(msgspec.Struct, frozen=True, gc=False, array_like=True):
     path: str
     change: int
     writes: _Number
-    """`Sum.writes` of the counter's entry after this addition."""
+    """Value of `Sum.writes` in the counter's entry after this addition."""
     version: _Number
     """Version of the delta after this addition."""
 
 
 class Additions(msgspec.Struct, array_like=True):
-    """The additions of one connection whose replies the client may not have received. The client may send them again,
-    also to another member; then it uses another id for new additions."""
+    """The additions of one connection whose replies the client may not have received. The client may send these
+    additions again, also to another member. After such a reconnect it uses a new id for new additions."""
 
     first: _Number
     """The client has the replies to all additions with lower numbers."""
@@ -108,8 +109,8 @@ class Delta(msgspec.Struct, array_like=True):
         return encode(self)
 
     def counted(self, client: bytes) -> Iterator[tuple[int, Addition]]:
-        """Yield the unacknowledged additions of a client that the entries contain, with their numbers. In a delta that
-        is only partly transferred, an addition may have arrived before its entry."""
+        """Yield the number and the record of each unacknowledged addition of a client that the delta's entries include.
+        In a delta that is only partly transferred, an addition may have arrived before its entry."""
         if (additions := self.additions.get(client)) is not None:
             for number, addition in additions.unacknowledged.items():
                 entry = self.entries.get(addition.path)
@@ -131,7 +132,8 @@ class Changes(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Part(msgspec.Struct, frozen=True, array_like=True):
-    """The changes of the sender's copy of a delta after the position `after` in its history, up to `last`."""
+    """A part of a delta that one member sends to another. The sender numbers the changes of its copy of the delta by
+    position; this part has the changes after the position `after`, up to `last`."""
 
     after: _Number
     last: _Number
@@ -139,7 +141,7 @@ class Part(msgspec.Struct, frozen=True, array_like=True):
 
 
 class MergedAdditions:
-    """The merged additions that each client may still send again. Replicated."""
+    """Records which additions are merged, as long as their client may still send them again. Replicated."""
 
     def __init__(self) -> None:
         self.table: dict[bytes, tuple[int, bytes]] = {}
@@ -151,11 +153,12 @@ class MergedAdditions:
         return self.table.get(client, (0, b""))[0]
 
     def has(self, client: bytes, number: int) -> bool:
+        """Return whether this addition is recorded as merged. False for numbers below `first`, which are forgotten."""
         first, bits = self.table.get(client, (0, b""))
         return number >= first and bool(int.from_bytes(bits) >> (number - first) & 1)
 
     def add(self, client: bytes, first: int, numbers: list[int]) -> None:
-        """Remember additions of a client that has the replies to all numbers below `first`."""
+        """Record a client's additions `numbers` as merged. The client has the replies to all numbers below `first`."""
         old_first, old_bits = self.table.pop(client, (0, b""))
         # A client has at most `MAX_UNACKNOWLEDGED` additions without a reply, so it does not send older additions
         # again.

@@ -1,8 +1,8 @@
-"""The four data types. An entry is the total of the writes to one znode in one delta.
+"""The four CRDT data types. An entry is the total of the writes to one znode in one delta.
 
     type       data of the znode                an entry
     Sum        a number                         how much was added, and how much was subtracted
-    Highest    a number                         the highest one that was written
+    Highest    a number                         the highest number that was written
     Text       the current texts, one per line  the new texts, and which texts their writers had seen
     Element    none                             only the number of writes
 
@@ -33,7 +33,8 @@ _NUMBER: Final = re.compile(rb"-?[0-9]{1,18}").fullmatch
 _MERGED_NUMBER: Final = re.compile(rb"-?[0-9]{1,40}").fullmatch  # a sum of 2^64 entries has at most 39 digits
 
 IsMerged: TypeAlias = Callable[[str, int], bool]
-"""Function that tells whether the log contains what a writer had written up to this serial number."""
+"""Function of a writer and a serial number. It returns whether all of the writer's writes up to that number are
+merged."""
 
 
 class Unsupported(CoordError):
@@ -45,9 +46,10 @@ class Write(msgspec.Struct, frozen=True):
 
     data: bytes
     writer: str
-    """Name of the member's process."""
+    """Name of the process that accepted the write (`DeltaId.writer`)."""
     serial: int
-    """Higher than that of the writer's previous writes."""
+    """Serial number of the write (`DeltaId.serial`), which is higher than the numbers of the writer's previous
+    writes."""
     seen: dict[str, int]
     """The texts that the client has seen: the newest serial number of each writer."""
 
@@ -56,7 +58,7 @@ class Value(NamedTuple):
     """Content of a CRDT znode."""
 
     data: bytes | None
-    """The data as clients read it. So the znode needs no conversion when its policy ends."""
+    """The znode's data, in the form in which clients read it, so that it needs no conversion when the policy ends."""
     siblings: bytes | None = None
     """For a register: the write that each line of `data` comes from (`Texts`)."""
 
@@ -68,10 +70,12 @@ class Texts:
     current: dict[str, dict[int, bytes]]
     """The current texts (siblings) by writer and serial number. Usually there is one in total."""
     replaced: dict[str, int]
-    """Writers whose texts up to this serial number are replaced, although the log does not contain them yet."""
+    """Serial number by writer: the writer's texts up to that number are replaced. An entry is kept until these texts
+    are merged, so that a late merge does not bring them back."""
 
     @classmethod
     def of(cls, value: Value) -> "Texts":
+        """Decode a register."""
         if value.siblings is None:
             return cls({}, {})
         lines = (value.data or b"").split(b"\n")
@@ -92,7 +96,8 @@ class Texts:
         return [text for own in self.current.values() for text in own.values()]
 
     def seen(self) -> dict[str, int]:
-        """Return the newest serial number of each writer: what a client has seen that reads this register now."""
+        """Return the newest serial number of each writer. This describes the texts that a client sees if it reads the
+        register now."""
         return {writer: max(own) for writer, own in self.current.items()}
 
 
@@ -101,17 +106,19 @@ _decode_siblings: Final = msgspec.msgpack.Decoder(tuple[dict[str, dict[int, int]
 
 
 Writes: TypeAlias = Annotated[int, msgspec.Meta(ge=0, lt=1 << 32)]
-"""Number of writes that an entry stands for. Decoders refuse other numbers, which no stat could contain."""
+"""Number of writes that an entry stands for. Decoders refuse numbers that do not fit into the version of a Stat."""
 
 
 class Sum(msgspec.Struct, frozen=True, gc=False, array_like=True, tag=0):
+    """Entry of a counter: the totals that one delta adds and subtracts."""
+
     writes: Writes
     added: int
     subtracted: int
 
     @classmethod
     def after(cls, before: "Entry | None", write: Write) -> "Sum":
-        """Return the entry after a write. Raises `Unsupported`."""
+        """Return the entry that results from `before` and a write. Raises `Unsupported` if the write is invalid."""
         old = before if isinstance(before, Sum) else cls(0, 0, 0)
         if _CHANGE(write.data) is None:
             problem = f"{_quoted(write.data)} is not +N or -N with at most 18 digits"
@@ -132,6 +139,8 @@ class Sum(msgspec.Struct, frozen=True, gc=False, array_like=True, tag=0):
 
 
 class Highest(msgspec.Struct, frozen=True, gc=False, array_like=True, tag=1):
+    """Entry of a max-register: the highest number that was written in one delta."""
+
     writes: Writes
     value: int
 
@@ -149,12 +158,15 @@ class Highest(msgspec.Struct, frozen=True, gc=False, array_like=True, tag=1):
 
 
 class Text(msgspec.Struct, frozen=True, array_like=True, tag=2):
+    """Entry of a register: the texts that one delta writes, and the texts that they replace."""
+
     writes: Writes
     writer: str
     texts: dict[int, str]
-    """The writer's current texts by serial number. There are several if clients had not seen each other's."""
+    """The writer's current texts by serial number. There are several texts if their clients had not seen each other's
+    writes."""
     replaced: dict[str, int]
-    """Writers whose texts up to this serial number are replaced."""
+    """Serial number by writer: this entry replaces the writer's texts up to that number."""
 
     @classmethod
     def after(cls, before: "Entry | None", write: Write) -> "Text":
@@ -188,6 +200,8 @@ def _highest(one: dict[str, int], other: dict[str, int]) -> dict[str, int]:
 
 
 class Element(msgspec.Struct, frozen=True, gc=False, array_like=True, tag=3):
+    """Entry of an element of a set. The element is the znode's name, so the entry has no value."""
+
     writes: Writes
 
     @classmethod

@@ -1,11 +1,12 @@
 """The replicated state machine: applies the commands in the log, with the same result on every member.
 
-*Replicated*, changed only by `Machine.apply` in log order: the znodes (`tree`, `znode`), sessions and leases with their
-znodes (`leases`), the lease clock, the cluster's id and secret, the members' addresses, and for each member the number
-of its last applied command (`machine`). `Machine.digest` covers all of it.
+The *replicated* state is changed only by `Machine.apply`, in the order of the log. It consists of the znodes (`tree`,
+`znode`), sessions and leases with their znodes (`leases`), the lease clock, the cluster's id and secret, the members
+(`members`), the active feature level (`feature_levels`), the record of merged CRDT deltas (`merging`), the read leases
+(`chain`), and for each member the number of its last applied command (`origins`). `Machine.digest` covers all of it.
 
-*Local*, different on every server and never in the log: the watch tables (`watches`), and caches: encoded replies
-(`Znode.body`), decoded and shared ACLs (`acl`), the lower bound of all deadlines (`leases`).
+The *local* state differs between servers and is never in the log. It consists of the watch tables (`watches`) and of
+caches: encoded replies (`Znode.body`), decoded and shared ACLs (`acl`), the lower bound of all deadlines (`leases`).
 
     commands      encoding of the log: commands, blocks and entry batches as bytes
     machine       apply: entry batches → blocks → commands → outcomes
@@ -15,6 +16,6 @@ of its last applied command (`machine`). `Machine.digest` covers all of it.
     acl           permissions for znodes
 
 This package uses no clock and no random numbers: the leader writes the time into each entry batch. Client errors do not
-raise exceptions, which would cost as much as the command itself. An outcome is a value, and a negative int is an error
-code (`outcomes`).
+raise exceptions, which would cost as much as the command itself. The outcome of a command is a value, and an error is a
+`Code` (`outcomes`).
 """

@@ -9,7 +9,7 @@ by object identity before anything is compared.
 
 Clients choose every value here, and each member evaluates them when it applies a command. Therefore the client's server
 admits an ACL to the log only within the limits below (`is_admissible`), and every function takes time in proportion to
-the length of its input. Patterns are possessive (`*+`, `++`): they match each character once.
+the length of its input.
 """
 
 import base64
@@ -35,7 +35,7 @@ ADMIN: Final = 16
 OPEN: Final[Acl] = OPEN_ACL_UNSAFE
 READ_ONLY: Final[Acl] = (ACL(READ, "world", "anyone"),)
 CLOSED: Final[Acl] = (ACL(0, "world", "anyone"),)
-"""An ACL that only operators pass. An empty ACL would permit everything."""
+"""An ACL that grants nothing, so that only operators have access. An empty ACL would permit everything."""
 
 SUPER: Final[Identity] = ("super", "")
 """A session with this identity passes every check."""
@@ -43,17 +43,20 @@ SUPER: Final[Identity] = ("super", "")
 _ANYONE: Final = ("world", "anyone")
 
 MAX_ID_LENGTH: Final = 1024
-"""Maximum number of characters of an id. Distinguished names, the longest ids, have some hundred."""
+"""Maximum number of characters of an id. Distinguished names, which are the longest ids, have a few hundred
+characters."""
 
-# More than a cluster uses at a time. Beyond this number, equal ACLs no longer share one object.
+# Size of the caches of ACLs, which is more than a cluster normally uses at a time. Beyond this number, equal ACLs no
+# longer share one object.
 _REMEMBERED_ACLS: Final = 1024
 
-# Longer ACLs are neither shared nor cached: the caches would hold memory for ACLs that no znode has.
+# ACLs with more entries or longer ids than these limits are neither shared nor cached: the caches would hold memory for
+# ACLs that no znode has.
 _MAX_REMEMBERED_ENTRIES: Final = 8
 _MAX_REMEMBERED_LENGTH: Final = 256
 
 ENTRY_BYTES: Final = 250
-"""Memory of an entry without the characters of its id (measured)."""
+"""Memory of an ACL entry in bytes, without the characters of its id (measured)."""
 
 _MAX_ADDRESS_LENGTH: Final = 64
 """Maximum number of characters of an IPv6 address with a zone and a prefix length."""
@@ -87,7 +90,7 @@ def is_admissible(acl: Sequence[tuple[int, str, str]]) -> bool:
 
 
 def is_storable(acl: Acl) -> bool:
-    """Return whether a request can have given a znode this ACL.
+    """Return whether this ACL is one that a client's request could have stored in a znode.
 
     >>> is_storable(OPEN), is_storable((ACL(READ, "auth", ""),)), is_storable(())
     (True, False, False)
@@ -102,7 +105,8 @@ def is_storable(acl: Acl) -> bool:
 
 
 def fix_up(acl: Acl, identities: tuple[Identity, ...]) -> Acl | None:
-    """Return the ACL to store for a requested one: `auth` is replaced by the identities of the session.
+    """Return the ACL that is stored when a client requests `acl`. The scheme `auth` is replaced by the identities of
+    the session.
 
     Return None if the ACL is invalid: it is empty, has an unknown scheme, an id that is invalid for its scheme, `auth`
     without an identity, or more than `MAX_ACL_ENTRIES` entries after `auth` is replaced.
@@ -115,15 +119,16 @@ def fix_up(acl: Acl, identities: tuple[Identity, ...]) -> Acl | None:
 
 
 def memory_of(acl: Acl) -> int:
-    """Return the memory that is counted for a znode's ACL, in bytes. An ACL counts also if znodes share it, because the
-    caches that share it differ between members."""
+    """Return the memory that is counted for a znode's ACL, in bytes. The ACL counts for each znode even if several
+    znodes share one object, because sharing depends on caches that differ between members."""
     if isinstance(acl, LongAcl):
         return acl.memory
     return 0 if acl == OPEN else _memory_of_entries(acl)
 
 
 def _memory_of_entries(acl: Acl) -> int:
-    # Outside ASCII, Python uses up to four bytes for each character, and keeps as many once it has encoded the text.
+    # Outside ASCII, Python uses up to four bytes for each character, and caches up to four more when it encodes the
+    # text as UTF-8.
     return sum([ENTRY_BYTES + (len(name) if name.isascii() else 8 * len(name)) for _, _, name in acl])
 
 
@@ -167,14 +172,15 @@ def shared(acl: Acl) -> Acl:
 
 
 class LongAcl(tuple[ACL, ...]):
-    """A long ACL with an index, because each write below its znode checks it."""
+    """An ACL with many or long entries, and an index that checks a permission without a scan of the entries."""
 
     def __init__(self, entries: Acl) -> None:
         self.memory = _memory_of_entries(entries)
         self._granted: dict[Identity, int] = {}
         """Permissions by identity, except for addresses."""
         self._networks: dict[tuple[int, int, int], int] = {}
-        """Permissions by network: bits of an address, number of ignored bits, value of the other bits."""
+        """Permissions by network. The key is: bits of the address family (32 or 128), number of bits after the prefix,
+        and value of the prefix."""
         for perms, scheme, name in entries:
             network = _network(name) if scheme == "ip" else None
             if network is not None:
@@ -184,10 +190,10 @@ class LongAcl(tuple[ACL, ...]):
             else:
                 self._granted[scheme, name] = self._granted.get((scheme, name), 0) | perms
         self._ignored = bytes({ignored for _, ignored, _ in self._networks})
-        """The different numbers of ignored bits. An address is looked up once for each."""
+        """The distinct numbers of bits after the prefix. A client's address is looked up once for each number."""
 
     def permits(self, perms: int, identities: tuple[Identity, ...]) -> bool:
-        """Like the function `permits`."""
+        """Return whether an entry grants any of `perms` to one of `identities`."""
         granted = self._granted
         return (
             bool(granted.get(_ANYONE, 0) & perms)
@@ -240,7 +246,8 @@ def _is_valid_id(scheme: str, name: str) -> bool:
 def digest_of(credentials: bytes) -> str:
     """Return the identity that `USER:PASSWORD` has in the scheme `digest`.
 
-    Credentials without a colon are all secret, so their identity has no user name. ZooKeeper takes them as the name.
+    Credentials without a colon may be a bare password, so their identity has an empty user name. ZooKeeper uses such
+    credentials as the user name, which reveals them.
 
     >>> digest_of(b"super:test"), digest_of(b"test")
     ('super:D/InIHSb7yEEbrWz8b9l71RjZJU=', ':qUqP5cyxm6YcTAhz05Hph5gvu9M=')
@@ -252,8 +259,9 @@ def digest_of(credentials: bytes) -> str:
 def without_passwords(acl: Iterable[tuple[int, str, str]]) -> Acl:
     """Return an ACL with the same effect, and without the passwords that ZooKeeper's clients put into ids.
 
-    The id of `auth` has no meaning, but people write `auth:USER:PASSWORD`. It is replaced by a number, because entries
-    that differ are not duplicates. A digest of credentials without a colon has these credentials as its user name.
+    The id of `auth` has no meaning, but people write `auth:USER:PASSWORD`. Each distinct id is replaced by a number, so
+    that entries that differed are not removed as duplicates. In ZooKeeper's digest of credentials without a colon, the
+    user name is the credentials; that user name is removed.
 
     >>> [id_ for _, _, id_ in without_passwords([(1, "auth", "a:b"), (1, "digest", "a:hvfkN/qlp/zhXR3cuerq6jd2Z7g=")])]
     ['0', ':hvfkN/qlp/zhXR3cuerq6jd2Z7g=']

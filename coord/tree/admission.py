@@ -28,12 +28,13 @@ from coord.tree.members import decode_change, encode_change
 from coord_protocol.errors import CoordError
 
 MAX_COMMAND_BYTES: Final = 33 * 1024 * 1024
-"""Maximum length of a command: that of the longest request that can be configured."""
+"""Maximum length of a command in bytes. It suffices for the longest request that a server can be configured to
+accept."""
 
 _MAX_NUMBER: Final = (1 << 63) - 1
 
 _unpack_head: Final = struct.Struct("<BI16xii").unpack_from
-"""`HEAD` without session and epoch, which may have any value."""
+"""Unpacks a command's `HEAD` without the session and the epoch, which may have any value."""
 
 _ON_PATHS: Final = frozenset({CommandKind.CREATE, CommandKind.DELETE, CommandKind.SET_DATA})
 _IN_MULTI: Final = _ON_PATHS | {CommandKind.CHECK}
@@ -48,19 +49,19 @@ _ERRORS: Final = (
     RecursionError,
     AssertionError,
 )
-"""Errors that decoders raise."""
+"""Errors that the decoders of commands raise for malformed input."""
 
 
 class Inadmissible(CoordError):
-    """A member forwarded something that is not a block of its own commands."""
+    """A member forwarded bytes that are not a well-formed block of that member's commands."""
 
 
 def admit(block: bytes, sender: int) -> tuple[bytes, str]:
     """Check a block that `sender` forwarded. Return the block to write to the log, and the error that was found, or "".
 
-    A command that no server of this release creates is replaced by one that is refused when it is applied: its client
-    gets an error, and the commands after it are applied. Raises `Inadmissible` if `block` is not a block of `sender`.
-    Takes 0.5 µs for a set_data.
+    A command that no server of this release would create is replaced by `commands.refused`. The client of that command
+    then gets an error, and the later commands are applied normally. Raises `Inadmissible` if `block` is not a block of
+    `sender`. The check takes 0.5 µs for a set_data.
     """
     try:
         member, incarnation, first_seq, count, length = BLOCK_HEAD.unpack_from(block)
@@ -122,9 +123,9 @@ def _check_commands(block: bytes, offset: int, end: int, sender: int, *, is_mult
         body = offset + HEAD.size
         offset += size
         if kind in on_paths and (number < EXTRAS or kind != CommandKind.CREATE):
-            # Nearly all commands are of this kind. They are not encoded again: they contain only a path and arbitrary
-            # data.
-            if path_length < 0:  # -1 - its length: no data follows
+            # Nearly all commands are plain creates, deletes or set_data. They are not encoded again, because they
+            # contain only a path and arbitrary data.
+            if path_length < 0:  # the data is null, and the field holds -1 - the path's length
                 path_length = -1 - path_length
                 if body + path_length != offset:
                     raise ValueError(f"a path of {path_length} bytes")
@@ -150,7 +151,10 @@ def _check_commands(block: bytes, offset: int, end: int, sender: int, *, is_mult
 
 
 def _encode_again(kind: int, data: bytes, body: int, end: int, number: int, path_length: int, sender: int) -> bytes:
-    """Return the command that a server would encode from these values. Of its head, only the path length matters."""
+    """Decode a command, and return the bytes that a server would encode from its values.
+
+    The caller compares the body and the path length, so the other fields of the result's head are arbitrary.
+    """
     match kind:
         case CommandKind.CREATE:
             path, content, acl, mode, lease, ttl_ms = commands.decode_create(data, body, end, number, path_length)

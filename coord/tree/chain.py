@@ -4,7 +4,7 @@ A member asks for its lease with a command, and asks again when it has applied a
 between two requests of a member measures how far the member lags. If that time is longer than the lease, the request is
 refused. A member that falls behind thus leaves the chain like a dead one, and returns when it has caught up.
 
-Leases expire by the lease clock, like sessions. That clock stands still while there is no leader.
+Leases expire by the lease clock, like sessions. The lease clock does not advance while there is no leader.
 """
 
 from collections.abc import Iterable
@@ -13,10 +13,11 @@ from typing import Final, NamedTuple
 import msgspec
 
 START_MS: Final = 1000
-"""Time for which a new chain waits for members that have not asked for a lease yet. Changing it needs a new level."""
+"""Time in ms for which a new chain waits for members that have not asked for a lease yet. Changing it needs a new
+feature level."""
 
 MAX_DURATION_MS: Final = 60_000
-"""Longest lease that the leader admits. If a holder dies, chain writes wait until its lease has expired."""
+"""Longest read lease that the leader admits, in ms. If a holder dies, chain writes wait until its lease has expired."""
 
 
 class LeaseRequest(NamedTuple):
@@ -31,18 +32,23 @@ class LeaseRequest(NamedTuple):
     """Lease clock at the member's previous request; 0 for the first request of a process."""
 
     duration_ms: int
-    """Time for which the cluster must honour the lease."""
+    """Time for which the cluster must honour the lease, from the lease clock at which it applies the request."""
 
 
 class ReadLease(NamedTuple):
+    """A member's permission to answer reads of chain subtrees from its own state."""
+
     deadline_ms: int
     """Lease clock after which the holder no longer uses the lease."""
 
     last_index: int
-    """`LeaseRequest.last_index` of the holder's latest request. Other members use it if reports are lost."""
+    """`LeaseRequest.last_index` of the holder's latest request. Other members use this index if the holder's own
+    reports are lost."""
 
 
 class Chain(msgspec.Struct, array_like=True):
+    """The replicated state of chain replication: the members that hold a read lease."""
+
     version: int = 0
     """Increases with each change of the holders."""
 
@@ -50,7 +56,7 @@ class Chain(msgspec.Struct, array_like=True):
     """Leases by their holder, in the order in which the holders joined."""
 
     is_started: bool = False
-    """Whether the cluster has a chain subtree. Members renew their leases only while it has."""
+    """Whether the cluster has a chain subtree. Members renew their leases only while this is true."""
 
     def start(self, members: Iterable[int], clock_ms: int) -> None:
         """Make all members holders for a short time, because the cluster has got its first chain subtree.

@@ -31,10 +31,11 @@ def configuration_text(membership: Membership, announced: Mapping[MemberId, Addr
     r"""Return the configuration as text in ZooKeeper's format. The last line has the version and no newline.
 
     `announced` holds the addresses that members announced themselves. As long as there is no configuration in the log,
-    these are the only source, and `zxid`, that of the latest announcement, is the version.
+    these addresses are the only source, and the version is `zxid`, the zxid of the latest announcement.
 
     Members use one port for all communication with each other, while ZooKeeper has one for data and one for elections.
-    The ZooKeeper parser that Curator uses requires that these two and the client port differ, hence the placeholders.
+    The ZooKeeper parser that Curator uses requires that these two ports and the client port differ, so the text has
+    placeholder ports.
 
     >>> from coord.raft import UNKNOWN_MEMBERSHIP
     >>> configuration_text(UNKNOWN_MEMBERSHIP, {MemberId(1): Addresses("a.example:2181", "a.example:7001")}, 26)

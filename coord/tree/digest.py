@@ -1,8 +1,8 @@
 """Digest of the whole replicated state, to compare members.
 
-It is a sum of hashes, one for each lease and znode, so it does not depend on the order in which a member holds them.
-Derived values (children, cached replies, the bound of the deadlines) and local ones (watches) are not included; neither
-is the data of /zookeeper/ext, which depends on the server's version and not on the log.
+The digest is a sum of hashes, one for each lease and znode, so it does not depend on the order in which a member holds
+them. Derived values (children, cached replies, the bound of the deadlines) and local ones (watches) are not included;
+neither is the data of /zookeeper/ext, which depends on the server's version and not on the log.
 """
 
 from collections.abc import Sequence
@@ -23,12 +23,13 @@ class StateDigest:
     """Digest that is computed in steps: 1.5 µs for each znode."""
 
     def __init__(self, rest: object) -> None:
-        """`rest`: the replicated state without leases and znodes, as lists and tuples with a fixed order."""
+        """Start with `rest`: the replicated state without leases and znodes, as lists and tuples with a fixed order."""
         self._sum = 0
         self._add(rest)
 
     def add_lease(self, row: Sequence[object], znodes: Sequence[str]) -> None:
-        """Add a lease. `row`: its fields; `znodes`: its znodes in the order of their creation."""
+        """Add a session or lease. `row` has its fields, and `znodes` has the paths of its znodes in the order of their
+        creation."""
         self._add((*row, znodes))
 
     def add_znode(self, path: str, znode: Znode) -> None:

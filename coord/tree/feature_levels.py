@@ -1,5 +1,4 @@
-"""Feature levels: allow members of two releases to run together, and define the log entry from which on a new feature
-is active.
+"""Feature levels let members of two releases run together. They define the log entry at which a new feature starts.
 
 All members must apply the log with the same result. So a feature of a new release stays inactive until every member
 runs that release, and then starts at a defined log entry:
@@ -8,9 +7,10 @@ runs that release, and then starts at a defined log entry:
     raised      when all members know a higher level than the active one, the leader activates it (RAISE_FEATURE_LEVEL)
     active      from that entry on, permanently, on every member; all later snapshots contain the level
 
-Below its level, a command is refused by every member: by those that know it, because its level is not active, and by
-those of the previous release, because they do not know it. So the previous release can read every log and snapshot as
-long as one member runs it. After the level is raised, it refuses them (`NewerFeatureLevel`).
+Until the level of a new command is active, every member refuses the command: members of the new release because the
+level is not active, and members of the previous release because they do not know the command. So the previous release
+can read every log and snapshot as long as one member runs it. After the level is raised, the previous release refuses
+the log and the snapshots (`NewerFeatureLevel`).
 
 Version numbers, and when to increase them:
 
@@ -26,8 +26,8 @@ Version numbers, and when to increase them:
     peers       `coord.transport.handshake.SPOKEN`: protocol between members. Each link uses the newest version that
                 both ends know.
 
-A new field at the end of a command's body needs none of these if old releases may ignore it: decoders ignore bytes
-after the fields that they know.
+A new field at the end of a command's body needs no new version number if old releases may ignore it: decoders ignore
+bytes after the fields that they know.
 """
 
 from collections.abc import Iterable
@@ -41,10 +41,10 @@ from coord.version import __version__
 
 @dataclass(frozen=True, slots=True)
 class FeatureLevel:
-    """Features that a level adds."""
+    """The commands and create modes that one feature level adds."""
 
     text: str
-    """Description for messages."""
+    """Description of the level's features, for log messages."""
 
     kinds: frozenset[int] = frozenset()
     """Commands that are refused below this level."""
@@ -72,14 +72,14 @@ FEATURE_LEVELS: Final[dict[int, FeatureLevel]] = {
 }
 
 CRDT_FEATURE_LEVEL: Final = 2
-"""First level with CRDT and chain subtrees. Snapshots then contain the state of `coord.tree.merging`, the chain,
-and the limit of the state."""
+"""First feature level with CRDT and chain subtrees. From this level on, snapshots contain the state of
+`coord.tree.merging`, the chain, and the limit of the state."""
 
 FIRST_FEATURE_LEVEL: Final = 1
-"""Feature level of a new log, and of members that have not announced theirs."""
+"""Feature level of a new log. It is also assumed for a member that has not announced its level."""
 
 LATEST_FEATURE_LEVEL: Final = max(FEATURE_LEVELS)
-"""The highest level that this release knows."""
+"""The highest feature level that this release knows."""
 
 assert list(FEATURE_LEVELS) == list(range(FIRST_FEATURE_LEVEL, LATEST_FEATURE_LEVEL + 1)), (
     "levels are numbered without gaps"
@@ -87,7 +87,7 @@ assert list(FEATURE_LEVELS) == list(range(FIRST_FEATURE_LEVEL, LATEST_FEATURE_LE
 
 
 class NewerFeatureLevel(UnreadableLog):
-    """The cluster's level is higher than this release knows. The server must stop."""
+    """The cluster's feature level is higher than this release knows. The server must stop."""
 
     def __init__(self, where: str, level: int, known: int) -> None:
         super().__init__(
@@ -105,7 +105,7 @@ class FeatureLevels:
         """`known` is the highest level that this release knows."""
         self.known = known
         self.in_force = FIRST_FEATURE_LEVEL
-        """The active level. Replicated."""
+        """The active feature level. Replicated."""
 
         self.kinds: frozenset[int] = frozenset()
         """Commands that the active level allows."""
@@ -120,7 +120,8 @@ class FeatureLevels:
         self.put_in_force(FIRST_FEATURE_LEVEL, "a new log")
 
     def put_in_force(self, level: int, where: str) -> None:
-        """Activate a level. `where` describes its source for the error message. Raises `NewerFeatureLevel`."""
+        """Activate a level. Raises `NewerFeatureLevel` if this release does not know it; `where` names the log entry or
+        snapshot for that error's message."""
         if level > self.known:
             raise NewerFeatureLevel(where, level, self.known)
         self.in_force = level
@@ -133,7 +134,8 @@ class FeatureLevels:
         return min([self.announced.get(member, FIRST_FEATURE_LEVEL) for member in members], default=FIRST_FEATURE_LEVEL)
 
     def behind(self, members: Iterable[MemberId]) -> list[MemberId]:
-        """Return the members that prevent the highest level of this release from being active; none if it is active."""
+        """Return the members that have not announced this release's highest level, and so prevent it from becoming
+        active. The list is empty if that level is active."""
         if self.in_force >= self.known:
             return []
         return [member for member in members if self.announced.get(member, FIRST_FEATURE_LEVEL) < self.known]

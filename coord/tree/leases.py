@@ -9,9 +9,9 @@ is alive while deadline_ms ≥ clock. It ends when the first entry batch with a 
 alike.
 
 Every command of a session moves its deadline, hundreds of times for each session that ever expires. So renewing a lease
-stores one number, and does not update the heap of deadlines. An entry of the heap is a lower bound, and is corrected
-when it reaches the top: about once per TTL, in 1 µs (measured). A scan of all leases instead would take quadratic time
-when they expire one after another.
+stores one number, and does not update the heap of deadlines. A lease's entry in the heap is a lower bound of its
+deadline, and is corrected when it reaches the top of the heap: about once per TTL, in 1 µs (measured). A scan of all
+leases instead would take quadratic time when they expire one after another.
 """
 
 from collections.abc import Generator, Iterable, Iterator
@@ -31,17 +31,17 @@ _Item = TypeVar("_Item")
 
 NEVER_MS: Final = 1 << 62  # later than any deadline: 10^8 years of milliseconds
 
-# An ephemeral znode must be deleted at most 1 s after its session's timeout. Half of this is the grace; the other half
-# is for committing the entry that ends the session.
+# An ephemeral znode must be deleted at most 1 s after its session's timeout. Half of that second is the grace; the
+# other half is for committing the entry that ends the session.
 MAX_GRACE_MS: Final = 500
 
 
 def grace_ms(ttl_ms: int) -> int:
     """Return the time in ms that a lease lives beyond its TTL: a tenth of the TTL, at most half a second.
 
-    A keep-alive counts from its commit, but servers measure from its arrival: they stop answering a session a third of
-    its TTL after that, and idle clients are silent for about as long. The grace lets a server wait for the commit of
-    the next keep-alive before it stops answering.
+    A keep-alive counts from its commit, but a server measures from the keep-alive's arrival. The server stops answering
+    a session a third of the TTL after that arrival, and idle clients are silent for about as long. The grace lets a
+    server wait for the commit of the next keep-alive before it stops answering.
 
     >>> grace_ms(2000), grace_ms(30_000)
     (200, 500)
@@ -54,26 +54,27 @@ MAX_SESSIONS_BYTES: Final = 256 * 1024 * 1024
 
 MAX_LEASES_BYTES: Final = 256 * 1024 * 1024
 """Memory limit for all plain leases, with their names and metadata. It is separate from the limit for sessions, because
-clients can leave leases behind for a year, and these must not prevent new sessions."""
+clients can leave leases behind for a year, and such leases must not prevent new sessions."""
 
 SMALL_BYTES: Final = 2048
-"""Sessions and leases that need more memory, for long names or metadata, may fill only half of those limits. So a few
-clients cannot prevent all others from having sessions and leases."""
+"""Memory up to which a session or lease counts as small. Larger ones, with long names or metadata, may fill only half
+of `MAX_SESSIONS_BYTES` or `MAX_LEASES_BYTES`. So a few clients cannot prevent all other clients from having sessions
+and leases."""
 
 MAX_IDENTITIES: Final = 16
-"""Maximum number of identities of a session. Each is compared with each entry of an ACL."""
+"""Maximum number of identities of a session. A permission check compares each identity with each entry of the ACL."""
 
 MAX_HEAP_ENTRIES_PER_STEP: Final = 500
-"""Number of entries of the heap that are handled between two pauses: a millisecond of work."""
+"""Number of entries of the heap of deadlines that are handled between two pauses: a millisecond of work."""
 
 MAX_SORTED: Final = 5000
 """Number of paths that are sorted between two pauses: a millisecond of work."""
 
 SPARE_DEADLINES: Final = 1000
-"""Number of entries that the heap may have beyond two for each lease, before it is rebuilt."""
+"""Number of entries that the heap of deadlines may have beyond two for each lease, before it is rebuilt."""
 
 LEASE_BYTES: Final = 600
-"""Memory of a session or lease without its texts (measured)."""
+"""Memory of a session or lease in bytes, without its name, metadata and identities (measured)."""
 
 
 @dataclass(slots=True)
@@ -95,7 +96,7 @@ class Lease:
     """Name that the client has chosen, shown in lists."""
 
     meta: bytes = b""
-    """Metadata of a plain lease: any bytes that its client wants others to read."""
+    """Metadata of a plain lease: any bytes that its client wants other clients to read."""
 
     epoch: int = 0
     """zxid at which the session got its current connection; 0 for a plain lease."""
@@ -107,10 +108,11 @@ class Lease:
     """Paths of the znodes that are deleted with the lease, each with its creation number."""
 
     znodes_made: int = 0
-    """Number of znodes ever created, which is the creation number of the next one."""
+    """Number of znodes ever created with this owner, which is the creation number of the next znode."""
 
     heap_deadline_ms: int = field(default=NEVER_MS, compare=False, repr=False)
-    """Time of its valid entry in the heap of deadlines; never later than `deadline_ms`. Not replicated."""
+    """Deadline in this lease's current entry in the heap of deadlines; never later than `deadline_ms`. Not
+    replicated."""
 
     is_shuffled: bool = False
     """Whether `znodes` may be out of order: undoing a multi appends a deleted path at the end. Not replicated."""
@@ -129,8 +131,11 @@ class Lease:
         return "session" if self.epoch else "lease"
 
     def take_znodes(self) -> Generator[None, None, Iterator[str]]:
-        """Return all paths in the order of creation, after some pauses. Each path is removed from `znodes` when it is
-        read."""
+        """Return an iterator over the paths of the lease's znodes, in the order of their creation.
+
+        This generator yields for pauses while it sorts the paths. The iterator removes each path from `znodes` as it
+        produces the path.
+        """
         paths = list(self.znodes)
         if not self.is_shuffled:
             paths.reverse()
@@ -153,7 +158,7 @@ class Lease:
 
     @property
     def size(self) -> int:
-        """Memory of the lease in bytes, without its znodes: those count as znodes."""
+        """Memory of the lease in bytes, without its znodes, which count for `Tree.memory`."""
         return LEASE_BYTES + len(self.meta) + _size_of(self.name) + _size_of_identities(self.identities)
 
     def info(self, clock_ms: int) -> LeaseInfo:
@@ -163,7 +168,7 @@ class Lease:
             kind=self.kind,
             name=self.name,
             ttl_ms=self.ttl_ms,
-            # What the client may rely on, so without the grace.
+            # The client must not rely on the grace, so it is left out.
             remaining_ms=max(0, self.deadline_ms - clock_ms - (self.span_ms - self.ttl_ms)),
             znodes=[],
             meta=self.meta,
@@ -197,14 +202,14 @@ class EndedLease(NamedTuple):
     how: End
 
     deleted: int = 0
-    """Number of znodes that were deleted with it."""
+    """Number of znodes that were deleted with the lease."""
 
     first_deleted: tuple[str, ...] = ()
     """Paths of the first `ZNODES_NAMED` deleted znodes."""
 
 
 ZNODES_NAMED: Final = 2
-"""Number of paths that are kept of an ended lease, to identify it in logs."""
+"""Number of paths that an `EndedLease` keeps, to identify the lease in log messages."""
 
 
 class LeaseCount(NamedTuple):
@@ -220,17 +225,17 @@ class Leases:
 
     def __init__(self) -> None:
         self.table: dict[int, Lease] = {}
-        """By id, which is also the order in which they were added."""
+        """Sessions and leases by id, in the order in which they were added."""
 
         self._ids = {"session": SortedIds(), "lease": SortedIds()}
         """The keys of `table` by kind. Derived."""
 
         self.bound_ms = NEVER_MS
-        """Lower bound of all deadlines. Not replicated: members may have different bounds."""
+        """Lower bound of all deadlines, by the lease clock. Not replicated: members may have different bounds."""
 
         self._deadlines: list[tuple[int, int]] = []
-        """Heap of (deadline, id). Entries other than (`heap_deadline_ms`, id) of a lease are obsolete. Not
-        replicated."""
+        """Heap of (deadline, id). An entry is obsolete if its lease has ended, or if its deadline differs from the
+        lease's `heap_deadline_ms`. Not replicated."""
 
         self.bytes_by_kind = {"session": 0, "lease": 0}
         """Memory of all sessions, and of all plain leases, by `Lease.kind`."""
@@ -240,7 +245,8 @@ class Leases:
 
     @property
     def next_deadline_ms(self) -> int | None:
-        """Lease clock at which to check for expired leases, or None without leases. Possibly none has expired then."""
+        """Lease clock at which to check for expired leases, or None without leases. This is a lower bound: no lease may
+        have expired by then."""
         return self.bound_ms if self.table else None
 
     @property
@@ -253,12 +259,14 @@ class Leases:
         return lease if lease is not None and lease.epoch else None
 
     def lease(self, lease_id: int) -> Lease | None:
-        """Return the plain lease, or None for a session: lease requests must not renew or end sessions."""
+        """Return the plain lease with this id, or None. A session is not returned, because lease requests must not
+        renew or end sessions."""
         lease = self.table.get(lease_id)
         return lease if lease is not None and not lease.epoch else None
 
     def after(self, lease_id: int, kind: str = "") -> Iterator[Lease]:
-        """Yield the leases of a kind, or with "" of both kinds, with ids above `lease_id`, in ascending order."""
+        """Yield the leases with ids above `lease_id`, in ascending order. `kind` is "session", "lease", or "" for
+        both."""
         ids = merge(*(ids.after(lease_id) for its_kind, ids in self._ids.items() if kind in ("", its_kind)))
         return map(self.table.__getitem__, ids)
 
@@ -281,15 +289,15 @@ class Leases:
         self._znodes -= 1
 
     def remove_znode(self, lease: Lease, path: str) -> None:
-        """Remove a znode that was deleted."""
+        """Remove a deleted znode from the lease that owned it."""
         del lease.znodes[path]
         compact(lease.znodes)
         self._znodes -= 1
-        assert self._znodes >= len(lease.znodes), "the znodes of all leases include those of each"
+        assert self._znodes >= len(lease.znodes), "the total of owned znodes includes this lease's znodes"
 
     def undo_remove_znode(self, lease: Lease, path: str, order: int) -> None:
-        """Undo `remove_znode`. `order`: the value that `znodes` had."""
-        assert path not in lease.znodes, "the znode was deleted"
+        """Undo `remove_znode`. `order` is the creation number that the znode had in `Lease.znodes`."""
+        assert path not in lease.znodes, "only a deleted znode is given back to its lease"
         lease.znodes[path] = order
         lease.is_shuffled = True
         self._znodes += 1
@@ -316,8 +324,8 @@ class Leases:
     def identify(self, session: Session, identities: tuple[Identity, ...]) -> bool:
         """Set the identities of a session. Return False if there are too many, or if the memory limit is reached.
 
-        The address of a client that reconnects is always accepted, and so is `SUPER` after it: an operator that has got
-        a session can use it.
+        An address alone is always accepted, so that a client can reconnect. An address followed by `SUPER` is also
+        always accepted, so that an operator with a session can authenticate at the limit.
         """
         more = _size_of_identities(identities) - _size_of_identities(session.identities)
         if identities[1:] in ((), (SUPER,)):
@@ -327,12 +335,12 @@ class Leases:
         elif len(identities) > MAX_IDENTITIES or not self._reserve(session, more):
             return False
         session.identities = identities
-        assert self.bytes_by_kind[session.kind] >= session.size, "the memory of all sessions includes that of each"
+        assert self.bytes_by_kind[session.kind] >= session.size, "the total memory includes this session's memory"
         return True
 
     def restore(self, lease: Lease, deadline_ms: int) -> None:
         """Add a lease from a snapshot."""
-        assert not lease.span_ms, "it comes from `Lease()`"
+        assert not lease.span_ms, "a restored lease has not been added or renewed before"
         lease.span_ms = lease.ttl_ms + grace_ms(lease.ttl_ms)
         lease.deadline_ms = deadline_ms
         orders = lease.znodes.values()
@@ -354,7 +362,9 @@ class Leases:
         self.bytes_by_kind[lease.kind] -= lease.size
         self._sessions -= lease.is_session
         self._znodes -= len(lease.znodes)
-        assert min(self.bytes_by_kind[lease.kind], self._sessions, self._znodes) >= 0, "more ended than was added"
+        assert min(self.bytes_by_kind[lease.kind], self._sessions, self._znodes) >= 0, (
+            "no more leases are removed than were added"
+        )
 
     def renew(self, lease: Lease, ttl_ms: int, clock_ms: int) -> None:
         """Renew a lease, possibly with another TTL. If the TTL is the same, callers may just set deadline_ms."""
@@ -370,7 +380,7 @@ class Leases:
     def overdue(self, clock_ms: int) -> Generator[None, None, Iterator[Lease]]:
         """Find the leases whose deadline has passed, with pauses, and update `bound_ms`.
 
-        Return them in the order of (deadline, id). The caller must remove them.
+        Return an iterator over these leases, in the order of (deadline, id). The caller must remove them.
         """
         if self._needs_rebuild():
             yield from self._rebuild()
@@ -382,7 +392,7 @@ class Leases:
             handled += 1
             if handled % MAX_HEAP_ENTRIES_PER_STEP == 0:
                 if heap_deadline_ms >= clock_ms:
-                    break  # the rest would only improve the bound
+                    break  # no other lease is overdue; more work would only raise `bound_ms`
                 yield
             lease = self.table.get(id_)
             if lease is None or lease.heap_deadline_ms != heap_deadline_ms:
@@ -396,7 +406,7 @@ class Leases:
             else:
                 break
         self.bound_ms = heap[0][0] if heap else NEVER_MS
-        assert self.bound_ms >= clock_ms, "a lease that is alive ends later"
+        assert self.bound_ms >= clock_ms, "no remaining lease has a deadline in the past"
         return _drain(list(reversed(ended.values())))
 
     def _push_deadline(self, lease: Lease) -> None:
@@ -418,20 +428,21 @@ class Leases:
                 yield
 
     def _reserve(self, lease: Lease, more: int) -> bool:
-        """Reserve `more` bytes for a lease. Return False if its kind would exceed the memory limit. A negative `more`
-        always succeeds."""
+        """Reserve `more` bytes for a lease. Return False if the sessions, or the plain leases, would exceed their
+        memory limit. A negative `more` always succeeds."""
         size = self.bytes_by_kind[lease.kind] + more
         limit = MAX_SESSIONS_BYTES if lease.is_session else MAX_LEASES_BYTES
         own_size = lease.size + more if lease.id in self.table else more
         if more > 0 and size > (limit if own_size <= SMALL_BYTES else limit // 2):
             return False
-        assert size >= 0, "memory is released once"
+        assert size >= 0, "a lease's memory is released only once"
         self.bytes_by_kind[lease.kind] = size
         return True
 
 
 def _drain(items: list[_Item]) -> Iterator[_Item]:
-    """Remove and yield the items from last to first. Freeing 400,000 leases or paths at once takes 0.1 s."""
+    """Remove and yield the items from last to first. This frees them one by one: freeing 400,000 leases or paths at
+    once would block for 0.1 s."""
     while items:
         yield items.pop()
 

@@ -4,20 +4,22 @@
       each block:          skip commands that are already applied, so a member may safely send commands again
         each command:      check that its session is alive and that this is its current connection, then apply it
 
-Every command takes one log index, even if it fails. The index is the zxid of its changes. Changes caused by the batch
-itself (expired sessions and leases) get the zxid of the batch's first entry.
+Every command takes one log index, even if it fails. That index is the zxid of the command's changes. Changes caused by
+the batch itself (expired sessions and leases) get the zxid of the batch's first entry.
 
 *Exactly once, and in order.* A member numbers its commands 1, 2, 3 … during the lifetime of its process (its
 incarnation). The state holds the number of the last applied command of each member. If a block starts at an earlier
 number, only its new commands are applied. If a block leaves a gap, it is skipped entirely: the member sends the missing
-commands again, followed by this block. Blocks of an earlier incarnation are skipped too; its clients are disconnected.
+commands again, followed by this block. Blocks of an earlier incarnation are skipped too, because that process has ended
+and its clients are disconnected.
 
 *In steps.* Heartbeats must not wait for a long batch, for a session that ends with 100,000 ephemeral znodes, or for a
 multi with as many operations. Therefore `steps` pauses about every millisecond, also in the middle of such a command:
 its handler is a generator that yields at each pause and returns the outcome.
 
-This is the server's hot path, so the loop is flat: one unpacking, one session look-up and one table of methods.
-Measured: 2.6 µs for a set_data, 5.3 µs for a create, and 3 µs for each batch.
+This is the server's hot path, so the loop in `_apply_blocks` is flat: for each command it unpacks the head, looks up
+the session, and calls a handler from a table. Measured: 2.6 µs for a set_data, 5.3 µs for a create, and 3 µs for each
+batch.
 """
 
 from collections.abc import Callable, Generator, Iterable, Iterator
@@ -97,13 +99,15 @@ __all__ = [
 ]
 
 OnOutcome = Callable[[int, Outcome], None]
-"""Arguments: zxid, outcome. Called right after the command is applied."""
+"""Callback that gets the zxid and the outcome of a command, right after the command is applied."""
 
 Handler = Callable[[bytes, int, int, Session, int, int, int], Outcome | Steps]
-"""Arguments: data of the entry batch, start and end of the command's body in it, session, zxid, number, path_length."""
+"""Applies a command of a session. Arguments: data of the entry batch, start and end of the command's body in that data,
+session, zxid, and the fields `number` and `path_length` of the command's head (`coord.tree.commands`)."""
 
 HandlerWithoutSession = Callable[[bytes, int, int, int], Outcome | Steps]
-"""Arguments: data of the entry batch, start and end of the command's body in it, zxid."""
+"""Applies a command without a session. Arguments: data of the entry batch, start and end of the command's body in that
+data, zxid."""
 
 _unpack_batch_head = BATCH_HEAD.unpack_from
 _BATCH_HEAD_BYTES = BATCH_HEAD.size
@@ -114,18 +118,19 @@ _unpack_length = LENGTH_OF_COMMAND.unpack_from
 _HEAD_BYTES = HEAD.size
 
 _FIRST_IN_STEPS = int(CommandKind.MULTI)
-"""Commands of a lower kind are never applied in steps. Checking the type of each outcome would take longer."""
+"""Lowest `CommandKind` whose handler may return `Steps`. The apply loop checks the type of the outcome only from this
+kind on."""
 _KINDS = 256
 
 LEASES_SHARE = 1 / 4
-"""Part of the limit of the state that plain leases may fill."""
+"""Fraction of the limit of the state (`Tree.max_bytes`) that plain leases may fill."""
 
 
 class Machine:
     """The replicated state. `watches` is notified of every change, and is not replicated."""
 
     def __init__(self, watches: Watches, level: int = LATEST_FEATURE_LEVEL) -> None:
-        """`level` is the highest level that this release knows."""
+        """`level` is the highest feature level that this release knows."""
         self.use_watches(watches)
         self.tree = Tree()
         self.znodes = self.tree.znodes
@@ -136,18 +141,19 @@ class Machine:
         self.merging = Merging()
         self.chain = Chain()
         self.origins: dict[int, LastApplied] = {}
-        """Last applied command by member. Keys are plain ints, like `applied_index`: calling a NewType costs 0.15
-        µs."""
+        """The last applied command of each member, by member id."""
 
         self.applied_index = 0
-        """Index of the last applied entry; exact also within `on_outcome`, in the middle of an entry batch."""
+        """Index of the last applied entry. During a call of `on_outcome`, it is the index of that command, even in the
+        middle of an entry batch."""
 
         self.chain_index = 0
         """Index after which no command has named or changed a chain znode, or changed a chain policy. Not
         replicated."""
 
         self.acl_index = 0
-        """Index after which no chain znode got a new ACL. A setACL changes no zxid of its znode. Not replicated."""
+        """Index after which no chain znode got a new ACL. It is kept here because a setACL changes no zxid in the
+        znode. Not replicated."""
 
         self.clock_ms = 0
         """Lease clock in ms: time that leaders have measured while they led and were running. It never decreases."""
@@ -168,7 +174,7 @@ class Machine:
 
         self._handlers: list[Handler] = [_refuse] * _KINDS
         self._handlers_without_session: list[HandlerWithoutSession] = [_refuse] * _KINDS
-        """Handlers by kind, as the active level defines them."""
+        """Handlers by `CommandKind`. A kind that the active feature level does not allow has the handler `_refuse`."""
 
         self._enable_active_features()
 
@@ -183,7 +189,7 @@ class Machine:
             pass
 
     def steps(self, batch: EntryBatch, origin: Origin, on_outcome: OnOutcome) -> Iterator[None]:
-        """Apply an entry batch, with pauses. It is applied when the iterator ends.
+        """Apply an entry batch, and yield at each pause. The batch is completely applied when the iterator ends.
 
         During a pause a command may be partly applied, so the state must not be read for a client or for a snapshot.
         `on_outcome` is called for each newly applied command of `origin`. Raises `CannotApply` if a command fails
@@ -221,7 +227,7 @@ class Machine:
         self.applied_index = batch.first + batch.count - 1
 
     def adopt(self, state: ReplicatedState) -> None:
-        """Replace the state by that of a snapshot. No watch fires."""
+        """Replace the replicated state by `state`, which comes from a snapshot or an import. No watch fires."""
         self.tree, self.znodes, self.leases = state.tree, state.tree.znodes, state.leases
         self.cluster, self.members, self.origins = state.cluster, state.members, state.origins
         self.applied_index, self.clock_ms, self.wall_ms = state.applied_index, state.clock_ms, state.wall_ms
@@ -234,7 +240,7 @@ class Machine:
             self.chain = state.chain
         self._count_hand_overs()
         self.tree.index_all()
-        # A snapshot does not contain these indexes. Without leases, every entry is stable.
+        # A snapshot does not contain these indexes. Without read leases, no reply has to wait for the chain.
         self.chain_index = self.acl_index = state.applied_index if self.chain.leases else 0
         self.departed, self.ended = [], []
 
@@ -244,7 +250,8 @@ class Machine:
         return self.tree.memory + self.leases.plain_bytes
 
     def digest(self) -> bytes:
-        """Return 16 bytes over the whole replicated state, equal on all members at the same applied_index. Slow."""
+        """Return a digest (16 bytes) of the whole replicated state, which is equal on all members at the same
+        `applied_index`. This visits every znode without a pause."""
         digest = self.begin_digest()
         for lease in self.leases.table.values():
             row = lease.id, lease.ttl_ms, lease.deadline_ms, lease.name, lease.meta, lease.epoch, lease.identities
@@ -269,11 +276,14 @@ class Machine:
         )
 
     def _take_block(self, member: int, incarnation: int, first_seq: int, count: int) -> int:
-        """Return how many commands to skip at the start of the block. The others are recorded as applied."""
+        """Return how many commands to skip at the start of a block, and record the remaining commands as applied.
+
+        The result may exceed `count` if all commands of the block were applied before.
+        """
         last = self.origins.get(member)
         if last is None:
             if not self.members.knows(member):
-                return count  # it was removed, and may have sent these commands while it was still a member
+                return count  # the sender was removed from the cluster, possibly after it sent these commands
             last = self.origins[member] = LastApplied(incarnation, 0)
         elif incarnation > last.incarnation:
             last.incarnation = incarnation
@@ -290,7 +300,8 @@ class Machine:
     def _apply_blocks(
         self, data: bytes, zxid: int, origin: Origin, on_outcome: OnOutcome
     ) -> Generator[None, None, int]:
-        """Apply the commands of an entry batch. The first has index `zxid`. Return the index after the last."""
+        """Apply the commands of an entry batch. The first command has the index `zxid`. Return the index after the last
+        command."""
         handlers = self._handlers
         session_of = self.leases.table.get
         clock_ms = self.clock_ms
@@ -334,7 +345,7 @@ class Machine:
                             # a client must get an event before a reply that reveals the change
                             yield from watches.pause_and_deliver()
                         self.applied_index = zxid  # reads from within `on_outcome` see the state at this index
-                        on_outcome(zxid, outcome)  # type: ignore[arg-type]  # no Steps any more
+                        on_outcome(zxid, outcome)  # type: ignore[arg-type]  # the Steps have run
                     if tree.touches_chain:
                         self._note_chain_access(zxid)
                     zxid += 1
@@ -352,6 +363,7 @@ class Machine:
         return zxid
 
     def _note_chain_access(self, zxid: int) -> None:
+        """Update `chain_index` if the entry `zxid` has touched a chain subtree, and start or stop the chain."""
         if not self.tree.touches_chain:
             return
         assert zxid >= self.chain_index, "commands are applied in order"
@@ -507,7 +519,8 @@ class Machine:
         deleted, first_deleted = len(lease.znodes), tuple(islice(lease.znodes, ZNODES_NAMED))
         yield from self._remove_all((yield from lease.take_znodes()), zxid)
         assert not lease.znodes, "the znodes are deleted with the lease"
-        # Only now: this closes the session's connection, and its client still waits for the reply.
+        # Report the end only after the last pause: the report closes the session's connection, and the client still
+        # waits for the reply.
         self.ended.append(EndedLease(lease, how, deleted, first_deleted))
         if lease.is_session:
             self.departed.append((lease.id, lease.epoch))
@@ -577,6 +590,7 @@ class Machine:
         return None
 
     def _configure(self, batch: EntryBatch) -> None:
+        """Apply a configuration entry, and forget the state of the members that it removes."""
         assert batch.count == 1, "a configuration has an index of its own"
         self.members.configured(Membership(batch.first, decode_configuration(batch.data)))
         for member in [member for member in self.origins if not self.members.knows(member)]:
@@ -587,6 +601,7 @@ class Machine:
         self._show_configuration(batch.first)
 
     def _show_configuration(self, zxid: int) -> None:
+        """Write the members and their addresses into /zookeeper/config, and fire the watches of that znode."""
         old = self.znodes[CONFIG_PATH]
         # Always version -1: ZooKeeper writes the configuration with the version that means "any".
         znode = self.znodes[CONFIG_PATH] = replace(
@@ -621,8 +636,11 @@ class Machine:
         return None
 
     def _enable_active_features(self) -> None:
-        """Allow the commands and modes of the active level. Changes the tables in place, because this may run in the
-        middle of a block."""
+        """Allow the commands and create modes of the active feature level.
+
+        The handler tables are changed in place, because the apply loop holds a reference to them and may be in the
+        middle of a block.
+        """
         with_session: dict[int, Handler] = {
             CommandKind.CREATE: self._create,
             CommandKind.DELETE: self._delete,
@@ -652,8 +670,8 @@ class Machine:
             CommandKind.RENEW_READ_LEASE: self._renew_read_lease,
             CommandKind.LIMIT_STATE: self._limit_state,
         }
-        assert max(with_session) < FIRST_WITHOUT_SESSION, "these commands need a session"
-        assert min(without_session) >= FIRST_WITHOUT_SESSION, "these commands need no session"
+        assert max(with_session) < FIRST_WITHOUT_SESSION, "a command with a session has a low kind"
+        assert min(without_session) >= FIRST_WITHOUT_SESSION, "a command without a session has a high kind"
         kinds, self.tree.modes = self.feature_levels.kinds, self.feature_levels.modes
         self.tree.allow_types(is_allowed=CommandKind.MERGE in kinds)
         for kind, handler in with_session.items():

@@ -3,8 +3,8 @@
     1. requested  `MembersChange`: the operator's request. It is checked here, with the same result on every member.
                   Only one change can be in progress.
     2. desired    `Desired`: the target members. The leader writes one configuration after another into the log to reach
-                  them (`coord.replica.leadership.membership_changes`).
-    3. done       The newest configuration equals the desired one; or the leader gave up, and the change is reverted.
+                  this target (`coord.replica.leadership.membership_changes`).
+    3. done       The newest configuration has the target members; or the leader gave up, and the change is reverted.
 
 A new leader continues from `desired`, so a change survives the loss of its leader.
 """
@@ -44,7 +44,7 @@ class Joining(msgspec.Struct, frozen=True, array_like=True):
     is_learner: bool = False
     client: str = ""
     election: str = ""
-    """See `MemberInfo`."""
+    """`client` and `election` become the fields of the same names in `MemberInfo`; "" keeps their values."""
 
 
 class MembersChange(msgspec.Struct, frozen=True, array_like=True):
@@ -57,7 +57,7 @@ class MembersChange(msgspec.Struct, frozen=True, array_like=True):
     is_whole: bool = False
     """Whether `joining` is the complete new list of members."""
     needs_hand_over: bool = False
-    """Whether to give up if a leaving member cannot hand over its writes to CRDT subtrees. Requires level 2."""
+    """Whether to give up if a leaving member cannot hand over its writes to CRDT subtrees. Requires feature level 2."""
 
 
 class Desired(msgspec.Struct, frozen=True, array_like=True):
@@ -72,9 +72,10 @@ class Desired(msgspec.Struct, frozen=True, array_like=True):
     learners_before: tuple[MemberId, ...] = ()
     """Learners before the change. They stay learners if the change is abandoned."""
     needs_hand_over: bool = False
-    """See `MembersChange`."""
+    """Copy of `MembersChange.needs_hand_over`."""
 
     def is_met_by(self, configuration: Configuration) -> bool:
+        """Return whether the change is complete: `configuration` is not joint, and has the target members."""
         addresses = {info.member: info.address for info in configuration.infos}
         return (
             (configuration.voters, configuration.learners) == (self.voters, self.learners)
@@ -93,7 +94,8 @@ _decode_members = msgspec.msgpack.Decoder(tuple[Membership, list[list[Any]], Des
 
 
 def _fields(change: MembersChange | Desired) -> tuple[object, ...]:
-    """Return the fields to encode. Without `needs_hand_over`, bytes and digests equal those of level 1."""
+    """Return the fields to encode. `needs_hand_over` is left out if it is false, so that the encoding and the digests
+    stay as in feature level 1."""
     fields = msgspec.structs.astuple(change)
     return fields if change.needs_hand_over else fields[:-1]
 
@@ -134,7 +136,7 @@ class Members:
     """Target of the change in progress, or None."""
 
     failure: str = ""
-    """Why the last change was abandoned; empty if it succeeded, or if another was requested since."""
+    """Why the last change was abandoned; empty if it succeeded, or if another change was requested since."""
 
     def configured(self, membership: Membership) -> None:
         """Apply a configuration from the log."""
@@ -148,7 +150,8 @@ class Members:
             self.desired = None
 
     def knows(self, member: int) -> bool:
-        """Return whether commands of this member are applied: it is a current member, or `CLUSTER_SENDER`."""
+        """Return whether the commands of this sender are applied: it is a current member or `CLUSTER_SENDER`, or no
+        configuration has been applied yet."""
         return (
             member == CLUSTER_SENDER
             or self.membership == UNKNOWN_MEMBERSHIP
@@ -169,7 +172,7 @@ class Members:
         return is_new or bool(self.leaves_at(member))
 
     def request_change(self, change: MembersChange, index: int) -> Code | Refusal | None:
-        """Start a change. Return an error if it is refused."""
+        """Start the change that the command at `index` requests. Return the error if the change is refused, or None."""
         present = self.membership.configuration
         if self.membership == UNKNOWN_MEMBERSHIP:
             return Refusal(Code.RECONFIG_IN_PROGRESS, "the cluster has just started: try again in a second")
@@ -234,6 +237,7 @@ class Members:
 
 
 def _find_problem(change: MembersChange, present: Configuration) -> str:
+    """Return why `change` is invalid for the configuration `present`, or "" if it is valid."""
     if len(change.joining) + len(change.leaving) > 2 * MAX_MEMBERS:
         return f"{len(change.joining)} members join and {len(change.leaving)} leave; there are {MAX_MEMBERS} at most"
     joining = [one.member for one in change.joining]

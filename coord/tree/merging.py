@@ -34,7 +34,8 @@ _BYTES_PER_WORK_UNIT: Final = 4096
 
 
 class HandOver(NamedTuple):
-    """A member's statement that its writes to all closed subtrees are merged; to all subtrees if it is leaving."""
+    """A member's statement that its writes to all closed subtrees (`writes=off`) are merged. If the member is leaving
+    the cluster, the statement covers all CRDT subtrees."""
 
     applied_index: int = 0
     """The statement covers the subtrees that were closed at this index. The member accepts no write before it has
@@ -44,20 +45,22 @@ class HandOver(NamedTuple):
 
 
 class Merging:
-    """Replicated state that tells exactly which deltas are merged."""
+    """Merges deltas into the tree, and records in the replicated state exactly which deltas are merged."""
 
     def __init__(self) -> None:
         self.numbers: dict[str, tuple[int, ...]] = {}
-        """Merged deltas by writer: the number up to which all are merged, then the numbers of later merged deltas.
+        """Numbers of the merged deltas, by writer (`DeltaId.writer`). The first number in a row is the number up to
+        which all of the writer's deltas are merged. The numbers of its later merged deltas follow.
 
-        A writer is never forgotten: an old copy of a disk can bring back its deltas at any time, and only this row
-        tells whether they are merged. A row takes about 30 bytes in a snapshot.
+        A writer is never forgotten: an old copy of a disk can bring back its deltas at any time, and only the writer's
+        row shows whether they are merged. A row takes about 30 bytes in a snapshot.
         """
         self.additions = MergedAdditions()
         self.hand_overs: dict[int, HandOver] = {}
         """Latest hand-over by member."""
         self.own_writer = ""
-        """Name of this member's process. Its writes have fired their watches when it accepted them. Not replicated."""
+        """`DeltaId.writer` of this process. Merging its deltas fires no watches, because they fired when the process
+        accepted the writes. Not replicated."""
         self.on_merged: Callable[[Delta], Iterable[None]] = lambda delta: ()
         """Returns the steps that this member takes after a merge. Not replicated."""
 
@@ -74,12 +77,12 @@ class Merging:
         return self.hand_overs.get(member, HandOver())
 
     def handed_over(self, members: Iterable[int]) -> int:
-        """Return the index that the hand-overs of all these members cover; 0 while the members are unknown."""
+        """Return the highest index that the hand-overs of all these members cover; 0 if `members` is empty."""
         indexes = [self.hand_over_of(member).applied_index for member in members]
         return min(indexes, default=0)
 
     def merge(self, tree: Tree, watches: Watches, delta: Delta, zxid: int, wall_ms: int) -> Steps:
-        """Merge a delta, with pauses."""
+        """Merge a delta into the tree, with pauses. A delta that is merged already has no effect."""
         if self.has(delta.id):
             return None
         self._record(delta.id)
@@ -87,7 +90,8 @@ class Merging:
         is_own = delta.id.writer == self.own_writer  # its watches fired when this process accepted the writes
         work = 0
         for path, entry in delta.entries.items():
-            # An entry that does not fit comes from a member that could not hand over: see SECURITY.md.
+            # An entry that does not fit the subtree's policy comes from a member that could not hand over: see
+            # SECURITY.md.
             if fits_policy(tree, path, entry) and is_valid_path(path):
                 is_repeated = path in repeated
                 counted = entry.without(repeated[path]) if is_repeated and isinstance(entry, Sum) else entry
@@ -101,7 +105,7 @@ class Merging:
 
     def _record(self, id_: DeltaId) -> None:
         complete, *later = self.numbers.get(id_.writer, (0,))
-        assert id_.number > complete, "the row has no gap up to `complete`"
+        assert id_.number > complete, "a new delta is not among the writer's completely merged deltas"
         later = sorted([*later, id_.number])
         while later and later[0] == complete + 1:
             complete = later.pop(0)
@@ -109,7 +113,8 @@ class Merging:
         assert self.has(id_), "a delta is merged once"
 
     def _take_additions(self, delta: Delta) -> Generator[None, None, Counter[str]]:
-        """Remember the additions of a delta. Return the total by path of the additions that were merged before."""
+        """Record the additions of a delta as merged. Return, by path, the total of the additions that an earlier delta
+        has contained too, because the client sent them again."""
         repeated = Counter[str]()
         work = 0
         for client, additions in delta.additions.items():
@@ -145,12 +150,12 @@ class Merging:
         return _encode((self.numbers, self.additions.table, self.hand_overs))
 
     def restore(self, encoded: bytes) -> None:
-        """Take over the state from a snapshot."""
+        """Replace the replicated state by the result of `encode`, from a snapshot."""
         self.numbers, self.additions.table, self.hand_overs = _decode(encoded)
 
 
 def fits_policy(tree: Tree, path: str, entry: Entry) -> bool:
-    """Return whether `path` is in a CRDT subtree whose type has such entries."""
+    """Return whether `path` is in a CRDT subtree whose data type matches the type of `entry`."""
     type_ = tree.policies.type_of(path) if tree.policies is not None else None
     return type_ is not None and ENTRY_OF[type_] is type(entry)
 
@@ -161,7 +166,7 @@ def work_for(znode: Znode | None) -> int:
 
 
 def new_znode(acl: Acl, zxid: int, wall_ms: int) -> Znode:
-    """Return a CRDT znode before its first write, which makes its version 0."""
+    """Return a CRDT znode before its first write. Its version is -1, so that the first write makes it 0."""
     return replace(Znode.new(b"", acl, zxid, wall_ms), version=-1)
 
 

@@ -1,5 +1,5 @@
-"""Several operations as one transaction under one zxid: each sees the results of those before it, and all are applied
-or none.
+"""Multi: several operations as one transaction with one zxid. Each operation sees the results of the earlier
+operations, and either all are applied or none.
 
 The operations are applied to the tree itself, and reverted in reverse order if one is refused. An overlay that is
 merged at the end was rejected: every check would have to look in two places, while reverting only puts the old
@@ -47,7 +47,8 @@ class Multi:
         """Calls that revert the operations done so far."""
 
         self._events: list[Call] = []
-        """Watch events of these operations, with the ACLs at the time of each operation."""
+        """Calls that fire the watch events of the operations done so far, with the ACLs at the time of each
+        operation."""
 
     def apply(self, data: bytes, offset: int, end: int) -> Steps:
         """Apply the operations in data[offset:end], with pauses."""
@@ -66,7 +67,7 @@ class Multi:
             results.append((opcode, outcome))
             if len(results) % STEP == 0:
                 yield
-        assert len(self._undo) >= len(self._events), "only what can be undone is announced"
+        assert len(self._undo) >= len(self._events), "each operation with a watch event can be undone"
         yield from self._call_all(self._events)
         return MultiDone(results)
 
@@ -88,7 +89,7 @@ class Multi:
             tree, self._leases, session, path, content, acl, mode, lease_id, ttl_ms, self._zxid, self._wall_ms
         )
         if isinstance(outcome, Created):
-            assert parent is not None, "what was created has a parent"
+            assert parent is not None, "a created znode has a parent"
             self._created(outcome.path, outcome.znode, parent)  # a sequential znode now has its number
         return outcome
 
@@ -117,7 +118,7 @@ class Multi:
         outcome = transactions.delete(tree, self._leases, self._session, path, version, zxid)
         if not isinstance(outcome, Znode):
             return outcome
-        assert parent is not None, "what was deleted had a parent"
+        assert parent is not None, "a deleted znode had a parent"
         assert outcome is znode, "an undo restores the znode that was deleted"
         self._undo.append((tree.undo_remove, (path, outcome, parent_path, parent)))
         if holder is not None:
@@ -134,7 +135,7 @@ class Multi:
         outcome = transactions.set_data(tree, self._leases, self._session, path, content, version, zxid, self._wall_ms)
         if not isinstance(outcome, Znode):
             return outcome
-        assert old is not None, "what was written existed"
+        assert old is not None, "a znode existed before its set_data"
         self._undo.append((tree.undo_set_data, (path, old)))
         if self._watches.connections:
             self._events.append((self._watches.fire_data_changed, (path, zxid, outcome.acl)))
@@ -159,7 +160,7 @@ _OPERATIONS: Final[dict[int, Callable[[Multi, bytes, int, int, int, int], Outcom
 
 
 def _count(data: bytes, offset: int, end: int) -> int:
-    """Return the number of operations."""
+    """Return the number of a multi's operations in data[offset:end]."""
     count = 0
     while offset < end:
         offset += OPCODE.size

@@ -1,5 +1,5 @@
-"""Origin of commands, and the last applied command of each member, so that a command that is sent again is applied
-once."""
+"""The senders of commands. The state records each member's last applied command, so that a command that the member
+sends again is applied only once."""
 
 from dataclasses import dataclass
 from typing import Final, NamedTuple
@@ -20,7 +20,8 @@ class Origin(NamedTuple):
 
 @dataclass(slots=True)
 class LastApplied:
-    """The last applied command of a member."""
+    """Identifies a member's last applied command: the incarnation of the process that sent it, and its sequence number
+    in that incarnation."""
 
     incarnation: int
     last_seq: int

@@ -23,7 +23,7 @@ from coord.tree.znode import Znode
 from coord_protocol.errors import Code
 
 READ_LEASE_REFUSED: Final = Code.STALE_STATE
-"""Outcome of a request for a read lease that is refused (`coord.tree.chain`). No client receives it."""
+"""Outcome of a refused request for a read lease (`coord.tree.chain`). No client receives it."""
 
 
 class Created(msgspec.Struct, frozen=True, gc=False):
@@ -35,15 +35,15 @@ class Created(msgspec.Struct, frozen=True, gc=False):
 
 
 class MultiDone(msgspec.Struct, frozen=True, gc=False):
-    """Results of a multi: one (opcode, outcome) per operation, in order. A znode in it has its state right after
-    that operation."""
+    """Results of a multi: one (opcode, outcome) per operation, in order. A znode in an outcome has its state right
+    after that operation."""
 
     results: "list[tuple[int, Outcome]]"
 
 
 class MultiFailed(msgspec.Struct, frozen=True, gc=False):
-    """The operation at `position` (from 0), of `count`, was refused with `code`. None of the operations had an
-    effect."""
+    """Result of a refused multi with `count` operations: the operation at `position` (from 0) was refused with `code`.
+    No operation had an effect."""
 
     position: int
     code: Code
@@ -60,10 +60,10 @@ class Refusal(msgspec.Struct, frozen=True, gc=False):
 Outcome = Code | None | Znode | Created | Lease | list[int] | MultiDone | MultiFailed | Refusal
 
 Steps = Generator[None, None, Outcome]
-"""A long command: yields at each pause, and returns the outcome."""
+"""A generator that applies a long command: it yields at each pause, and returns the outcome."""
 
 STEP: Final = 32
-"""Operations of a multi, or deleted znodes, between two pauses: less than a millisecond of work."""
+"""Number of a multi's operations, or of deleted znodes, between two pauses: less than a millisecond of work."""
 
 STEP_BYTES: Final = 16 * 1024
 """Length in bytes of the commands between two pauses: at most 480 commands, which take one or two milliseconds. A

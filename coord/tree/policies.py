@@ -3,11 +3,11 @@
 `coord.tree.system` decides which clients may create, change or delete a policy.
 
 The znodes of a CRDT subtree are written by `coord.tree.merging` only. So such a subtree begins as one empty znode, and
-ordinary commands that would write there are refused. For the same reason, its policy can only end when it is
-closed, and all members have handed over their writes.
+ordinary commands that would write there are refused. For the same reason, a CRDT policy can only end when the subtree
+is closed (`writes=off`) and all members have handed over their writes.
 
-A chain subtree consists of ordinary znodes, so its policy can be set and cleared at any time. It includes all znodes
-below its root, also those with a nearer policy for reads.
+A chain subtree consists of ordinary znodes, so its policy can be set and cleared at any time. The chain subtree
+includes all znodes below its root, even znodes with a nearer `reads=` policy.
 """
 
 from collections import Counter, defaultdict
@@ -26,7 +26,7 @@ from coord_protocol.policies import POLICY_PATH, DataType, Policy, SubtreeConsis
 T = TypeVar("T")
 
 MAX_TEXT_BYTES: Final = 100
-"""Maximum length of a policy, so that parsing it takes no time."""
+"""Maximum length of a policy znode's data, which keeps parsing fast."""
 
 _BELOW: Final = f"{POLICY_PATH}/"
 
@@ -51,12 +51,15 @@ class Plan:
 
 
 class Policies:
+    """Index of the policies of all subtrees. `Tree` updates it after each change of a policy znode."""
+
     def __init__(self, znodes: dict[str, Znode], *, allows_types: bool) -> None:
-        """Index the policies among `znodes`. `allows_types`: whether the active level has CRDT data."""
+        """Index the policies among `znodes`. `allows_types` is whether the active feature level has CRDT and chain
+        subtrees."""
         self._znodes = znodes
         self.allows_types = allows_types
         self.reads: dict[str, SubtreeConsistency] = {}
-        """Read levels by the root of their subtree."""
+        """Read consistency by the root of the subtree. Every subtree with a policy has an entry."""
         self.stale_count = 0
         """Number of subtrees that servers without a quorum may read (`reads=any`)."""
         self.types: dict[str, DataType] = {}
@@ -66,7 +69,7 @@ class Policies:
         self.closed: dict[str, int] = {}
         """Roots of the CRDT subtrees that accept no writes, each with the zxid at which its policy was written."""
         self.latest_close = 0
-        """Upper bound for these zxids. Never decreases."""
+        """Upper bound for the zxids in `closed`. Never decreases."""
         self._below: defaultdict[str, Counter[Policy]] = defaultdict(Counter)
         """For each path that has subtrees with a policy below it: how many of these subtrees have each policy."""
         self._last_asked = "", False
@@ -81,11 +84,14 @@ class Policies:
             self.changed(path, znodes[path].data)
 
     def conflict(self, subtree: str, policy: Policy, handed_over: int) -> Code | None:
-        """Return the error code if the subtree cannot get this policy; otherwise None. `handed_over`: see `Tree`."""
+        """Return the error if the subtree cannot get this policy; otherwise None.
+
+        `handed_over` is the index up to which all members have handed over their CRDT writes.
+        """
         root = self._znodes.get(subtree)
         old_type = self.types.get(subtree)
         if old_type not in (None, policy.type) and self.closed.get(subtree, inf) > handed_over:
-            return Code.NOT_EMPTY  # also if it is empty here: another server may have accepted writes
+            return Code.NOT_EMPTY  # even if it looks empty: another server may have accepted writes
         needs_crdt_level = policy.type is not None or policy.is_chain or policy.reads is SubtreeConsistency.ANY
         if needs_crdt_level and not self.allows_types:
             return Code.BAD_ARGUMENTS  # a member of the previous release does not know this policy
@@ -187,11 +193,11 @@ class Policies:
         return _nearest(self.closed, path) is not None
 
     def policy_of(self, subtree: str) -> Policy:
-        """Return the policy that a subtree has of its own."""
+        """Return the policy that is set on this subtree itself, which must have one."""
         return Policy(self.reads[subtree], self.types.get(subtree), subtree in self.chains, subtree in self.closed)
 
     def first(self, count: int) -> list[str]:
-        """Return up to `count` subtrees with a policy. CRDT and chain subtrees come first."""
+        """Return the roots of up to `count` subtrees with a policy. CRDT and chain subtrees come first."""
         # Each subtree is in at most three of the tables.
         tables = chain(self.closed, self.types, self.chains, self.reads)
         return list(dict.fromkeys(islice(tables, 3 * count)))[:count]
@@ -220,6 +226,7 @@ def _is_empty(znode: Znode | None) -> bool:
 
 
 def is_policy_path(path: str) -> bool:
+    """Return whether a path is /zookeeper/policy or below it."""
     return path == POLICY_PATH or path.startswith(_BELOW)
 
 

@@ -6,9 +6,9 @@ Quotas are stored as znodes, so any ZooKeeper client can set them (`setquota` of
     /zookeeper/quota/app/zookeeper_stats   count=17,bytes=4096                      usage, updated by the server
 
 The limits znode defines the quota; `coord.tree.system` decides which clients may write it. The usage of a subtree
-includes its root. After each command that changes it, the data of the stats is updated, but not their version or zxids,
-and no watch fires. A change counts for every quota above it. ZooKeeper counts it only for the deepest one, so that a
-client could evade a hard limit with its own quota further down.
+includes its root. After each command that changes the usage, the data of the stats znode is updated, but not its
+version or zxids, and no watch fires. A change counts for every quota above it. ZooKeeper counts the change only for the
+deepest quota, so that a client could evade a hard limit with its own quota further down.
 
 Passing a soft limit is only reported. A hard limit refuses changes that *grow* the subtree beyond it; deletes, and
 writes that shrink data, are always allowed. ZooKeeper also refuses writes that shrink data, and enforces limits only if
@@ -16,7 +16,8 @@ it is started with enforceQuota. Here, a limit is always enforced: all members m
 cannot depend on the settings of one server.
 
 ZooKeeper counts only data. But paths and ACLs take memory too, and so does an empty znode. Therefore a hard limit also
-limits this overhead (`Quota.max_overhead_bytes`). The stats do not show it, because ZooKeeper's clients read them.
+limits this overhead (`Quota.max_overhead_bytes`). The stats znode does not show the overhead, because ZooKeeper's
+clients parse its data.
 
 `Quotas` is an index that is derived from the znodes. Between two commands it has no state of its own.
 """
@@ -42,10 +43,11 @@ MAX_TEXT_BYTES: Final = 200
 """Maximum length of a quota's text. ZooKeeper writes at most 125 bytes."""
 
 BASE_OVERHEAD_BYTES: Final = 1024 * 1024
-"""Overhead that every hard quota allows: 1,500 znodes with short paths."""
+"""Overhead (`coord.tree.sizes`) that every hard quota allows: enough for 1,500 znodes with short paths."""
 
 OVERHEAD_BYTES_PER_ZNODE: Final = 2048
-"""Overhead that a hard limit on znodes allows for each of them: a path of 200 characters, and four ACL entries."""
+"""Additional overhead that a hard quota allows for each znode of its limit: enough for a path of 200 characters, and
+four ACL entries."""
 
 _PAIR: Final = rb"(count|bytes|countHardLimit|byteHardLimit)=(-?[0-9]{1,19})"
 _find_pairs: Final = re.compile(_PAIR).findall
@@ -53,7 +55,8 @@ _match_pairs: Final = re.compile(rb"%b(?:=?[,;]%b)*\s*" % (_PAIR, _PAIR)).fullma
 
 
 class Quota(NamedTuple):
-    """Limits or usage of one subtree; -1 means none."""
+    """The numbers in a limits znode or a stats znode: soft limits (or the usage), then hard limits. -1 means that the
+    number is not set."""
 
     znodes: int
     data_bytes: int
@@ -96,6 +99,8 @@ def parse_quota(data: bytes | None) -> Quota:
 
 
 class Quotas:
+    """Index of the quotas of all subtrees. `Tree` updates it after each change of a znode."""
+
     def __init__(self, znodes: dict[str, Znode], sizes: Sizes) -> None:
         """Index the quotas among `znodes`, whose sizes are `sizes`."""
         self._znodes = znodes
@@ -104,7 +109,7 @@ class Quotas:
         """Limits by the path of the subtree."""
 
         self.outdated: dict[str, None] = {}
-        """Subtrees whose stats the current command may have made wrong."""
+        """Subtrees whose stats znode may be out of date because of the current command."""
 
         paths = [QUOTA_PATH]
         while paths:
@@ -118,7 +123,8 @@ class Quotas:
         return [subtree for subtree in subtrees_containing(path) if subtree in self.limits]
 
     def usage(self, subtree: str, unmerged: int = 0) -> Size:
-        """Return the size of a subtree, its root included, plus the sum `unmerged`."""
+        """Return the size of a subtree, including its root. `unmerged` is added: the size of unmerged CRDT writes, as a
+        sum of values of `size_of`."""
         root = self._znodes.get(subtree)
         return Size.unpack(unmerged + (0 if root is None else size_of(subtree, root) + self._sizes.sum_below(subtree)))
 
@@ -136,7 +142,8 @@ class Quotas:
                 self.limits[subtree] = parse_quota(limits.data)
 
     def take_stats(self, alerts: list[Alert]) -> Iterator[tuple[str, bytes]]:
-        """Yield the path and the new data of each outdated stats znode. Add passed soft limits to `alerts`."""
+        """Yield the path and the new data of each outdated stats znode. Add an alert to `alerts` for each soft limit
+        that the new usage has just exceeded."""
         while self.outdated:
             subtree, _ = self.outdated.popitem()
             path = f"{QUOTA_PATH}{subtree}{STATS}"

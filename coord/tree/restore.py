@@ -2,17 +2,18 @@
 
 The old cluster may have continued after its state was saved, and it is unknown how far. So the new cluster continues
 with much higher numbers. All numbers that clients may compare (zxids, and so lease ids, session ids and fencing tokens;
-sequence numbers and cversions of znodes) are higher than any that a client has seen before. An exception are znodes
-that were created after the state was saved. They do not exist in the new cluster; if they are created again, they count
+sequence numbers and cversions of znodes) are higher than any that a client has seen before. Znodes that were created
+after the state was saved are an exception. They do not exist in the new cluster; if they are created again, they number
 their children from 0, as after a delete.
 
 The new cluster has a new id and secret, so it refuses members and passwords of the old one.
 
-Sessions and leases end, and their znodes are deleted, because their clients have reconnected elsewhere or stopped. This
-change, and the new configuration of members, are the last two entries of the log; they are applied like any other.
+Sessions and leases end, and their znodes are deleted, because their clients have reconnected elsewhere or stopped. The
+end of the leases and the new configuration of members are the last two entries of the log; they are applied like any
+other.
 
 All members of the new cluster must compute the same state. So everything derives from the saved state, the members and
-`bootstrap_ms`. A member with different input computes a different cluster id, and the others refuse it.
+`bootstrap_ms`. A member with different input computes a different cluster id, and the other members refuse it.
 """
 
 from dataclasses import dataclass
@@ -35,8 +36,8 @@ INDEX_JUMP = 1 << 40
 
 ENTRIES_PER_SECOND_BITS = 20
 """No cluster writes 2^20 entries a second for long. So an index is always below the seconds since 1970 times 2^20. A
-log that starts at this value is above those of all clusters bootstrapped before, whatever backup they were restored
-from."""
+log that starts at this value has higher indexes than the logs of all clusters bootstrapped before, whatever backup they
+were restored from."""
 
 SEQUENCE_JUMP = 1_000_000
 """Minimum number of skipped sequence numbers for the children of each znode."""
@@ -51,11 +52,11 @@ class NoCluster(Exception):
 
 @dataclass(frozen=True, slots=True)
 class RestoredCluster:
-    """Start of the new cluster's log."""
+    """Result of `restore_cluster`: the identity of the new cluster, and the position at which its log starts."""
 
     log_id: LogId
     log_hash: bytes
-    """Checksum chain of the log up to `log_id`."""
+    """Value of the log's hash chain at `log_id`."""
     cluster: ClusterIdentity
     ended: int
     """Number of sessions and leases that ended."""
@@ -66,14 +67,15 @@ class RestoredCluster:
 def restore_cluster(
     machine: Machine, end: LogId, log_hash: bytes, configuration: Configuration, bootstrap_ms: int, *, is_final: bool
 ) -> RestoredCluster:
-    """Change the state of `machine`, whose log ends at `end` with `log_hash`, to that of a new cluster. Raises
-    `NoCluster`.
+    """Turn the state of `machine` into the initial state of a new cluster with the members in `configuration`.
 
-    `is_final`: the old cluster has stopped permanently and has no entries after `end`, so sequence numbers are not
-    increased.
+    The old log ends at `end`, with the hash `log_hash`. Raises `NoCluster` if the old cluster was never initialized.
+
+    `is_final` means that the old cluster has stopped permanently and has no entries after `end`, so sequence numbers
+    are not increased.
     """
     assert machine.applied_index == end.index, "all that was saved is applied"
-    assert not configuration.is_joint, "a new cluster is not in the middle of a change"
+    assert not configuration.is_joint, "a new cluster does not start with a joint configuration"
     if machine.cluster is None:
         raise NoCluster("the cluster has no data: nothing was ever written to it")
     encoded = encode_configuration(configuration)
@@ -97,7 +99,7 @@ def restore_cluster(
     assert machine.clock_ms == clock_ms, "the deadlines of all leases have passed"
     last = Index(first + 1)
     machine.apply(EntryBatch(last, 1, term, encoded, is_configuration=True), _NO_ORIGIN, _ignore_outcome)
-    assert machine.applied_index == last, "both entries are applied"
+    assert machine.applied_index == last, "both entries of the restore are applied"
     assert machine.members.membership.index == last, "the cluster has its new members"
     assert not machine.leases.table, "all leases of the old cluster have ended"
     return RestoredCluster(
@@ -115,14 +117,16 @@ def first_index(saved: int, bootstrap_ms: int) -> Index:
     """
     index = max(saved + INDEX_JUMP, bootstrap_ms // 1000 << ENTRIES_PER_SECOND_BITS)
     assert index > saved, "no zxid of the old cluster is used again"
-    assert index < MAX_NUMBER // 2, "the clock is centuries ahead"
+    assert index < MAX_NUMBER // 2, "the bootstrap time is not centuries in the future"
     return Index(index)
 
 
 def raised_sequence(creates: int) -> int:
-    """Return the new value of a znode's `creates`. It increases by `creates` itself, but at most by half of the
-    remaining numbers, and at least by `SEQUENCE_JUMP`. So it is above the value in the old cluster, unless that has
-    more than doubled since the state was saved.
+    """Return the value that a znode's `creates` has in the new cluster.
+
+    The value is doubled, but it increases at most by half of the remaining numbers, and at least by `SEQUENCE_JUMP`. So
+    the result is above the old cluster's value, unless the old cluster's value has more than doubled since the state
+    was saved.
 
     >>> raised_sequence(0), raised_sequence(30_000_000), raised_sequence(2_000_000_000)
     (1000000, 60000000, 2073741823)
@@ -131,6 +135,7 @@ def raised_sequence(creates: int) -> int:
 
 
 def _raise_sequences(machine: Machine) -> list[str]:
+    """Raise the sequence numbers of all znodes. Return the paths of the znodes that are then near an overflow."""
     znodes, near_overflow = machine.znodes, []
     for path, znode in znodes.items():
         creates = raised_sequence(znode.creates)

@@ -6,11 +6,12 @@ So the sizes are maintained. A change is first recorded at the parent only, whic
 adds all changes below the same parent to the ancestors at once: when a size is requested, or when more than
 `MAX_PENDING_PARENTS` parents have changes.
 
-Each sum refers to the sum of the parent. So adding to an ancestor costs 50 ns, however long its path is.
+Each znode with children has a sum, which holds a reference to the sum of the znode's parent. So adding to an ancestor
+costs 50 ns, however long its path is.
 
 The *memory* of a znode is its data plus its *overhead*: its path, its ACL, and a fixed amount. Quotas and the limit of
-the state refuse writes by this figure, so it is computed in the same way on every member, not measured. A process needs
-at most twice as much.
+the state refuse writes by this figure, so it is computed in the same way on every member, not measured. The real memory
+of a process for the znodes is at most twice this figure.
 """
 
 from collections import defaultdict
@@ -25,7 +26,7 @@ from coord.tree.znode import Znode
 from coord_protocol.paths import parent_of
 
 ZNODE_BYTES: Final = 600
-"""Memory of a znode without its path, data and ACL (measured)."""
+"""Memory of a znode in bytes, without its path, data and ACL (measured)."""
 
 # A sum holds the three numbers of a `Size` in one int, so that adding a change is one operation.
 _BITS: Final = 48
@@ -38,7 +39,8 @@ MAX_PENDING_PARENTS: Final = 200
 """Number of parents whose changes may wait for `propagate`: a millisecond of work at the greatest depth."""
 
 _SPARSE_ENTRY_BYTES: Final = 128
-"""Memory per entry from which a dictionary is rebuilt. A dictionary without deleted entries needs less than half."""
+"""Memory per entry above which `compact` rebuilds a dictionary. A dictionary without deleted entries needs less than
+half as much."""
 
 
 class _Sum(msgspec.Struct, gc=False):
@@ -50,20 +52,25 @@ class _Sum(msgspec.Struct, gc=False):
 
 
 class Size(NamedTuple):
+    """Size of a set of znodes: their number, the length of their data, and the rest of their memory."""
+
     znodes: int
     data_bytes: int
     overhead_bytes: int
 
     @classmethod
     def unpack(cls, total: int) -> "Size":
-        """Return the numbers in a sum."""
+        """Return the three numbers that are packed into a sum of values of `size_of`."""
         return cls(total >> 2 * _BITS, total >> _BITS & _MASK, total & _MASK)
 
 
 class Sizes:
+    """The size of everything below each znode."""
+
     def __init__(self) -> None:
         self.pending: defaultdict[str, int] = defaultdict(int)
-        """Changes by parent that are not yet added to the ancestors."""
+        """Changes of size by the path of the parent, in the format of `size_of`, that `propagate` has not yet added to
+        the sums."""
 
         self._below: dict[str, _Sum] = {}
         """Sums by path. Znodes without children have no sum."""
@@ -77,7 +84,7 @@ class Sizes:
             if children:
                 sizes.pending[path] = sum([size_of(child, znodes[child]) for child in children])
         sizes.propagate()
-        assert sizes.below("/").znodes == len(znodes) - 1, "each znode but the root is the child of one other"
+        assert sizes.below("/").znodes == len(znodes) - 1, "each znode except the root has exactly one parent"
         return sizes
 
     def propagate_if_many(self) -> None:
@@ -97,7 +104,7 @@ class Sizes:
                 while one is not None:
                     one.total += change
                     one = one.above
-        for parent in emptied:  # only now, because another change may have added children again
+        for parent in emptied:  # after all changes, because another change may have added children again
             assert self._below[parent].total >= 0, f"more was deleted below {parent} than was there"
             if not self._below[parent].total:
                 del self._below[parent]
@@ -123,22 +130,23 @@ class Sizes:
 
 
 def size_of(path: str, znode: Znode) -> int:
-    """Return the value of one znode in the sums."""
+    """Return the `Size` of one znode, packed into one int. Such values can be added; `Size.unpack` splits them."""
     return ZNODE + DATA_BYTE * len(znode.data or b"") + overhead_of(path, znode.acl)
 
 
 def overhead_of(path: str, acl: Acl) -> int:
     """Return the memory of a znode without its data, in bytes."""
-    # Outside ASCII, Python uses two bytes for each character, and keeps up to three more once it has encoded the path.
+    # Outside ASCII, Python uses two bytes for each character, and caches up to three more when it encodes the path as
+    # UTF-8.
     overhead = ZNODE_BYTES + (len(path) if path.isascii() else 5 * len(path))
     return overhead if acl is OPEN else overhead + memory_of(acl)
 
 
 def compact(table: dict[Any, Any]) -> None:
-    """Free the room of deleted entries if it is most of a dictionary's memory.
+    """Rebuild a dictionary in place if deleted entries take most of its memory.
 
-    Python keeps that room. A client could create and delete thousands of children below each of its znodes, and so use
-    memory that no size counts.
+    Python does not shrink a dictionary when entries are deleted. A client could create and delete thousands of children
+    below each of its znodes, and so use memory that no size counts.
     """
     if getsizeof(table) > _SPARSE_ENTRY_BYTES * (len(table) + 2):
         entries = table.copy()

@@ -13,11 +13,11 @@ A piece is one msgpack array that starts with its kind. Znodes are stored as col
     2  ZNODES  paths, data, ACLs, position of each znode's ACL among them, the siblings of CRDT registers by row,
                then a column for each number of a znode
 
-The level in the head is the active one, and defines the format of the pieces. A member of the previous release may
-receive our snapshot, and can read it as long as that release's level is active.
+The level in the head is the active feature level, and defines the format of the pieces. A member of the previous
+release may receive a snapshot of this release, and can read it as long as the previous release's level is active.
 
 Derived values are not stored: children, the lower bound of all deadlines, and each lease's znodes except for their
-order. The data of /zookeeper/ext is always that of the version that loads the snapshot.
+order. The data of /zookeeper/ext always comes from the release that loads the snapshot.
 """
 
 from collections.abc import Iterator, Sequence
@@ -52,7 +52,8 @@ LEASES: Final = 1
 ZNODES: Final = 2
 
 MAX_LEASES: Final = 500
-"""Maximum number of leases in a piece. With a few znodes each they take about as long as the znodes of a piece."""
+"""Maximum number of leases in a piece. If each lease has a few znodes, such a piece takes about as long as a piece of
+znodes."""
 
 MAX_COPIED_LEASES: Final = 2000
 MAX_COPIED_ZNODES: Final = 25_000
@@ -93,7 +94,8 @@ _NUMBERS: Final = {
 
 
 class _Start(msgspec.Struct, array_like=True):
-    """The first two fields of a piece. The other fields of a later release's head may have any format."""
+    """The first two fields of a piece. They are decoded first, because the other fields of a later release's head may
+    have any format."""
 
     kind: int
     level: msgspec.Raw
@@ -152,7 +154,8 @@ class Frozen:
         self._leases: list[_LeaseRow] = []
         self._paths: list[str] = _untracked_list()
         self._znodes: list[Znode] = _untracked_list()
-        """Consumed from the end, like the other lists, so that written znodes can be freed."""
+        """The znodes, in the order of `_paths`. The lists are consumed from the end, so that a znode can be freed once
+        it is written."""
         self._count = len(machine.znodes)
 
     def copy_some(self) -> None:
@@ -190,13 +193,16 @@ class Frozen:
                 yield False
             self._paths += islice(paths, MAX_COPIED_ZNODES)
             self._znodes += islice(znodes, MAX_COPIED_ZNODES)
-        assert machine.applied_index == self.index, "nothing was applied meanwhile"
-        assert len(self._leases) == len(machine.leases.table), "the head tells the number of leases"
-        assert len(self._paths) == len(self._znodes) == self._count, "the head tells the number of znodes"
+        assert machine.applied_index == self.index, "the machine applies nothing while its state is copied"
+        assert len(self._leases) == len(machine.leases.table), "the snapshot's head has the number of copied leases"
+        assert len(self._paths) == len(self._znodes) == self._count, (
+            "the snapshot's head has the number of copied znodes"
+        )
 
     def digest_some(self, count: int) -> bytes | None:
-        """Add the next leases and znodes to the digest of the state. Return the digest when there are no more."""
-        assert self.is_whole, "the state is copied first"
+        """Add up to `count` leases and `count` znodes to the digest of the state. Return the digest when all are added,
+        and None before."""
+        assert self.is_whole, "the state is copied before its digest is computed"
         for _ in range(min(count, len(self._leases))):
             *row, paths, orders, _ = self._leases.pop()
             self._digest.add_lease(row, [path for _, path in sorted(zip(orders, paths, strict=True))])
@@ -205,14 +211,14 @@ class Frozen:
         return None if self._leases or self._paths else self._digest.result()
 
     def next_piece(self, max_znodes: int, max_bytes: int) -> bytes | None:
-        """Return the next piece, or None after the last one. A piece has at most `max_znodes` znodes, and ends with the
-        znode at which paths, data and ACLs reach `max_bytes`. The same limits hold for leases."""
+        """Return the next piece, or None after the last piece. A piece has at most `max_znodes` znodes, and ends with
+        the znode at which paths, data and ACLs reach `max_bytes`. The same limits hold for leases."""
         if self._head is not None:
             head, self._head = self._head, None
             return _encode(head)
         assert self.is_whole, "the state is copied before the first piece is written"
-        assert max_znodes > 0, "without znodes there would be no end of pieces"
-        assert max_bytes > 0, "without bytes there would be no end of pieces"
+        assert max_znodes > 0, "a piece has room for a znode, or the pieces would never end"
+        assert max_bytes > 0, "a piece has room for data, or the pieces would never end"
         size = 0
         if self._leases:
             leases: list[_LeaseRow] = []
@@ -253,14 +259,15 @@ class Loader:
     """Build a state from its pieces, which must be added in their order."""
 
     def __init__(self, known: int = LATEST_FEATURE_LEVEL) -> None:
-        """`known` is the highest level that this release knows."""
+        """`known` is the highest feature level that this release knows."""
         self._known = known
         self._state = ReplicatedState()
         self._state.tree.sizes = Sizes()
         self._znodes: dict[str, Znode] = {}
         self._children: dict[str, dict[str, None]] = {}
         self._owned: dict[str, str] = {}
-        """The leases' objects for the paths of their znodes. The tree takes these, so that each path is held once."""
+        """The string objects by which the leases refer to their znodes. The tree uses the same objects, so that each
+        path is in memory only once."""
         self._expected: tuple[int, int] | None = None
         """Number of leases and of znodes that the head announces; None until the head is added."""
         self._child_count = 0
@@ -396,7 +403,7 @@ class Loader:
                 raise DamagedState(f"the siblings of {paths[row]} do not match its data")
             force_setattr(znodes[paths[row]], "siblings", encoded)
         self._child_count += sum(counts)
-        # rare; checking each of a million znodes takes 0.1 s
+        # Few pieces have a znode that `Tree.index` records, and calling it for each of a million znodes takes 0.1 s.
         if any(expiries) or max(*creates, *versions) >= NEAR_OVERFLOW:
             for path in paths:
                 self._state.tree.index(path, znodes[path])
@@ -432,7 +439,8 @@ def _untracked_list() -> list[Any]:
 
 
 def _same(numbers: list[int], others: list[int]) -> list[int]:
-    """Return `numbers`, but with the int objects of `others` where they are equal. This saves 32 bytes for each."""
+    """Return `numbers`, but with the int objects of `others` where they are equal. This saves 32 bytes for each shared
+    int."""
     if numbers == others:
         return others
     return [other if number == other else number for number, other in zip(numbers, others, strict=True)]

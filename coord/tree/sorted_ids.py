@@ -1,4 +1,4 @@
-"""A sorted set of ids, so that a list can be continued after any id without a walk from its beginning."""
+"""A sorted set of ids, so that a listing can continue after any id without a scan from the first id."""
 
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterator
@@ -12,6 +12,8 @@ _last: Final = itemgetter(-1)
 
 
 class SortedIds:
+    """A set of ints that is stored as sorted chunks."""
+
     def __init__(self) -> None:
         self._chunks: list[list[int]] = []
         """Ids in ascending order. No chunk is empty."""
@@ -32,7 +34,7 @@ class SortedIds:
         number = bisect_left(self._chunks, id_, key=_last)
         chunk = self._chunks[number]
         removed = chunk.pop(bisect_left(chunk, id_))
-        assert removed == id_, "the id was added"
+        assert removed == id_, "only an id in the set is removed"
         if not chunk:
             del self._chunks[number]
 

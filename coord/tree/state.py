@@ -21,7 +21,7 @@ class ReplicatedState:
     cluster: ClusterIdentity | None = None
     members: Members = field(default_factory=Members)
     merging: bytes = b""
-    """Encoded state of `Merging`; empty below its level."""
+    """Result of `Merging.encode`; empty below `CRDT_FEATURE_LEVEL`."""
     chain: Chain = field(default_factory=Chain)
     origins: dict[int, LastApplied] = field(default_factory=dict)
     leases: Leases = field(default_factory=Leases)

@@ -1,6 +1,6 @@
 """Rules for the system znodes: /zookeeper and everything below it.
 
-No quota applies there, and what is stored there affects other clients. So `refusal` checks every create, write and
+No quota applies to system znodes, and their data affects other clients. So `refusal` checks every create, write and
 delete, and allows only znodes that have a meaning. For the subtree /app, these are:
 
     /zookeeper/policy/app                  its policy (`coord.tree.policies`), or no data
@@ -9,11 +9,11 @@ delete, and allows only znodes that have a meaning. For the subtree /app, these 
     /zookeeper/quota/app/zookeeper_stats   its usage
 
 A client needs ADMIN permission on /app to change them, or on the nearest ancestor if /app does not exist. The ACLs of
-the system znodes apply in addition. These ACLs belong to the administrators of the root: only they can choose one.
-Otherwise a new system znode has the ACL of its parent. So no tenant can lock out the administrator of a subtree.
+the system znodes apply in addition. Only the administrators of the root can choose the ACL of a system znode. A system
+znode that another client creates gets the ACL of its parent. So no tenant can lock out the administrator of a subtree.
 
 The administrator of /app/jobs may have no permission on /app, and then cannot create /zookeeper/policy/app. Therefore a
-create also creates the missing parents (`missing_parents`). The cluster deletes them when they are empty.
+create also creates the missing parents (`missing_parents`). The cluster deletes these parents when they are empty.
 """
 
 from collections.abc import Mapping
@@ -29,8 +29,9 @@ from coord_protocol.paths import is_valid_path, parent_of
 from coord_protocol.policies import MAX_SUBTREE_DEPTH, MAX_SUBTREE_LENGTH, POLICY_PATH, Policy
 
 MAX_SYSTEM_ZNODES: Final = 4000
-"""Maximum number of znodes below /zookeeper/policy, and also below /zookeeper/quota, where a quota takes three. The
-second half is reserved for the administrators of the root, so that a tenant cannot prevent its own quota."""
+"""Maximum number of znodes below /zookeeper/policy, and also below /zookeeper/quota, where a quota takes three znodes.
+Half of this number is reserved for the administrators of the root, so that a tenant cannot use up the znodes that its
+own quota would need."""
 
 Identities = tuple[Identity, ...]
 
@@ -108,7 +109,8 @@ def refusal(tree: Tree, identities: Identities, path: str, data: bytes | None) -
 
 
 def missing_parents(znodes: Mapping[str, Znode], identities: Identities, path: str) -> list[str]:
-    """Return the parents that a create of `path` creates first, from the top down. Only system znodes have any."""
+    """Return the parents that a create of `path` creates first, from the top down. The list is empty unless `path` is a
+    system znode of a subtree that the session administers."""
     subtree = subtree_of(path)
     if subtree is None or not is_valid_path(path) or not administers(znodes, subtree, identities):
         return []

@@ -1,16 +1,17 @@
-"""Single operations on the tree: check, then apply.
+"""The single operations on the tree. Each function checks an operation, and then applies it.
 
 Each function returns an error `Code` (see `outcomes`), or the result. A refused operation changes nothing. The
-order of the checks is part of the protocol, because it decides which of two errors a client gets; it is the same as in
-ZooKeeper. Operations are checked here, when the command is applied, so that they see all earlier changes.
+order of the checks is part of the protocol, because it decides which of two errors a client gets. The order is the same
+as in ZooKeeper. Operations are checked here, when the command is applied, so that they see all earlier changes.
 
 A path that names an existing znode is valid, because only valid paths can be created. So the syntax of a path is
 checked only if the znode does not exist.
 
 Each operation reports its path to `Tree.note_access`. A change below /zookeeper must pass `system.refusal`. A change
-that adds memory must pass `Tree.refuses`, which checks the quotas and the limit of the state. Frequent operations test
-`SYSTEM_ROOT in path` before they call `is_system_path`: the call would add a fifth to the time of a set_data
-(measured).
+that adds memory must pass `Tree.refuses`, which checks the quotas and the limit of the state.
+
+Create, delete and set_data make a cheap test before they call `note_access`, `permits` and `is_system_path`. The three
+calls would add 0.24 µs, 2.4 % of a pipelined write (measured).
 """
 
 from typing import Final
@@ -104,9 +105,9 @@ def create(
     if mode & SEQUENTIAL:
         path = with_sequence(path, parent.creates)
         tree.note_access(path)
-    # The parent exists, so only the name must be checked. For most names these quick conditions suffice (0.5 µs less
-    # than `is_valid_path`). The exceptions: names that end like "", "." or ".."; "//name", whose parent seems to be the
-    # root; and paths that are long enough to be too deep.
+    # The parent exists, so only the name must be checked. For most names these quick conditions suffice (0.6 µs less
+    # than `is_valid_path`, about 5 % of a pipelined create; measured). The exceptions are: names that end like "", "."
+    # or ".."; "//name", whose parent seems to be the root; and paths that are long enough to be too deep.
     if (not is_plain or above == "/" or path[-1] in "/." or len(path) > MAX_DEPTH) and not is_valid_path(path):
         return Code.BAD_ARGUMENTS
     if path in znodes:

@@ -28,10 +28,11 @@ SYSTEM_PATHS: Final = frozenset({ROOT, SYSTEM_ROOT, QUOTA_PATH, CONFIG_PATH, EXT
 """Znodes that always exist and cannot be deleted."""
 
 SAMPLED_ZNODES: Final = 10_000
-"""Number of znodes that `data_bytes` samples: a millisecond of work."""
+"""Number of znodes that `Tree.data_bytes` samples: a millisecond of work."""
 
 MAX_STATE_BYTES: Final = 2 * 1024**3
-"""Limit of the state until a leader sets another one; etcd has the same. Changing it needs a new level."""
+"""Default memory limit for the znodes and plain leases (the *limit of the state*), which applies until a leader sets
+another limit. etcd has the same default. Changing it needs a new feature level."""
 
 REPORT_INTERVAL_MS: Final = 60_000
 """Minimum time between two alerts about refused writes of the same kind."""
@@ -55,7 +56,7 @@ class Tree:
         """The machine's lease clock, from which TTLs are counted."""
 
         self.modes: frozenset[int] = frozenset()
-        """Modes of creates that the active level allows (`coord.tree.feature_levels`). Set by the machine."""
+        """Modes of creates that the active feature level allows (`coord.tree.feature_levels`). Set by the machine."""
 
         self.expirable: OrderedDict[str, None] = OrderedDict()
         """Paths of containers and znodes with a TTL. Derived. The order is not replicated: the leader's search for
@@ -71,19 +72,23 @@ class Tree:
         """Memory of all znodes in bytes, as `coord.tree.sizes` counts it. Derived."""
 
         self.max_bytes = MAX_STATE_BYTES
-        """Limit of the state: of `memory` plus the memory of the plain leases. Replicated."""
+        """Limit of the state, in bytes. It bounds the sum of `memory` and the memory of the plain leases.
+        Replicated."""
 
         self.longest_data = len(extensions_document())
         """Upper limit for the length of a znode's data. Derived and not replicated; does not decrease when znodes are
         deleted."""
 
         self.quotas: Quotas | None = None
-        """None until there is a znode below /zookeeper/quota. Most writes check only this. Derived."""
+        """Index of the quotas; None until there is a znode below /zookeeper/quota, so that other trees do no work for
+        quotas. Derived."""
 
         self.policies: Policies | None = None
-        """None as long as there is no znode /zookeeper/policy. Most requests check only this. Derived."""
+        """Index of the policies; None while /zookeeper/policy does not exist, so that such a tree does no work for
+        policies. Derived."""
 
         self.allows_types = False
+        """Whether the active feature level has CRDT and chain subtrees. Set by the machine with `allow_types`."""
 
         self.touches_chain = False
         """Whether the current command names or changes a chain znode or changes a chain policy, so that its reply must
@@ -98,7 +103,7 @@ class Tree:
         """Lease clock at the latest `WritesRefused` of each kind: "state" and "quota"."""
 
     def index(self, path: str, znode: Znode) -> None:
-        """Add a znode that was not added by `add` to the derived indexes."""
+        """Record a loaded znode in `expirable` and `near_overflow`. For other znodes, `add` and `changed` do this."""
         if znode.expiry:
             self.expirable[path] = None
         if max(znode.creates, znode.version) >= NEAR_OVERFLOW:
@@ -119,13 +124,14 @@ class Tree:
         return Policies(self.znodes, allows_types=self.allows_types)
 
     def allow_types(self, *, is_allowed: bool) -> None:
-        """Set whether the active level has CRDT subtrees."""
+        """Set whether the active feature level has CRDT and chain subtrees."""
         self.allows_types = is_allowed
         if self.policies is not None:
             self.policies.allows_types = is_allowed
 
     def note_access(self, path: str) -> None:
-        """Record that the outcome of the current command depends on this znode, also if the command fails."""
+        """Record that the outcome of the current command depends on this znode, even if the command fails. This sets
+        `touches_chain` if the znode is in a chain subtree."""
         if self.policies is not None and not self.touches_chain:
             self.touches_chain = self.policies.is_in_chain(path)
 
@@ -151,9 +157,11 @@ class Tree:
         overhead_bytes: int = 0,
         unmerged: Mapping[str, int] | None = None,
     ) -> bool:
-        """Return whether the limit of the state or a hard quota forbids a change at `path` that adds so much.
-        `leases_bytes` is the memory of the plain leases. `unmerged` is the size that unmerged deltas add to each
-        subtree, as a sum of `size_of`."""
+        """Return whether the limit of the state or a hard quota forbids a change at `path`.
+
+        `znodes`, `data_bytes` and `overhead_bytes` are the amounts that the change adds. `leases_bytes` is the memory
+        of the plain leases. `unmerged` is the size that unmerged deltas add to each subtree, as a sum of `size_of`.
+        """
         more_bytes = data_bytes + overhead_bytes
         if more_bytes <= 0:
             return False
@@ -178,7 +186,8 @@ class Tree:
         return False
 
     def _report_refusal(self, subtree: str, limit: int) -> None:
-        """Add a `WritesRefused` to the alerts, unless there was one of its kind a short time ago."""
+        """Add a `WritesRefused` to the alerts, unless an alert of the same kind was added within
+        `REPORT_INTERVAL_MS`."""
         kind = "state" if subtree == ROOT else "quota"
         last_ms = self._reported_ms.get(kind)
         if last_ms is None or self.clock_ms - last_ms >= REPORT_INTERVAL_MS:
@@ -186,8 +195,8 @@ class Tree:
             self.alerts.append(WritesRefused(subtree, limit))
 
     def update_stats(self) -> None:
-        """Write the usage of the quotas into their stats znodes. Called after each command, so that a multi does it
-        only once."""
+        """Write the usage of the quotas into their stats znodes. The machine calls this after each command, so that a
+        multi writes each stats znode only once."""
         if self.quotas is not None:
             for path, data in self.quotas.take_stats(self.alerts):
                 old = self.znodes[path]
@@ -214,7 +223,7 @@ class Tree:
     def remove(self, path: str, parent_path: str, parent: Znode, zxid: int) -> None:
         """Remove a znode without children, and update its parent."""
         children = parent.children
-        assert children is not None, "a parent lists its child"
+        assert children is not None, "a parent lists the child that is removed"
         del children[path]
         compact(children)
         znodes = self.znodes
@@ -227,9 +236,10 @@ class Tree:
         self._removed(path, znode, parent_path)
 
     def changed(self, path: str, old: Znode, znode: Znode) -> None:
-        """Update the derived values after a write of data or of an ACL. A write of data needs no call if its length is
-        the same, the znode is not a system znode, and it does not run out of versions."""
-        assert self.znodes[path] is znode, "the write is done"
+        """Update the derived values after a write of data or of an ACL. The caller may skip this after a write of data
+        if the data's length is unchanged, the znode is not a system znode, and its version has not just reached
+        `NEAR_OVERFLOW`."""
+        assert self.znodes[path] is znode, "the tree contains the written znode"
         length = len(znode.data or b"")
         if path != ROOT:  # the root is not below any znode
             overhead = 0 if znode.acl is old.acl else overhead_of(path, znode.acl) - overhead_of(path, old.acl)
@@ -243,14 +253,15 @@ class Tree:
             self.touches_chain |= self.policies.changed(path, znode.data)
 
     def close_root(self) -> None:
-        """Leave the root and the system znodes to the operators. All clients may still list the root."""
+        """Set ACLs so that only operators can write the root, /zookeeper and /zookeeper/quota, or create their
+        children. All clients may still list the root."""
         for path, acl in (ROOT, READ_ONLY), (SYSTEM_ROOT, CLOSED), (QUOTA_PATH, CLOSED):
             old = self.znodes[path]
             self.znodes[path] = znode = replace(old, acl=acl, body=None)
             self.changed(path, old, znode)
 
     def undo_add(self, path: str, parent_path: str, parent: Znode) -> None:
-        """Undo `add`. `parent` is the same value that was passed to it."""
+        """Undo `add`. `parent` is the value that was passed to `add`."""
         assert not self.znodes[path].child_count, "the children that a multi creates are removed first"
         assert self.znodes[parent_path].creates == parent.creates + 1, "the latest create is undone first"
         if parent.children is not None:
@@ -260,9 +271,9 @@ class Tree:
         self._removed(path, self.znodes.pop(path), parent_path)
 
     def undo_remove(self, path: str, znode: Znode, parent_path: str, parent: Znode) -> None:
-        """Undo `remove`. `parent` is the same value that was passed to it."""
-        assert parent.children is not None, "it listed this child"
-        assert path not in self.znodes, "the znode was deleted"
+        """Undo `remove`. `parent` is the value that was passed to `remove`."""
+        assert parent.children is not None, "the parent listed the child before the delete"
+        assert path not in self.znodes, "only a deleted znode is restored"
         assert self.znodes[parent_path].child_count == parent.child_count - 1, "the latest change is undone first"
         parent.children[path] = None
         self.znodes[path] = znode
@@ -270,7 +281,7 @@ class Tree:
         self._added(path, znode, parent_path)
 
     def undo_set_data(self, path: str, old: Znode) -> None:
-        """Undo a write of data. `old` is the znode before it."""
+        """Undo a write of data. `old` is the znode before the write."""
         written = self.znodes[path]
         assert written.czxid == old.czxid, "a multi is undone from its last operation to its first"
         self.znodes[path] = old

@@ -30,9 +30,10 @@ from coord_protocol.records import EventType
 from coord_protocol.requests import WatcherType
 
 Deliver = Callable[[int, int, str, int, Acl], None]
-"""Arguments: connection, event type, path, zxid of the change, ACL of the znode that the event names.
+"""Function that sends a watch event to a client. Arguments: connection, event type, path, zxid of the change, ACL of
+the znode that the event names.
 
-The function may drop watches, also those of connections that are still to get the same event.
+The function may drop watches, even the watches of connections that have not received the same event yet.
 """
 
 
@@ -57,11 +58,12 @@ MAX_WATCH_BYTES: Final = 512 * 1024 * 1024
 """Default memory limit for the watches of all connections: about 800,000 watches with short paths."""
 
 WATCH_BYTES: Final = 500
-"""Memory of a watch without its path."""
+"""Memory of a watch in bytes, without its path."""
 
 RESERVED_WATCH_BYTES: Final = 16 * 1024
-"""Memory that a connection's watches may take also above the limit, so that one client cannot stop the locks of all
-others: about 25 watches. An equal share alone is no bound, because earlier connections keep their larger shares."""
+"""Memory that a connection's watches may take even when all watches together have reached their limit: about 25
+watches. So one client cannot block the locks of all other clients. An equal share for each connection would not bound
+the total, because earlier connections keep their larger shares."""
 
 MAX_DROPPED: Final = 1000
 """Maximum number of watches of closed connections that one call of `drop_some` removes: a millisecond of work."""
@@ -88,7 +90,7 @@ class ConnectionWatches:
 
 
 class WatchCount(NamedTuple):
-    """Counts for the commands `mntr` and `wchs`."""
+    """Numbers of watching connections, watched paths and watches, for the four-letter words `mntr` and `wchs`."""
 
     connections: int
     paths: int
@@ -113,14 +115,17 @@ class Watches:
         self._data, self._child, self._persistent, self._recursive = self._tables
 
         self.events_since_pause = 0
-        """Number of events fired since the last pause, when the machine resets it to 0."""
+        """Number of events fired since `pause_and_deliver` last completed. The machine pauses when this exceeds
+        `MAX_EVENTS_PER_STEP`."""
 
         self._waiting: deque[tuple[Iterator[int], int, str, int, Acl]] = deque()
-        """Events for more than `MAX_EVENTS_PER_STEP` connections, and those after them: the arguments of `deliver`. Not
-        empty only while `events_since_pause` exceeds `MAX_EVENTS_PER_STEP`."""
+        """Events that wait for `pause_and_deliver`, as arguments of `deliver` with an iterator over the connections. An
+        event waits if it has more than `MAX_EVENTS_PER_STEP` connections, or if an earlier event waits. While an event
+        waits, `events_since_pause` exceeds `MAX_EVENTS_PER_STEP`."""
 
         self.connections: dict[int, ConnectionWatches] = {}
-        """Watches by connection. Always this same dict object; empty if there are no watches."""
+        """Watches by connection; empty if there are no watches. The dict is never replaced, because the machine keeps a
+        reference to it."""
 
         self.dropped: OrderedDict[int, ConnectionWatches] = OrderedDict()
         """Watches of closed connections that are still in the tables. They do not fire; `drop_some` removes them."""
@@ -200,7 +205,7 @@ class Watches:
             if len(some) < MAX_EVENTS_PER_STEP:
                 self._waiting.popleft()
             yield
-        self.events_since_pause = 0  # only now: after abandoned steps, the next caller delivers the rest
+        self.events_since_pause = 0  # last, so that the next caller delivers the rest if this one stops early
 
     def set_watches(
         self,
@@ -215,9 +220,9 @@ class Watches:
     ) -> list[tuple[EventType, str]]:
         """Restore the watches of a client that reconnects and has seen all changes up to `relative_zxid`.
 
-        Return the missed events in order, one for each one-shot watch that should have fired meanwhile. The other
-        watches are added. Persistent watches miss the changes in between, as in ZooKeeper. `find`: returns a znode, or
-        None if it does not exist.
+        Return the missed events in order, one for each one-shot watch that should have fired meanwhile. The watches
+        that missed no event are added. Persistent watches miss the changes in between, as in ZooKeeper. `find` returns
+        the znode at a path, or None if the znode does not exist.
         """
         missed: list[tuple[EventType, str]] = []
         for path in data:
@@ -252,11 +257,11 @@ class Watches:
         return WatchCount(len(self.connections), sum(map(len, self._tables)), self._count)
 
     def paths(self) -> Iterator[tuple[int, str]]:
-        """Yield the paths that `count` counts, each after the number of its table."""
+        """Yield a pair (table number, path) for each path that `count` counts."""
         return ((number, path) for number, table in enumerate(self._tables) for path in table)
 
     def paths_of(self, connection: int) -> Iterator[str]:
-        """Yield the paths that the connection watches, each once. Scans lazily."""
+        """Yield the paths that the connection watches, each once."""
         seen = set[str]()
         for _, path in self._keys_of(connection):
             if path not in seen:
@@ -264,7 +269,8 @@ class Watches:
                 yield path
 
     def add(self, table: int, connection: int, path: str) -> None:
-        """Add a watch to the table with this number. All other methods that add watches call this one."""
+        """Add a watch to the table with this number. All other methods that add watches call this method. Raises
+        `TooManyWatches`."""
         own = self.connections.get(connection)
         if own is None:
             own = ConnectionWatches()
@@ -279,7 +285,7 @@ class Watches:
                 raise TooManyWatches(self._max_bytes)
         self._size += size
         own.size += size
-        assert own.size <= self._size, "the memory of all watches includes that of each connection"
+        assert own.size <= self._size, "the total memory of watches includes this connection's watches"
         own.keys[table, path] = None
         self._count += 1
         self.connections[connection] = own
@@ -290,12 +296,14 @@ class Watches:
         return () if own is None else own.keys
 
     def _remove(self, table: int, connection: int, path: str) -> None:
+        """Remove a watch from its table."""
         watchers = self._tables[table][path]
         del watchers[connection]
         if not watchers:
             del self._tables[table][path]
 
     def _forget(self, table: int, connection: int, path: str) -> None:
+        """Remove a watch from its connection's watches, and release its memory."""
         own = self.connections.get(connection)
         is_dropped = own is None
         if own is None:
@@ -324,13 +332,14 @@ class Watches:
     def _emit(self, connections: dict[int, None], event_type: int, path: str, zxid: int, acl: Acl) -> None:
         self.events_since_pause += len(connections)
         if self._waiting or len(connections) > MAX_EVENTS_PER_STEP:
-            assert self.events_since_pause > MAX_EVENTS_PER_STEP, "the machine delivers waiting events only then"
+            assert self.events_since_pause > MAX_EVENTS_PER_STEP, "an event waits only if the machine is due to pause"
             self._waiting.append((iter(connections), event_type, path, zxid, acl))
             return
         for connection in connections:
             self.deliver(connection, event_type, path, zxid, acl)
 
-    # The next two methods never return a dict of a table: `deliver` may close a connection, which drops its watches.
+    # `_take_watchers` and `_take_child_watchers` never return a dict that is still in a table: while the caller
+    # iterates over the result, `deliver` may close a connection, which drops its watches.
 
     def _take_watchers(self, path: str) -> dict[int, None]:
         """Return the connections to notify of a change of the znode itself, each once. Their one-shot watches are

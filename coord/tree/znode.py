@@ -5,9 +5,9 @@ moment. This has several uses: a multi reports the Stat after each operation, an
 back; a snapshot can refer to the znodes while the tree changes; and a cached reply cannot become stale, because it is
 part of its znode.
 
-Replacing costs no more than changing: a new znode is built in C in 0.3 µs (`msgspec.structs.replace`), as long as it
-takes to set five fields. A class with slots was rejected, because the garbage collector would scan all znodes. It
-ignores these (`gc=False`).
+Replacing costs no more than changing: a new znode is built in C in 0.3 µs (`msgspec.structs.replace`), which is the
+time that setting five fields takes. A class with slots was rejected, because the garbage collector would scan all
+znodes. It does not scan a msgspec struct with `gc=False`.
 """
 
 import struct
@@ -26,8 +26,8 @@ MAX_INT32: Final = 2**31 - 1
 MIN_INT32: Final = -(2**31)
 
 NEAR_OVERFLOW: Final = MAX_INT32 // 2
-"""Half of the range of a Java int. A znode with so many versions or sequence numbers is reported as running out of
-them."""
+"""Half of the range of a Java int. When a znode reaches this version or sequence number, an alert (`RunningOut`) warns
+the operator."""
 
 Expiry = NewType("Expiry", int)
 """The rule by which the cluster deletes a znode that has no children: a TTL in ms, or one of the three constants below.
@@ -47,8 +47,8 @@ like a container, unless a client has written data or an ACL to it."""
 
 MAX_TTL_MS: Final = 2**40 - 1  # about 34 years, as in ZooKeeper
 
-# The cache keeps a second copy of the data. It saves one allocation and 0.5 µs for packing a Stat, which does not
-# matter when copying the data takes as long.
+# Longest reply that `Znode.body` caches. The cache saves 0.65 µs, a fifth of a pipelined read (measured), but it keeps
+# a second copy of the data. For longer data, copying the reply outweighs this saving.
 MAX_CACHED_DATA_BYTES: Final = 4096
 
 
@@ -73,15 +73,15 @@ class Znode(msgspec.Struct, frozen=True, gc=False):
     """zxid of the creation or of the latest set_data."""
 
     pzxid: int
-    """zxid of the latest create or delete of a child; czxid before the first."""
+    """zxid of the latest create or delete of a child; equal to czxid if the znode has never had a child."""
 
     ctime_ms: int
     mtime_ms: int
     version: int
-    """Count of set_data, wrapped to 32 bits."""
+    """Number of writes of the data (set_data), wrapped to 32 bits."""
 
     aversion: int
-    """Count of set_acl, wrapped to 32 bits."""
+    """Number of writes of the ACL (set_acl), wrapped to 32 bits."""
 
     creates: int
     """Number of children ever created, which is the sequence number of the next sequential child. Never decreases."""
@@ -95,19 +95,19 @@ class Znode(msgspec.Struct, frozen=True, gc=False):
     children: dict[str, None] | None
     """Paths of the children: the same string objects as the keys of the tree. None without children, to save memory.
 
-    This is the only mutable part. A znode shares it with the znodes that it replaces or is replaced by, so it always
-    holds the current children. Use `child_count` for the number at the time of this znode.
+    This dict is changed in place. All `Znode` values of one path share it, so it may hold children that were created
+    later than this value. Use `child_count` for the number of children at the time of this value.
     """
 
     child_count: int
-    """Number of children when this znode was created. `children` may have changed since."""
+    """Number of children when this `Znode` value was made. `children` may have changed since."""
 
     renewed_ms: int = 0
-    """Lease clock (`Machine.clock_ms`) at the creation or the latest set_data of a znode with a TTL; otherwise 0. The
-    wall clock may jump."""
+    """Lease clock (`Machine.clock_ms`) at the creation or the latest set_data of a znode with a TTL; unused for other
+    znodes. TTLs do not use `mtime_ms`, because the wall clock may jump."""
 
     body: bytes | None = None
-    """Cached reply to getData; None before the first request."""
+    """Cached result of `get_data_body`; None before the first getData, and for long data."""
 
     siblings: bytes | None = None
     """For a CRDT register: the write that each line of the data comes from (`coord.crdt.entries.Texts`). Clients never
@@ -145,7 +145,7 @@ class Znode(msgspec.Struct, frozen=True, gc=False):
         """Return the Stat in the format of the client protocol: 68 bytes."""
         data = self.data
         children = self.child_count
-        # Creating a child adds one, and so does deleting it.
+        # cversion counts creates and deletes of children, and the number of deletes is `creates` minus the children.
         cversion = 2 * self.creates - children
         if cversion > MAX_INT32:  # the call would add 0.13 µs, 4 % of a pipelined exists (measured)
             cversion = wrap32(cversion)

@@ -76,10 +76,10 @@ def test_entry_matches_by_scheme_and_id() -> None:
 
 
 def test_super_passes_every_check() -> None:
-    nobodys = acl((0, "digest", "x:y"))
+    closed = acl((0, "digest", "x:y"))
 
-    assert permits(nobodys, ADMIN, (*HOME, SUPER))
-    assert not permits(nobodys, ADMIN, (*HOME, ("super", "name")))
+    assert permits(closed, ADMIN, (*HOME, SUPER))
+    assert not permits(closed, ADMIN, (*HOME, ("super", "name")))
 
 
 @pytest.mark.parametrize(

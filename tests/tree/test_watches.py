@@ -456,15 +456,15 @@ def test_event_for_many_connections_is_sent_in_steps(world: World, client: Clien
         world.watches.add_recursive(connection, "/")
         world.watches.add_child(connection, "/")
     create = commands.create(client.session, client.epoch, "/a", b"", ANYONE, PERSISTENT)
-    told_at_reply: list[int] = []
+    events_at_reply: list[int] = []
     run = batch_of(world.machine.applied_index + 1, 1, world.clock_ms, 0, [commands.block(*HERE, 2, [create])])
 
     notified = [0]
-    for _ in world.machine.steps(run, HERE, lambda zxid, outcome: told_at_reply.append(len(world.events))):
+    for _ in world.machine.steps(run, HERE, lambda zxid, outcome: events_at_reply.append(len(world.events))):
         notified.append(len(world.events))
 
     assert max(after - before for before, after in pairwise(notified)) <= MAX_EVENTS_PER_STEP
-    assert told_at_reply == [2 * len(connections)]
+    assert events_at_reply == [2 * len(connections)]
     assert world.take_events() == [
         *((connection, CREATED, "/a") for connection in connections),
         *((connection, CHILDREN_CHANGED, "/") for connection in connections),
