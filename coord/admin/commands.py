@@ -4,7 +4,7 @@
 
 Each answer begins with these two fields. If `error` is a text, other fields may be missing. Fields that have no meaning
 here are omitted, except for a few for which ZooKeeper has a value that means "unknown". Truncated lists
-(`coord.admin.facts`) are marked with `"truncated": true`.
+(`coord.admin.statistics`) are marked with `"truncated": true`.
 
 `snapshot` and `restore` are refused, because they would transfer all data without encryption. Use `coord backup` and
 `coord restore`.
@@ -15,18 +15,18 @@ from typing import Any
 
 import msgspec
 
-from coord.admin.facts import (
+from coord.admin.four_letter_words import environment, monitored
+from coord.admin.statistics import (
     NOT_SERVING,
     ZOOKEEPER_VERSION,
     ConnectionStatistics,
-    FactsSource,
     Mode,
     Statistics,
+    StatisticsSource,
     first_of,
     first_paths,
     group,
 )
-from coord.admin.four_letter_words import environment, monitored
 from coord.frontend.visibility import Viewer
 from coord_protocol.status import MemberStatus, Part
 
@@ -49,33 +49,33 @@ _BUFFERS = {"last_buffer_size": -1, "min_buffer_size": -1, "max_buffer_size": -1
 class Commands:
     """HTTP commands for one server."""
 
-    def __init__(self, source: FactsSource) -> None:
+    def __init__(self, source: StatisticsSource) -> None:
         self._source = source
         self._environment = environment()
         self._always: Mapping[str, Callable[[Statistics], Document]] = {
-            "environment": lambda now: self._environment,
-            "system_properties": lambda now: self._environment,
-            "get_trace_mask": lambda now: {"tracemask": 0},
-            "set_trace_mask": lambda now: {"error": _NO_TRACE, "tracemask": 0},
+            "environment": lambda stats: self._environment,
+            "system_properties": lambda stats: self._environment,
+            "get_trace_mask": lambda stats: {"tracemask": 0},
+            "set_trace_mask": lambda stats: {"error": _NO_TRACE, "tracemask": 0},
             "zabstate": _zabstate,
         }
         self._serving: Mapping[str, Callable[[Statistics], Document]] = {
             "configuration": _configuration,
-            "connection_stat_reset": lambda now: self._do(source.restart_connections),
+            "connection_stat_reset": lambda stats: self._reset(source.reset_connection_counters),
             "connections": _connections,
             "dirs": _dirs,
             "dump": _dump,
-            "hash": lambda now: {"digests": []},
-            "initial_configuration": lambda now: {"initial_configuration": None},
-            "is_read_only": lambda now: {"read_only": now.mode is Mode.READ_ONLY},
+            "hash": lambda stats: {"digests": []},
+            "initial_configuration": lambda stats: {"initial_configuration": None},
+            "is_read_only": lambda stats: {"read_only": stats.mode is Mode.READ_ONLY},
             "last_snapshot": _last_snapshot,
             "leader": _leader,
             "monitor": monitored,
-            "observer_connection_stat_reset": lambda now: {},  # members have no counters for each other
+            "observer_connection_stat_reset": lambda stats: {},  # members have no counters for each other
             "observers": _observers,
-            "ruok": lambda now: {},
+            "ruok": lambda stats: {},
             "server_stats": _server_stats,
-            "stat_reset": lambda now: self._do(source.restart_statistics),
+            "stat_reset": lambda stats: self._reset(source.reset_statistics),
             "stats": _stats,
             "voting_view": _voting_view,
             "watch_summary": _watch_summary,
@@ -90,14 +90,14 @@ class Commands:
         if command in _ELSEWHERE:
             return 501, {"command": command, "error": _ELSEWHERE[command]}
         answer = self._always.get(command)
-        now = self._source.look()
+        stats = self._source.collect()
         if answer is None and command in self._serving:
             answer = self._serving[command]
-            if now.mode is None:
+            if stats.mode is None:
                 return 200, {"command": command, "error": NOT_SERVING}
         if answer is None:
             return 200, {"command": name, "error": f"Unknown command: {name}"}
-        return 200, {"command": command, "error": None, **answer(now)}
+        return 200, {"command": command, "error": None, **answer(stats)}
 
     def page(self, name: str) -> tuple[int, bytes]:
         """Return the HTTP status and the document as indented JSON, because health checks search for a line with
@@ -107,10 +107,10 @@ class Commands:
             status, document = self.answer(name)
             return status, msgspec.json.format(msgspec.json.encode(document)) + b"\n"
 
-        return self._source.recent.get(f"/{name}", make) if name in self.names or name in _ALIASES else make()
+        return self._source.cache.get(f"/{name}", make) if name in self.names or name in _ALIASES else make()
 
-    def _do(self, restart: Callable[[], None]) -> Document:
-        restart()
+    def _reset(self, reset: Callable[[], None]) -> Document:
+        reset()
         return {}
 
 
@@ -152,35 +152,35 @@ def word_of(name: str) -> str:
     return next((alias for alias, target in _ALIASES.items() if target == command and len(alias) == 4), "")
 
 
-def _configuration(now: Statistics) -> Document:
-    told = now.configuration
+def _configuration(stats: Statistics) -> Document:
+    settings = stats.configuration
     return {
-        "client_port": told.client_port,
-        "data_dir": told.snapshot_directory,
-        "data_log_dir": told.log_directory,
-        "tick_time": told.tick_ms,
-        "max_client_cnxns": told.max_connections_per_address,
-        "min_session_timeout": told.min_session_ms,
-        "max_session_timeout": told.max_session_ms,
-        "server_id": now.status.member,
-        "client_port_listen_backlog": told.backlog,
+        "client_port": settings.client_port,
+        "data_dir": settings.snapshot_directory,
+        "data_log_dir": settings.log_directory,
+        "tick_time": settings.tick_ms,
+        "max_client_cnxns": settings.max_connections_per_address,
+        "min_session_timeout": settings.min_session_ms,
+        "max_session_timeout": settings.max_session_ms,
+        "server_id": stats.status.member,
+        "client_port_listen_backlog": settings.backlog,
     }
 
 
-def _connections(now: Statistics) -> Document:
-    return _by_security(now, lambda client: {**_in_short(client), **_at_length(client)})
+def _connections(stats: Statistics) -> Document:
+    return _by_security(stats, lambda client: {**_connection_summary(client), **_connection_details(client)})
 
 
-def _by_security(now: Statistics, told: Callable[[ConnectionStatistics], Document]) -> Document:
-    clients, has_more = first_of(now.connections)
+def _by_security(stats: Statistics, describe: Callable[[ConnectionStatistics], Document]) -> Document:
+    clients, has_more = first_of(stats.clients.connections)
     return {
-        "connections": [told(client) for client in clients if not client.is_secure],
-        "secure_connections": [told(client) for client in clients if client.is_secure],
+        "connections": [describe(client) for client in clients if not client.is_secure],
+        "secure_connections": [describe(client) for client in clients if client.is_secure],
         **_truncated(has_more),
     }
 
 
-def _in_short(client: ConnectionStatistics) -> Document:
+def _connection_summary(client: ConnectionStatistics) -> Document:
     return {
         "remote_socket_address": client.address,
         "interest_ops": int(client.session != 0),
@@ -190,8 +190,9 @@ def _in_short(client: ConnectionStatistics) -> Document:
     }
 
 
-def _at_length(client: ConnectionStatistics) -> Document:
-    """Return the additional fields of `connections`. Many are constant: see `_at_length` in `four_letter_words`."""
+def _connection_details(client: ConnectionStatistics) -> Document:
+    """Return the additional fields of `connections`. Many are constant: see `_connection_details` in
+    `four_letter_words`."""
     return {
         "session_id": client.session,
         "last_operation": "NA",
@@ -207,16 +208,16 @@ def _at_length(client: ConnectionStatistics) -> Document:
     }
 
 
-def _dirs(now: Statistics) -> Document:
-    directories = now.directories()
+def _dirs(stats: Statistics) -> Document:
+    directories = stats.resources.directories()
     return {"datadir_size": directories.snapshot_bytes, "logdir_size": directories.log_bytes}
 
 
-def _dump(now: Statistics) -> Document:
+def _dump(stats: Statistics) -> Document:
     """Return sessions and their ephemeral znodes. Unlike in ZooKeeper, expiry times are wall-clock times in ms, and
     every server returns them."""
-    sessions, has_more = first_of(now.sessions)
-    paths, has_more_paths = first_paths(now.ephemeral_paths, _OPERATOR)
+    sessions, has_more = first_of(stats.clients.sessions)
+    paths, has_more_paths = first_paths(stats.clients.ephemeral_paths, _OPERATOR)
     return {
         "expiry_time_to_session_ids": group((each.expires_ms, each.id) for each in sessions),
         "session_id_to_ephemeral_paths": group(paths),
@@ -224,66 +225,66 @@ def _dump(now: Statistics) -> Document:
     }
 
 
-def _last_snapshot(now: Statistics) -> Document:
-    return {"zxid": f"{now.status.snapshot.index:x}", "timestamp": now.directories().snapshot_at}
+def _last_snapshot(stats: Statistics) -> Document:
+    return {"zxid": f"{stats.status.snapshot.index:x}", "timestamp": stats.resources.directories().snapshot_at}
 
 
-def _leader(now: Statistics) -> Document:
-    if now.mode is Mode.STANDALONE:
+def _leader(stats: Statistics) -> Document:
+    if stats.mode is Mode.STANDALONE:
         return {"error": "server is not initialized"}  # ZooKeeper's text for a standalone server
-    leader = now.status.leader
-    address = next((member.peer for id_, member in now.status.members.items() if id_ == leader), "")
+    leader = stats.status.leader
+    address = next((member.peer for id_, member in stats.status.members.items() if id_ == leader), "")
     return {
-        "is_leader": now.mode is Mode.LEADER,
+        "is_leader": stats.mode is Mode.LEADER,
         "leader_id": leader,
         "leader_ip": address.rpartition(":")[0],
     }
 
 
-def _observers(now: Statistics) -> Document:
+def _observers(stats: Statistics) -> Document:
     """Return the observers. Only the leader knows their progress; other members return an empty list."""
     return {
-        "synced_observers": now.leading.synced_observers if now.leading is not None else 0,
+        "synced_observers": stats.leading.synced_observers if stats.leading is not None else 0,
         "observers": [
             {"remote_socket_address": member.peer, "sid": id_, "last_zxid": member.match_index}
-            for id_, member in now.status.members.items()
-            if member.part is Part.LEARNER and now.leading is not None
+            for id_, member in stats.status.members.items()
+            if member.part is Part.LEARNER and stats.leading is not None
         ],
     }
 
 
-def _server_stats(now: Statistics) -> Document:
-    directories = now.directories()
+def _server_stats(stats: Statistics) -> Document:
+    directories = stats.resources.directories()
     return {
         "version": ZOOKEEPER_VERSION,
-        "read_only": now.mode is Mode.READ_ONLY,
+        "read_only": stats.mode is Mode.READ_ONLY,
         "server_stats": {
-            "packets_sent": now.sent,
-            "packets_received": now.received,
+            "packets_sent": stats.sent,
+            "packets_received": stats.received,
             "client_response_stats": _BUFFERS,
-            "server_state": now.mode,
-            "outstanding_requests": now.status.requests.outstanding,
-            "min_latency": int(now.writes.min_ms),
-            "avg_latency": now.writes.mean_ms,
-            "max_latency": int(now.writes.max_ms),
+            "server_state": stats.mode,
+            "outstanding_requests": stats.status.requests.outstanding,
+            "min_latency": int(stats.writes.min_ms),
+            "avg_latency": stats.writes.mean_ms,
+            "max_latency": int(stats.writes.max_ms),
             "data_dir_size": directories.snapshot_bytes,
             "log_dir_size": directories.log_bytes,
-            "last_processed_zxid": now.status.applied_index,
-            "num_alive_client_connections": now.connection_count,
-            "uptime": round(now.status.uptime_s * 1000),
+            "last_processed_zxid": stats.status.applied_index,
+            "num_alive_client_connections": stats.clients.connection_count,
+            "uptime": round(stats.status.uptime_s * 1000),
         },
         "client_response": _BUFFERS,
-        **({"proposal_stats": _BUFFERS} if now.leading is not None else {}),
-        "node_count": now.status.znodes,
+        **({"proposal_stats": _BUFFERS} if stats.leading is not None else {}),
+        "node_count": stats.status.znodes,
     }
 
 
-def _stats(now: Statistics) -> Document:
-    return {**_server_stats(now), **_by_security(now, _in_short)}
+def _stats(stats: Statistics) -> Document:
+    return {**_server_stats(stats), **_by_security(stats, _connection_summary)}
 
 
-def _voting_view(now: Statistics) -> Document:
-    members = now.status.members if now.mode is not Mode.STANDALONE else {}
+def _voting_view(stats: Statistics) -> Document:
+    members = stats.status.members if stats.mode is not Mode.STANDALONE else {}
     voters = {id_: _as_quorum_server(member) for id_, member in members.items() if member.part is Part.VOTER}
     return {"current_config": voters}
 
@@ -298,8 +299,8 @@ def _as_quorum_server(member: MemberStatus) -> Document:
     }
 
 
-def _watch_summary(now: Statistics) -> Document:
-    count = now.count_watches()
+def _watch_summary(stats: Statistics) -> Document:
+    count = stats.clients.count_watches()
     return {
         "num_connections": count.connections,
         "num_paths": count.paths,
@@ -307,30 +308,30 @@ def _watch_summary(now: Statistics) -> Document:
     }
 
 
-def _watches(now: Statistics) -> Document:
-    watched, has_more = first_paths(now.watched_paths, _OPERATOR)
+def _watches(stats: Statistics) -> Document:
+    watched, has_more = first_paths(stats.clients.watched_paths, _OPERATOR)
     return {"session_id_to_watched_paths": group(watched), **_truncated(has_more)}
 
 
-def _watches_by_path(now: Statistics) -> Document:
-    watched, has_more = first_paths(now.watched_paths, _OPERATOR)
+def _watches_by_path(stats: Statistics) -> Document:
+    watched, has_more = first_paths(stats.clients.watched_paths, _OPERATOR)
     return {"path_to_session_ids": group((path, session) for session, path in watched), **_truncated(has_more)}
 
 
-def _truncated(is_so: bool) -> Document:
-    return {"truncated": True} if is_so else {}
+def _truncated(has_more: bool) -> Document:
+    return {"truncated": True} if has_more else {}
 
 
-def _zabstate(now: Statistics) -> Document:
+def _zabstate(stats: Statistics) -> Document:
     """Return the state of the consensus protocol. ZooKeeper's epoch is the Raft term; zxids do not contain it here."""
-    if now.mode is Mode.STANDALONE:
+    if stats.mode is Mode.STANDALONE:
         return {"voting": False, "zabstate": ""}
-    status = now.status
+    status = stats.status
     own = status.members.get(status.member)
     peer = own.peer if own is not None else ""
     return {
         "myid": status.member,
-        "is_leader": now.mode is Mode.LEADER,
+        "is_leader": stats.mode is Mode.LEADER,
         "quorum_address": {"all_addresses": [peer], "one": peer},
         "election_address": {"all_addresses": [peer], "one": peer},
         "client_address": own.client if own is not None else "",
@@ -338,5 +339,5 @@ def _zabstate(now: Statistics) -> Document:
         "last_zxid": f"{status.applied_index:#x}",
         "zab_epoch": status.term,
         "zab_counter": status.applied_index,
-        "zabstate": "election" if now.mode in {None, Mode.READ_ONLY} else "broadcast",
+        "zabstate": "election" if stats.mode in {None, Mode.READ_ONLY} else "broadcast",
     }

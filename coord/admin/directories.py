@@ -4,13 +4,13 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
-from coord.admin.facts import Directories
+from coord.admin.statistics import ABSENT, Directories
 
 
 def measure(log: str, snapshots: str, newest_snapshot: str) -> Directories:
     """Measure the log directory and the snapshot directory. `newest_snapshot` is a file name in the latter. Files that
     cannot be read count as empty."""
-    finished_at = -1
+    finished_at = ABSENT
     with suppress(OSError):
         finished_at = int(Path(snapshots, newest_snapshot).stat().st_mtime)
     return Directories(log_bytes=_bytes_in(log), snapshot_bytes=_bytes_in(snapshots), snapshot_at=finished_at)

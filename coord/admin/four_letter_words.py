@@ -27,8 +27,8 @@ data: `stat`, `cons` and `dump` show addresses, `dump`, `wchc` and `wchp` show p
 A word carries no credentials. So `dump`, `wchc` and `wchp` show only the paths that every client may see
 (`coord.frontend.visibility`). Operators get all paths from the HTTP commands.
 
-For differences from ZooKeeper's answers see `_at_length` for connections and `monitored` for mntr. Long lists are
-truncated (`coord.admin.facts`).
+For differences from ZooKeeper's answers see `_connection_details` for connections and `monitored` for mntr. Long lists
+are truncated (`coord.admin.statistics`).
 """
 
 import os
@@ -37,14 +37,14 @@ import time
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Final
 
-from coord.admin.facts import (
+from coord.admin.statistics import (
     MAX_LISTED,
     NOT_SERVING,
     ZOOKEEPER_VERSION,
     ConnectionStatistics,
-    FactsSource,
     Mode,
     Statistics,
+    StatisticsSource,
     first_of,
     first_paths,
     group,
@@ -69,14 +69,14 @@ DEFAULT_WORDS: Final = ("srvr", "ruok", "isro", "mntr", "envi")
 class FourLetterWords:
     """Four-letter words for one server."""
 
-    def __init__(self, source: FactsSource, allowed: Collection[str] = WORDS) -> None:
+    def __init__(self, source: StatisticsSource, allowed: Collection[str] = WORDS) -> None:
         """`allowed`: the words that are answered."""
         self._source = source
-        self.forbidden = {word.encode() for word in WORDS if word not in allowed}
+        self._forbidden = {word.encode() for word in WORDS if word not in allowed}
         text = "".join(f"{key}={value}\n" for key, value in environment().items())
         self._always: Mapping[bytes, Callable[[], str]] = {
             b"ruok": lambda: "imok",
-            b"isro": lambda: _isro(source.look()),
+            b"isro": lambda: _isro(source.collect()),
             b"envi": lambda: f"Environment:\n{text}",
             b"gtmk": lambda: "0",
             b"stmk": lambda: "0",
@@ -92,7 +92,7 @@ class FourLetterWords:
             b"wchs": _wchs,
             b"wchc": _wchc,
             b"wchp": _wchp,
-            b"hash": lambda now: "",
+            b"hash": lambda stats: "",
             b"srst": self._srst,
             b"crst": self._crst,
         }
@@ -104,77 +104,77 @@ class FourLetterWords:
         length of a frame, which is never large enough to look like letters.
         """
         word = first_bytes[:4]
-        if word in self.forbidden:
+        if word in self._forbidden:
             return b"%s is not executed because it is not in the whitelist.\n" % word
         if word not in self._always and word not in self._serving:
             return None
-        return self._source.recent.get(word.decode(), lambda: self._execute(word).encode())
+        return self._source.cache.get(word.decode(), lambda: self._execute(word).encode())
 
     def _execute(self, word: bytes) -> str:
         always = self._always.get(word)
         if always is not None:
             return always()
-        now = self._source.look()
-        return self._serving[word](now) if now.mode is not None else f"{NOT_SERVING}\n"
+        stats = self._source.collect()
+        return self._serving[word](stats) if stats.mode is not None else f"{NOT_SERVING}\n"
 
-    def _srst(self, now: Statistics) -> str:
-        self._source.restart_statistics()
+    def _srst(self, stats: Statistics) -> str:
+        self._source.reset_statistics()
         return "Server stats reset.\n"
 
-    def _crst(self, now: Statistics) -> str:
-        self._source.restart_connections()
+    def _crst(self, stats: Statistics) -> str:
+        self._source.reset_connection_counters()
         return "Connection stats reset.\n"
 
 
-def _isro(now: Statistics) -> str:
-    return "null" if now.mode is None else "ro" if now.mode is Mode.READ_ONLY else "rw"
+def _isro(stats: Statistics) -> str:
+    return "null" if stats.mode is None else "ro" if stats.mode is Mode.READ_ONLY else "rw"
 
 
-def _srvr(now: Statistics) -> str:
-    return f"{_version(now)}{_summary(now)}"
+def _srvr(stats: Statistics) -> str:
+    return f"{_version(stats)}{_summary(stats)}"
 
 
-def _stat(now: Statistics) -> str:
-    connections, has_more = first_of(now.connections)
-    clients = "".join(f" {_in_short(client)})\n" for client in connections)
-    return f"{_version(now)}Clients:\n{clients}{_AND_MORE if has_more else ''}\n{_summary(now)}"
+def _stat(stats: Statistics) -> str:
+    connections, has_more = first_of(stats.clients.connections)
+    clients = "".join(f" {_connection_summary(client)})\n" for client in connections)
+    return f"{_version(stats)}Clients:\n{clients}{_AND_MORE if has_more else ''}\n{_summary(stats)}"
 
 
-def _version(now: Statistics) -> str:
-    warning = "READ-ONLY mode; serving only read-only clients\n" if now.mode is Mode.READ_ONLY else ""
+def _version(stats: Statistics) -> str:
+    warning = "READ-ONLY mode; serving only read-only clients\n" if stats.mode is Mode.READ_ONLY else ""
     return f"Zookeeper version: {ZOOKEEPER_VERSION}\n{warning}"
 
 
-def _summary(now: Statistics) -> str:
+def _summary(stats: Statistics) -> str:
     lines = [
-        f"Latency min/avg/max: {int(now.writes.min_ms)}/{now.writes.mean_ms}/{int(now.writes.max_ms)}",
-        f"Received: {now.received}",
-        f"Sent: {now.sent}",
-        f"Connections: {now.connection_count}",
-        f"Outstanding: {now.status.requests.outstanding}",
-        f"Zxid: {now.status.applied_index:#x}",
-        f"Mode: {now.mode}",
-        f"Node count: {now.status.znodes}",
+        f"Latency min/avg/max: {int(stats.writes.min_ms)}/{stats.writes.mean_ms}/{int(stats.writes.max_ms)}",
+        f"Received: {stats.received}",
+        f"Sent: {stats.sent}",
+        f"Connections: {stats.clients.connection_count}",
+        f"Outstanding: {stats.status.requests.outstanding}",
+        f"Zxid: {stats.status.applied_index:#x}",
+        f"Mode: {stats.mode}",
+        f"Node count: {stats.status.znodes}",
     ]
-    if now.leading is not None:
+    if stats.leading is not None:
         # ZooKeeper's initial values: coord proposes entries in batches and does not measure the size of each.
         lines.append("Proposal sizes last/min/max: -1/-1/-1")
     return "\n".join(lines) + "\n"
 
 
-def _cons(now: Statistics) -> str:
-    connections, has_more = first_of(now.connections)
-    clients = "".join(f" {_in_short(client)}{_at_length(client)})\n" for client in connections)
+def _cons(stats: Statistics) -> str:
+    connections, has_more = first_of(stats.clients.connections)
+    clients = "".join(f" {_connection_summary(client)}{_connection_details(client)})\n" for client in connections)
     return f"{clients}{_AND_MORE if has_more else ''}\n"
 
 
-def _in_short(client: ConnectionStatistics) -> str:
+def _connection_summary(client: ConnectionStatistics) -> str:
     # The brackets contain Java's interest set: 1 while the server reads. It stops reading after a four-letter word.
     reads = int(client.session != 0)
     return f"/{client.address}[{reads}](queued={client.queued},recved={client.received},sent={client.sent}"
 
 
-def _at_length(client: ConnectionStatistics) -> str:
+def _connection_details(client: ConnectionStatistics) -> str:
     """Return what ZooKeeper returns for a connection without requests since `crst`, except for lresp.
 
     The last operation, xid and zxid, and latencies per connection would have to be recorded with every request, which
@@ -191,23 +191,23 @@ def _at_length(client: ConnectionStatistics) -> str:
 UNKNOWN_ZXID = 0xFFFF_FFFF_FFFF_FFFF  # -1 as Java prints it
 
 
-def _mntr(now: Statistics) -> str:
-    return "".join(f"zk_{key}\t{value}\n" for key, value in monitored(now).items())
+def _mntr(stats: Statistics) -> str:
+    return "".join(f"zk_{key}\t{value}\n" for key, value in monitored(stats).items())
 
 
-def monitored(now: Statistics) -> dict[str, object]:
+def monitored(stats: Statistics) -> dict[str, object]:
     """Return those values of ZooKeeper's mntr that have a meaning here, and some of coord's own. Names are without
     `zk_`.
 
     Telegraf rejects a server if any line does not begin with `zk_`; other tools warn about values that are not numbers.
     """
-    status, writes = now.status, now.writes
+    status, writes = stats.status, stats.writes
     percentiles = {"p50": writes.p50_ms, "p95": writes.p95_ms, "p99": writes.p99_ms, "p999": writes.p999_ms}
     values: dict[str, object] = {
         "version": ZOOKEEPER_VERSION,
-        "server_state": now.mode,
+        "server_state": stats.mode,
         "ephemerals_count": status.lease_znodes,
-        "num_alive_connections": now.connection_count,
+        "num_alive_connections": stats.clients.connection_count,
         "min_latency": int(writes.min_ms),
         "avg_latency": writes.mean_ms,
         "max_latency": int(writes.max_ms),
@@ -215,31 +215,31 @@ def monitored(now: Statistics) -> dict[str, object]:
         "znode_count": status.znodes,
         "global_sessions": status.sessions,
         "local_sessions": 0,  # sessions are always known to all members
-        "packets_sent": now.sent,
-        "packets_received": now.received,
+        "packets_sent": stats.sent,
+        "packets_received": stats.received,
         "watch_count": status.watches,
-        "approximate_data_size": now.approximate_data_size(),
-        "open_file_descriptor_count": now.open_file_descriptors(),
-        "max_file_descriptor_count": now.max_file_descriptors,
-        "connection_rejected": now.rejected_connections,
-        "connection_drop_count": now.dropped_connections,
+        "approximate_data_size": stats.resources.approximate_data_size(),
+        "open_file_descriptor_count": stats.resources.open_file_descriptors(),
+        "max_file_descriptor_count": stats.resources.max_file_descriptors,
+        "connection_rejected": stats.totals.rejected_connections,
+        "connection_drop_count": stats.totals.dropped_connections,
         "uptime": round(status.uptime_s * 1000),
         **_summarized("updatelatency", writes),
         **{f"{name}_updatelatency": round(ms) for name, ms in percentiles.items() if ms is not None},
         **_summarized("fsynctime", status.disk),
     }
     doing = {Mode.LEADER: "leading", Mode.FOLLOWER: "following", Mode.OBSERVER: "observing"}
-    if now.mode in doing:
-        values |= {"peer_state": f"{doing[now.mode]} - broadcast", "quorum_size": now.voters}
-    if now.leading is not None:
+    if stats.mode in doing:
+        values |= {"peer_state": f"{doing[stats.mode]} - broadcast", "quorum_size": stats.voters}
+    if stats.leading is not None:
         values |= {
-            "learners": now.leading.followers,  # name since ZooKeeper 3.6; many tools still use the old one:
-            "followers": now.leading.followers,
-            "synced_followers": now.leading.synced_followers,
-            "synced_observers": now.leading.synced_observers,
+            "learners": stats.leading.followers,  # name since ZooKeeper 3.6; many tools still use the old one:
+            "followers": stats.leading.followers,
+            "synced_followers": stats.leading.synced_followers,
+            "synced_observers": stats.leading.synced_observers,
             "synced_non_voting_followers": 0,
             "pending_syncs": 0,  # syncs are not queued: one ReadIndex round answers all of them
-            "leader_uptime": now.leading.uptime_ms,
+            "leader_uptime": stats.leading.uptime_ms,
         }
     if status.chain is not None:
         values |= {
@@ -258,8 +258,8 @@ def monitored(now: Statistics) -> dict[str, object]:
         "coord_applied_index": status.applied_index,
         "coord_leases": status.leases,
         "coord_unmerged_entries": status.unmerged,
-        "coord_znodes_running_out_of_numbers": now.running_out,
-        "coord_replies_too_long": now.long_replies,
+        "coord_znodes_running_out_of_numbers": stats.health.znodes_near_overflow,
+        "coord_replies_too_long": stats.totals.long_replies,
     }
 
 
@@ -273,50 +273,50 @@ def _summarized(name: str, timing: DurationStatistics) -> dict[str, object]:
     }
 
 
-def _conf(now: Statistics) -> str:
-    told, directories = now.configuration, now.directories()
+def _conf(stats: Statistics) -> str:
+    settings, directories = stats.configuration, stats.resources.directories()
     values: dict[str, object] = {
-        "clientPort": told.client_port,
-        "secureClientPort": told.tls_port,
-        "dataDir": told.snapshot_directory,
+        "clientPort": settings.client_port,
+        "secureClientPort": settings.tls_port,
+        "dataDir": settings.snapshot_directory,
         "dataDirSize": directories.snapshot_bytes,
-        "dataLogDir": told.log_directory,
+        "dataLogDir": settings.log_directory,
         "dataLogSize": directories.log_bytes,
-        "tickTime": told.tick_ms,
-        "maxClientCnxns": told.max_connections_per_address,
-        "minSessionTimeout": told.min_session_ms,
-        "maxSessionTimeout": told.max_session_ms,
-        "clientPortListenBacklog": told.backlog,
-        "serverId": now.status.member,
+        "tickTime": settings.tick_ms,
+        "maxClientCnxns": settings.max_connections_per_address,
+        "minSessionTimeout": settings.min_session_ms,
+        "maxSessionTimeout": settings.max_session_ms,
+        "clientPortListenBacklog": settings.backlog,
+        "serverId": stats.status.member,
     }
     membership = ""
-    if now.mode is not Mode.STANDALONE:
+    if stats.mode is not Mode.STANDALONE:
         values |= {
-            "initLimit": told.change_ticks,
-            "syncLimit": told.election_ticks,
+            "initLimit": settings.change_ticks,
+            "syncLimit": settings.election_ticks,
             "electionAlg": _ELECTION_ALGORITHM,
-            "electionPort": told.peer_port,
-            "quorumPort": told.peer_port,
-            "peerType": int(now.mode is Mode.OBSERVER),
+            "electionPort": settings.peer_port,
+            "quorumPort": settings.peer_port,
+            "peerType": int(stats.mode is Mode.OBSERVER),
         }
-        membership = f"membership: \n{now.membership}"
+        membership = f"membership: \n{stats.membership}"
     return "".join(f"{key}={value}\n" for key, value in values.items()) + membership
 
 
-def _dirs(now: Statistics) -> str:
-    directories = now.directories()
+def _dirs(stats: Statistics) -> str:
+    directories = stats.resources.directories()
     return f"datadir_size: {directories.snapshot_bytes}\nlogdir_size: {directories.log_bytes}\n"
 
 
-def _dump(now: Statistics) -> str:
-    sessions, has_more = first_of(now.sessions)
-    if now.mode in {Mode.LEADER, Mode.STANDALONE}:
+def _dump(stats: Statistics) -> str:
+    sessions, has_more = first_of(stats.clients.sessions)
+    if stats.mode in {Mode.LEADER, Mode.STANDALONE}:
         expiring = _by_expiry("Session", ((each.expires_ms, f"{each.id:#x}") for each in sessions))
     else:
         lines = [f"{each.id:#x}\t{each.timeout_ms}ms\n" for each in sessions]
         expiring = f"Global Sessions({len(lines)}):\n{''.join(lines)}"
-    paths, has_more_paths = first_paths(now.ephemeral_paths, now.stranger)
-    connections, has_more_connections = first_of(now.connections)
+    paths, has_more_paths = first_paths(stats.clients.ephemeral_paths, stats.clients.anonymous)
+    connections, has_more_connections = first_of(stats.clients.connections)
     owners = group(paths)
     clients = _by_expiry(
         "Connections",
@@ -340,19 +340,19 @@ def _by_expiry(what: str, items: Iterable[tuple[int, str]]) -> str:
     return "".join(lines)
 
 
-def _wchs(now: Statistics) -> str:
-    count = now.count_watches()
+def _wchs(stats: Statistics) -> str:
+    count = stats.clients.count_watches()
     return f"{count.connections} connections watching {count.paths} paths\nTotal watches:{count.watches}\n"
 
 
-def _wchc(now: Statistics) -> str:
-    watched, has_more = first_paths(now.watched_paths, now.stranger)
+def _wchc(stats: Statistics) -> str:
+    watched, has_more = first_paths(stats.clients.watched_paths, stats.clients.anonymous)
     sessions = {f"{session:#x}": paths for session, paths in group(watched).items()}
     return f"{_listed(sessions)}{_AND_MORE if has_more else ''}\n"
 
 
-def _wchp(now: Statistics) -> str:
-    watched, has_more = first_paths(now.watched_paths, now.stranger)
+def _wchp(stats: Statistics) -> str:
+    watched, has_more = first_paths(stats.clients.watched_paths, stats.clients.anonymous)
     paths = group((path, f"{session:#x}") for session, path in watched)
     return f"{_listed(paths)}{_AND_MORE if has_more else ''}\n"
 

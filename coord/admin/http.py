@@ -18,14 +18,14 @@ import base64
 import hmac
 from collections import Counter
 from collections.abc import Iterable
-from typing import NoReturn
+from typing import NamedTuple, NoReturn
 
 import h11
 import trio
 
 from coord.admin.commands import Commands, word_of
-from coord.admin.facts import FactsSource
 from coord.admin.metrics import CONTENT_TYPE, exposition
+from coord.admin.statistics import StatisticsSource
 from coord.tree.acl import digest_of
 
 MAX_CONNECTIONS = 50
@@ -33,8 +33,8 @@ MAX_CONNECTIONS = 50
 request takes milliseconds, so the oldest connection probably hangs or is part of an attack."""
 
 MAX_HEAD_BYTES = 16 * 1024
-HEAD_PATIENCE = 2.0  # seconds for the request
-PATIENCE = 10.0  # seconds for the whole connection
+REQUEST_TIMEOUT = 2.0  # seconds for the request
+CONNECTION_TIMEOUT = 10.0  # seconds for the whole connection
 
 READ_BYTES = 16 * 1024
 MAX_IGNORED_READS = 16
@@ -55,8 +55,18 @@ _ONLY_OPERATORS = (
 )
 
 
+class _Answer(NamedTuple):
+    status: int
+    content_type: str
+    body: bytes
+    headers: tuple[tuple[str, str], ...] = ()
+    """Additional headers, as pairs of name and value."""
+
+
 class HttpServer:
-    def __init__(self, source: FactsSource, super_digest: str) -> None:
+    """Answers the requests at the `admin` address, in tasks beside the server's main loop."""
+
+    def __init__(self, source: StatisticsSource, super_digest: str) -> None:
         """`super_digest`: digest of the superuser; "" if there is none, so that only `OPEN_PATHS` are served."""
         self._source = source
         self._super_digest = super_digest.encode()
@@ -76,7 +86,7 @@ class HttpServer:
                     continue
                 if len(self._connections) >= MAX_CONNECTIONS:
                     self._drop_one()
-                scope = trio.CancelScope(deadline=trio.current_time() + PATIENCE)
+                scope = trio.CancelScope(deadline=trio.current_time() + CONNECTION_TIMEOUT)
                 self._connections[scope] = _host_of(stream)
                 nursery.start_soon(self._serve, stream, scope)
 
@@ -90,17 +100,17 @@ class HttpServer:
         try:
             with scope:
                 async with stream:
-                    await self._converse(stream)
+                    await self._serve_request(stream)
         except (trio.BrokenResourceError, trio.ClosedResourceError):
             pass  # the client disconnected
         finally:
             self._connections.pop(scope, None)
 
-    async def _converse(self, stream: trio.SocketStream) -> None:
+    async def _serve_request(self, stream: trio.SocketStream) -> None:
         http = h11.Connection(h11.SERVER, max_incomplete_event_size=MAX_HEAD_BYTES)
         has_body = True
         try:
-            with trio.move_on_after(HEAD_PATIENCE):
+            with trio.move_on_after(REQUEST_TIMEOUT):
                 request = http.next_event()
                 while request is h11.NEED_DATA:
                     http.receive_data(await stream.receive_some(READ_BYTES))
@@ -112,10 +122,15 @@ class HttpServer:
                 return  # the client closed the connection or sent no complete request in time
             answer = await self._respond(request)
             has_body = request.method != b"HEAD"
-        status, headers, body = answer
+        status, content_type, body, headers = answer
         head = h11.Response(
             status_code=status,
-            headers=[*headers, ("Content-Length", str(len(body))), ("Connection", "close")],
+            headers=[
+                ("Content-Type", content_type),
+                *headers,
+                ("Content-Length", str(len(body))),
+                ("Connection", "close"),
+            ],
         )
         parts = [http.send(head), http.send(h11.Data(data=body if has_body else b"")), http.send(h11.EndOfMessage())]
         await stream.send_all(b"".join(part for part in parts if part is not None))
@@ -124,11 +139,10 @@ class HttpServer:
             if not await stream.receive_some(READ_BYTES):
                 break
 
-    async def _respond(self, request: h11.Request) -> "Answer":
+    async def _respond(self, request: h11.Request) -> _Answer:
         path = request.target.partition(b"?")[0].decode("ascii").rstrip("/")
         if path not in OPEN_PATHS and not self._is_operator(request):
-            status, headers, body = _text(401, _ONLY_OPERATORS)
-            return status, [*headers, ("WWW-Authenticate", 'Basic realm="coord"')], body
+            return _text(401, _ONLY_OPERATORS, ("WWW-Authenticate", 'Basic realm="coord"'))
         await self._source.refresh("mntr" if path == "/metrics" else word_of(path.removeprefix(f"{_ROOT}/")))
         async with self._answering:  # at most one per turn of the server's main loop, which it blocks
             return self._answer(request.method, path)
@@ -137,36 +151,31 @@ class HttpServer:
         credentials = _credentials_of(dict(request.headers).get(b"authorization", b""))
         return hmac.compare_digest(digest_of(credentials).encode(), self._super_digest)
 
-    def _answer(self, method: bytes, path: str) -> "Answer":
+    def _answer(self, method: bytes, path: str) -> _Answer:
         if method not in {b"GET", b"HEAD"}:
-            status, headers, body = _text(405, "only GET\n")
-            return status, [*headers, ("Allow", "GET, HEAD")], body
+            return _text(405, "only GET\n", ("Allow", "GET, HEAD"))
         if path == "/metrics":
-            metrics = self._source.recent.get(path, lambda: exposition(self._source.look()))
-            return 200, [("Content-Type", CONTENT_TYPE)], metrics
+            metrics = self._source.cache.get(path, lambda: exposition(self._source.collect()))
+            return _Answer(200, CONTENT_TYPE, metrics)
         if path == "/health/live":
             return _text(200, "live\n")
         if path == "/health/ready":
-            reason = self._source.look().why_not_ready
+            reason = self._source.collect().health.why_not_ready
             return _text(503, f"not ready: {reason}\n") if reason else _text(200, "ready\n")
         if path == _ROOT:
             return _page(f'<a href="{_ROOT}/{name}">{name}</a>\n<br/>\n' for name in self._commands.names)
         if not path.startswith(f"{_ROOT}/"):
             return _text(404, f"nothing here; see {_ROOT}, /metrics, /health/live and /health/ready\n")
         status, document = self._commands.page(path.removeprefix(f"{_ROOT}/"))
-        return status, [("Content-Type", "application/json")], document
+        return _Answer(status, "application/json", document)
 
 
-Answer = tuple[int, list[tuple[str, str]], bytes]
-"""Status, headers, body."""
+def _text(status: int, text: str, *headers: tuple[str, str]) -> _Answer:
+    return _Answer(status, "text/plain; charset=utf-8", text.encode(), headers)
 
 
-def _text(status: int, text: str) -> Answer:
-    return status, [("Content-Type", "text/plain; charset=utf-8")], text.encode()
-
-
-def _page(lines: Iterable[str]) -> Answer:
-    return 200, [("Content-Type", "text/html; charset=utf-8")], "".join(lines).encode()
+def _page(lines: Iterable[str]) -> _Answer:
+    return _Answer(200, "text/html; charset=utf-8", "".join(lines).encode())
 
 
 def _credentials_of(authorization: bytes) -> bytes:

@@ -12,8 +12,8 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from typing import Final
 
-from coord.admin.facts import Statistics
 from coord.admin.four_letter_words import monitored
+from coord.admin.statistics import Statistics
 from coord.platform.process import resident_bytes
 from coord_protocol.status import ReaderState, ReaderStatus, Role
 
@@ -64,21 +64,27 @@ _SUMMARIES: Final = {
 }
 
 
-def exposition(now: Statistics) -> bytes:
+def exposition(stats: Statistics) -> bytes:
     """Return all metrics. Unlike `mntr`, they are also available without a leader."""
-    return "".join([*_zookeeper(now), *_own(now), *_peers(now), *_readers(now), *_process(now)]).encode()
+    return "".join([*_zookeeper(stats), *_own(stats), *_peers(stats), *_readers(stats), *_process(stats)]).encode()
 
 
-def _zookeeper(now: Statistics) -> Iterator[str]:
-    values = monitored(now) | {"quorum_size": now.voters}
+def _zookeeper(stats: Statistics) -> Iterator[str]:
+    values = monitored(stats) | {"quorum_size": stats.voters}
     for name, text in _GAUGES.items():
         if name in values:
             yield _family(name, "gauge", text, {"": values[name]})
-    yield _counter("connection_rejected", "Connections that were refused at a limit.", now.rejected_connections)
-    yield _counter("connection_drop_count", "Connections that broke or were too slow.", now.dropped_connections)
-    yield _counter("looking_count", "Searches for a leader.", now.leader_searches)
-    yield _counter("stale_sessions_expired", "Sessions that have expired in the cluster.", now.expired_sessions)
-    for name, durations in now.durations.items():
+    yield _counter(
+        "connection_rejected", "Connections that were refused at a limit.", stats.totals.rejected_connections
+    )
+    yield _counter(
+        "connection_drop_count", "Connections that broke or were too slow.", stats.totals.dropped_connections
+    )
+    yield _counter("looking_count", "Searches for a leader.", stats.totals.leader_searches)
+    yield _counter(
+        "stale_sessions_expired", "Sessions that have expired in the cluster.", stats.totals.expired_sessions
+    )
+    for name, durations in stats.totals.durations.items():
         quantiles = {
             f'{{quantile="{fraction}"}}': "NaN" if seconds is None else round(seconds * 1000, 3)
             for fraction, seconds in zip(QUANTILES, durations.quantiles(*QUANTILES), strict=True)
@@ -87,32 +93,36 @@ def _zookeeper(now: Statistics) -> Iterator[str]:
         yield _family(name, "summary", _SUMMARIES[name], {**quantiles, **totals})
 
 
-def _own(now: Statistics) -> Iterator[str]:
-    status = now.status
+def _own(stats: Statistics) -> Iterator[str]:
+    status = stats.status
     labels = f'{{member="{status.member}",version="{status.version}",cluster_id="{status.cluster_id or ""}"}}'
     yield _family("coord_info", "gauge", "Identity of this server.", {labels: 1})
     roles = {f'{{role="{role}"}}': int(role is status.role) for role in Role}
     yield _family("coord_role", "gauge", "1 for the current role.", roles)
     yield _gauge("coord_has_leader", "1 if a leader is known.", int(status.leader is not None))
-    yield _gauge("coord_ready", "1 if /health/ready answers with 200.", int(not now.why_not_ready))
-    yield _gauge("coord_disk_full", "1 if the disk has no room for new data.", int(now.is_disk_full))
+    yield _gauge("coord_ready", "1 if /health/ready answers with 200.", int(not stats.health.why_not_ready))
+    yield _gauge("coord_disk_full", "1 if the disk has no room for new data.", int(stats.health.is_disk_full))
     yield _gauge("coord_state_bytes", "Counted memory of all znodes and leases.", status.state_bytes)
     yield _gauge("coord_state_limit_bytes", "Limit of coord_state_bytes.", status.max_state_bytes)
     yield _gauge("coord_snapshot_index", "Last entry in the newest snapshot.", status.snapshot.index)
     yield _gauge("coord_feature_level", "Feature level that is in force.", status.feature_level.in_force)
-    yield _counter("coord_leases_expired_total", "Leases that have expired in the cluster.", now.expired_leases)
-    yield _counter("coord_replies_too_long_total", "Replies above ZooKeeper's default limit.", now.long_replies)
-    yield _gauge("coord_audit_failing", "1 if the audit log cannot be written.", int(now.is_audit_failing))
-    yield _counter("coord_audit_lost_total", "Records that the audit log has dropped.", now.lost_audit_records)
+    yield _counter(
+        "coord_leases_expired_total", "Leases that have expired in the cluster.", stats.totals.expired_leases
+    )
+    yield _counter(
+        "coord_replies_too_long_total", "Replies above ZooKeeper's default limit.", stats.totals.long_replies
+    )
+    yield _gauge("coord_audit_failing", "1 if the audit log cannot be written.", int(stats.health.is_audit_failing))
+    yield _counter("coord_audit_lost_total", "Records that the audit log has dropped.", stats.totals.lost_audit_records)
 
 
-def _peers(now: Statistics) -> Iterator[str]:
+def _peers(stats: Statistics) -> Iterator[str]:
     """Yield what only a leader knows about the members."""
     lag, silence, round_trip = {}, {}, {}
-    for id_, member in now.status.members.items():
+    for id_, member in stats.status.members.items():
         label = f'{{peer="{id_}"}}'
         if member.match_index is not None:
-            lag[label] = max(0, now.status.commit_index - member.match_index)
+            lag[label] = max(0, stats.status.commit_index - member.match_index)
         if member.silent_ms is not None:
             silence[label] = member.silent_ms / 1000
         if member.round_trip_ms is not None:
@@ -122,9 +132,9 @@ def _peers(now: Statistics) -> Iterator[str]:
     yield _family("coord_peer_round_trip_seconds", "gauge", "Round trip from the leader to a member.", round_trip)
 
 
-def _readers(now: Statistics) -> Iterator[str]:
+def _readers(stats: Statistics) -> Iterator[str]:
     def family(name: str, text: str, value: Callable[[ReaderStatus], float | None]) -> str:
-        samples = {f'{{reader="{reader.number}"}}': value(reader) for reader in now.status.readers}
+        samples = {f'{{reader="{reader.number}"}}': value(reader) for reader in stats.status.readers}
         return _family(f"coord_reader_{name}", "counter" if name.endswith("_total") else "gauge", text, samples)
 
     yield family("serving", "0 if a reader lags or restarts.", lambda each: int(each.state is ReaderState.SERVING))
@@ -138,11 +148,13 @@ def _readers(now: Statistics) -> Iterator[str]:
     yield family("resident_memory_bytes", text, lambda each: each.pid and resident_bytes(each.pid))
 
 
-def _process(now: Statistics) -> Iterator[str]:
+def _process(stats: Statistics) -> Iterator[str]:
     yield _counter("process_cpu_seconds_total", "Processor time.", round(time.process_time(), 3))
-    yield _gauge("process_open_fds", "Open files.", now.open_file_descriptors())
-    yield _gauge("process_max_fds", "Limit of open files.", now.max_file_descriptors)
-    yield _gauge("process_start_time_seconds", "Start of the server in seconds since 1970.", now.started_ms / 1000)
+    yield _gauge("process_open_fds", "Open files.", stats.resources.open_file_descriptors())
+    yield _gauge("process_max_fds", "Limit of open files.", stats.resources.max_file_descriptors)
+    yield _gauge(
+        "process_start_time_seconds", "Start of the server in seconds since 1970.", stats.totals.started_ms / 1000
+    )
     yield _family("process_resident_memory_bytes", "gauge", "Resident memory.", {"": resident_bytes()})
 
 

@@ -20,6 +20,9 @@ LAST = 32
 OPEN_MAX = 10_240
 """Limit of open files that macOS allows each process, although it reports an infinite hard limit."""
 
+UNLIMITED = -1
+"""Result of `max_file_descriptors` if the process has no limit. `mntr` prints this value."""
+
 STANDARD_STREAMS = 3
 
 
@@ -50,9 +53,9 @@ def _list_descriptors() -> list[int]:
 
 
 def max_file_descriptors() -> int:
-    """Return the soft limit; -1 if there is none."""
+    """Return the soft limit of open files, or `UNLIMITED`."""
     limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    return -1 if limit == resource.RLIM_INFINITY else limit
+    return UNLIMITED if limit == resource.RLIM_INFINITY else limit
 
 
 def raise_limit_of_files() -> None:
@@ -91,4 +94,4 @@ def is_among_last(file: int) -> bool:
     The kernel assigns the lowest free number, so the number shows how many descriptors are in use.
     """
     limit = max_file_descriptors()
-    return 0 <= limit - min(LAST, limit // 8) <= file
+    return limit != UNLIMITED and file >= limit - min(LAST, limit // 8)

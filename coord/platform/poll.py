@@ -10,6 +10,7 @@ import os
 import select
 import sys
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Final, Protocol
 
 import trio
@@ -68,10 +69,9 @@ class Wakeup:
         return self._reading
 
     def set(self) -> None:
-        try:  # noqa: SIM105 - this runs in each turn with a slow disk
+        """Make the descriptor readable."""
+        with suppress(BlockingIOError):  # a full pipe is readable already
             os.write(self._writing, _SIGNAL)
-        except BlockingIOError:
-            pass  # the pipe is full, and so it is readable
 
     def clear(self) -> None:
         """Take back earlier calls of `set`; there must be at least one. After many calls, a pipe may stay readable."""

@@ -4,7 +4,7 @@ from coord.raft.types import Integrity, MemberId
 from coord.replica.replica import Replica
 from coord.replica.stored_starts import StoredStarts
 from coord.storage.store import Store
-from coord.transport.handshake import HandshakeState
+from coord.transport.handshake import HandshakeState, KnownData
 from coord.tree.configuration import NOTHING_ANNOUNCED
 
 
@@ -13,11 +13,11 @@ def handshake_state_of(replica: Replica, store: Store, stored_starts: StoredStar
     machine = replica.machine
     members, origins = machine.members.announced, machine.origins
 
-    def known_of(member: MemberId) -> tuple[int, int]:
+    def known_of(member: MemberId) -> KnownData:
         taken = origins.get(member)
         stored = stored_starts.incarnation_of(member, machine.applied_index)
         applied = 0 if taken is None else taken.incarnation
-        return members.get(member, NOTHING_ANNOUNCED).directory, max(applied, stored)
+        return KnownData(members.get(member, NOTHING_ANNOUNCED).directory, max(applied, stored))
 
     return HandshakeState(
         replica.member,

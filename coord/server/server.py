@@ -17,13 +17,15 @@ import secrets
 import time
 from collections.abc import AsyncIterable, Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING
 
 import trio
 
 from coord.admin.four_letter_words import FourLetterWords
 from coord.audit import AuditedReplies
 from coord.platform.clock import monotonic
-from coord.platform.descriptors import max_file_descriptors, room_for_clients
+from coord.platform.descriptors import UNLIMITED, max_file_descriptors, room_for_clients
 from coord.raft.ready import (
     BecameFollower,
     BecameLeader,
@@ -39,14 +41,15 @@ from coord.server.configuration.settings import Limits, Settings
 from coord.server.driver import drive
 from coord.server.handshake_state import handshake_state_of
 from coord.server.logs.audit_log import AuditLog
-from coord.server.logs.event_lines import LOSS, tell
+from coord.server.logs.event_lines import DATA_LOSS_WARNING, log_event
 from coord.server.logs.membership_log import MembershipLog
+from coord.server.monitor import Monitor
+from coord.server.network.clients import SingleProcess
 from coord.server.network.hub import SocketHub
 from coord.server.network.listeners import Listeners, SparingListener, address_of, listen
-from coord.server.security.certificates import Certificates, Renewed
+from coord.server.security.certificates import Certificates, Reloadable, load_certificates
 from coord.server.security.peer_credentials import credentials_of, warn_if_open
 from coord.server.security.users import read_users
-from coord.server.statistics import Monitor
 from coord.storage.disk import Disk
 from coord.storage.files import Files, RealFiles
 from coord.storage.store import Store
@@ -57,18 +60,24 @@ from coord.tree.leases import EndedLease
 from coord.version import __version__
 from coord_protocol.address import Address
 
+if TYPE_CHECKING:
+    from coord.server.readers.supervisor import Supervisor
+
 log = logging.getLogger("coord.server")
 
 # Seconds that a stopping leader waits for another member to take over. Raft aborts the transfer after an election
 # timeout.
-HAND_OVER_PATIENCE = 1.0
+HAND_OVER_TIMEOUT = 1.0
 HAND_OVER_POLL = 0.005
 
-AUDIT_PATIENCE = 30.0  # seconds; a request without an outcome is audited after one to two such periods
+AUDIT_TIMEOUT = 30.0  # seconds; a request without an outcome is audited after one to two such periods
 
 
 class MonotonicClock:
-    now = staticmethod(monotonic)
+    """The real clocks. Implements `coord.server.driver.Clock`."""
+
+    def now(self) -> float:
+        return monotonic()
 
     def wall_ms(self) -> int:
         return int(time.time() * 1000)
@@ -88,7 +97,7 @@ async def serve(
     """
     member = MemberId(settings.id)
     users = read_users(settings.sasl_users)
-    certificates = None if settings.tls.cert is None else Certificates(settings.tls)
+    certificates = None if settings.tls.cert is None else load_certificates(settings.tls)
     credentials = credentials_of(settings)
     with contextlib.ExitStack() as resources:
         listeners = listen(settings, resources)
@@ -97,11 +106,11 @@ async def serve(
             client=settings.client._replace(port=address_of(listeners.clients).port),
             limits=_within_descriptors(settings.limits),
         )
-        directory = str(settings.data) if files is None else ""
+        directory = settings.data if files is None else None
         audit = None if settings.audit_log is None else resources.enter_context(AuditLog(settings.audit_log, member))
         is_over = False
         while not is_over:
-            disk = RealFiles(directory, waits_for_room=True) if files is None else files
+            disk = RealFiles(str(settings.data), waits_for_room=True) if files is None else files
             store = Store.open(disk, member, repairs=listeners.members is not None)
             server = _Server(settings, listeners, store, users, certificates, credentials, directory, audit)
             try:
@@ -126,11 +135,11 @@ class _Server:
         store: Store,
         users: Mapping[str, str],
         certificates: Certificates | None,
-        credentials: Renewed[Credentials],
-        directory: str,
+        credentials: Reloadable[Credentials],
+        directory: Path | None,
         audit: AuditLog | None,
     ) -> None:
-        """`directory`: path of the data directory; "" if the files are in memory."""
+        """`directory` is the data directory, or None if the server's files are in memory."""
         self._settings = settings
         self._listeners = listeners
         self._certificates = certificates
@@ -144,8 +153,7 @@ class _Server:
         operators = None if listeners.operators is None else listeners.operators.address
         self._stored_starts = StoredStarts(store.stored.batches)
         config = settings.replica_config(store.incarnation, store.directory_id, users, operators)
-        replica_type, hub_type, monitor_type = _types(settings)
-        self._replica = replica_type(
+        self._replica = _replica_type(settings)(
             replace(config, link_problem=lambda member: self._links.problem_with(member)),  # noqa: PLW0108 - set below
             store.stored,
             store.incarnation,
@@ -156,16 +164,18 @@ class _Server:
             store.read_state(),
             time.perf_counter,
         )
-        self._monitor = monitor_type(settings, directory, self._replica, lambda: self._hub, audit)
+        self._readers = readers = _supervisor_of(settings, self._replica, certificates, self._answer_word)
+        process = SingleProcess(self._answer_word) if readers is None else readers.main_process
+        self._hub = SocketHub(settings.limits, process, certificates)
+        totals = None if readers is None else readers.totals
+        self._monitor = Monitor(settings, directory, self._replica, self._hub, audit, totals)
+        self._words = FourLetterWords(self._monitor, settings.answered_words)
         self._replica.event_log.on_ended = self._on_ended
-        self._hub: SocketHub = hub_type(
-            settings.limits, FourLetterWords(self._monitor, settings.answered_words), certificates
-        )
         self._disk = Disk(store, self._hub.post, self._fail, self._replica.log_writes)
         join = "" if settings.join is None else str(settings.join)
         self._links: Links = Links(
             self._handshake_state,
-            self._hub,
+            self._hub.peers,
             join,
             lambda: credentials.value,
             lambda: self._hub.post(DataLost()),
@@ -173,26 +183,13 @@ class _Server:
         )
         self._membership_log = MembershipLog(settings)
         self._clock = clock
-        self._led: Term | None = None
+        self._leader_term: Term | None = None
         """Term in which this member is the leader, according to the log messages so far."""
-        if store.snapshots.damaged:
-            log.warning(
-                "damaged snapshots, which are removed with the next one: %s; the one before and the log had all that"
-                " was in them, but check the disk",
-                ", ".join(store.snapshots.damaged),
-            )
-        if store.damage:
-            log.error("repaired %s: %s; check the disk", store.directory, store.damage)
-        if store.stored.integrity is Integrity.UNSURE:
-            log.warning("%s is a copy, and may be older than the original. %s", store.directory, LOSS)
-        elif store.stored.integrity:
-            log.warning("%s", LOSS)
-        if store.torn is not None:
-            log.warning("the last write before a crash was not finished, and is cut off: %s", store.torn)
+        _log_damage(store)
 
     async def run(self, until: Until, hangups: AsyncIterable[int] | None) -> None:
         settings, listeners = self._settings, self._listeners
-        self._hub.listen(listeners.clients, "tls.required" if settings.tls.required else "")
+        self._hub.acceptor.listen(listeners.clients, "tls.required" if settings.tls.required else "")
         log.info(
             "coord %s: member %d serves clients on %s, data in %s",
             __version__,
@@ -201,15 +198,13 @@ class _Server:
             self._store.directory,
         )
         if listeners.tls_clients is not None:
-            self._hub.listen(listeners.tls_clients, "tls.client")
+            self._hub.acceptor.listen(listeners.tls_clients, "tls.client")
             log.info("serves clients under TLS on %s", address_of(listeners.tls_clients))
         if listeners.operators is not None:
-            self._hub.listen(listeners.operators.listener)
+            self._hub.acceptor.listen(listeners.operators.listener)
         async with trio.open_nursery() as nursery:
-            if settings.readers:
-                from coord.server.readers.supervisor import supervise  # noqa: PLC0415 - see `_types`
-
-                await nursery.start(supervise, settings, self._replica, self._hub)
+            if self._readers is not None:
+                await nursery.start(self._readers.run, self._hub)
             nursery.start_soon(drive, self._replica, self._hub, self._disk, self._clock)
             nursery.start_soon(self._watch_disk)
             if hangups is not None:
@@ -217,10 +212,10 @@ class _Server:
             if isinstance(self._replica.requests.replies, AuditedReplies):
                 nursery.start_soon(self._audit_undecided, self._replica.requests.replies)
             if self._certificates is not None:
-                nursery.start_soon(self._certificates.keep_up)
+                nursery.start_soon(self._certificates.watch_files)
             if listeners.members is not None:
                 warn_if_open(address_of(listeners.members), self._credentials.value)
-                nursery.start_soon(self._credentials.keep_up)
+                nursery.start_soon(self._credentials.watch_files)
                 nursery.start_soon(self._links.run, SparingListener(listeners.members))
             if listeners.http is not None:
                 from coord.admin.http import HttpServer  # noqa: PLC0415 - takes 0.3 MB
@@ -229,9 +224,9 @@ class _Server:
                 http = HttpServer(self._monitor, self._replica.config.super_digest)
                 nursery.start_soon(http.run, SparingListener(listeners.http))
             await until(settings.client)
-            self._hub.stop_listening(listeners.clients)
+            self._hub.acceptor.stop_listening(listeners.clients)
             if listeners.tls_clients is not None:
-                self._hub.stop_listening(listeners.tls_clients)
+                self._hub.acceptor.stop_listening(listeners.tls_clients)
             await self._hand_over()
             nursery.cancel_scope.cancel()
 
@@ -250,23 +245,26 @@ class _Server:
         if not raft.is_leader or len(raft.configuration.voters) == 1:
             return
         self._hub.post(HandOver())
-        with trio.move_on_after(HAND_OVER_PATIENCE) as patience:
+        with trio.move_on_after(HAND_OVER_TIMEOUT) as timeout:
             while raft.is_leader:
                 await trio.sleep(HAND_OVER_POLL)
-        if patience.cancelled_caught:
-            log.warning("no leadership transfer within %g s: the other members will elect a leader", HAND_OVER_PATIENCE)
+        if timeout.cancelled_caught:
+            log.warning("no leadership transfer within %g s: the other members will elect a leader", HAND_OVER_TIMEOUT)
 
     async def _reload_on(self, hangups: AsyncIterable[int]) -> None:
         async for _ in hangups:
             log.info("SIGHUP: reloading certificates and peer secrets; other settings need a restart")
             self._credentials.reload()
-            self._hub.reload_certificates()
+            if self._certificates is not None:
+                self._certificates.reload()
+            if self._readers is not None:
+                self._readers.main_process.reload_certificates()
 
     async def _audit_undecided(self, replies: AuditedReplies) -> None:
         try:
             while True:
-                await trio.sleep(AUDIT_PATIENCE)
-                replies.give_up(before=monotonic() - AUDIT_PATIENCE)
+                await trio.sleep(AUDIT_TIMEOUT)
+                replies.give_up(before=monotonic() - AUDIT_TIMEOUT)
         finally:
             replies.give_up(before=math.inf)
 
@@ -279,6 +277,9 @@ class _Server:
         """Report a disk error, from any thread. Data may be lost, so the process must end."""
         self._failure = error
         self._trio.run_sync_soon(self._failed.set)
+
+    def _answer_word(self, word: bytes) -> bytes:
+        return self._words.answer(word) or b""
 
     def _handshake_state(self) -> HandshakeState:
         return handshake_state_of(self._replica, self._store, self._stored_starts)
@@ -302,46 +303,72 @@ class _Server:
                 log.info("this is cluster %016x", cluster_id)
             case MembersKnown(membership):
                 self._links.members_changed()
-                self._membership_log.tell(membership)
+                self._membership_log.on_membership(membership)
             case DiskRoom(has_room=True):
                 log.info("the disk of %s has room again", self._store.directory)
             case DiskRoom():
                 log.warning("the disk of %s is nearly full: make room", self._store.directory)
             case PeerRefused(sender, reason):
-                self._hub.refuse_peer(sender, reason)
+                self._hub.peers.refuse_peer(sender, reason)
             case BecameLeader(term):
-                self._led = term
+                self._leader_term = term
                 log.info("became leader at term %d", term)
             case BecameFollower(term, leader):
-                if self._led is not None:
-                    log.info("lost leadership at term %d: saw term %d", self._led, term)
-                    self._led = None
+                if self._leader_term is not None:
+                    log.info("lost leadership at term %d: saw term %d", self._leader_term, term)
+                    self._leader_term = None
                 if leader is None:
                     log.info("no leader known at term %d", term)
                 else:
                     log.info("following member %d at term %d", leader, term)
             case QuorumLost(term):
-                self._led = None
+                self._leader_term = None
                 log.warning("quorum lost at term %d: stopped leading, no majority answered in time", term)
             case _:
-                tell(event)
+                log_event(event)
 
 
-def _types(settings: Settings) -> tuple[type[Replica], type[SocketHub], type[Monitor]]:
-    """Return the classes of replica, hub and monitor. A server without readers does not load their code."""
+def _replica_type(settings: Settings) -> type[Replica]:
     if not settings.readers:
-        return Replica, SocketHub, Monitor
-    from coord.readers.member import ReplicaWithReaders  # noqa: PLC0415
-    from coord.server.readers.hubs import MemberHub  # noqa: PLC0415
-    from coord.server.readers.monitor import MemberMonitor  # noqa: PLC0415
+        return Replica
+    from coord.readers.member import ReplicaWithReaders  # noqa: PLC0415 - see `_supervisor_of`
 
-    return ReplicaWithReaders, MemberHub, MemberMonitor
+    return ReplicaWithReaders
+
+
+def _supervisor_of(
+    settings: Settings, replica: Replica, certificates: Certificates | None, answer: Callable[[bytes], bytes]
+) -> "Supervisor | None":
+    """Return the supervisor of the server's readers; None for a server without readers."""
+    if not settings.readers:
+        return None
+    from coord.server.readers.supervisor import Supervisor  # noqa: PLC0415 - other servers save the memory of this code
+
+    return Supervisor(settings, replica, certificates, answer)
+
+
+def _log_damage(store: Store) -> None:
+    """Log what was found damaged, lost or incomplete when the data directory was opened."""
+    if store.snapshots.damaged:
+        log.warning(
+            "damaged snapshots, which are removed with the next one: %s; the one before and the log had all that"
+            " was in them, but check the disk",
+            ", ".join(store.snapshots.damaged),
+        )
+    if store.damage:
+        log.error("repaired %s: %s; check the disk", store.directory, store.damage)
+    if store.stored.integrity is Integrity.UNSURE:
+        log.warning("%s is a copy, and may be older than the original. %s", store.directory, DATA_LOSS_WARNING)
+    elif store.stored.integrity:
+        log.warning("%s", DATA_LOSS_WARNING)
+    if store.torn is not None:
+        log.warning("the last write before a crash was not finished, and is cut off: %s", store.torn)
 
 
 def _within_descriptors(limits: Limits) -> Limits:
     """Reduce `max_connections` to the number of file descriptors that the server does not need itself."""
     files = max_file_descriptors()
-    if files < 0 or room_for_clients(files) >= limits.max_connections:
+    if files == UNLIMITED or room_for_clients(files) >= limits.max_connections:
         return limits
     room = room_for_clients(files)
     log.info(

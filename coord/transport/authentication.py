@@ -24,7 +24,7 @@ dialler accepts any of its own, and replies with the same.
 """
 
 import hmac
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Generator, Sequence
 from struct import Struct
 from typing import Final, Protocol
 
@@ -54,20 +54,17 @@ def opposite(side: bytes) -> bytes:
 
 
 class LinkGuard(Protocol):
-    """Protection of a link's bytes: a `Seal`, or TLS."""
+    """Protects the bytes of a link against forgery: a `Seal`, or TLS. A guard does no I/O."""
 
-    def attach(self, receive: Callable[[int], bytes], send: Callable[[bytes], bool]) -> None:
-        """Set the functions that read and write protected bytes. They must behave like those of a non-blocking
-        socket."""
+    def protect(self, data: bytes) -> bytes | None:
+        """Return the bytes to send for `data`; None if the link must be closed."""
         ...
 
-    def receive(self, size: int) -> bytes | None:
-        """Read up to `size` protected bytes and return their content: b"" at the end, None if more bytes are needed.
-        Raises `MalformedMessage` if the bytes are not from the peer."""
-        ...
+    def unprotect(self, received: bytes) -> bytes | None:
+        """Return the data in received bytes: None if more bytes are needed, and b"" if the link must be closed.
 
-    def send(self, data: bytes) -> bool:
-        """Send data. Return False if the connection is closed or broken."""
+        May raise `MalformedMessage` if the bytes are not from the other member.
+        """
         ...
 
 
@@ -81,11 +78,11 @@ def proof(key: bytes, side: bytes, hellos: bytes) -> bytes:
     return _PROOF.pack(PROOF_MAGIC, hmac.digest(key, side + b" proof" + hellos, "sha256"))
 
 
-def proven(keys: Sequence[bytes], side: bytes, hellos: bytes) -> Generator[int, bytes, bytes | None]:
+def verify_proof(keys: Sequence[bytes], side: bytes, hellos: bytes) -> Generator[int, bytes, bytes | None]:
     """Check the proof of `side`. Yields the number of bytes that it needs, and returns the key that `side` knows, or
     None if it knows none of `keys`."""
-    said = yield _PROOF.size
-    return next((key for key in keys if hmac.compare_digest(proof(key, side, hellos), said)), None)
+    received = yield _PROOF.size
+    return next((key for key in keys if hmac.compare_digest(proof(key, side, hellos), received)), None)
 
 
 class Seal:
@@ -100,21 +97,14 @@ class Seal:
         self._sent = self._received = 0
         self._splitter = FrameSplitter(MAX_FRAME_BYTES + _LENGTH.size + _TAG_BYTES)
 
-    def attach(self, receive: Callable[[int], bytes], send: Callable[[bytes], bool]) -> None:
-        self._receive = receive
-        self._send = send
-
-    def receive(self, size: int) -> bytes | None:
-        sealed = self._receive(size)
-        if not sealed:
-            return sealed
-        said = [self._open(record) for record in self._splitter.feed(sealed)]
-        return b"".join(said) if said else None
-
-    def send(self, data: bytes) -> bool:
+    def protect(self, data: bytes) -> bytes:
         tag = _tag(self._out, self._sent, data)
         self._sent += 1
-        return self._send(b"".join((_LENGTH.pack(_TAG_BYTES + len(data)), tag, data)))
+        return b"".join((_LENGTH.pack(_TAG_BYTES + len(data)), tag, data))
+
+    def unprotect(self, received: bytes) -> bytes | None:
+        contents = [self._open(record) for record in self._splitter.feed(received)]
+        return b"".join(contents) if contents else None
 
     def _open(self, record: bytes) -> bytes:
         data = record[_TAG_BYTES:]

@@ -73,9 +73,7 @@ MAX_CHUNK_BYTES = 1 << 20  # four times the requested length; limits the memory 
 
 _LENGTH = Struct(">I")
 _CHECK = Struct("<I")
-_LENGTH_BYTES, _CHECK_BYTES = _LENGTH.size, _CHECK.size
 _VALID = 0x2144DF1C  # CRC-32 of any data that is followed by its own CRC-32, little-endian
-_FORWARD_BYTE = bytes([FORWARD])
 _FETCH_SNAPSHOT = Struct(">BQQQQQ")
 _SNAPSHOT_CHUNK = Struct(">BQQQQQ")
 _INDEX = Struct(">BQ")
@@ -109,7 +107,7 @@ def encode_frame(messages: Sequence[PeerMessage]) -> bytes:
 
 
 def _frame(content: bytes) -> bytes:
-    return b"".join((_LENGTH.pack(len(content) + _CHECK_BYTES), content, _CHECK.pack(crc32(content))))
+    return b"".join((_LENGTH.pack(len(content) + _CHECK.size), content, _CHECK.pack(crc32(content))))
 
 
 def _encode(message: PeerMessage) -> bytes:
@@ -117,7 +115,7 @@ def _encode(message: PeerMessage) -> bytes:
         return encode_message(message)
     match message:
         case Forward(block):
-            return _FORWARD_BYTE + block
+            return bytes([FORWARD]) + block
         case FetchSnapshot(log_id, id_, offset, length):
             return _FETCH_SNAPSHOT.pack(FETCH_SNAPSHOT, log_id.index, log_id.term, id_, offset, length)
         case SnapshotChunk(log_id, id_, size, offset, data):
@@ -151,65 +149,69 @@ def decode_frame(frame: bytes) -> list[PeerMessage]:
             f"the checksum of {len(frame)} bytes is wrong: the memory of a network device, or of one of the machines,"
             " may be faulty"
         )
-    size = len(frame) - _CHECK_BYTES
+    size = len(frame) - _CHECK.size
     messages: list[PeerMessage] = []
-    start = _LENGTH_BYTES
-    while start <= size:
-        (length,) = _LENGTH.unpack_from(frame, start - _LENGTH_BYTES)
+    end = 0
+    while end + _LENGTH.size <= size:
+        (length,) = _LENGTH.unpack_from(frame, end)
+        start = end + _LENGTH.size
         end = start + length
         if end > size:
             raise MalformedMessage(f"a message of {length} bytes where the frame has {size - start} left")
-        if length and frame[start] >= FORWARD:
-            messages.append(_decode(frame[start:end]))
-        else:
-            messages.append(decode_message(frame[start:end]))
-        start = end + _LENGTH_BYTES
-    rest = size - (start - _LENGTH_BYTES)
+        body = frame[start:end]
+        messages.append(_decode(body) if body and body[0] >= FORWARD else decode_message(body))
+    rest = size - end
     if rest or not messages:
         raise MalformedMessage(f"{rest} bytes after the last message" if messages else "a frame without messages")
     return messages
 
 
 def _decode(body: bytes) -> PeerMessage:
+    """Decode a message that is not one of Raft's."""
+    kind = body[0]
     try:
-        match body[0]:
-            case 64:
-                return Forward(body[1:])
-            case 65:
-                _, index, term, id_, offset, length = _FETCH_SNAPSHOT.unpack(body)
-                if not 0 < length <= MAX_CHUNK_BYTES:
-                    raise MalformedMessage(
-                        f"{length} bytes of a snapshot were requested; allowed are 1 to {MAX_CHUNK_BYTES}"
-                    )
-                return FetchSnapshot(_log_id(index, term, id_, offset), id_, offset, length)
-            case 66:
-                _, index, term, id_, size, offset = _SNAPSHOT_CHUNK.unpack_from(body)
-                log_id = _log_id(index, term, id_, size)
-                data = body[_SNAPSHOT_CHUNK.size :]
-                if offset + len(data) > size:
-                    raise MalformedMessage(f"{len(data)} bytes at {offset} are not part of a snapshot of {size} bytes")
-                return SnapshotChunk(log_id, id_, size, offset, data)
-            case 67 if len(body) == 1:
-                return NoRoom()
-            case 68 | 70 as kind:
-                _, index = _INDEX.unpack(body)
-                return CompareState(index) if kind == COMPARE_STATE else StateDiffers(index)
-            case 69 | 72 as kind:
-                _, index, digest = _DIGESTED.unpack(body)
-                return StateDigested(index, digest) if kind == STATE_DIGESTED else LogHashed(index, digest)
-            case 71:
-                _, index, term = _COMPARE_LOG.unpack(body)
-                return CompareLog(LogId(index, term))
-            case 75:
-                return ChainReport(*_CHAIN_REPORT.unpack(body)[1:])
-            case 76:
-                return _decode_relayed(body)
-            case 74:
-                return Deltas(*_decode_deltas(memoryview(body)[1:]))
-            case kind:
-                raise MalformedMessage(f"no message is of kind {kind}, with {len(body)} bytes")
+        if kind == FORWARD:
+            return Forward(body[1:])
+        if kind == FETCH_SNAPSHOT:
+            return _decode_fetch(body)
+        if kind == SNAPSHOT_CHUNK:
+            return _decode_chunk(body)
+        if kind == NO_ROOM and len(body) == 1:
+            return NoRoom()
+        if kind in (COMPARE_STATE, STATE_DIFFERS):
+            _, index = _INDEX.unpack(body)
+            return CompareState(index) if kind == COMPARE_STATE else StateDiffers(index)
+        if kind in (STATE_DIGESTED, LOG_HASHED):
+            _, index, digest = _DIGESTED.unpack(body)
+            return StateDigested(index, digest) if kind == STATE_DIGESTED else LogHashed(index, digest)
+        if kind == COMPARE_LOG:
+            _, index, term = _COMPARE_LOG.unpack(body)
+            return CompareLog(LogId(index, term))
+        if kind == CHAIN_REPORT:
+            return ChainReport(*_CHAIN_REPORT.unpack(body)[1:])
+        if kind == RELAYED_APPEND:
+            return _decode_relayed(body)
+        if kind == DELTAS:
+            return Deltas(*_decode_deltas(memoryview(body)[1:]))
     except (struct.error, msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
-        raise MalformedMessage(f"a message of kind {body[0]} does not have {len(body)} bytes") from None
+        raise MalformedMessage(f"a message of kind {kind} does not have {len(body)} bytes") from None
+    raise MalformedMessage(f"no message is of kind {kind}, with {len(body)} bytes")
+
+
+def _decode_fetch(body: bytes) -> FetchSnapshot:
+    _, index, term, id_, offset, length = _FETCH_SNAPSHOT.unpack(body)
+    if not 0 < length <= MAX_CHUNK_BYTES:
+        raise MalformedMessage(f"{length} bytes of a snapshot were requested; allowed are 1 to {MAX_CHUNK_BYTES}")
+    return FetchSnapshot(_log_id(index, term, id_, offset), id_, offset, length)
+
+
+def _decode_chunk(body: bytes) -> SnapshotChunk:
+    _, index, term, id_, size, offset = _SNAPSHOT_CHUNK.unpack_from(body)
+    log_id = _log_id(index, term, id_, size)
+    data = body[_SNAPSHOT_CHUNK.size :]
+    if offset + len(data) > size:
+        raise MalformedMessage(f"{len(data)} bytes at {offset} are not part of a snapshot of {size} bytes")
+    return SnapshotChunk(log_id, id_, size, offset, data)
 
 
 def _decode_relayed(body: bytes) -> RelayedAppend:

@@ -23,7 +23,7 @@ from coord.transport.authentication import (
     Seal,
     opposite,
     proof,
-    proven,
+    verify_proof,
 )
 from coord.transport.handshake import (
     HandshakeState,
@@ -39,7 +39,7 @@ from coord.transport.handshake import (
     pair_of,
     verdict_steps,
 )
-from coord.transport.streams import HandshakeStream, follow, receive_exactly
+from coord.transport.streams import HandshakeStream, receive_exactly, run_steps
 
 _RECORD_HEAD_BYTES: Final = 5  # of a TLS record: type (1), version (2), length (2) (RFC 8446 §5.1)
 
@@ -47,21 +47,27 @@ _RECORD_HEAD_BYTES: Final = 5  # of a TLS record: type (1), version (2), length 
 class TlsEnd(LinkGuard, Protocol):
     """One end of TLS without I/O: `coord.server.security.tls.TlsConnection`."""
 
-    def greet(self) -> None:
-        """Start the TLS handshake, if this is the client end."""
+    @property
+    def is_established(self) -> bool:
+        """Whether the TLS handshake is complete."""
         ...
 
     @property
-    def is_established(self) -> bool: ...
+    def failure(self) -> str:
+        """Reason why TLS has failed; "" if it has not failed."""
+        ...
 
-    def take(self, sealed: bytes) -> bytes | None:
-        """Return the content of received bytes: b"" at the end or after an error, None if more bytes are needed."""
+    def start_handshake(self) -> None:
+        """Prepare the first message of the TLS handshake for `take_output`, if this end is the TLS client."""
+        ...
+
+    def take_output(self) -> bytes:
+        """Return the bytes that TLS itself needs to send, such as its part of the handshake."""
         ...
 
 
-StartTls = Callable[[bool, Callable[[bytes], bool], Callable[[str], None]], TlsEnd]
-"""Function that creates an end of TLS. Arguments: whether it is the acceptor's end, a function that sends bytes, and a
-function that is called with the reason if TLS fails."""
+StartTls = Callable[[bool], TlsEnd]
+"""Function that creates an end of TLS. The argument is True for the acceptor's end."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,10 +115,10 @@ class Authenticated:
 
     async def receive_consent(self) -> None:
         """Wait for the other side's verdict. Raises its `Refusal`, or `Unproven` if the verdict is forged."""
-        refusal, verdict = await follow(verdict_steps(), self._stream)
+        refusal, verdict = await run_steps(verdict_steps(), self._stream)
         if self.guard is not None:
-            steps = proven([self._key], opposite(self._side) + VERDICT, self._hellos + verdict)
-            key, _ = await follow(steps, self._stream)
+            steps = verify_proof([self._key], opposite(self._side) + VERDICT, self._hellos + verdict)
+            key, _ = await run_steps(steps, self._stream)
             if key is None:
                 raise Unproven(Obstacle.FORGED)
         if refusal is not None:
@@ -120,22 +126,24 @@ class Authenticated:
 
 
 async def meet_dialler(stream: HandshakeStream, me: HandshakeState, credentials: Credentials) -> Authenticated:
-    """Exchange hellos on an accepted connection, and authenticate it. Raises `Unproven`, and the errors of `follow`."""
-    theirs, heard = await follow(accepting(me), stream)
+    """Exchange hellos on an accepted connection, and authenticate it. Raises `Unproven`, and the errors of
+    `run_steps`."""
+    theirs, received = await run_steps(accepting(me), stream)
     ours = credentials.sign(me.hello_to(theirs.sender))
     method_of(ours, theirs)  # so that a program without credentials gets a refusal, and no hello
     await stream.send_all(ours.encode())
-    return await _authenticate(stream, credentials, ours, theirs, ACCEPTOR, heard + ours.encode())
+    return await _authenticate(stream, credentials, ours, theirs, ACCEPTOR, received + ours.encode())
 
 
 async def meet_acceptor(
     stream: HandshakeStream, me: HandshakeState, credentials: Credentials, peer: MemberId
 ) -> Authenticated:
-    """Exchange hellos on a connection to `peer`, and authenticate it. Raises `Unproven`, and the errors of `follow`."""
+    """Exchange hellos on a connection to `peer`, and authenticate it. Raises `Unproven`, and the errors of
+    `run_steps`."""
     ours = credentials.sign(me.hello_to(peer))
     await stream.send_all(ours.encode())
-    theirs, heard = await follow(dialling(me, peer), stream)
-    return await _authenticate(stream, credentials, ours, theirs, DIALLER, ours.encode() + heard)
+    theirs, received = await run_steps(dialling(me, peer), stream)
+    return await _authenticate(stream, credentials, ours, theirs, DIALLER, ours.encode() + received)
 
 
 async def _authenticate(
@@ -153,10 +161,10 @@ async def _authenticate(
         keys, guard = [NO_SECRET], stream.tls
     if side == ACCEPTOR:
         await stream.send_all(proof(keys[0], ACCEPTOR, hellos))
-        key, _ = await follow(proven(keys[:1], DIALLER, hellos), stream)
+        key, _ = await run_steps(verify_proof(keys[:1], DIALLER, hellos), stream)
     else:
-        key, said = await follow(proven(keys, ACCEPTOR, hellos), stream)
-        await stream.send_all(bytes(len(said)) if key is None else proof(key, DIALLER, hellos))
+        key, received = await run_steps(verify_proof(keys, ACCEPTOR, hellos), stream)
+        await stream.send_all(bytes(len(received)) if key is None else proof(key, DIALLER, hellos))
     if key is None and guard is not None:
         raise Unproven(Obstacle.FORGED)
     if key is None:
@@ -175,14 +183,13 @@ class _TlsStream:
     def __init__(self, stream: HandshakeStream, start: StartTls, side: bytes, pair: str) -> None:
         self._stream = stream
         self._pair = pair
-        self._sealed: list[bytes] = []
         self._content = b""
-        self._reason = "the other side has ended it"
-        self.tls = start(side == ACCEPTOR, self._keep, self._complain)
+        """Decrypted bytes that `receive_some` has not returned yet."""
+        self.tls = start(side == ACCEPTOR)
 
     async def shake_hands(self) -> None:
-        self.tls.greet()
-        await self._flush()
+        self.tls.start_handshake()
+        await self._send(self.tls.take_output())
         while not self.tls.is_established:
             await self._receive_record()
 
@@ -193,29 +200,20 @@ class _TlsStream:
         return piece
 
     async def send_all(self, data: bytes) -> None:
-        self.tls.send(data)
-        await self._flush()
+        await self._send(self.tls.protect(data))  # if TLS has ended, the next read reports it
 
     async def _receive_record(self) -> None:
         head = await receive_exactly(self._stream, _RECORD_HEAD_BYTES)
-        content = self.tls.take(head + await receive_exactly(self._stream, int.from_bytes(head[3:])))
-        await self._flush()
+        content = self.tls.unprotect(head + await receive_exactly(self._stream, int.from_bytes(head[3:])))
+        await self._send(self.tls.take_output())
         if content == b"":
             raise Unproven(
                 Obstacle.TLS,
-                f"TLS between {self._pair} failed: {self._reason}; each needs a "
+                f"TLS between {self._pair} failed: {self.tls.failure or 'the other side has ended it'}; each needs a "
                 "certificate that is valid and signed by a CA in peer_tls.ca of the other",
             )
         self._content += content or b""
 
-    async def _flush(self) -> None:
-        sealed, self._sealed = b"".join(self._sealed), []
-        if sealed:
-            await self._stream.send_all(sealed)
-
-    def _keep(self, sealed: bytes) -> bool:
-        self._sealed.append(sealed)
-        return True
-
-    def _complain(self, reason: str) -> None:
-        self._reason = reason
+    async def _send(self, encrypted: bytes | None) -> None:
+        if encrypted:
+            await self._stream.send_all(encrypted)

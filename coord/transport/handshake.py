@@ -68,10 +68,6 @@ UNKNOWN_CLUSTER = 0
 ANY_MEMBER = MemberId(0)
 """Receiver id for a member that joins: it knows an address, but not which member has it."""
 
-KnownOf: TypeAlias = Callable[[MemberId], tuple[int, int]]
-"""Function that returns the id of the data directory that a member announced, and its latest incarnation; 0 if they are
-not known."""
-
 Steps: TypeAlias = Generator[int, bytes, "LinkHello"]
 
 
@@ -107,6 +103,16 @@ class Unproven(Refusal):
         self.obstacle = obstacle
 
 
+class KnownData(NamedTuple):
+    """What a member knows about the data of another member."""
+
+    directory: int
+    """Id of the data directory that the other member has announced; 0 if it is not known."""
+
+    incarnation: int
+    """Latest incarnation of the other member; 0 if it is not known."""
+
+
 class Versions(NamedTuple):
     """Range of supported protocol versions, both ends included."""
 
@@ -126,7 +132,7 @@ class Versions(NamedTuple):
         return f"version {self.lowest}" if self.lowest == self.highest else f"versions {self.lowest} to {self.highest}"
 
 
-SPOKEN = Versions(1, 1)
+SUPPORTED_VERSIONS = Versions(1, 1)
 """Versions that this release supports. A release that changes a frame must add a version and keep the previous one, so
 that members of both releases can run together during an upgrade."""
 
@@ -200,13 +206,13 @@ class HandshakeState:
     membership: Membership
     """Newest configuration in the member's log."""
 
-    known_of: KnownOf
-    """A directory id in the membership takes precedence over an announced one."""
+    known_of: Callable[[MemberId], KnownData]
+    """Returns what this member knows about another member's data. A directory id in `membership` takes precedence."""
 
     incarnation_before: int = 0
     is_recovering: bool = False
 
-    versions: Versions = SPOKEN
+    versions: Versions = SUPPORTED_VERSIONS
 
     def hello_to(self, receiver: MemberId) -> LinkHello:
         return LinkHello(

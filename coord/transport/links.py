@@ -62,7 +62,7 @@ LASTING_SECONDS = 1.0  # after a link that lasted this long, the next dial start
 
 # Pause of the member with the higher id before each dial of its own. Far longer than the pauses of the lower id, so
 # that both seldom dial at the same time.
-TURN_SECONDS = 1.0
+HIGHER_ID_PAUSE = 1.0
 
 # Time for which a link to a former member stays open: many heartbeats, enough for the Append that contains its removal.
 FAREWELL_SECONDS = 1.0
@@ -107,7 +107,7 @@ class _Attempts:
     target: str
     pause: float = FIRST_PAUSE
     """Seconds before the next attempt."""
-    troubles: dict[str, str] = field(default_factory=dict)
+    problems: dict[str, str] = field(default_factory=dict)
     """The last logged error for each address. It is not logged again until it changes."""
     failures: int = 0
     """Number of failed attempts in a row."""
@@ -118,21 +118,22 @@ class Links:
 
     def __init__(
         self,
-        standpoint: Callable[[], HandshakeState],
+        handshake_state: Callable[[], HandshakeState],
         hub: LinkHub,
         join: str = "",
         credentials: Callable[[], Credentials] = Credentials,
         on_loss: Callable[[], None] = lambda: None,
-        given: Mapping[MemberId, str] = MappingProxyType({}),
+        initial_addresses: Mapping[MemberId, str] = MappingProxyType({}),
     ) -> None:
-        """`standpoint` and `credentials` return the current values. `join`: HOST:PORT of a member of the cluster to
-        join. It is dialled until this member is in the log's configuration. `on_loss` is called when an authenticated
-        member says that this one has lost data. `given`: addresses of members that were given at the start."""
-        self._given = given
+        """`handshake_state` and `credentials` return the current values. `join`: HOST:PORT of a member of the cluster
+        to join. It is dialled until this member is in the log's configuration. `on_loss` is called when an
+        authenticated member says that this one has lost data. `initial_addresses`: addresses of members that were given
+        at the start."""
+        self._initial_addresses = initial_addresses
         self._on_loss = on_loss
         self._credentials = credentials
-        self._handshake_state = standpoint
-        self._me = standpoint().member
+        self._handshake_state = handshake_state
+        self._me = handshake_state().member
         self._hub = hub
         self._join = join
         self._links: dict[MemberId, _Link] = {}
@@ -149,7 +150,7 @@ class Links:
             nursery.start_soon(self._keep_accepting, listener, nursery)
             if self._join:
                 nursery.start_soon(self._keep_joining)
-            await self._keep_up(nursery)
+            await self._follow_membership(nursery)
 
     def members_changed(self) -> None:
         """Update the links after a change of the newest configuration in the log."""
@@ -159,19 +160,19 @@ class Links:
         """Return why the last attempt to dial `member` failed; "" if there is a link, or no attempt has failed."""
         if member in self._links or member not in self._dialled:
             return ""
-        trouble = self._dialled[member].troubles.get(self._addresses().get(member, ""), "")
-        return printable(trouble)[:MAX_PROBLEM_LENGTH]
+        problem = self._dialled[member].problems.get(self._addresses().get(member, ""), "")
+        return printable(problem)[:MAX_PROBLEM_LENGTH]
 
     # -- changes of members
 
-    async def _keep_up(self, nursery: trio.Nursery) -> NoReturn:
+    async def _follow_membership(self, nursery: trio.Nursery) -> NoReturn:
         while True:
             self._changed = trio.Event()
             for peer in sorted(self._addresses().keys() - self._dialled.keys()):
                 self._dialled[peer] = _Attempts(f"member {peer}")
                 nursery.start_soon(self._keep_dialling, peer)
             if self._strangers():
-                nursery.start_soon(self._take_leave)
+                nursery.start_soon(self._close_links_to_strangers)
             await self._changed.wait()
 
     def _addresses(self) -> dict[MemberId, str]:
@@ -188,7 +189,7 @@ class Links:
         me = self._handshake_state()
         return [member for member, link in self._links.items() if me.is_stranger(member, link.hello.configuration)]
 
-    async def _take_leave(self) -> None:
+    async def _close_links_to_strangers(self) -> None:
         await trio.sleep(FAREWELL_SECONDS)
         for member in self._strangers():
             log.info("closes the link to member %d: it is no longer a member", member)
@@ -211,9 +212,9 @@ class Links:
                 oldest.cancel()
             scope = trio.CancelScope(deadline=trio.current_time() + HANDSHAKE_SECONDS)
             host = self._pending[scope] = host_of(stream)
-            nursery.start_soon(self._welcome, stream, host, scope)
+            nursery.start_soon(self._serve_accepted, stream, host, scope)
 
-    async def _welcome(self, stream: trio.SocketStream, host: str, scope: trio.CancelScope) -> None:
+    async def _serve_accepted(self, stream: trio.SocketStream, host: str, scope: trio.CancelScope) -> None:
         """Handle one accepted connection until it is closed or, as a link, lost."""
         peer = None
         with stream.socket:
@@ -225,7 +226,7 @@ class Links:
             finally:
                 self._pending.pop(scope, None)
             if peer is not None:
-                if not self._keeps_its_own(peer.hello):  # our own link may have been made meanwhile
+                if not self._keeps_own_link(peer.hello):  # our own link may have been made meanwhile
                     await self._hand_over(stream, peer, is_dialled=False)
             elif scope.cancelled_caught:
                 log.warning(
@@ -241,7 +242,7 @@ class Links:
 
         def check(hello: LinkHello) -> None:
             check_dialler(hello, me)
-            if self._keeps_its_own(hello):
+            if self._keeps_own_link(hello):
                 raise _AlreadyLinked(f"member {self._me} has a link to member {hello.sender}, which it dialled itself")
 
         try:
@@ -259,7 +260,7 @@ class Links:
         await _linger(stream)
         return None
 
-    def _keeps_its_own(self, hello: LinkHello) -> bool:
+    def _keeps_own_link(self, hello: LinkHello) -> bool:
         """Return whether to refuse a dial from a higher id, because we have dialled it and keep that link.
 
         The other member may not know yet about our link. Or it has lost it; then our end breaks at the next send or
@@ -270,7 +271,7 @@ class Links:
             return False
         return hello.incarnation == link.hello.incarnation
 
-    def _check_only_one(self, hello: LinkHello) -> None:
+    def _check_no_duplicate(self, hello: LinkHello) -> None:
         """Refuse a server with an empty or old data directory as long as another one with its id is linked. Otherwise
         the two would take turns to replace the data of this member."""
         link = self._links.get(hello.sender)
@@ -287,13 +288,13 @@ class Links:
         attempts = self._dialled[peer]
         while (address := self._addresses().get(peer)) is not None:
             if peer in self._links:
-                attempts.troubles.clear()
+                attempts.problems.clear()
                 await self._links[peer].gone.wait()
                 continue
             if peer < self._me:
-                await trio.sleep(TURN_SECONDS)
+                await trio.sleep(HIGHER_ID_PAUSE)
             if peer not in self._links:
-                choices = [address, self._given.get(peer, address)]
+                choices = [address, self._initial_addresses.get(peer, address)]
                 await self._attempt(peer, choices[attempts.failures % 2], attempts)
         del self._dialled[peer]
 
@@ -308,28 +309,28 @@ class Links:
 
     async def _attempt(self, peer: MemberId, address: str, attempts: _Attempts) -> None:
         """Make one link and wait until it is lost, or log why there is none. Then pause."""
-        level, limit, trouble, detail = logging.INFO, MAX_PAUSE, "", ""
+        level, limit, problem, detail = logging.INFO, MAX_PAUSE, "", ""
         try:
             if await self._dial_once(peer, address) >= LASTING_SECONDS:
                 attempts.pause = FIRST_PAUSE
         except Unproven as refusal:
-            level, trouble, detail = logging.WARNING, refusal.obstacle.value, str(refusal)
+            level, problem, detail = logging.WARNING, refusal.obstacle.value, str(refusal)
         except Refusal as refusal:
-            level, trouble = logging.WARNING, str(refusal)
+            level, problem = logging.WARNING, str(refusal)
         except (LocalProtocolError, ValueError) as error:  # ValueError: the name has characters that DNS does not allow
-            level, trouble = logging.WARNING, f"{error}; correct it with `coord member move {peer} HOST:PORT`"
+            level, problem = logging.WARNING, f"{error}; correct it with `coord member move {peer} HOST:PORT`"
         except trio.TooSlowError:
-            trouble = "no answer in time; check that it runs and that this is its peer address"
+            problem = "no answer in time; check that it runs and that this is its peer address"
         except (OSError, trio.BrokenResourceError) as error:
-            trouble = reason(error)
+            problem = reason(error)
             if all(isinstance(cause, ConnectionRefusedError) for cause in causes(error)):
                 limit = MAX_PAUSE_REFUSED
-                trouble = "Connection refused; check that it runs and that this is its peer address"
+                problem = "Connection refused; check that it runs and that this is its peer address"
         is_linked = bool(self._links) if peer == ANY_MEMBER else peer in self._links
-        if trouble and trouble != attempts.troubles.get(address) and not is_linked:
-            log.log(level, "no link to %s at %s: %s", attempts.target, address, detail or trouble)
-        attempts.troubles[address] = trouble
-        attempts.failures = attempts.failures + 1 if trouble else 0
+        if problem and problem != attempts.problems.get(address) and not is_linked:
+            log.log(level, "no link to %s at %s: %s", attempts.target, address, detail or problem)
+        attempts.problems[address] = problem
+        attempts.failures = attempts.failures + 1 if problem else 0
         attempts.pause = min(attempts.pause, limit)
         await trio.sleep(attempts.pause)
         attempts.pause *= 2
@@ -357,7 +358,7 @@ class Links:
         """Send the result of `check` for the peer's hello. A `Refusal` is also raised."""
         try:
             check(peer.hello)
-            self._check_only_one(peer.hello)
+            self._check_no_duplicate(peer.hello)
         except Refusal as refusal:
             await peer.send_verdict(refusal)
             raise

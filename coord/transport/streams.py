@@ -36,19 +36,19 @@ async def receive_exactly(stream: HandshakeStream, size: int) -> bytes:
     return bytes(data)
 
 
-async def follow(steps: Generator[int, bytes, T], stream: HandshakeStream) -> tuple[T, bytes]:
+async def run_steps(steps: Generator[int, bytes, T], stream: HandshakeStream) -> tuple[T, bytes]:
     """Run one side of the handshake with data from the stream. Return its result, and all bytes that it consumed.
     Raises the exceptions of the handshake, and `ConnectionError` at the end of the stream."""
-    heard = b""
+    received = b""
     needed = next(steps)
     while True:
         data = await receive_exactly(stream, needed)
-        heard += data
+        received += data
         try:
             needed = steps.send(data)
         except StopIteration as stop:
             result: T = stop.value
-            return result, heard
+            return result, received
 
 
 def detach(stream: trio.SocketStream) -> socket.socket:

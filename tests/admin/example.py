@@ -1,15 +1,20 @@
 """Example statistics for tests of the output formats."""
 
 from dataclasses import dataclass, field, replace
+from typing import Any
 
-from coord.admin.facts import (
+from coord.admin.statistics import (
+    AnswerCache,
+    ClientStatistics,
     ConnectionStatistics,
     Directories,
+    Health,
     Leading,
     Mode,
-    Recent,
+    Resources,
     SessionStatistics,
     Statistics,
+    Totals,
     ZooKeeperSettings,
 )
 from coord.frontend.visibility import Viewer
@@ -68,28 +73,26 @@ FOLLOWER = Statistics(
     ),
     mode=Mode.FOLLOWER,
     membership="server.1=10.0.0.1:2281:1:participant;10.0.0.1:2181\nversion=1a",
-    directories=lambda: Directories(log_bytes=4096, snapshot_bytes=512, snapshot_at=1_795_385_400),
-    approximate_data_size=lambda: 202,
-    ephemeral_paths=[(0x1A, "/four/e"), (0x1A, "/four/f")],
-    count_watches=lambda: WatchCount(connections=2, paths=2, watches=3),
-    watched_paths=[(0x1A, "/four"), (0x1A, "/"), (0x1B, "/four")],
-    stranger=Viewer(dict.fromkeys(["/", "/four"], Tree().znodes["/"])),
-    sessions=[
-        SessionStatistics(id=0x1A, timeout_ms=10_000, expires_ms=SOME_TIME_MS),
-        SessionStatistics(id=0x1B, timeout_ms=4000, expires_ms=SOME_TIME_MS - 1),
-    ],
-    running_out=1,
-    long_replies=2,
-    connection_count=2,
-    connections=CLIENTS,
-    rejected_connections=6,
-    dropped_connections=9,
-    received=11,
-    sent=9,
-    writes=statuses.LEADER.latency,
-    open_file_descriptors=lambda: 62,
-    max_file_descriptors=20_000,
-    durations={},
+    clients=ClientStatistics(
+        connection_count=2,
+        connections=CLIENTS,
+        sessions=[
+            SessionStatistics(id=0x1A, timeout_ms=10_000, expires_ms=SOME_TIME_MS),
+            SessionStatistics(id=0x1B, timeout_ms=4000, expires_ms=SOME_TIME_MS - 1),
+        ],
+        ephemeral_paths=[(0x1A, "/four/e"), (0x1A, "/four/f")],
+        count_watches=lambda: WatchCount(connections=2, paths=2, watches=3),
+        watched_paths=[(0x1A, "/four"), (0x1A, "/"), (0x1B, "/four")],
+        anonymous=Viewer(dict.fromkeys(["/", "/four"], Tree().znodes["/"])),
+    ),
+    resources=Resources(
+        directories=lambda: Directories(log_bytes=4096, snapshot_bytes=512, snapshot_at=1_795_385_400),
+        approximate_data_size=lambda: 202,
+        open_file_descriptors=lambda: 62,
+        max_file_descriptors=20_000,
+    ),
+    totals=Totals(rejected_connections=6, dropped_connections=9, long_replies=2, durations={}),
+    health=Health(znodes_near_overflow=1),
 )
 LEADER = replace(
     FOLLOWER,
@@ -101,22 +104,27 @@ STANDALONE = replace(FOLLOWER, mode=Mode.STANDALONE)
 WITHOUT_LEADER = replace(FOLLOWER, mode=None)
 
 
+def with_clients(statistics: Statistics, **changes: Any) -> Statistics:
+    """Return the statistics with other values for these fields of `ClientStatistics`."""
+    return replace(statistics, clients=replace(statistics.clients, **changes))
+
+
 @dataclass
-class Told:
-    """Implements `coord.admin.facts.FactsSource` with fixed statistics."""
+class FixedSource:
+    """Implements `coord.admin.statistics.StatisticsSource` with fixed statistics."""
 
     statistics: Statistics = FOLLOWER
-    restarted: list[str] = field(default_factory=list)
-    recent: Recent = field(default_factory=Recent)
+    resets: list[str] = field(default_factory=list)
+    cache: AnswerCache = field(default_factory=AnswerCache)
 
     async def refresh(self, word: str) -> None:
         pass
 
-    def look(self) -> Statistics:
+    def collect(self) -> Statistics:
         return self.statistics
 
-    def restart_statistics(self) -> None:
-        self.restarted.append("statistics")
+    def reset_statistics(self) -> None:
+        self.resets.append("statistics")
 
-    def restart_connections(self) -> None:
-        self.restarted.append("connections")
+    def reset_connection_counters(self) -> None:
+        self.resets.append("connections")

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from coord.admin.commands import Commands
-from coord.admin.facts import MAX_LISTED, NOT_SERVING
-from tests.admin.example import CLIENTS, FOLLOWER, LEADER, STANDALONE, WITHOUT_LEADER, Told
+from coord.admin.statistics import MAX_LISTED, NOT_SERVING
+from tests.admin.example import CLIENTS, FOLLOWER, LEADER, STANDALONE, WITHOUT_LEADER, FixedSource, with_clients
 
 # All commands of ZooKeeper 3.9.5 with their aliases, except those that transfer files.
 ZOOKEEPER_COMMANDS = """
@@ -22,7 +22,7 @@ NAMES = [name for line in ZOOKEEPER_COMMANDS.split("\n") for group in line.split
 
 
 def ask(name: str, statistics: Any = FOLLOWER) -> dict[str, Any]:
-    status, document = Commands(Told(statistics)).answer(name)
+    status, document = Commands(FixedSource(statistics)).answer(name)
     assert status == 200
     return document
 
@@ -31,7 +31,7 @@ def ask(name: str, statistics: Any = FOLLOWER) -> dict[str, Any]:
 def test_every_name_and_alias_of_zookeeper_is_answered(names: list[str]) -> None:
     """The answer contains the command's main name. `command` and `error` come first, for users who only see the
     beginning."""
-    assert names[0] in Commands(Told()).names
+    assert names[0] in Commands(FixedSource()).names
     for name in names:
         document = ask(name)
 
@@ -59,19 +59,19 @@ def test_zabstate_shows_an_election() -> None:
 
 @pytest.mark.parametrize(("name", "remedy"), [("snapshot", "coord backup"), ("rest", "coord restore")])
 def test_snapshot_and_restore_are_refused(name: str, remedy: str) -> None:
-    status, document = Commands(Told()).answer(name)
+    status, document = Commands(FixedSource()).answer(name)
 
     assert status == 501
     assert remedy in document["error"]
 
 
 def test_srst_and_crst_reset_counters() -> None:
-    told = Told()
+    source = FixedSource()
 
-    Commands(told).answer("srst")
-    Commands(told).answer("crst")
+    Commands(source).answer("srst")
+    Commands(source).answer("crst")
 
-    assert told.restarted == ["statistics", "connections"]
+    assert source.resets == ["statistics", "connections"]
 
 
 def test_every_member_names_the_leader() -> None:
@@ -91,7 +91,7 @@ def test_voting_view_lists_voters_and_observers_the_others() -> None:
 def test_tls_connections_are_listed_separately(name: str) -> None:
     plain, secure = replace(CLIENTS[0], is_secure=False), replace(CLIENTS[0], address="[::1]:7", is_secure=True)
 
-    document = ask(name, replace(FOLLOWER, connections=[plain, secure]))
+    document = ask(name, with_clients(FOLLOWER, connections=[plain, secure]))
 
     assert [each["remote_socket_address"] for each in document["connections"]] == [plain.address]
     assert [each["remote_socket_address"] for each in document["secure_connections"]] == ["[::1]:7"]
@@ -101,5 +101,5 @@ def test_tls_connections_are_listed_separately(name: str) -> None:
 def test_long_lists_are_truncated_and_marked(name: str) -> None:
     many = [(1, f"/{number}") for number in range(MAX_LISTED + 1)]
 
-    assert ask(name, replace(FOLLOWER, watched_paths=many, ephemeral_paths=many))["truncated"] is True
+    assert ask(name, with_clients(FOLLOWER, watched_paths=many, ephemeral_paths=many))["truncated"] is True
     assert "truncated" not in ask(name)

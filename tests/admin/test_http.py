@@ -18,7 +18,7 @@ from coord.server.server import serve
 from coord.storage.memory import MemoryFiles
 from coord.tree.acl import digest_of
 from coord_protocol.address import Address
-from tests.admin.example import Told
+from tests.admin.example import FixedSource
 
 SUPER_DIGEST = digest_of(b"super:test")
 OPERATOR = "digest super:test"
@@ -29,7 +29,7 @@ async def serving(super_digest: str = SUPER_DIGEST) -> AsyncIterator[int]:
     """Run an HTTP server and yield its port."""
     async with trio.open_nursery() as nursery:
         (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
-        nursery.start_soon(HttpServer(Told(), super_digest).run, listener)
+        nursery.start_soon(HttpServer(FixedSource(), super_digest).run, listener)
         yield listener.socket.getsockname()[1]
         nursery.cancel_scope.cancel()
 
@@ -143,7 +143,7 @@ async def test_invalid_http_is_a_bad_request(noise: bytes) -> None:
 
 
 async def test_silent_connection_is_closed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(http, "PATIENCE", 0.05)
+    monkeypatch.setattr(http, "CONNECTION_TIMEOUT", 0.05)
     async with serving() as port:
         assert await say(port, b"GET /comm") == b""
 

@@ -13,8 +13,8 @@ from coord.admin.metrics import exposition
 from coord.local.ports import LOOPBACK, free_ports
 from coord.raft.types import MemberId
 from coord.server.configuration.settings import Settings
+from coord.server.monitor import why_not_ready
 from coord.server.server import serve
-from coord.server.statistics import why_not_ready
 from coord.storage.memory import MemoryFiles
 from coord_client import connect
 from coord_protocol.address import Address

@@ -15,7 +15,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from coord.admin.facts import MAX_LISTED
+from coord.admin.statistics import MAX_LISTED
 from coord.local.cluster import running
 from coord.local.ports import free_ports
 from coord.readers.link import ReaderLink
@@ -154,5 +154,5 @@ def test_flood_of_words_causes_few_messages_to_a_reader(hangs: bool) -> None:
 
     assert len(waits) == 500
     assert len(sent) <= 2 * (1 / survey.MIN_PAUSE + 1)
-    assert waits[0] == (survey.TEST_TIMEOUT if hangs else 0)
+    assert waits[0] == (survey.ANSWER_TIMEOUT if hangs else 0)
     assert max(waits[300:]) < 2 * survey.MIN_PAUSE, "only the first round waits for a reader that hangs"

@@ -7,13 +7,13 @@ from time import sleep
 
 import pytest
 
-from coord.admin.facts import MAX_LISTED, ZOOKEEPER_VERSION, Mode, Recent, Statistics
 from coord.admin.four_letter_words import FourLetterWords
+from coord.admin.statistics import MAX_LISTED, ZOOKEEPER_VERSION, AnswerCache, Mode, Statistics
 from coord.platform.descriptors import max_file_descriptors, open_file_descriptors
 from coord.version import __version__
 from coord_client.four_letter_words import ask as ask_server
 from coord_protocol.status import ChainStatus
-from tests.admin.example import CLIENTS, FOLLOWER, LEADER, STANDALONE, WITHOUT_LEADER, Told
+from tests.admin.example import CLIENTS, FOLLOWER, LEADER, STANDALONE, WITHOUT_LEADER, FixedSource, with_clients
 
 # Answers of ZooKeeper 3.8.0, recorded from an ensemble of three.
 ZOOKEEPER_SRVR = """\
@@ -112,7 +112,7 @@ ZOOKEEPER_MNTR_OF_A_LEADER = """
 
 
 def ask(word: str, statistics: Statistics = FOLLOWER) -> str:
-    answer = FourLetterWords(Told(statistics)).answer(word.encode())
+    answer = FourLetterWords(FixedSource(statistics)).answer(word.encode())
     assert answer is not None
     return answer.decode()
 
@@ -284,7 +284,7 @@ def test_watches_are_counted_and_listed_by_session_and_by_path() -> None:
 def test_long_lists_of_connections_are_truncated_and_marked(word: str) -> None:
     many = [CLIENTS[0]] * (MAX_LISTED + 1)
 
-    answer = ask(word, replace(FOLLOWER, connections=many))
+    answer = ask(word, with_clients(FOLLOWER, connections=many))
 
     assert f"... and more; only the first {MAX_LISTED} are listed" in answer.splitlines()
     assert answer.count(CLIENTS[0].address) == MAX_LISTED
@@ -293,7 +293,7 @@ def test_long_lists_of_connections_are_truncated_and_marked(word: str) -> None:
 @pytest.mark.parametrize("word", ["wchc", "wchp"])
 def test_watched_path_is_hidden_when_its_parent_is_deleted(word: str) -> None:
     """The ACL of the parent may have protected the name."""
-    assert "secret" not in ask(word, replace(LEADER, watched_paths=[(0x1A, "/deleted/secret")]))
+    assert "secret" not in ask(word, with_clients(LEADER, watched_paths=[(0x1A, "/deleted/secret")]))
 
 
 @pytest.mark.parametrize("word", ["wchc", "wchp", "dump"])
@@ -301,7 +301,7 @@ def test_long_lists_are_truncated_and_marked(word: str) -> None:
     """Answers are created in the main loop, and a million watches would block it for half a second."""
     many = [(1, f"/{number}") for number in range(MAX_LISTED + 1)]
 
-    lines = ask(word, replace(FOLLOWER, watched_paths=many, ephemeral_paths=many)).splitlines()
+    lines = ask(word, with_clients(FOLLOWER, watched_paths=many, ephemeral_paths=many)).splitlines()
 
     assert f"... and more; only the first {MAX_LISTED} are listed" in lines
     assert sum(re.fullmatch(r"\t?/\d+", line) is not None for line in lines) == MAX_LISTED
@@ -312,11 +312,11 @@ def test_dirs_shows_disk_usage() -> None:
 
 
 def test_srst_and_crst_reset_counters() -> None:
-    told = Told()
+    source = FixedSource()
 
-    assert FourLetterWords(told).answer(b"srst") == b"Server stats reset.\n"
-    assert FourLetterWords(told).answer(b"crst") == b"Connection stats reset.\n"
-    assert told.restarted == ["statistics", "connections"]
+    assert FourLetterWords(source).answer(b"srst") == b"Server stats reset.\n"
+    assert FourLetterWords(source).answer(b"crst") == b"Connection stats reset.\n"
+    assert source.resets == ["statistics", "connections"]
 
 
 def test_trace_mask_is_always_zero() -> None:
@@ -367,7 +367,7 @@ def test_kazoo_reads_the_version_from_envi() -> None:
 def test_other_first_bytes_are_not_a_word(first_bytes: bytes) -> None:
     """A handshake begins with its length. ZooKeeper also treats unknown letters as a length, including commands that it
     answers only over HTTP."""
-    assert FourLetterWords(Told()).answer(first_bytes) is None
+    assert FourLetterWords(FixedSource()).answer(first_bytes) is None
 
 
 def test_open_descriptors_are_counted() -> None:
@@ -397,7 +397,7 @@ def test_word_that_is_not_allowed_is_refused_as_in_zookeeper(zookeeper_address: 
 
 def test_slow_answers_are_cached() -> None:
     """Continuous requests must use only a small share of the server's time."""
-    recent = Recent()
+    cache = AnswerCache()
     made = []
 
     def make() -> int:
@@ -405,14 +405,14 @@ def test_slow_answers_are_cached() -> None:
         sleep(0.02)
         return len(made)
 
-    assert [recent.get("slow", make) for _ in range(10)] == [1] * 10
-    recent.clear()
-    assert recent.get("slow", make) == 2
+    assert [cache.get("slow", make) for _ in range(10)] == [1] * 10
+    cache.clear()
+    assert cache.get("slow", make) == 2
 
 
 def test_list_of_long_paths_is_truncated() -> None:
     """A single path may be as long as a request."""
-    told = replace(FOLLOWER, watched_paths=[(session, f"/{'x' * 500_000}") for session in range(10)])
+    statistics = with_clients(FOLLOWER, watched_paths=[(session, f"/{'x' * 500_000}") for session in range(10)])
 
-    assert len(ask("wchc", told)) < 2_000_000
-    assert "and more" in ask("wchc", told)
+    assert len(ask("wchc", statistics)) < 2_000_000
+    assert "and more" in ask("wchc", statistics)

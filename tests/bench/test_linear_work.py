@@ -19,6 +19,7 @@ from coord.frontend.inputs import ConnectionId
 from coord.frontend.listings import MAX_ENCODED, Listings
 from coord.server.configuration.settings import Limits
 from coord.server.network.admission import Admission
+from coord.server.network.clients import ClientSockets, SingleProcess
 from coord.server.network.hub import SocketHub
 from coord.server.network.sockets import ClientSocket
 from coord.tree import commands, leases
@@ -26,7 +27,7 @@ from coord.tree.snapshots import freeze
 from coord.tree.watches import Watches
 from tests.replica.test_listings import children_of, listed, parent
 from tests.replica.world import World
-from tests.server.stage import NoWords
+from tests.server.stage import answer_word
 from tests.tree.world import World as TreeWorld
 
 
@@ -157,12 +158,12 @@ def test_connection_at_the_limit_does_not_scan_all_addresses(monkeypatch: pytest
         admission = Admission(Limits(max_connections=addresses), dropped.append)
         clients: list[Any] = [Silent(*one) for one in enumerate(map(str, [*range(addresses), 5, 7, 7]))]
         for client in clients:
-            admission.entered(client)
+            admission.on_accepted(client)
 
         def make_room() -> None:
             for _ in range(3):
                 assert not admission.make_room("new")
-                admission.left(dropped[-1])
+                admission.on_closed(dropped[-1])
 
         lines = lines_of(make_room)
         assert dropped == [clients[7], clients[5], clients[-2]]
@@ -182,8 +183,8 @@ def test_collector_does_not_scan_the_copy_of_the_tree() -> None:
 
 
 def test_closed_connection_is_freed_without_the_collector() -> None:
-    with closing(SocketHub(Limits(), NoWords())) as hub:  # type: ignore[arg-type]
-        client = ClientSocket(socket.socket(), ConnectionId(1), "10.0.0.1", hub, 1)
+    with closing(SocketHub(Limits(), SingleProcess(answer_word))) as hub:
+        client = ClientSocket(socket.socket(), ConnectionId(1), "10.0.0.1", hub.clients, 1)
         output = weakref.ref(client.output)
 
         client.close()
@@ -192,7 +193,7 @@ def test_closed_connection_is_freed_without_the_collector() -> None:
         assert output() is None
 
 
-@pytest.mark.parametrize("owner", [SocketHub, Admission, connections.Connections, Watches])
+@pytest.mark.parametrize("owner", [ClientSockets, Admission, connections.Connections, Watches])
 def test_queue_of_connections_is_no_plain_dictionary(owner: type) -> None:
     """`next(iter(...))` of a plain dictionary scans all items that were deleted at its front. That work is in C, and
     cannot be counted."""

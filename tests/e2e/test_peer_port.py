@@ -12,7 +12,7 @@ from coord.local.ports import free_ports
 from coord.raft.messages import NewerTerm
 from coord.raft.types import MAX_NUMBER, Index, MemberId, Term
 from coord.transport.codec import encode_frame
-from coord.transport.handshake import REFUSAL_MAGIC, SPOKEN, LinkHello
+from coord.transport.handshake import REFUSAL_MAGIC, SUPPORTED_VERSIONS, LinkHello
 from coord_protocol.address import Address
 from tests.certificates import Authority
 from tests.e2e.test_rolling_upgrade import loaded
@@ -42,7 +42,7 @@ async def directly_linked(
 def claims_to_be_a_member(address: str, sender: int, receiver: int) -> bytes:
     """Connect as a process that claims to be `sender`, with the newest configuration and the highest term, and return
     the answer."""
-    said = LinkHello(SPOKEN, 0, MemberId(sender), MemberId(receiver), 1 << 40, 999, Index(1 << 60))
+    said = LinkHello(SUPPORTED_VERSIONS, 0, MemberId(sender), MemberId(receiver), 1 << 40, 999, Index(1 << 60))
     with socket.create_connection(Address.parse(address), 5.0) as stranger:
         stranger.sendall(said.encode() + encode_frame([NewerTerm(Term(MAX_NUMBER))]))
         return stranger.recv(4096)

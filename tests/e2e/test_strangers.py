@@ -21,7 +21,7 @@ from coord_protocol.extensions import EXTENSIONS_VERSION
 from coord_protocol.frames import LENGTH, REQUEST_HEADER, frame
 from coord_protocol.policies import policy_path
 from coord_protocol.requests import AddWatchMode, AddWatchRequest, AuthPacket, ConnectRequest, OpCode
-from tests.admin.example import Told
+from tests.admin.example import FixedSource
 from tests.admin.test_http import OPERATOR, SUPER_DIGEST, get
 from tests.replica.every_request import bodies_of
 
@@ -34,7 +34,7 @@ HTTP_PATHS: Final = {
     *OPEN_PATHS,
     "/",
     "/commands",
-    *(f"/commands/{name}" for name in (*Commands(Told()).names, *WORDS)),
+    *(f"/commands/{name}" for name in (*Commands(FixedSource()).names, *WORDS)),
 }
 
 FOR_OPERATORS: Final = (

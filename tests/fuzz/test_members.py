@@ -11,15 +11,15 @@ from coord.raft.types import Index, MemberId
 from coord.replica.inputs import FromPeer, Input
 from coord.server.network.sockets import PeerSocket
 from coord.transport.codec import encode_frame
-from coord.transport.handshake import SPOKEN, LinkHello, Refusal, Steps, Versions, encode_verdict
+from coord.transport.handshake import SUPPORTED_VERSIONS, LinkHello, Refusal, Steps, Versions, encode_verdict
 from tests.fuzz.damage import NOISE, cut_up, damaged
 from tests.transport.test_codec import TALK
-from tests.transport.test_handshake import ONE, TWO, accepting, dialling, standpoint
+from tests.transport.test_handshake import ONE, TWO, accepting, dialling, handshake_state
 
 MAX_PIECE_BYTES = 65_535  # maximum of a two-byte length
 
 NUMBERS = st.integers(0, 2**64 - 1)
-VERSIONS = st.just(SPOKEN) | st.builds(Versions, st.integers(0, 9), st.integers(0, 9))
+VERSIONS = st.just(SUPPORTED_VERSIONS) | st.builds(Versions, st.integers(0, 9), st.integers(0, 9))
 HELLOS = st.builds(
     LinkHello,
     VERSIONS,
@@ -56,7 +56,10 @@ def outcome(steps: Steps, stream: bytes) -> LinkHello | Refusal | None:
 @settings(max_examples=150)
 def test_any_handshake_is_accepted_refused_or_waited_for(stream: bytes) -> None:
     """Tested for both sides. An accepted peer is another member that asked for this one."""
-    for result in (outcome(accepting(standpoint(ONE)), stream), outcome(dialling(standpoint(ONE), TWO), stream)):
+    for result in (
+        outcome(accepting(handshake_state(ONE)), stream),
+        outcome(dialling(handshake_state(ONE), TWO), stream),
+    ):
         if isinstance(result, LinkHello):
             assert result.sender != ONE
             assert result.receiver in (ONE, 0)

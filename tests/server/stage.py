@@ -8,6 +8,7 @@ from typing import Any
 
 from coord.replica.inputs import Input
 from coord.server.configuration.settings import Limits
+from coord.server.network.clients import SingleProcess
 from coord.server.network.hub import SocketHub
 from coord.server.security.certificates import Certificates
 
@@ -18,18 +19,18 @@ FIRST_REQUEST = b"\0\0\0\0"
 LONG_ANSWER = bytes(8 << 20)
 
 
-class NoWords:
-    def answer(self, first_bytes: bytes) -> bytes | None:
-        if first_bytes.startswith(b"cons"):
-            sleep(0.01)
-        return {b"ruok": b"imok", b"dump": LONG_ANSWER, b"cons": b"cons"}.get(first_bytes[:4])
+def answer_word(word: bytes) -> bytes:
+    """Answer a four-letter word without a server. `cons` is slow, and `dump` is long."""
+    if word == b"cons":
+        sleep(0.01)
+    return {b"ruok": b"imok", b"dump": LONG_ANSWER, b"cons": b"cons"}.get(word, b"")
 
 
 class Stage:
     """A listening hub, and the inputs that it returned."""
 
     def __init__(self, limits: Limits, certificates: Certificates | None) -> None:
-        self.hub = SocketHub(limits, NoWords(), certificates)  # type: ignore[arg-type]
+        self.hub = SocketHub(limits, SingleProcess(answer_word), certificates)
         self.listeners: list[socket.socket] = []
         self.address = self.listen()
         self.seen: list[Input] = []
@@ -38,7 +39,7 @@ class Stage:
         """Listen on another port and return its address."""
         listener = socket.create_server(("127.0.0.1", 0))
         listener.setblocking(False)
-        self.hub.listen(listener, tls_setting)
+        self.hub.acceptor.listen(listener, tls_setting)
         self.listeners.append(listener)
         return listener.getsockname()
 
@@ -64,7 +65,7 @@ async def stage(certificates: Certificates | None = None, **limits: int) -> Asyn
         yield one
     finally:
         for listener in one.listeners:
-            one.hub.stop_listening(listener)
+            one.hub.acceptor.stop_listening(listener)
         one.hub.close()
 
 

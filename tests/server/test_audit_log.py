@@ -92,7 +92,7 @@ def test_full_disk_delays_records_and_counts_the_dropped_ones(file: Path, monkey
 def test_stalled_disk_blocks_neither_the_server_nor_its_end(
     file: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(audit_log, "CLOSE_PATIENCE", 0.1)
+    monkeypatch.setattr(audit_log, "CLOSE_TIMEOUT", 0.1)
     os.mkfifo(file)
     with open(os.open(file, os.O_RDONLY | os.O_NONBLOCK), "rb") as pipe:
         with AuditLog(file, 1) as log:

@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.serialization import (
 
 from coord.server.configuration.settings import ConfigError, TlsSettings
 from coord.server.security import certificates
-from coord.server.security.certificates import Certificates
+from coord.server.security.certificates import load_certificates
 from tests.certificates import Authority
 from tests.e2e.clusters import until
 
@@ -51,7 +51,7 @@ def test_error_names_the_unusable_file_and_the_remedy(authority: Authority, file
         (replace(files, key=other), f"tls.key = '{other}': it does not belong to tls.cert = '{files.cert}'"),
     ]:
         with pytest.raises(ConfigError) as caught:
-            Certificates(broken)
+            load_certificates(broken)
         assert str(caught.value).startswith(expected)
 
 
@@ -59,21 +59,21 @@ async def test_renewed_files_are_used_unless_they_are_invalid(
     authority: Authority, files: TlsSettings, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     """A server runs longer than its certificate is valid."""
-    monkeypatch.setattr(certificates, "LOOK_AGAIN", 0.01)
+    monkeypatch.setattr(certificates, "CHECK_INTERVAL", 0.01)
     caplog.set_level("INFO")
     assert files.cert is not None
     assert files.key is not None
-    kept = Certificates(files)
-    first = kept.context
+    kept = load_certificates(files)
+    first = kept.value
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(kept.keep_up)
+        nursery.start_soon(kept.watch_files)
 
         files.cert.unlink()
         await until(lambda: "the earlier ones stay in use: tls.cert" in caplog.text)
-        assert kept.context is first
+        assert kept.value is first
 
         authority.issue("127.0.0.1")
-        await until(lambda: kept.context is not first)
+        await until(lambda: kept.value is not first)
         assert "in use for new connections" in caplog.text
         nursery.cancel_scope.cancel()
 
@@ -81,17 +81,17 @@ async def test_renewed_files_are_used_unless_they_are_invalid(
 async def test_renewed_files_are_read_again_after_an_error(
     authority: Authority, files: TlsSettings, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(certificates, "LOOK_AGAIN", 0.01)
-    kept = Certificates(files)
-    first = kept.context
+    monkeypatch.setattr(certificates, "CHECK_INTERVAL", 0.01)
+    kept = load_certificates(files)
+    first = kept.value
     authority.issue("127.0.0.1")
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     async with trio.open_nursery() as nursery:
         resource.setrlimit(resource.RLIMIT_NOFILE, (3, hard))
         try:
-            nursery.start_soon(kept.keep_up)
+            nursery.start_soon(kept.watch_files)
             await until(lambda: "Too many open files" in caplog.text)
         finally:
             resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
-        await until(lambda: kept.context is not first)
+        await until(lambda: kept.value is not first)
         nursery.cancel_scope.cancel()

@@ -36,14 +36,14 @@ async def test_silent_connections_are_closed_for_new_clients() -> None:
             await one.gather()
             with crowd(one, 50) as silent:
                 await one.gather()
-                assert one.hub.connections == 20
+                assert one.hub.clients.admission.count == 20
                 slow.sendall(FIRST_REQUEST)
                 with connect(one, "127.0.0.3") as new:
                     new.sendall(FIRST_REQUEST)
                     opened = [item.address for item in await one.gather() if isinstance(item, Opened)]
                 assert sorted(opened) == ["127.0.0.2", "127.0.0.3"]
                 assert is_closed(silent[0])
-                assert one.hub.refused_connections == 0
+                assert one.hub.acceptor.refused_connections == 0
 
 
 async def test_silent_connections_do_not_lock_out_clients_of_their_own_address() -> None:
@@ -95,7 +95,7 @@ async def test_clients_are_refused_before_the_last_descriptors_are_used(caplog: 
                         files.enter_context(open(os.devnull))
         finally:
             resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
-        assert one.hub.refused_connections > 0
+        assert one.hub.acceptor.refused_connections > 0
         assert f"the limit of {limit} open files (ulimit -n) is reached" in caplog.text
 
 
@@ -103,7 +103,7 @@ async def test_clients_that_do_not_read_are_disconnected_before_slow_ones(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     """All clients have the same amount of unread output, but only one of them reads a little from time to time."""
-    monkeypatch.setattr(unread, "STALLED", 0.3)
+    monkeypatch.setattr(unread, "STALL_TIMEOUT", 0.3)
     size = 4 << 20
     async with stage(max_total_output_bytes=4 * size) as one:
         with one.client() as slow, crowd(one, 7) as deaf:
@@ -134,7 +134,7 @@ async def test_expensive_words_are_spread_over_turns() -> None:
             left = [20]
             while left[-1]:
                 await one.hub.gather(monotonic(), True)
-                left.append(one.hub.connections)
+                left.append(one.hub.clients.admission.count)
             assert max(before - after for before, after in pairwise(left)) <= 2
 
 

@@ -45,7 +45,7 @@ async def test_disconnected_client_is_reported_once() -> None:
             sock.sendall(FIRST_REQUEST)
             await one.gather()
         assert await one.gather() == [Closed(ConnectionId(1))]
-        assert one.hub.connections == 0
+        assert one.hub.clients.admission.count == 0
         one.hub.reply(Replies([(ConnectionId(1), b"too late")], [ConnectionId(1)]))
         assert await one.gather() == []
 
@@ -75,7 +75,7 @@ async def test_client_that_closes_its_side_gets_the_whole_answer() -> None:
             await one.gather()
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(trio.to_thread.run_sync, read_all, sock, len(LONG_ANSWER))
-                while one.hub.connections:
+                while one.hub.clients.admission.count:
                     await one.gather(0.01)
             assert is_closed(sock)
 
@@ -89,7 +89,7 @@ async def test_connections_above_the_limit_are_refused(caplog: pytest.LogCapture
             with one.client() as third:
                 await one.gather()
                 assert is_closed(third)
-            assert one.hub.refused_connections == 1
+            assert one.hub.acceptor.refused_connections == 1
             assert "refused a client from 127.0.0.1: limits.max_connections = 2 is reached" in caplog.text
         await one.gather()
         with one.client() as again:
@@ -117,7 +117,7 @@ async def test_client_that_does_not_read_is_disconnected(caplog: pytest.LogCaptu
             for _ in range(200):
                 one.hub.reply(Replies([(ConnectionId(1), bytes(50_000))], []))
             assert Closed(ConnectionId(1)) in await one.gather()
-            assert one.hub.dropped_connections == 1
+            assert one.hub.clients.dropped_connections == 1
             assert "left more unread than limits.max_output_bytes = 100000" in caplog.text
             one.hub.reply(Replies([(ConnectionId(2), b"ok")], []))
             assert quick.recv(10) == b"ok"
@@ -151,9 +151,9 @@ async def test_single_answer_may_exceed_the_output_limit() -> None:
             await one.gather()
             for size in (32 << 20, 100_000):
                 one.hub.reply(Replies([(ConnectionId(1), bytes(size))], []))
-            assert one.hub.connections == 1
+            assert one.hub.clients.admission.count == 1
             one.hub.reply(Replies([(ConnectionId(1), b"!")], []))
-            assert one.hub.connections == 0
+            assert one.hub.clients.admission.count == 0
 
 
 async def test_replica_is_notified_when_a_full_client_has_read() -> None:
@@ -197,7 +197,7 @@ async def test_slow_reader_within_the_limit_gets_everything() -> None:
 
 async def test_silent_connection_is_closed_after_the_deadline(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise a few thousand of them would lock out other clients. Closing needs no other input."""
-    monkeypatch.setattr(hub, "PATIENCE", 0.2)
+    monkeypatch.setattr("coord.server.network.clients.IDLE_TIMEOUT", 0.2)
     async with stage() as one:
         with one.client() as silent, one.client() as talker:
             talker.sendall(FIRST_REQUEST)  # before the hub accepts it, so that a slow test cannot miss the deadline
@@ -207,19 +207,19 @@ async def test_silent_connection_is_closed_after_the_deadline(monkeypatch: pytes
             assert monotonic() - begin < 5, "it waits for 0.5 s at most; the rest is a busy machine"
             assert [type(item) for item in one.seen] == [Opened, Received]
             assert is_closed(silent)
-            assert one.hub.connections == 1
+            assert one.hub.clients.admission.count == 1
 
 
 async def test_closing_connection_that_does_not_read_is_closed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(hub, "PATIENCE", 0.2)
+    monkeypatch.setattr("coord.server.network.clients.IDLE_TIMEOUT", 0.2)
     async with stage(max_output_bytes=64 << 20) as one:
         with one.client() as slow:
             slow.sendall(FIRST_REQUEST)
             await one.gather()
             one.hub.reply(Replies([(ConnectionId(1), bytes(32 << 20))], [ConnectionId(1)]))
-            assert one.hub.connections == 1
+            assert one.hub.clients.admission.count == 1
             await one.gather(0.5)
-            assert one.hub.connections == 0
+            assert one.hub.clients.admission.count == 0
 
 
 async def test_hub_does_not_spin_without_descriptors(caplog: pytest.LogCaptureFixture) -> None:
@@ -280,7 +280,7 @@ async def test_back_pressure_does_not_stop_the_output_of_a_client_that_reads() -
                 one.hub.reply(Replies([(ConnectionId(1), bytes(4096))]))
                 assert sock.recv(1 << 20)
 
-            assert one.hub.connections == 1
+            assert one.hub.clients.admission.count == 1
 
 
 async def test_input_from_another_thread_wakes_the_hub() -> None:
@@ -322,7 +322,7 @@ async def test_link_transfers_frames_and_reports_its_loss() -> None:
     async with stage() as one:
         ours, theirs = socket.socketpair()
         ours.setblocking(False)
-        gone = one.hub.adopt_peer(OTHER, ours)
+        gone = one.hub.peers.adopt_peer(OTHER, ours)
         assert await one.gather() == [PeerUp(OTHER)]
         message = NewerTerm(Term(3))
         theirs.sendall(encode_frame([message, Forward(b"block")]))
@@ -341,8 +341,8 @@ async def test_new_link_replaces_the_old_one() -> None:
         second, theirs = socket.socketpair()
         first.setblocking(False)
         second.setblocking(False)
-        gone = one.hub.adopt_peer(OTHER, first)
-        one.hub.adopt_peer(OTHER, second)
+        gone = one.hub.peers.adopt_peer(OTHER, first)
+        one.hub.peers.adopt_peer(OTHER, second)
         assert gone.is_set()
         assert await one.gather() == [PeerUp(OTHER), PeerLost(OTHER), PeerUp(OTHER)]
         one.hub.send([(OTHER, [NewerTerm(Term(1))])])
@@ -357,12 +357,12 @@ async def test_dropped_link_delivers_what_was_sent() -> None:
         ours, theirs = socket.socketpair()
         ours.setblocking(False)
         with theirs:
-            gone = one.hub.adopt_peer(OTHER, ours)
+            gone = one.hub.peers.adopt_peer(OTHER, ours)
             one.hub.send([(OTHER, [NewerTerm(Term(1))])])
 
-            one.hub.drop_peer(OTHER)
+            one.hub.peers.drop_peer(OTHER)
 
-            one.hub.drop_peer(OTHER)
+            one.hub.peers.drop_peer(OTHER)
             assert gone.is_set()
             assert theirs.recv(100) == encode_frame([NewerTerm(Term(1))])
             assert is_closed(theirs)
@@ -374,7 +374,7 @@ async def test_invalid_data_closes_a_link(garbage: bytes) -> None:
     async with stage() as one:
         ours, theirs = socket.socketpair()
         ours.setblocking(False)
-        one.hub.adopt_peer(OTHER, ours)
+        one.hub.peers.adopt_peer(OTHER, ours)
         theirs.sendall(garbage)
         assert await one.gather() == [PeerUp(OTHER), PeerLost(OTHER)]
         assert is_closed(theirs)

@@ -21,5 +21,5 @@ from coord_protocol.address import Address
 def test_join_has_no_effect_on_a_member(members: tuple[int, ...], line: str, caplog: pytest.LogCaptureFixture) -> None:
     settings = Settings(id=1, join=Address("127.0.0.1", 7001))
     caplog.set_level(logging.INFO)
-    MembershipLog(settings).tell(Membership(Index(5), Configuration(tuple(map(MemberId, members)))))
+    MembershipLog(settings).on_membership(Membership(Index(5), Configuration(tuple(map(MemberId, members)))))
     assert line in caplog.text

@@ -21,14 +21,14 @@ async def test_secret_is_replaced_without_a_restart(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     """The first line is used, all lines are accepted. An invalid file changes nothing."""
-    monkeypatch.setattr(certificates, "LOOK_AGAIN", 0.01)
+    monkeypatch.setattr(certificates, "CHECK_INTERVAL", 0.01)
     path = tmp_path / "secrets"
     path.write_text(f"{OLD}\n")
     credentials = credentials_of(Settings(peer_secret_file=path, peer_secret="that of the environment"))
     assert credentials.value.keys == [key_of(OLD.encode())]
     assert credentials.value.is_required
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(credentials.keep_up)
+        nursery.start_soon(credentials.watch_files)
 
         path.write_text("short\n")
         await until(lambda: "the earlier ones stay in use: peer_secret_file" in caplog.text)

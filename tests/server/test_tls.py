@@ -17,8 +17,8 @@ import trio
 
 from coord.frontend.inputs import Closed, ConnectionId, Opened, Received, Replies
 from coord.server.configuration.settings import Settings, TlsSettings
-from coord.server.network import admission, hub, sockets
-from coord.server.security.certificates import Certificates
+from coord.server.network import admission, sockets
+from coord.server.security.certificates import Certificates, load_certificates
 from coord.server.server import serve
 from coord.storage.memory import MemoryFiles
 from coord_protocol.address import Address
@@ -52,13 +52,13 @@ def alice(authority: Authority) -> Papers:
 @pytest.fixture
 def certificates(server: Papers) -> Certificates:
     """Certificates of a server that does not require client certificates."""
-    return Certificates(TlsSettings(cert=server.cert, key=server.key))
+    return load_certificates(TlsSettings(cert=server.cert, key=server.key))
 
 
 @pytest.fixture
 def strict(authority: Authority, server: Papers) -> Certificates:
     """Certificates of a server that requires client certificates."""
-    return Certificates(TlsSettings(cert=server.cert, key=server.key, ca=authority.pem))
+    return load_certificates(TlsSettings(cert=server.cert, key=server.key, ca=authority.pem))
 
 
 async def while_it_serves(one: Stage, work: Callable[[], T]) -> T:
@@ -169,7 +169,7 @@ async def test_client_without_a_valid_certificate_is_refused(
                 await while_it_serves(one, be_refused)
             assert logged in caplog.text
         assert one.seen == []
-        assert one.hub.connections == 0
+        assert one.hub.clients.admission.count == 0
 
 
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
@@ -288,18 +288,18 @@ def client_hello(authority: Authority) -> bytes:
 async def test_incomplete_handshake_times_out(
     authority: Authority, certificates: Certificates, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(hub, "TEST_TIMEOUT", 0.2)
+    monkeypatch.setattr("coord.server.network.clients.IDLE_TIMEOUT", 0.2)
     hello = client_hello(authority)
     async with stage(certificates) as one:
         with one.client() as cut, one.client() as silent:
             cut.sendall(hello[:100])
             silent.sendall(hello)
             await one.gather()
-            assert one.hub.connections == 2
+            assert one.hub.clients.admission.count == 2
             assert silent.recv(1 << 16), "the server's part of the handshake"
             assert await one.gather(0.4) == []
             assert is_closed(cut)
-            assert one.hub.connections == 0
+            assert one.hub.clients.admission.count == 0
 
 
 class Newcomer:
@@ -357,7 +357,7 @@ async def test_unfinished_handshakes_are_closed_for_new_ones(
         for client in crowd:
             client.step()
             await one.gather(0.01)
-        assert one.hub.connections == 5
+        assert one.hub.clients.admission.count == 5
         with await while_it_serves(one, lambda: knock(one.address, authority.client_context())):
             assert [type(item) for item in one.seen] == [Opened, Received]
         for client in crowd:
@@ -382,6 +382,6 @@ async def test_invalid_data_closes_only_its_own_connection(authority: Authority,
             with socket.socket(fileno=sealed.detach()) as below:
                 below.sendall(b"\x17\x03\x03\x00\x20" + bytes(32))
                 assert [type(item) for item in await one.gather()] == [Closed]
-            assert one.hub.connections == 1
+            assert one.hub.clients.admission.count == 1
             one.hub.reply(Replies([(FIRST, b"still here")], []))
             assert honest.recv(100) == b"still here"

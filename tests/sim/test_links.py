@@ -10,7 +10,7 @@ from coord.raft.types import Index, MemberId
 from coord.sim.network.links import NetworkProfile, SimulatedLinks
 from coord.sim.timing.clock import Timeline
 from coord.sim.trace import Trace
-from coord.transport.handshake import HandshakeState
+from coord.transport.handshake import HandshakeState, KnownData
 from coord.transport.links import FAREWELL_SECONDS
 
 ONE, TWO, THREE = MemberId(1), MemberId(2), MemberId(3)
@@ -26,7 +26,9 @@ class Recorder:
     """Member that only records its frames and events."""
 
     def __init__(self, member: MemberId, membership: Membership = INITIAL_MEMBERS, directory: int = 0) -> None:
-        self.standpoint = HandshakeState(member, 1, directory or 100 + member, 0, membership, lambda member: (0, 0))
+        self.standpoint = HandshakeState(
+            member, 1, directory or 100 + member, 0, membership, lambda member: KnownData(0, 0)
+        )
         self.frames: list[bytes] = []
         self.hints: list[tuple[str, int]] = []
         self.greeted: list[int] = []

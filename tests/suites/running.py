@@ -10,7 +10,7 @@ from tempfile import TemporaryDirectory
 from typing import Final, Literal
 from xml.etree import ElementTree
 
-from coord.admin.facts import ZOOKEEPER_VERSION
+from coord.admin.statistics import ZOOKEEPER_VERSION
 from coord.local.ports import free_ports
 from tests.bench.ensembles import Ensemble
 from tests.bench.kinds import ZOOKEEPER_JAR, Coord, ZooKeeper

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from coord.raft import MalformedMessage
-from coord.transport.authentication import ACCEPTOR, DIALLER, Seal, key_of, proof, proven
+from coord.transport.authentication import ACCEPTOR, DIALLER, Seal, key_of, proof, verify_proof
 from tests.fuzz.damage import cut_up
 
 KEY = key_of(b"a secret of the cluster")
@@ -19,31 +19,25 @@ class Wire:
 
     def __init__(self) -> None:
         self.records: list[bytes] = []
-        self.pieces: list[bytes] = []
         self.dialler, self.acceptor = Seal(KEY, DIALLER, HELLOS), Seal(KEY, ACCEPTOR, HELLOS)
-        self.dialler.attach(self._receive, self._send)
-        self.acceptor.attach(self._receive, self._send)
 
-    def _send(self, data: bytes) -> bool:
-        self.records.append(data)
-        return True
-
-    def _receive(self, size: int) -> bytes:
-        return self.pieces.pop(0)
+    def send(self, end: Seal, data: bytes) -> bytes:
+        """Protect data at one end, and return the record."""
+        self.records.append(end.protect(data))
+        return self.records[-1]
 
     def arrive(self, *pieces: bytes) -> bytes:
         """Return what the acceptor reads from these pieces."""
-        self.pieces = list(pieces)
-        return b"".join([self.acceptor.receive(1 << 18) or b"" for _ in pieces])
+        return b"".join([self.acceptor.unprotect(piece) or b"" for piece in pieces])
 
 
 @given(st.lists(st.binary(max_size=50), min_size=1), st.lists(st.integers(0, 500), max_size=5))
-def test_data_arrives_for_any_packet_sizes(said: list[bytes], cuts: list[int]) -> None:
+def test_data_arrives_for_any_packet_sizes(messages: list[bytes], cuts: list[int]) -> None:
     wire = Wire()
-    for data in said:
-        assert wire.dialler.send(data)
+    for data in messages:
+        assert wire.send(wire.dialler, data)
 
-    assert wire.arrive(*cut_up(b"".join(wire.records), cuts)) == b"".join(said)
+    assert wire.arrive(*cut_up(b"".join(wire.records), cuts)) == b"".join(messages)
 
 
 @pytest.mark.parametrize(
@@ -61,7 +55,7 @@ def test_data_arrives_for_any_packet_sizes(said: list[bytes], cuts: list[int]) -
 def test_changed_records_end_link(tamper: Callable[..., list[bytes]]) -> None:
     wire = Wire()
     for data in (b"one", b"two", b"six"):
-        wire.dialler.send(data)
+        wire.send(wire.dialler, data)
 
     with pytest.raises(MalformedMessage, match="it was changed in transit"):
         wire.arrive(*tamper(*wire.records))
@@ -69,14 +63,14 @@ def test_changed_records_end_link(tamper: Callable[..., list[bytes]]) -> None:
 
 def test_reflected_record_ends_link() -> None:
     wire = Wire()
-    wire.acceptor.send(b"reflected")
+    wire.send(wire.acceptor, b"reflected")
 
     with pytest.raises(MalformedMessage):
         wire.arrive(*wire.records)
 
 
 @pytest.mark.parametrize(
-    ("said", "is_accepted"),
+    ("received", "is_accepted"),
     [
         (proof(KEY, DIALLER, HELLOS), True),
         (proof(KEY, ACCEPTOR, HELLOS), False),
@@ -86,11 +80,11 @@ def test_reflected_record_ends_link() -> None:
     ],
     ids=["right", "reflected", "replayed", "another secret", "none"],
 )
-def test_proof_is_valid_for_one_side_and_link(said: bytes, is_accepted: bool) -> None:
-    steps = proven([key_of(b"the next secret"), KEY], DIALLER, HELLOS)
-    assert next(steps) == len(said)
+def test_proof_is_valid_for_one_side_and_link(received: bytes, is_accepted: bool) -> None:
+    steps = verify_proof([key_of(b"the next secret"), KEY], DIALLER, HELLOS)
+    assert next(steps) == len(received)
 
     with pytest.raises(StopIteration) as end:
-        steps.send(said)
+        steps.send(received)
 
     assert end.value.value == (KEY if is_accepted else None)

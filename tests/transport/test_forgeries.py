@@ -20,12 +20,12 @@ from coord.transport.handshake import LostData, Obstacle, Refusal, encode_verdic
 from coord.transport.streams import HandshakeStream
 from tests.transport import test_credentials, test_links
 from tests.transport.test_credentials import OLD, secret
-from tests.transport.test_handshake import standpoint
+from tests.transport.test_handshake import handshake_state
 from tests.transport.test_links import (
     HOST,
     ONE,
-    PATIENCE,
     TALK,
+    TEST_TIMEOUT,
     THREE,
     TWO,
     Journal,
@@ -57,7 +57,7 @@ class Path:
 
     async def receive_some(self, size: int) -> bytes:
         data = b""
-        with trio.move_on_after(SILENCE if 0 <= self._forged < len(self.sent) else PATIENCE):
+        with trio.move_on_after(SILENCE if 0 <= self._forged < len(self.sent) else TEST_TIMEOUT):
             data = await self.stream.receive_some(size)
         self.received += data
         return data
@@ -82,13 +82,13 @@ def forgeries(recorded: list[bytes], impostor: MemberId, victim: MemberId) -> It
 
 
 async def play_dialler(credentials: Credentials, verdict: Refusal | None, stream: HandshakeStream) -> None:
-    peer = await meet_acceptor(stream, standpoint(ONE), credentials, TWO)
+    peer = await meet_acceptor(stream, handshake_state(ONE), credentials, TWO)
     await peer.receive_consent()
     await peer.send_verdict(verdict)
 
 
 async def play_acceptor(credentials: Credentials, verdict: Refusal | None, stream: HandshakeStream) -> None:
-    peer = await meet_dialler(stream, standpoint(TWO), credentials)
+    peer = await meet_dialler(stream, handshake_state(TWO), credentials)
     await peer.send_verdict(verdict)
     await peer.receive_consent()
 

@@ -15,8 +15,9 @@ from coord.transport import handshake
 from coord.transport.handshake import (
     ANY_MEMBER,
     MAX_TEXT_BYTES,
-    SPOKEN,
+    SUPPORTED_VERSIONS,
     HandshakeState,
+    KnownData,
     LinkHello,
     LostData,
     Refusal,
@@ -51,12 +52,12 @@ def seated(*directories: tuple[MemberId, int]) -> Configuration:
     )
 
 
-def standpoint(
+def handshake_state(
     member: MemberId,
     cluster: int = 0,
     known: Membership = BOOTSTRAPPED,
     announced: Mapping[MemberId, int] | None = None,
-    versions: Versions = SPOKEN,
+    versions: Versions = SUPPORTED_VERSIONS,
 ) -> HandshakeState:
     directories = announced or {}
     return HandshakeState(
@@ -65,7 +66,7 @@ def standpoint(
         8,
         cluster,
         known,
-        lambda other: (directories.get(other, 0), 0),
+        lambda other: KnownData(directories.get(other, 0), 0),
         incarnation_before=2,
         versions=versions,
     )
@@ -77,7 +78,7 @@ def hello(
     cluster: int = 0,
     configuration: int = 0,
     directory: int = 5,
-    versions: Versions = SPOKEN,
+    versions: Versions = SUPPORTED_VERSIONS,
 ) -> LinkHello:
     return LinkHello(versions, cluster, sender, receiver, 1, directory, Index(configuration))
 
@@ -133,20 +134,20 @@ def assert_refused(one: HandshakeState, other: HandshakeState, text: str) -> Non
 
 
 def test_members_of_same_cluster_are_linked() -> None:
-    assert_linked(standpoint(ONE, cluster=7), standpoint(TWO, cluster=7))
+    assert_linked(handshake_state(ONE, cluster=7), handshake_state(TWO, cluster=7))
 
 
 def test_handshake_leaves_later_bytes_in_stream() -> None:
     """The first frame may arrive in the same packet."""
     stream = hello(ONE, TWO).encode() + b"a frame"
 
-    assert follow(accepting(standpoint(TWO)), stream)[1] == b"a frame"
+    assert follow(accepting(handshake_state(TWO)), stream)[1] == b"a frame"
 
 
 @pytest.mark.parametrize(("theirs", "ours"), [(0, 0), (0, 7), (7, 0)])
 def test_member_without_cluster_id_is_linked(theirs: int, ours: int) -> None:
     """A new cluster learns its id from its own log, and a new member from the log of the others."""
-    assert_linked(standpoint(ONE, theirs), standpoint(TWO, ours))
+    assert_linked(handshake_state(ONE, theirs), handshake_state(TWO, ours))
 
 
 # Versions
@@ -155,7 +156,7 @@ def test_member_without_cluster_id_is_linked(theirs: int, ours: int) -> None:
 def test_members_use_highest_common_version() -> None:
     """This allows rolling upgrades: the new release supports a version of the old one, and both know the other's
     versions."""
-    old, new = standpoint(ONE, versions=Versions(1, 2)), standpoint(TWO, versions=Versions(2, 3))
+    old, new = handshake_state(ONE, versions=Versions(1, 2)), handshake_state(TWO, versions=Versions(2, 3))
 
     assert_linked(old, new)
 
@@ -167,14 +168,14 @@ def test_unknown_fields_of_newer_hello_are_ignored() -> None:
     said = hello(ONE, TWO, versions=Versions(1, 9))
     stream = longer(said, b"a field of later") + b"a frame"
 
-    assert follow(accepting(standpoint(TWO)), stream) == (said, b"a frame")
+    assert follow(accepting(handshake_state(TWO)), stream) == (said, b"a frame")
 
 
 @pytest.mark.parametrize(("ours", "theirs"), [(Versions(2, 3), Versions(4, 5)), (Versions(4, 5), Versions(2, 3))])
 def test_members_without_common_version_are_refused(ours: Versions, theirs: Versions) -> None:
     assert_refused(
-        standpoint(TWO, versions=ours),
-        standpoint(ONE, versions=theirs),
+        handshake_state(TWO, versions=ours),
+        handshake_state(ONE, versions=theirs),
         f"member 2 speaks versions {ours.lowest} to {ours.highest} .* the other side versions {theirs.lowest} to "
         f"{theirs.highest}: .*upgrade the older one first",
     )
@@ -185,7 +186,7 @@ def test_version_is_checked_before_rest_of_hello() -> None:
     stream = struct.pack(">4sHHH", b"CRDP", 6, 7, 8) + b"??"
 
     with pytest.raises(Refusal, match=r"speaks version 1 .* the other side versions 7 to 8"):
-        follow(accepting(standpoint(TWO)), stream)
+        follow(accepting(handshake_state(TWO)), stream)
 
 
 # Membership
@@ -193,16 +194,16 @@ def test_version_is_checked_before_rest_of_hello() -> None:
 
 def test_lagging_member_accepts_unknown_new_member() -> None:
     """The new member may need its vote (Ongaro's thesis, section 4.2.2)."""
-    lagging = standpoint(ONE, known=membership(4))
-    new = standpoint(FOUR, known=membership(9, Configuration((ONE, TWO, THREE, FOUR))))
+    lagging = handshake_state(ONE, known=membership(4))
+    new = handshake_state(FOUR, known=membership(9, Configuration((ONE, TWO, THREE, FOUR))))
 
     assert_linked(lagging, new)
 
 
 def test_lagging_member_accepts_replaced_directory() -> None:
     """The other member was removed and added again with an empty directory, which this member has not learned yet."""
-    lagging = standpoint(ONE, known=membership(4, seated((TWO, 6))))
-    renewed = standpoint(TWO, known=membership(9, seated((TWO, 8))))
+    lagging = handshake_state(ONE, known=membership(4, seated((TWO, 6))))
+    renewed = handshake_state(TWO, known=membership(9, seated((TWO, 8))))
 
     assert_linked(lagging, renewed)
 
@@ -210,13 +211,14 @@ def test_lagging_member_accepts_replaced_directory() -> None:
 def test_joining_member_accepts_any_member() -> None:
     """A joining member does not know the members yet, and learns them from one of them."""
     assert_linked(
-        standpoint(FOUR, known=UNKNOWN_MEMBERSHIP), standpoint(NINE, known=membership(9, Configuration((FOUR, NINE))))
+        handshake_state(FOUR, known=UNKNOWN_MEMBERSHIP),
+        handshake_state(NINE, known=membership(9, Configuration((FOUR, NINE)))),
     )
 
 
 def test_joining_member_can_dial_unknown_member() -> None:
-    new = standpoint(FOUR, known=UNKNOWN_MEMBERSHIP)
-    old = standpoint(TWO, cluster=7, known=membership(9, Configuration((ONE, TWO), learners=(FOUR,))))
+    new = handshake_state(FOUR, known=UNKNOWN_MEMBERSHIP)
+    old = handshake_state(TWO, cluster=7, known=membership(9, Configuration((ONE, TWO), learners=(FOUR,))))
 
     asked, _ = follow(accepting(old), new.hello_to(ANY_MEMBER).encode())
     answered, _ = follow(dialling(new, ANY_MEMBER), old.hello_to(FOUR).encode())
@@ -235,7 +237,7 @@ def test_joining_member_can_dial_unknown_member() -> None:
 )
 def test_server_that_is_not_member_is_refused(ours: int, theirs: Membership, text: str) -> None:
     """All members whose configuration is not older than the server's own refuse it."""
-    assert_refused(standpoint(TWO, known=membership(ours)), standpoint(FOUR, known=theirs), text)
+    assert_refused(handshake_state(TWO, known=membership(ours)), handshake_state(FOUR, known=theirs), text)
 
 
 # Directories
@@ -247,7 +249,7 @@ def test_server_that_is_not_member_is_refused(ours: int, theirs: Membership, tex
 )
 def test_member_with_same_directory_is_linked(known: Membership, announced: Mapping[MemberId, int]) -> None:
     """The configuration takes precedence over announced directories, which may be older."""
-    assert_linked(standpoint(TWO, known=known, announced=announced), standpoint(ONE, known=known))
+    assert_linked(handshake_state(TWO, known=known, announced=announced), handshake_state(ONE, known=known))
 
 
 @pytest.mark.parametrize(
@@ -258,8 +260,8 @@ def test_member_with_other_directory_is_refused(
     known: Membership, announced: Mapping[MemberId, int], theirs: Membership
 ) -> None:
     """The member has lost its votes and the entries that it acknowledged."""
-    ours = standpoint(TWO, known=known, announced=announced)
-    forgetful = standpoint(ONE, known=theirs)
+    ours = handshake_state(TWO, known=known, announced=announced)
+    forgetful = handshake_state(ONE, known=theirs)
 
     assert_refused(ours, forgetful, r"member 1 has another data directory than before \(id 8, not 6\)")
     assert_linked(ours, replace(forgetful, is_recovering=True))
@@ -271,8 +273,8 @@ def test_member_with_other_directory_is_refused(
 )
 def test_old_copy_of_directory_is_recognised(before: int, now: int, known: int, is_old: bool) -> None:
     """Its last start was before one that the cluster knows."""
-    ours = replace(standpoint(TWO), known_of=lambda member: (8, known))
-    other = replace(standpoint(ONE), incarnation=now, incarnation_before=before)
+    ours = replace(handshake_state(TWO), known_of=lambda member: KnownData(8, known))
+    other = replace(handshake_state(ONE), incarnation=now, incarnation_before=before)
 
     if is_old:
         assert_refused(ours, other, f"member 1 has an old copy of its data directory, from before its start {known}")
@@ -283,9 +285,9 @@ def test_old_copy_of_directory_is_recognised(before: int, now: int, known: int, 
 
 def test_member_learns_that_it_lost_data() -> None:
     """The refusal says so, in a form that the member can act on."""
-    ours = standpoint(TWO, announced={ONE: 6})
+    ours = handshake_state(TWO, announced={ONE: 6})
     with pytest.raises(LostData) as caught:
-        follow(accepting(ours), standpoint(ONE).hello_to(TWO).encode())
+        follow(accepting(ours), handshake_state(ONE).hello_to(TWO).encode())
 
     verdict, _ = follow(verdict_steps(), encode_verdict(caught.value))
     assert isinstance(verdict, WeLostData)
@@ -314,7 +316,7 @@ def test_member_learns_that_it_lost_data() -> None:
 def test_acceptor_refuses(stream: bytes, text: str) -> None:
     """Each refusal contains the reason and the remedy."""
     with pytest.raises(Refusal, match=text):
-        follow(accepting(standpoint(TWO, 8)), stream)
+        follow(accepting(handshake_state(TWO, 8)), stream)
 
 
 @pytest.mark.parametrize(
@@ -333,7 +335,7 @@ def test_acceptor_refuses(stream: bytes, text: str) -> None:
 def test_dialler_refuses(peer: MemberId, stream: bytes, text: str) -> None:
     """The dialler checks the answer in the same way, and reports the text of a refusal."""
     with pytest.raises(Refusal, match=text):
-        follow(dialling(standpoint(ONE, 8), peer), stream)
+        follow(dialling(handshake_state(ONE, 8), peer), stream)
 
 
 @given(st.text(), st.binary(max_size=20))
@@ -341,7 +343,7 @@ def test_refusal_text_is_short_and_printable(text: str, after: bytes) -> None:
     """An unknown host must not fill the log, or forge lines in it."""
     stream = encode_verdict(Refusal(text * 99)) + after
     with pytest.raises(Refusal) as caught:
-        follow(dialling(standpoint(ONE), TWO), stream)
+        follow(dialling(handshake_state(ONE), TWO), stream)
 
     for shown in (str(caught.value).partition(": ")[2], str(follow(verdict_steps(), stream)[0])):
         assert len(shown) <= MAX_TEXT_BYTES
@@ -351,7 +353,7 @@ def test_refusal_text_is_short_and_printable(text: str, after: bytes) -> None:
 @given(st.binary(max_size=80))
 def test_random_bytes_are_refused_or_incomplete(noise: bytes) -> None:
     """No other exception is raised."""
-    for steps in (accepting(standpoint(TWO)), dialling(standpoint(ONE), TWO)):
+    for steps in (accepting(handshake_state(TWO)), dialling(handshake_state(ONE), TWO)):
         with pytest.raises((Refusal, EOFError)):
             follow(steps, noise)
 
@@ -361,7 +363,7 @@ def test_any_hello_body_can_be_decoded(body: bytes) -> None:
     """With valid versions, every body is a valid hello. It may still be refused."""
     stream = struct.pack(">4sHHH", b"CRDP", 44, 1, 1) + body
     try:
-        heard, rest = follow(accepting(standpoint(TWO)), stream)
+        heard, rest = follow(accepting(handshake_state(TWO)), stream)
     except Refusal:
         return
     assert heard.encode() + rest == stream

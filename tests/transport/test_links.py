@@ -17,7 +17,7 @@ from coord.transport import links
 from coord.transport.authentication import LinkGuard
 from coord.transport.codec import decode_frame, encode_frame
 from coord.transport.credentials import Credentials
-from coord.transport.handshake import SPOKEN, HandshakeState, LinkHello, encode_verdict
+from coord.transport.handshake import SUPPORTED_VERSIONS, HandshakeState, KnownData, LinkHello, encode_verdict
 from coord.transport.links import Links
 from coord_protocol.address import Address
 from coord_protocol.frames import FrameSplitter
@@ -26,7 +26,7 @@ ONE, TWO, THREE = MemberId(1), MemberId(2), MemberId(3)
 HOST = "127.0.0.1"
 HELLO_BYTES = 59
 CONSENT = encode_verdict(None)
-PATIENCE = 20.0  # seconds; only a failing test waits this long
+TEST_TIMEOUT = 20.0  # seconds; only a failing test waits this long
 TALK: list[PeerMessage] = [NewerTerm(Term(3)), Forward(b"a block")]
 
 
@@ -45,7 +45,7 @@ class Journal(logging.Handler):
 
     async def wait_for(self, *parts: str) -> None:
         """Wait until a line contains all these parts."""
-        with trio.fail_after(PATIENCE):
+        with trio.fail_after(TEST_TIMEOUT):
             while not self.matching(*parts):
                 await self._news.wait()
 
@@ -103,7 +103,7 @@ class Link:
 
 def hello(sender: MemberId, receiver: MemberId, incarnation: int = 1) -> bytes:
     """Return the whole handshake of a member without credentials."""
-    return LinkHello(SPOKEN, 0, sender, receiver, incarnation, 1, BEFORE_FIRST).encode() + CONSENT
+    return LinkHello(SUPPORTED_VERSIONS, 0, sender, receiver, incarnation, 1, BEFORE_FIRST).encode() + CONSENT
 
 
 class Member:
@@ -151,7 +151,7 @@ class Member:
                 link.lose()
 
     async def next_link(self) -> Link:
-        with trio.fail_after(PATIENCE):
+        with trio.fail_after(TEST_TIMEOUT):
             return await self._adopted.receive()
 
     def learn(self, index: int, configuration: Configuration) -> None:
@@ -159,16 +159,21 @@ class Member:
         self.membership = Membership(Index(index), configuration)
         self._told()
 
-    def standpoint(self) -> HandshakeState:
+    def handshake_state(self) -> HandshakeState:
         return HandshakeState(
-            self.id, self.incarnation, 1, self.cluster, self.membership, lambda one: (self.directories.get(one, 0), 0)
+            self.id,
+            self.incarnation,
+            1,
+            self.cluster,
+            self.membership,
+            lambda one: KnownData(self.directories.get(one, 0), 0),
         )
 
     def _count_loss(self) -> None:
         self.losses += 1
 
     async def run(self, join: str = "") -> None:
-        links = Links(self.standpoint, self, join, lambda: self.credentials, self._count_loss)
+        links = Links(self.handshake_state, self, join, lambda: self.credentials, self._count_loss)
         self._told, self.problem_with = links.members_changed, links.problem_with
         await links.run(self.listener)
 
@@ -193,7 +198,7 @@ def configuration(*members: Member, **others: str) -> Configuration:
 @asynccontextmanager
 async def running(*members: Member, **others: str) -> AsyncIterator[trio.Nursery]:
     """Run these members until the block ends. Their configuration also contains `others`."""
-    with trio.fail_after(PATIENCE):
+    with trio.fail_after(TEST_TIMEOUT):
         async with trio.open_nursery() as nursery:
             for one in members:
                 one.learn(0, configuration(*members, **others))
@@ -203,7 +208,7 @@ async def running(*members: Member, **others: str) -> AsyncIterator[trio.Nursery
 
 
 async def until(condition: Callable[[], bool]) -> None:
-    with trio.fail_after(PATIENCE):
+    with trio.fail_after(TEST_TIMEOUT):
         while not condition():
             await trio.sleep(0.01)
 
@@ -336,7 +341,7 @@ async def test_silent_connection_is_closed(journal: Journal, monkeypatch: pytest
 async def test_oldest_silent_connection_is_closed_for_member(monkeypatch: pytest.MonkeyPatch) -> None:
     """A member is accepted at once, however many silent connections there are."""
     monkeypatch.setattr(links, "MAX_PENDING", 2)
-    monkeypatch.setattr(links, "HANDSHAKE_SECONDS", 10 * PATIENCE)
+    monkeypatch.setattr(links, "HANDSHAKE_SECONDS", 10 * TEST_TIMEOUT)
     async with member(ONE) as one, member(TWO) as two:
         strangers = [await dial(two.address) for _ in range(5)]
         async with running(one, two):
@@ -478,7 +483,7 @@ async def test_other_side_dials_if_address_is_wrong(
     typo: str, journal: Journal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The member with the lower id should have dialled. It logs that the address is wrong."""
-    monkeypatch.setattr(links, "TURN_SECONDS", 0.1)
+    monkeypatch.setattr(links, "HIGHER_ID_PAUSE", 0.1)
     async with member(ONE) as one, member(TWO) as two, running(one, two=typo) as nursery:
         await journal.wait_for("no link to member 2 at")
         two.learn(0, configuration(one, two))
@@ -493,7 +498,7 @@ async def test_other_side_dials_if_address_is_wrong(
 
 async def test_simultaneous_dials_result_in_one_link(monkeypatch: pytest.MonkeyPatch) -> None:
     """Both sides keep the same link."""
-    monkeypatch.setattr(links, "TURN_SECONDS", 0.0)
+    monkeypatch.setattr(links, "HIGHER_ID_PAUSE", 0.0)
     async with member(ONE) as one, member(TWO) as two, running(one, two):
         for _ in range(5):
             assert await is_steady(one, two)
@@ -521,7 +526,7 @@ async def test_dial_from_higher_id_is_refused_if_linked() -> None:
 
 
 async def test_dial_from_lower_id_replaces_our_link(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(links, "TURN_SECONDS", 0.0)
+    monkeypatch.setattr(links, "HIGHER_ID_PAUSE", 0.0)
     (listener,) = await trio.open_tcp_listeners(0, host=HOST)
     async with (
         listener,
@@ -542,7 +547,7 @@ async def test_dial_from_lower_id_replaces_our_link(monkeypatch: pytest.MonkeyPa
 
 
 async def test_our_dial_is_dropped_if_lower_id_was_faster(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(links, "TURN_SECONDS", 0.0)
+    monkeypatch.setattr(links, "HIGHER_ID_PAUSE", 0.0)
     (listener,) = await trio.open_tcp_listeners(0, host=HOST)
     async with (
         listener,

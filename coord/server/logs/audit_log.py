@@ -32,7 +32,7 @@ BEHIND_BYTES: Final = 1024 * 1024  # size of the queue from which the main loop 
 EVENT_BYTES: Final = 512  # memory of an event without its request and reply
 WRITE_BYTES: Final = 8 * 1024 * 1024  # length of the lines after which a write begins
 WRITE_PAUSE: Final = 0.05  # seconds for which events are collected
-CLOSE_PATIENCE: Final = 5.0  # seconds that a stopping server waits for the disk
+CLOSE_TIMEOUT: Final = 5.0  # seconds that a stopping server waits for the disk
 
 
 class AuditLog:
@@ -71,7 +71,7 @@ class AuditLog:
 
     def __exit__(self, *_: object) -> None:
         self._closing.set()
-        self._thread.join(CLOSE_PATIENCE)
+        self._thread.join(CLOSE_TIMEOUT)
         if self._thread.is_alive() or self.is_failing:
             log.error("the audit log %s lacks its last records: check its disk", self._path)
 

@@ -21,13 +21,13 @@ from coord.tree.feature_levels import FEATURE_LEVELS
 
 log = logging.getLogger("coord.server")
 
-LOSS = (
+DATA_LOSS_WARNING = (
     "this member may have lost data that it acknowledged: it restores the data from the other members, and has no vote"
     " until then. If most members are gone for good, use `coord recover`; if there never were others, `coord repair`"
 )
 
 
-def tell(event: Event) -> None:
+def log_event(event: Event) -> None:
     """Log an event that needs nothing but a line."""
     match event:
         case FrameTooLong(address, length, limit):
@@ -52,7 +52,7 @@ def tell(event: Event) -> None:
                 limit,
             )
         case SoftQuotaPassed() | WritesRefused() | RunningOut():
-            _tell_alert(event)
+            _log_alert(event)
         case FeatureLevelRaised(level):
             log.info("all members know level %d, which is in force now: %s", level, FEATURE_LEVELS[level].text)
         case SnapshotTaken(index, size):
@@ -80,7 +80,7 @@ def tell(event: Event) -> None:
             if integrity is Integrity.INTACT:
                 log.info("restored all lost data: this member has its vote back")
             else:
-                log.warning("%s", LOSS)
+                log.warning("%s", DATA_LOSS_WARNING)
         case PeerRecovers(term, peer):
             log.warning("member %d has lost data and restores it from this leader, at term %d", peer, term)
         case DiskStalled(term, seconds):
@@ -91,7 +91,7 @@ def tell(event: Event) -> None:
             log.warning("leadership transfer to member %d failed at term %d: still leading", target, term)
 
 
-def _tell_alert(alert: Alert) -> None:
+def _log_alert(alert: Alert) -> None:
     match alert:
         case SoftQuotaPassed(path, what, used, limit):
             log.warning("%s holds %d %s, and the soft limit of its quota is %d", path, used, what, limit)

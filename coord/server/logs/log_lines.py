@@ -25,11 +25,11 @@ MAX_SIMILAR: Final = 30
 """Numbers of equal lines, and of lines with the same format string, that are written in `FOLD_SECONDS`."""
 
 MAX_WAITING_LINES: Final = 1000
-LINE_PATIENCE: Final = 0.02  # seconds that a caller waits until its line is written; less than a heartbeat
-FLUSH_PATIENCE: Final = 1.0  # seconds that an ending process waits for stderr
+LINE_TIMEOUT: Final = 0.02  # seconds that a caller waits until its line is written; less than a heartbeat
+FLUSH_TIMEOUT: Final = 1.0  # seconds that an ending process waits for stderr
 
 
-def log_to_stderr(member: int | None, level: str, log_format: str, reader: int = 0) -> None:
+def log_to_stderr(member: int | None, level: str, log_format: str, reader: int | None = None) -> None:
     """Configure the logging of this process with the settings `id` (None if unknown), `log_level` and `log_format`.
 
     `reader`: number of this reader process; 0 in the member's own process.
@@ -69,11 +69,11 @@ class LineWriter(logging.Handler):
             self._lines.append(self.format(record))
             self._changed.notify_all()
             if not waiting:
-                self._changed.wait_for(lambda: not self._lines, LINE_PATIENCE)
+                self._changed.wait_for(lambda: not self._lines, LINE_TIMEOUT)
 
     def flush(self) -> None:
         with self._changed:
-            self._changed.wait_for(lambda: not self._lines, FLUSH_PATIENCE)
+            self._changed.wait_for(lambda: not self._lines, FLUSH_TIMEOUT)
 
     def _run(self) -> None:
         while True:
@@ -147,7 +147,7 @@ class OneLine(logging.Formatter):
 class JsonLine(logging.Formatter):
     """A formatter for log collectors: one JSON object in ASCII, which includes the traceback."""
 
-    def __init__(self, member: int | None, reader: int = 0) -> None:
+    def __init__(self, member: int | None, reader: int | None = None) -> None:
         super().__init__()
         self._member = member
         self._reader = reader
@@ -160,7 +160,7 @@ class JsonLine(logging.Formatter):
             "logger": record.name,
             "message": bounded(record.getMessage()),
         }
-        if self._reader:
+        if self._reader is not None:
             fields["reader"] = self._reader
         if hasattr(record, "folded"):
             fields["folded"] = record.folded

@@ -13,10 +13,10 @@ class MembershipLog:
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
         self._member = MemberId(settings.id)
-        self._was_told = False
+        self._has_logged = False
         self._was_member = False
 
-    def tell(self, membership: Membership) -> None:
+    def on_membership(self, membership: Membership) -> None:
         """Log the newest configuration. Called at the start and after each change."""
         configuration = membership.configuration
         is_member = self._member in configuration.members
@@ -26,7 +26,7 @@ class MembershipLog:
             log.info("initial configuration: %s", _described(configuration))
         else:
             log.info("configuration %d: %s", membership.index, _described(configuration))
-            if not self._was_told:
+            if not self._has_logged:
                 self._compare(configuration)
         if self._was_member and not is_member:
             log.warning(
@@ -36,7 +36,7 @@ class MembershipLog:
                 self._member,
                 self._member,
             )
-        elif membership.index > BEFORE_FIRST and not is_member and not self._was_told:
+        elif membership.index > BEFORE_FIRST and not is_member and not self._has_logged:
             log.warning(
                 "member %d is not a member according to its log, which may lag: if it does not catch up, it was"
                 " removed: stop it, or run `coord member add %d HOST:PORT` and start it with --join and an empty data"
@@ -44,7 +44,7 @@ class MembershipLog:
                 self._member,
                 self._member,
             )
-        self._was_told = True
+        self._has_logged = True
         self._was_member = is_member
 
     def _compare(self, configuration: Configuration) -> None:

@@ -26,7 +26,7 @@ class Admission:
         """`drop` closes a connection and calls `left`."""
         self._limits = limits
         self._drop = drop
-        self._count = 0
+        self.count = 0
         self._per_address: dict[str, int] = {}
         self._silent: dict[str, OrderedDict[ClientSocket, None]] = {}
         """Connections without a first request by address, oldest first."""
@@ -46,16 +46,16 @@ class Admission:
             if not silent:
                 return f"limits.max_connections_per_address = {limits.max_connections_per_address}"
             self._drop(next(iter(silent)))
-        if self._count >= limits.max_connections:
+        if self.count >= limits.max_connections:
             if not self._ranks:
                 return f"limits.max_connections = {limits.max_connections}"
             busiest = next(iter(self._ranks[-1]))
             self._drop(next(iter(self._silent[busiest])))
         return ""
 
-    def entered(self, client: ClientSocket) -> None:
+    def on_accepted(self, client: ClientSocket) -> None:
         """Count an accepted connection that has sent nothing yet."""
-        self._count += 1
+        self.count += 1
         self._per_address[client.address] = self._per_address.get(client.address, 0) + 1
         silent = self._silent.setdefault(client.address, OrderedDict())
         if len(silent) == len(self._ranks):
@@ -63,13 +63,13 @@ class Admission:
         self._ranks[len(silent)][client.address] = None
         silent[client] = None
 
-    def starts_tls(self, client: ClientSocket) -> None:
+    def on_tls_started(self, client: ClientSocket) -> None:
         """Count a TLS handshake, for which OpenSSL allocates memory."""
         if len(self._handshakes) == MAX_HANDSHAKES:
             self._drop(next(iter(self._handshakes)))
         self._handshakes[client] = None
 
-    def spoke(self, client: ClientSocket) -> None:
+    def on_first_request(self, client: ClientSocket) -> None:
         """Record that a connection's first request is complete. Repeated calls have no effect."""
         self._handshakes.pop(client, None)
         silent = self._silent.get(client.address)
@@ -82,10 +82,10 @@ class Admission:
         if not silent:
             del self._silent[client.address]
 
-    def left(self, client: ClientSocket) -> None:
+    def on_closed(self, client: ClientSocket) -> None:
         """Remove a closed connection from the counts."""
-        self.spoke(client)
-        self._count -= 1
+        self.on_first_request(client)
+        self.count -= 1
         self._per_address[client.address] -= 1
         if not self._per_address[client.address]:
             del self._per_address[client.address]

@@ -1,15 +1,17 @@
-"""Sockets of clients and peers. The hub calls them when they are ready.
+"""One connection to a client or to another member. The hub calls these objects when their sockets are ready.
 
-They read available data and write as much as possible, and buffer a limited amount of output. No method blocks.
+They read the available data, write as much as the kernel accepts, and buffer a limited amount of output. No method
+blocks.
 """
 
+import logging
 import socket
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 from coord.frontend.inputs import Closed, ConnectionId, Received
 from coord.platform.clock import monotonic
@@ -20,33 +22,33 @@ from coord.replica.inputs import FromPeer, Input
 from coord.server.security.tls import TlsConnection
 from coord.transport.authentication import LinkGuard
 from coord.transport.codec import MAX_FRAME_BYTES, decode_frame
+from coord_protocol.address import Address
 from coord_protocol.errors import FrameTooLarge
 from coord_protocol.frames import FrameSplitter
 
-if TYPE_CHECKING:
-    from coord.server.network.hub import SocketHub
+log = logging.getLogger("coord.server")
 
-# Bytes per read. Most requests are far smaller; a client that pipelines requests fills it. Larger values are not faster
-# on loopback (measured).
+# Bytes per read. Most requests are far smaller, but a client that pipelines requests fills a read. Larger values are
+# not faster on loopback (measured).
 READ_BYTES = 64 * 1024
 PEER_READ_BYTES = 256 * 1024
 
-# Bytes that a second of work counts as in a turn. This applies to work whose duration does not depend on the number of
-# bytes: TLS, four-letter words, accepting connections. All of it together thus takes at most 5 ms of a turn
-# (`hub.MAX_TURN_BYTES`), plus one item.
+# The hub limits a turn by bytes (`hub.MAX_TURN_BYTES`). Some work does not depend on a number of bytes: TLS,
+# four-letter words, and accepting connections. One second of such work counts as this many bytes, so the work takes at
+# most 5 ms of a turn, plus one item.
 BYTES_PER_SECOND = 200 * 1024 * 1024
 
-# Bytes that opening or closing a connection counts as in addition: the replica needs 20 µs for it.
+# Additional bytes that opening or closing a connection counts as in a turn, for the 20 µs that the replica needs.
 CONNECTION_BYTES = 4096
 
-# Sent bytes count this many times less than received bytes, because only the kernel processes them.
+# This many sent bytes count as one received byte in a turn, because only the kernel processes sent bytes.
 SENT_PER_RECEIVED = 16
 
 # Number of buffers that one system call accepts: the kernel's limit (IOV_MAX).
 MAX_PIECES = 1024
 
-# Output that may wait for a slow or dead peer before the link is closed. Raft's own window is smaller; this limits the
-# sum.
+# Output that may wait for a slow or dead member before its link is closed. Raft's window for entries is smaller; this
+# limit applies to the sum of all messages.
 MAX_PEER_OUTPUT_BYTES = 64 * 1024 * 1024
 
 
@@ -54,6 +56,16 @@ def work_since(begin: float) -> int:
     """Return the number of bytes that the time since `begin` (monotonic clock) counts as in a turn: see
     `BYTES_PER_SECOND`."""
     return int((monotonic() - begin) * BYTES_PER_SECOND)
+
+
+def receive(sock: socket.socket, size: int) -> bytes | None:
+    """Read up to `size` bytes. Return None if no data is available, and b"" if the connection is closed or broken."""
+    try:
+        return sock.recv(size)
+    except (BlockingIOError, InterruptedError):
+        return None
+    except OSError:
+        return b""
 
 
 class Output:
@@ -130,22 +142,34 @@ def _rest_of(piece: memoryview, sent: int) -> bytes | memoryview:
     return rest if 2 * len(rest) > len(piece.obj) else bytes(rest)  # type: ignore[arg-type]
 
 
+class ClientOwner(Protocol):
+    """The methods of `coord.server.network.clients.ClientSockets` that a client's socket calls."""
+
+    def on_first_bytes(self, client: "ClientSocket", data: bytes, batch: list[Input]) -> int: ...
+
+    def want_write(self, client: "ClientSocket", on: bool) -> None: ...
+
+    def on_drained(self, client: "ClientSocket") -> None: ...
+
+    def drop(self, client: "ClientSocket") -> None: ...
+
+    def lose(self, client: "ClientSocket") -> None: ...
+
+
 class ClientSocket:
     """A client's connection after the hub has accepted it."""
 
     __slots__ = (
-        "_hub",
+        "_owner",
         "address",
-        "closing",
         "first_bytes",
         "id",
+        "is_closing",
         "is_full",
         "is_known",
         "is_paused",
         "is_stopped",
         "output",
-        "receive",
-        "send",
         "socket",
         "tls",
         "tls_setting",
@@ -156,34 +180,34 @@ class ClientSocket:
         sock: socket.socket,
         connection: ConnectionId,
         address: str,
-        hub: "SocketHub",
+        owner: ClientOwner,
         max_output: int,
         tls_setting: str = "",
     ) -> None:
         self.socket = sock
         self.id = connection
         self.address = address
-        self.closing = False
+        """The client's IP address."""
+        self.is_closing = False
+        """Whether the connection is closed as soon as its waiting output is sent."""
         self.is_known = False
-        """Whether the replica knows this connection. It does not before the first request is complete, nor for
-        four-letter words."""
+        """Whether the replica knows this connection. The replica learns of it with the complete first request, and
+        never learns of a connection with a four-letter word."""
         self.first_bytes = b""
-        """The first part of an incomplete first request."""
+        """The received part of an incomplete first request."""
         self.is_full = False
-        """Whether the replica will be notified when the client has read everything that it was sent."""
+        """Whether the replica will be notified when all waiting output is sent."""
         self.is_paused = False
-        """Whether reading stops until then. If the replica itself waits for the notification, the hub continues to
-        read, because pings keep the session alive."""
+        """Whether the hub reads nothing from the client until all waiting output is sent. If only the replica waits
+        (`Replies.full`), the hub continues to read, because pings keep the session alive."""
         self.is_stopped = False
-        """Whether reading stops until the replica has served the requests received so far (`Replies.reading`)."""
+        """Whether the hub reads nothing from the client until the replica has served the requests received so far
+        (`Replies.reading`)."""
         self.tls_setting = tls_setting
-        """The setting that forbids plain text on this port, or ""."""
+        """Name of the setting that forbids plain text on the client's port; "" if plain text is allowed."""
         self.tls: TlsConnection | None = None
-        self.output = Output(sock, max_output, partial(hub.want_write, self))
-        self.receive: Callable[[int], bytes | None] = sock.recv
-        self.send: Callable[[bytes], bool] = self.output.send
-        """Sends data to the client: see `Output.send`."""
-        self._hub = hub
+        self.output = Output(sock, max_output, partial(owner.want_write, self))
+        self._owner = owner
 
     @property
     def is_operator(self) -> bool:
@@ -197,101 +221,127 @@ class ClientSocket:
 
     @property
     def subject(self) -> str:
-        """Subject of the client's certificate, or ""."""
+        """Subject of the client's certificate; "" if the client has presented no certificate."""
         return "" if self.tls is None else self.tls.subject
 
-    def start_tls(self, tls: TlsConnection) -> None:
-        """Use `tls` for all further input and output."""
+    def endpoint(self) -> str:
+        """Return the client's `host:port`, or only the host if the connection is broken."""
+        if self.is_operator:
+            return f"{self.address}:0"  # a Unix socket has no port, and monitoring tools expect one
+        try:
+            return str(Address(*self.socket.getpeername()[:2]))
+        except OSError:
+            return self.address
+
+    def start_tls(self, tls: TlsConnection, received: bytes) -> bool:
+        """Use `tls` for the bytes received so far, and for all further input and output. Return False if the connection
+        must be closed."""
         self.tls = tls
-        self.receive = tls.receive
-        self.send = tls.send
+        return self._decrypt(tls, received) != b""
+
+    def send(self, data: bytes) -> bool:
+        """Send data to the client. Return False if the connection must be closed, as `Output.send` does."""
+        if self.tls is None:
+            return self.output.send(data)
+        encrypted = self.tls.protect_frames(data) if self.is_known else self.tls.protect(data)
+        return encrypted is not None and self.output.send(encrypted)
 
     def close(self) -> None:
         if self.tls is not None and not self.output.size:
             with suppress(OSError):
-                self.socket.send(self.tls.goodbye())
+                self.socket.send(self.tls.shut_down())
         self.output.clear()
         self.socket.close()
 
     def on_readable(self, batch: list[Input]) -> int:
-        begin = 0.0 if self.tls is None else monotonic()
-        try:
-            data = self.receive(READ_BYTES)
-        except (BlockingIOError, InterruptedError):
-            return 0
-        except OSError:
-            data = b""
-        if data is None:
-            return work_since(begin)
-        if not data:
-            begin = begin or monotonic()
-            if self.is_known:
-                batch.append(Closed(self.id))
-            self._hub.drop(self)
-            return CONNECTION_BYTES + work_since(begin)
-        if not self.is_known:
-            return self._hub.introduce(self, data, batch)
-        batch.append(Received(self.id, data))
-        return len(data) + work_since(begin) if begin else len(data)
+        if self.tls is None:
+            return self._on_data(receive(self.socket, READ_BYTES), batch)
+        begin = monotonic()
+        received = receive(self.socket, self.tls.limit_read(READ_BYTES))
+        data = self._decrypt(self.tls, received) if received else received
+        return work_since(begin) + self._on_data(data, batch)
 
     def on_writable(self) -> int:
         before = self.output.sent
         if not self.output.flush():
-            self._hub.lose(self)
+            self._owner.lose(self)
         elif self.output.size:
             pass
-        elif self.closing:
-            self._hub.drop(self)
+        elif self.is_closing:
+            self._owner.drop(self)
         elif self.is_full:
-            self._hub.resume(self)
+            self._owner.on_drained(self)
         return (self.output.sent - before) // SENT_PER_RECEIVED
+
+    def _on_data(self, data: bytes | None, batch: list[Input]) -> int:
+        """Handle the result of a read, which is None without new data and b"" at the end of the connection. Return the
+        number of bytes that this work counts as in the turn."""
+        if data is None:
+            return 0
+        if not data:
+            begin = monotonic()
+            if self.is_known:
+                batch.append(Closed(self.id))
+            self._owner.drop(self)
+            return CONNECTION_BYTES + work_since(begin)
+        if not self.is_known:
+            return self._owner.on_first_bytes(self, data, batch)
+        batch.append(Received(self.id, data))
+        return len(data)
+
+    def _decrypt(self, tls: TlsConnection, received: bytes) -> bytes | None:
+        """Return the result of `TlsConnection.unprotect`, and send what TLS has to answer."""
+        data = tls.unprotect(received)
+        if tls.failure:
+            log.warning("TLS with the client at %s failed: %s", self.address, tls.failure)
+        answer = tls.take_output()
+        return b"" if answer and not self.output.send(answer) else data
+
+
+class PeerOwner(Protocol):
+    """The methods of `coord.server.network.peers.PeerSockets` that a link's socket calls."""
+
+    def want_peer_write(self, peer: "PeerSocket", on: bool) -> None: ...
+
+    def lose_peer(self, peer: "PeerSocket") -> None: ...
+
+    def refuse_peer(self, member: MemberId, reason: str) -> None: ...
 
 
 class PeerSocket:
-    """The link to one member, in both directions, after its handshake."""
+    """The link to one member after its handshake. It carries frames in both directions."""
 
-    def __init__(self, sock: socket.socket, member: MemberId, hub: "PeerHub", guard: LinkGuard | None = None) -> None:
-        """`guard` authenticates the data that is sent and received; None if the link is not protected."""
+    def __init__(self, sock: socket.socket, member: MemberId, owner: PeerOwner, guard: LinkGuard | None = None) -> None:
+        """`guard` authenticates the data that is sent and received. It is None if the link is not protected."""
         self.socket = sock
         self.member = member
-        self.output = Output(sock, MAX_PEER_OUTPUT_BYTES, lambda on: hub.want_peer_write(self, on))
-        self.receive: Callable[[int], bytes | None] = sock.recv
-        self.send: Callable[[bytes], bool] = self.output.send
-        if guard is not None:
-            guard.attach(sock.recv, self.output.send)
-            self.receive, self.send = guard.receive, guard.send
+        self._output = Output(sock, MAX_PEER_OUTPUT_BYTES, partial(owner.want_peer_write, self))
+        self._guard = guard
         self._splitter = FrameSplitter(MAX_FRAME_BYTES)
-        self._hub = hub
+        self._owner = owner
+
+    def send(self, frame: bytes) -> bool:
+        """Send a frame. Return False if the link must be closed, as `Output.send` does."""
+        data = frame if self._guard is None else self._guard.protect(frame)
+        return data is not None and self._output.send(data)
 
     def on_readable(self, batch: list[Input]) -> int:
+        data = receive(self.socket, PEER_READ_BYTES)
         try:
-            data = self.receive(PEER_READ_BYTES)
+            if data and self._guard is not None:
+                data = self._guard.unprotect(data)
             if data is None:
                 return 0
             for frame in self._splitter.feed(data):
                 batch.append(FromPeer(self.member, decode_frame(frame)))
-        except (BlockingIOError, InterruptedError):
-            return 0
-        except OSError:
-            data = b""
         except (FrameTooLarge, MalformedMessage) as error:
-            self._hub.refuse_peer(self.member, str(error))
+            self._owner.refuse_peer(self.member, str(error))
             return 0
         if not data:
-            self._hub.lose_peer(self)
+            self._owner.lose_peer(self)
         return len(data)
 
     def on_writable(self) -> int:
-        if not self.output.flush():
-            self._hub.lose_peer(self)
+        if not self._output.flush():
+            self._owner.lose_peer(self)
         return 0
-
-
-class PeerHub(Protocol):
-    """Methods of the hub that peer sockets use."""
-
-    def want_peer_write(self, peer: PeerSocket, on: bool) -> None: ...
-
-    def lose_peer(self, peer: PeerSocket) -> None: ...
-
-    def refuse_peer(self, member: MemberId, reason: str) -> None: ...

@@ -1,10 +1,19 @@
-"""Processes and sockets of readers. `coord.readers` explains what a reader does.
+"""Processes and sockets of a server with readers. `coord.readers` explains what a reader does.
 
-supervisor   forks the readers, and replaces those that end
-process      the forked process
-hubs         passes the clients' sockets from the member to the readers
-channel      the sockets between the member and one reader
-reporter     sends a reader's statistics to the member
-survey       keeps them in the member, and asks for new ones
-monitor      adds them to the member's own
+In the main process:
+
+supervisor       starts the readers, and replaces those that end
+forking          forks a reader, and cleans up what the child inherits
+main_process     passes the clients' sockets to the readers
+survey           keeps the readers' statistics, and asks for new ones
+totals           adds the readers' statistics to those of the main process
+
+In a reader:
+
+reader_process   receives the clients' sockets, and runs the reader's turns
+reporter         sends the reader's statistics to the main process
+
+In both:
+
+channel          the sockets and messages between the main process and one reader
 """

@@ -13,7 +13,7 @@ from coord.readers.link import MAX_LAG_BYTES
 from coord.readers.messages import Message
 from coord.replica.inputs import Input, Woken
 from coord.server.network.poll import Poll
-from coord.server.network.sockets import PEER_READ_BYTES, READ_BYTES, Output
+from coord.server.network.sockets import PEER_READ_BYTES, READ_BYTES, Output, receive
 from coord_protocol.frames import FrameSplitter
 
 MAX_PACKET_BYTES: Final = 2 * READ_BYTES
@@ -30,7 +30,7 @@ class Passed(msgspec.Struct, frozen=True, array_like=True):
     """Bytes that the member has already read from the socket."""
 
 
-class Spoke(Message, frozen=True):
+class FirstRequest(Message, frozen=True):
     """Tells the member that the first request of a TLS connection is complete (`Admission.spoke`)."""
 
     connection: ConnectionId
@@ -106,12 +106,9 @@ class MessageSocket:
         self._socket.close()
 
     def on_readable(self, batch: list[Input]) -> int:
-        try:
-            data = self._socket.recv(PEER_READ_BYTES)
-        except (BlockingIOError, InterruptedError):
+        data = receive(self._socket, PEER_READ_BYTES)
+        if data is None:
             return 0
-        except OSError:
-            data = b""
         if not data:
             self._on_lost()
         for frame in self._splitter.feed(data):

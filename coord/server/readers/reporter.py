@@ -5,12 +5,12 @@ from collections.abc import Callable, Iterable
 from itertools import islice
 from typing import Final, NamedTuple
 
-from coord.admin.facts import MAX_LISTED, MAX_LISTED_CHARACTERS, ConnectionStatistics
+from coord.admin.statistics import MAX_LISTED, MAX_LISTED_CHARACTERS, ConnectionStatistics
 from coord.frontend.durations import Durations
 from coord.readers.messages import Message, Probe, ToReader
 from coord.readers.reader import Reader
-from coord.server.network.hub import SocketHub
-from coord.server.statistics import connections_of, watched_paths_of
+from coord.server.monitor import connections_of, watched_paths_of
+from coord.server.network.clients import ClientSockets
 from coord.tree.watches import WatchCount, Watches
 
 MAX_COMPARED_PATHS: Final = 2000
@@ -28,7 +28,7 @@ class ResetConnections(Message, frozen=True):
 
 
 class Counters(NamedTuple):
-    """Numbers that never decrease. See `coord.admin.facts.Statistics`."""
+    """Numbers that never decrease. See `coord.admin.statistics.Statistics`."""
 
     received: int = 0
     sent: int = 0
@@ -90,17 +90,17 @@ class Reporter:
                 self.is_due |= type(message) is Probe
                 self._reader.inbox.append(message)
 
-    def take_figures(self, hub: SocketHub) -> Figures:
+    def take_figures(self, sockets: ClientSockets) -> Figures:
         reader, asked, begin = self._reader, self._asked, time.process_time()
         traffic = reader.connections.count_traffic()
         figures = Figures(
             at=reader.connections.now,
             applied_index=reader.machine.applied_index,
-            counters=Counters(*traffic, reader.reads.long_replies, hub.dropped_connections, round(begin * 1000)),
+            counters=Counters(*traffic, reader.reads.long_replies, sockets.dropped_connections, round(begin * 1000)),
             watches=reader.watches.count(),
             latencies=tuple(self._latencies),
             is_answer=asked is not None,
-            lists=self._lists(hub) if asked is not None and asked.with_lists else None,
+            lists=self._lists(sockets) if asked is not None and asked.with_lists else None,
             cost=time.process_time() - begin,
         )
         self._asked, self.is_due = None, False
@@ -110,7 +110,7 @@ class Reporter:
     def _make_due(self) -> None:
         self.is_due = True
 
-    def _lists(self, hub: SocketHub) -> Lists:
+    def _lists(self, sockets: ClientSockets) -> Lists:
         connections, watches = self._reader.connections, self._reader.watches
         paths, characters = [], 0
         for session, path in islice(watched_paths_of(connections, watches), MAX_LISTED + 1):
@@ -118,7 +118,7 @@ class Reporter:
             characters += len(path)
             if characters > MAX_LISTED_CHARACTERS:
                 break
-        clients = islice(connections_of(connections, hub, round(time.time() * 1000)), MAX_LISTED + 1)
+        clients = islice(connections_of(connections, sockets, round(time.time() * 1000)), MAX_LISTED + 1)
         return Lists(tuple(clients), tuple(paths), path_hashes(watches))
 
 

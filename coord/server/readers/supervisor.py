@@ -5,6 +5,7 @@ import mmap
 import os
 import signal
 import warnings
+from collections.abc import Callable
 from contextlib import closing, suppress
 from functools import partial
 from typing import Final
@@ -17,11 +18,14 @@ from coord.readers.member import INSTALLED, ReplicaWithReaders
 from coord.replica.replica import Replica
 from coord.server.configuration.settings import Settings
 from coord.server.network.hub import SocketHub
-from coord.server.process import tune_process
 from coord.server.readers.channel import open_channel
-from coord.server.readers.hubs import MemberHub
-from coord.server.readers.process import fork, serve_clients
-from coord.server.readers.survey import ReaderRecord
+from coord.server.readers.forking import fork
+from coord.server.readers.main_process import MainProcess, RunningReader
+from coord.server.readers.reader_process import serve_clients
+from coord.server.readers.survey import ReaderRecord, Survey
+from coord.server.readers.totals import ReaderTotals
+from coord.server.security.certificates import Certificates
+from coord.server.tuning import tune_process
 
 log = logging.getLogger("coord.server")
 
@@ -31,46 +35,55 @@ MAX_PAUSE: Final = 30.0
 because each fork stops the member for a time that grows with its memory."""
 
 POLL: Final = 0.01  # seconds between two checks whether a reader can be forked, or has ended
-END_PATIENCE: Final = 1.0  # seconds that a stopping member waits for a killed reader
+KILL_TIMEOUT: Final = 1.0  # seconds that a stopping member waits for a killed reader
 
 
-async def supervise(settings: Settings, replica: Replica, hub: SocketHub, task_status: trio.TaskStatus[None]) -> None:
-    """Start the readers, report that, and replace each one that ends. A cancellation kills them."""
-    assert isinstance(replica, ReplicaWithReaders)
-    assert isinstance(hub, MemberHub)
-    if settings.readers >= (cores := usable_cores()):
-        log.warning("%d readers and their member share %d cores: set fewer readers", settings.readers, cores)
-        if has_default_scheduling() and stop_preempting():  # another policy is the operator's decision
-            log.info("the member runs with SCHED_BATCH like its readers, because they share cores")
-    tune_process()  # before the forks: a later collection would write to the shared pages
-    warnings.filterwarnings("ignore", ".*multi-threaded, use of fork", DeprecationWarning)  # see `process`
-    supervisor = _Supervisor(settings, replica, hub)
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(hub.survey.run)
-        for number in range(1, settings.readers + 1):
-            await nursery.start(supervisor.keep_running, number)
-        task_status.started()
+class Supervisor:
+    """Starts the readers of a server, and replaces each reader that ends."""
 
-
-class _Supervisor:
-    def __init__(self, settings: Settings, replica: ReplicaWithReaders, hub: MemberHub) -> None:
+    def __init__(
+        self, settings: Settings, replica: Replica, certificates: Certificates | None, answer: Callable[[bytes], bytes]
+    ) -> None:
+        """`answer` returns the answer to a four-letter word."""
+        assert isinstance(replica, ReplicaWithReaders), "the replica of a server with readers must feed them"
         self._settings = settings
         self._replica = replica
-        self._hub = hub
-        shared = memoryview(mmap.mmap(-1, mmap.PAGESIZE)).cast("q")
+        self._certificates = certificates
+        self._survey = Survey()
+        self.main_process = MainProcess(answer, settings.answered_words, self._survey)
+        """The collaborator for the server's hub."""
+        self.totals = ReaderTotals(replica, self._survey)
+        """The collaborator for the server's monitor."""
+        shared = memoryview(mmap.mmap(-1, mmap.PAGESIZE)).cast("q")  # forked processes share an anonymous mapping
         replica.publish = partial(shared.__setitem__, 0)
         self._published = partial(shared.__getitem__, 0)
         self._restarting = trio.Lock()
 
-    async def keep_running(self, number: int, task_status: trio.TaskStatus[None]) -> None:
+    async def run(self, hub: SocketHub, task_status: trio.TaskStatus[None]) -> None:
+        """Start the readers, call `task_status.started`, and keep the readers running. A cancellation kills them."""
+        count = self._settings.readers
+        if count >= (cores := usable_cores()):
+            log.warning("%d readers and their main process share %d cores: set fewer readers", count, cores)
+            if has_default_scheduling() and stop_preempting():  # any other policy is the operator's decision
+                log.info("the main process runs with SCHED_BATCH like its readers, because they share cores")
+        tune_process()  # before the forks, because a later garbage collection would write to the shared pages
+        warnings.filterwarnings("ignore", ".*multi-threaded, use of fork", DeprecationWarning)  # see `forking`
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._survey.run)
+            for number in range(1, count + 1):
+                await nursery.start(self._keep_running, hub, number)
+            task_status.started()
+
+    async def _keep_running(self, hub: SocketHub, number: int, task_status: trio.TaskStatus[None]) -> None:
+        """Run one process after the other as the reader with this number."""
         task_status.started()  # the first fork follows without a checkpoint, so it precedes the first client
         record = ReaderRecord(number, self._replica)
-        self._hub.survey.records.append(record)
+        self._survey.records.append(record)
         pause = FIRST_PAUSE
         while True:
             begin = trio.current_time()
             try:
-                reason = await self._run(number, record)
+                reason = await self._run_reader(hub, record)
             except OSError as error:
                 reason = f"{error}; check the limits for memory, processes and open files, or set fewer readers"
             record.restarts += reason != INSTALLED
@@ -83,19 +96,21 @@ class _Supervisor:
                 await trio.sleep(FIRST_PAUSE)
             pause = min(2 * pause, MAX_PAUSE)
 
-    async def _run(self, number: int, record: ReaderRecord) -> str:
+    async def _run_reader(self, hub: SocketHub, record: ReaderRecord) -> str:
         """Run one reader until it ends, and return the reason. Raises `OSError` if it cannot be started."""
-        settings, replica, hub = self._settings, self._replica, self._hub
+        settings, replica, number = self._settings, self._replica, record.number
         while not replica.can_attach:
             await trio.sleep(POLL)
         ours, theirs = open_channel()
         on_closed, reasons = trio.open_memory_channel[str](1)
-        link = hub.add_reader(ours, record, on_closed.send_nowait)
+        link = RunningReader(self.main_process, hub, ours, record, on_closed.send_nowait).link
         pid = 0
         try:
             with closing(theirs):
                 start = replica.attach(link)
-                main = partial(serve_clients, settings, start, replica.machine, hub, theirs, self._published)
+                main = partial(
+                    serve_clients, settings.limits, self._certificates, start, replica.machine, theirs, self._published
+                )
                 pid = record.pid = fork(settings, number, theirs, main)
             log.info("reader %d runs as process %d, from index %d", number, pid, replica.machine.applied_index)
             reason = await reasons.receive()
@@ -104,7 +119,7 @@ class _Supervisor:
         finally:
             link.close("")
             if pid:
-                with trio.move_on_after(END_PATIENCE, shield=True):
+                with trio.move_on_after(KILL_TIMEOUT, shield=True):
                     await _kill(pid)
 
 

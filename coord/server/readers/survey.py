@@ -10,7 +10,7 @@ from typing import Final, NamedTuple, NoReturn
 
 import trio
 
-from coord.admin.facts import REUSED
+from coord.admin.statistics import CACHE_FACTOR
 from coord.readers.link import PROBE_INTERVAL, ReaderLink
 from coord.replica.replica import Replica
 from coord.server.readers.reporter import AskFigures, Counters, Figures, Lists, ResetConnections
@@ -20,12 +20,12 @@ _WITH_LISTS: Final = frozenset({"stat", "cons", "dump", "wchs", "wchc", "wchp"})
 SURVEYED: Final = _WITH_LISTS | {"srvr", "mntr", "srst", "crst"}
 """Words that wait for a round."""
 
-PATIENCE: Final = 0.5
+ANSWER_TIMEOUT: Final = 0.5
 """Seconds that a round waits for a reader. Later rounds do not wait for it until it has answered."""
 
 MIN_PAUSE: Final = 0.02
 MAX_PAUSE: Final = 0.5
-"""Seconds between two rounds: `REUSED` times the readers' work, within these limits."""
+"""Seconds between two rounds: `CACHE_FACTOR` times the readers' work, within these limits."""
 
 MAX_ANSWERING: Final = 0.005  # seconds of answers after which the main loop runs again
 
@@ -91,7 +91,8 @@ class ReaderRecord:
 
     def on_ended(self) -> None:
         """Keep the counters of the process that has ended, and forget the rest."""
-        self._of_ended = self.counters
+        counters, clients = self.counters, 0 if self.running is None else len(self.running.clients)
+        self._of_ended = counters._replace(dropped_connections=counters.dropped_connections + clients)
         self.figures, self.lists = Figures(self.figures.at), Lists()
         self.running = self.pid = None
         self._end_question()
@@ -101,7 +102,7 @@ class ReaderRecord:
         if self.running is not None and self._answered is None:
             answered = self._answered = trio.Event()
             self.running.send(AskFigures(with_lists).encode())
-            with trio.move_on_after(PATIENCE):
+            with trio.move_on_after(ANSWER_TIMEOUT):
                 await answered.wait()
         if self._answered is not None:
             self.lists = Lists()
@@ -148,7 +149,7 @@ class Survey:
             self._is_reset = False
             cost = sum(record.cost for record in self.records)
             await self._answer(keys)
-            await trio.sleep(min(max(REUSED * cost, MIN_PAUSE), MAX_PAUSE))
+            await trio.sleep(min(max(CACHE_FACTOR * cost, MIN_PAUSE), MAX_PAUSE))
 
     async def _answer(self, keys: list[Hashable]) -> None:
         begin = trio.current_time()

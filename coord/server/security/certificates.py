@@ -20,10 +20,10 @@ log = logging.getLogger("coord.server")
 
 T = TypeVar("T")
 
-LOOK_AGAIN: Final = 2.0  # seconds between two looks at the files
+CHECK_INTERVAL: Final = 2.0  # seconds between two looks at the files
 
 
-class Renewed(Generic[T]):
+class Reloadable(Generic[T]):
     """A value that is read from files, and read again when one of them changes."""
 
     def __init__(self, what: str, files: Sequence[Path | None], read: Callable[[], T]) -> None:
@@ -32,28 +32,28 @@ class Renewed(Generic[T]):
         self._files = files
         self._read = read
         self._seen = self._state()
-        self._trouble = ""
+        self._last_error = ""
         """Error of the last attempt to read changed files. It was logged."""
         self._requested = trio.Event()
         self.value = read()
         """Current value, for new connections."""
 
-    async def keep_up(self) -> NoReturn:
+    async def watch_files(self) -> NoReturn:
         """Check the files periodically and read them again when they change. Runs until cancelled."""
         self._requested = trio.Event()  # in a forked reader, a task of the member waits for the old one
         while True:
-            with trio.move_on_after(LOOK_AGAIN):
+            with trio.move_on_after(CHECK_INTERVAL):
                 await self._requested.wait()
                 self._requested = trio.Event()
-                self._seen, self._trouble = [], ""
-            await trio.to_thread.run_sync(self._look)
+                self._seen, self._last_error = [], ""
+            await trio.to_thread.run_sync(self._check_files)
 
     def reload(self) -> None:
-        """Make `keep_up` treat the files as changed, at once."""
+        """Make `watch_files` treat the files as changed, at once."""
         if any(self._files):
             self._requested.set()
 
-    def _look(self) -> None:
+    def _check_files(self) -> None:
         state = self._state()  # before reading, so that a change while reading is noticed the next time
         if state == self._seen:
             return
@@ -61,31 +61,25 @@ class Renewed(Generic[T]):
             self.value = self._read()
         except ConfigError as error:
             # The files are read again next time, as the error may be temporary, such as a lack of file descriptors.
-            if str(error) != self._trouble:
+            if str(error) != self._last_error:
                 log.error("%s have changed, and cannot be used; the earlier ones stay in use: %s", self._what, error)
-            self._trouble = str(error)
+            self._last_error = str(error)
         else:
-            self._seen, self._trouble = state, ""
+            self._seen, self._last_error = state, ""
             log.info("%s have changed, and are in use for new connections", self._what)
 
     def _state(self) -> list[tuple[int, ...]]:
         return [_state_of(file) for file in self._files]
 
 
-class Certificates:
-    """The server's TLS context for clients."""
+Certificates = Reloadable[ssl.SSLContext]
+"""The server's TLS context for clients."""
 
-    def __init__(self, settings: TlsSettings) -> None:
-        """Raises `ConfigError`, which names the file."""
-        files = settings.cert, settings.key, settings.ca
-        self._renewed = Renewed("the certificates for clients", files, partial(context_of, settings))
-        self.keep_up = self._renewed.keep_up
-        self.reload = self._renewed.reload
 
-    @property
-    def context(self) -> ssl.SSLContext:
-        """TLS context for new connections."""
-        return self._renewed.value
+def load_certificates(settings: TlsSettings) -> Certificates:
+    """Read the certificates for clients. Raises `ConfigError`, which names the unusable file."""
+    files = settings.cert, settings.key, settings.ca
+    return Reloadable("the certificates for clients", files, partial(context_of, settings))
 
 
 def context_of(

@@ -4,12 +4,11 @@ settings."""
 import ipaddress
 import logging
 import ssl
-from collections.abc import Callable
 from functools import partial
 from typing import Final
 
 from coord.server.configuration.settings import ConfigError, Settings
-from coord.server.security.certificates import Renewed, context_of
+from coord.server.security.certificates import Reloadable, context_of
 from coord.server.security.tls import TlsConnection
 from coord.transport.authentication import key_of
 from coord.transport.credentials import Credentials, StartTls
@@ -22,11 +21,11 @@ MIN_SECRET_LENGTH: Final = 16
 short secrets are refused."""
 
 
-def credentials_of(settings: Settings) -> Renewed[Credentials]:
+def credentials_of(settings: Settings) -> Reloadable[Credentials]:
     """Read the credentials. Raises `ConfigError`, which names the unusable file."""
     tls = settings.peer_tls
     files = settings.peer_secret_file, tls.ca, tls.cert, tls.key
-    return Renewed("the credentials for other members", files, partial(_read, settings))
+    return Reloadable("the credentials for other members", files, partial(_read, settings))
 
 
 def warn_if_open(address: Address, credentials: Credentials) -> None:
@@ -69,11 +68,7 @@ def _tls(settings: Settings) -> StartTls:
     acceptors = context_of(settings.peer_tls, "peer_tls")
     diallers = context_of(settings.peer_tls, "peer_tls", ssl.PROTOCOL_TLS_CLIENT)
 
-    def start(is_acceptor: bool, send: Callable[[bytes], bool], complain: Callable[[str], None]) -> TlsConnection:
-        return TlsConnection(acceptors if is_acceptor else diallers, _receive, send, complain, is_server=is_acceptor)
+    def start(is_acceptor: bool) -> TlsConnection:
+        return TlsConnection(acceptors if is_acceptor else diallers, is_server=is_acceptor)
 
     return start
-
-
-def _receive(size: int) -> bytes:
-    raise AssertionError("the hub attaches its socket before it reads")

@@ -1,7 +1,7 @@
 """Data about a server for monitoring and administration.
 
 The same data is returned as text by the four-letter words (`four_letter_words.py`) and as JSON over HTTP
-(`commands.py`), and as metrics (`metrics.py`). A `FactsSource` provides it.
+(`commands.py`), and as metrics (`metrics.py`). A `StatisticsSource` provides it.
 
 Answers are created in the server's main loop, and any client that can connect may request them. So their cost is
 limited:
@@ -9,11 +9,11 @@ limited:
   lists    of connections, sessions, watches and ephemeral znodes contain only the first `MAX_LISTED` items, and a note
            if there are more. They are iterators, so commands that do not use them have no cost.
   sums     over all connections, which are part of the status, and complete answers are cached for a short time
-           (`Recent`).
+           (`AnswerCache`).
 """
 
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from time import perf_counter
 from typing import Any, Protocol, TypeVar
@@ -22,7 +22,7 @@ from coord.frontend.durations import Durations
 from coord.frontend.visibility import Viewer
 from coord.tree.watches import WatchCount
 from coord.version import __version__
-from coord_protocol.status import DurationStatistics, Part, ServerStatus
+from coord_protocol.status import DurationStatistics, Part, RequestCounts, ServerStatus
 
 T = TypeVar("T")
 K = TypeVar("K")
@@ -35,10 +35,13 @@ have no date, but a parser may expect one."""
 NOT_SERVING = "This ZooKeeper instance is not currently serving requests"
 """Answer to commands that need a leader while none is known. Monitoring tools compare with exactly this text."""
 
+ABSENT = -1
+"""ZooKeeper's value for a port or a time that does not exist."""
+
 MAX_LISTED = 500  # connections take up to 5 ms, all other lists less (measured)
 MAX_LISTED_CHARACTERS = 1024 * 1024  # total length of listed paths; a single path may be as long
 
-REUSED = 20
+CACHE_FACTOR = 20
 """An answer is cached for this many times as long as it took to create it, so that continuous requests use at most a
 twentieth of the server's time."""
 
@@ -68,8 +71,8 @@ def first_paths(paths: Iterable[tuple[int, str]], viewer: Viewer) -> tuple[list[
     return shown, has_more or viewer.is_spent
 
 
-class Recent:
-    """A cache of answers, each kept for `REUSED` times as long as it took to create. A small server answers in
+class AnswerCache:
+    """A cache of answers, each kept for `CACHE_FACTOR` times as long as it took to create. A small server answers in
     microseconds, so its answers are always up to date."""
 
     def __init__(self) -> None:
@@ -84,7 +87,7 @@ class Recent:
             return answer  # type: ignore[no-any-return]
         made = make()
         end = perf_counter()
-        answers[name] = made, end + REUSED * (end - begin)  # has no effect if `make` has called `clear`
+        answers[name] = made, end + CACHE_FACTOR * (end - begin)  # has no effect if `make` has called `clear`
         return made
 
     def clear(self) -> None:
@@ -161,8 +164,8 @@ class Directories:
 
     log_bytes: int = 0
     snapshot_bytes: int = 0
-    snapshot_at: int = -1
-    """Time at which the newest snapshot was finished, in seconds since 1970; -1 if there is none."""
+    snapshot_at: int = ABSENT
+    """Time at which the newest snapshot was finished, in seconds since 1970; `ABSENT` without a snapshot."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -170,8 +173,8 @@ class ZooKeeperSettings:
     """The server's settings that have an equivalent in ZooKeeper."""
 
     client_port: int
-    tls_port: int = -1
-    """Port for TLS only; -1 if there is none. `client_port` may accept TLS as well."""
+    tls_port: int = ABSENT
+    """Port that accepts only TLS, or `ABSENT`. `client_port` may accept TLS as well."""
 
     peer_port: int
     """Port for all connections between members; 0 in a cluster of one."""
@@ -191,19 +194,35 @@ class ZooKeeperSettings:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Statistics:
-    """The status of a server, and further data."""
+class ClientStatistics:
+    """The clients of a server and what they own. Each list is an iterator that can be read only once."""
 
-    status: ServerStatus
-    configuration: ZooKeeperSettings
-    mode: Mode | None
-    """None if the server knows no leader and serves no clients."""
+    connection_count: int
+    """Number of open connections. Unlike `ServerStatus.connections`, it includes connections without a complete
+    request."""
 
-    leading: Leading | None = None
-    """Set only with `Mode.LEADER`."""
+    connections: Iterable[ConnectionStatistics]
 
-    membership: str
-    """Members in the format of /zookeeper/config."""
+    sessions: Iterable[SessionStatistics]
+    """All sessions of the cluster."""
+
+    ephemeral_paths: Iterable[tuple[int, str]]
+    """Pairs of the id of a session or lease and a path that it owns, grouped by owner."""
+
+    count_watches: Callable[[], WatchCount]
+
+    watched_paths: Iterable[tuple[int, str]]
+    """Pairs of a session id and a path that the session watches, grouped by session. Several watches of a session on
+    the same path are listed once."""
+
+    anonymous: Viewer
+    """Decides which ephemeral and watched paths a client without credentials may see."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Resources:
+    """The server's use of disk, memory and file descriptors. Expensive measurements are functions, so that only the
+    commands that show them pay for them."""
 
     directories: Callable[[], Directories]
     """Measures disk usage, which accesses the file system."""
@@ -211,86 +230,138 @@ class Statistics:
     approximate_data_size: Callable[[], int]
     """Returns the approximate number of bytes of all paths and data, based on a sample."""
 
-    ephemeral_paths: Iterable[tuple[int, str]]
-    """Each path with the session or lease that owns it, grouped by owner."""
-
-    count_watches: Callable[[], WatchCount]
-    watched_paths: Iterable[tuple[int, str]]
-    """Each path with a session that watches it, grouped by session. Several watches of a session on the same path are
-    listed once."""
-
-    stranger: Viewer
-    """Tells which of these paths a client without credentials may see."""
-
-    sessions: Iterable[SessionStatistics]
-    running_out: int
-    """Number of znodes that have used up half of a counter's range (`coord.tree.znode.NEAR_OVERFLOW`)."""
-
-    long_replies: int
-    """Number of replies that were longer than ZooKeeper's clients accept by default."""
-
-    connection_count: int
-    """Number of open connections, including those without a complete request."""
-
-    connections: Iterable[ConnectionStatistics]
-
-    rejected_connections: int
-    """Number of connections closed at once because of a limit."""
-
-    dropped_connections: int
-    """Number of connections that this server closed later, because the client read too slowly or the connection
-    broke."""
-
-    received: int
-    sent: int
-    writes: DurationStatistics
-    """`requests` and `latency` of the status, but counted since the last `srst`."""
-
     open_file_descriptors: Callable[[], int]
-    """Returns the number of open descriptors. This may list a directory."""
+    """Returns the number of open file descriptors. This may list a directory."""
 
     max_file_descriptors: int
+    """Limit of open file descriptors, or `coord.platform.descriptors.UNLIMITED`."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Totals:
+    """Counters since the start of the server. `srst` does not reset them."""
+
+    started_ms: int = 0
+    """Wall-clock time of the server's start, in ms."""
+
+    rejected_connections: int = 0
+    """Number of connections that were closed at once because of a limit."""
+
+    dropped_connections: int = 0
+    """Number of accepted connections that the server closed because the client read too slowly or the connection
+    broke."""
+
+    long_replies: int = 0
+    """Number of replies that were longer than ZooKeeper's clients accept by default."""
+
+    leader_searches: int = 0
+    """Number of periods without a known leader, including the current one."""
+
+    expired_sessions: int = 0
+    expired_leases: int = 0
+
+    lost_audit_records: int = 0
+    """Number of records that the audit log dropped because its disk was too slow or full."""
 
     durations: Mapping[str, Durations]
     """Measured durations, by ZooKeeper's names for them."""
 
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Health:
+    """Conditions that need an operator's attention."""
+
     why_not_ready: str = ""
-    """Reason why clients should use another server; "" if this one is ready."""
+    """Reason why clients should use another server; "" if this server is ready."""
 
-    started_ms: int = 0
-    """Wall-clock time of the start. The following numbers count from then."""
-
-    leader_searches: int = 0
-    expired_sessions: int = 0
-    expired_leases: int = 0
-    lost_audit_records: int = 0
-    is_audit_failing: bool = False
     is_disk_full: bool = False
+
+    is_audit_failing: bool = False
+    """Whether the last write to the audit log failed."""
+
+    znodes_near_overflow: int = 0
+    """Number of znodes that have used up half of a counter's range (`coord.tree.znode.NEAR_OVERFLOW`)."""
+
+
+@dataclass(frozen=True, slots=True)
+class Baseline:
+    """The status's counters at the last `srst`. The status itself is never reset, because `coord status` and
+    `coord top` compute rates from it."""
+
+    requests: RequestCounts
+    latency: DurationStatistics
+
+
+NEVER_RESET = Baseline(RequestCounts(received=0, sent=0, outstanding=0), DurationStatistics())
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Statistics:
+    """The status that clients can request, and the additional data that only monitoring tools get."""
+
+    status: ServerStatus
+    baseline: Baseline = NEVER_RESET
+    configuration: ZooKeeperSettings
+
+    mode: Mode | None
+    """The server's role in ZooKeeper's terms; None if the server knows no leader and serves no clients."""
+
+    leading: Leading | None = None
+    """Set only with `Mode.LEADER`."""
+
+    membership: str
+    """The cluster's members in the format of /zookeeper/config."""
+
+    clients: ClientStatistics
+    resources: Resources
+    totals: Totals
+    health: Health
+
+    @property
+    def received(self) -> int:
+        """Number of requests since the last `srst`."""
+        return self.status.requests.received - self.baseline.requests.received
+
+    @property
+    def sent(self) -> int:
+        """Number of replies and watch events since the last `srst`."""
+        return self.status.requests.sent - self.baseline.requests.sent
+
+    @property
+    def writes(self) -> DurationStatistics:
+        """Latency of the writes since the last `srst`."""
+        writes, before = self.status.latency, self.baseline.latency
+        if writes.samples == before.samples:
+            return DurationStatistics()
+        return replace(writes, samples=writes.samples - before.samples, total_ms=writes.total_ms - before.total_ms)
 
     @property
     def voters(self) -> int:
+        """Number of voters in the cluster."""
         return sum(member.part is Part.VOTER for member in self.status.members.values())
 
 
-class FactsSource(Protocol):
-    """Provides the data of a server. Its methods are called in the server's main loop, so they must be fast."""
+class StatisticsSource(Protocol):
+    """Provides the statistics of a server. The methods block the server's main loop, so they must be fast."""
 
     @property
-    def recent(self) -> Recent:
-        """Cache of answers. It is cleared by `restart_statistics` and `restart_connections`."""
+    def cache(self) -> AnswerCache:
+        """Cache of complete answers. `reset_statistics` and `reset_connection_counters` clear it."""
         ...
 
     async def refresh(self, word: str) -> None:
-        """Wait until `look` has the readers' current data for this four-letter word, if it needs any."""
+        """Wait until the reader processes have reported the data that this four-letter word needs, if it needs any."""
         ...
 
-    def look(self) -> Statistics: ...
+    def collect(self) -> Statistics:
+        """Return the current statistics."""
+        ...
 
-    def restart_statistics(self) -> None:
+    def reset_statistics(self) -> None:
         """Reset the server's counters (`srst`)."""
         ...
 
-    def restart_connections(self) -> None:
+    def reset_connection_counters(self) -> None:
         """Reset the counters of requests and replies of all connections (`crst`)."""
         ...
 

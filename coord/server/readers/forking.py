@@ -10,31 +10,21 @@ with `os._exit`.
 import gc
 import logging
 import os
-import secrets
 import signal
 import threading
-import time
 from collections.abc import Awaitable, Callable
 from typing import Final, NoReturn
 
 import trio
 
-from coord.platform.clock import monotonic
 from coord.platform.descriptors import close_all_but
 from coord.platform.process import die_first_without_memory, die_with_parent, set_name, stop_preempting
-from coord.readers.reader import Reader, Start
 from coord.server.configuration.settings import Settings
-from coord.server.logs.event_lines import tell
 from coord.server.logs.log_lines import log_to_stderr
 from coord.server.readers.channel import End
-from coord.server.readers.hubs import MemberHub, MemberLost, ReaderHub
-from coord.server.readers.reporter import Reporter
-from coord.tree.machine import Machine
+from coord.server.readers.reader_process import MainProcessLost
 
 log = logging.getLogger("coord.server")
-
-MAX_UNSENT_BYTES: Final = 1024 * 1024
-"""Output for the member above which nothing is read from clients."""
 
 _SIGNALS: Final = {signal.SIGTERM: signal.SIG_DFL, signal.SIGINT: signal.SIG_IGN, signal.SIGHUP: signal.SIG_IGN}
 """A terminal sends the last two to the member as well, which handles them."""
@@ -42,18 +32,18 @@ _SIGNALS: Final = {signal.SIGTERM: signal.SIG_DFL, signal.SIGINT: signal.SIG_IGN
 
 def fork(settings: Settings, number: int, end: End, main: Callable[[], Awaitable[None]]) -> int:
     """Start a process that keeps only the sockets of `end` and runs `main`. Return its id. Raises `OSError`."""
-    member = os.getpid()
+    parent = os.getpid()
     blocked = signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)  # the child must not run the member's handlers
     try:
         pid = os.fork()
         if not pid:
-            _run_child(settings, number, member, end, main)
+            _run_child(settings, number, parent, end, main)
     finally:
         signal.pthread_sigmask(signal.SIG_SETMASK, blocked)
     return pid
 
 
-def _run_child(settings: Settings, number: int, member: int, end: End, main: Callable[[], Awaitable[None]]) -> NoReturn:
+def _run_child(settings: Settings, number: int, parent: int, end: End, main: Callable[[], Awaitable[None]]) -> NoReturn:
     try:
         gc.freeze()
         die_with_parent()  # also ends a reader that hangs
@@ -67,7 +57,7 @@ def _run_child(settings: Settings, number: int, member: int, end: End, main: Cal
         stop_preempting()  # it then finds more requests in each turn, and cannot starve its member
         logging.root.handlers.clear()
         log_to_stderr(settings.id, settings.log_level, settings.log_format, number)
-        if os.getppid() == member:
+        if os.getppid() == parent:
             thread = threading.Thread(target=_run_loop, args=[main])  # this thread is inside the member's `trio.run`
             thread.start()
             thread.join()
@@ -78,30 +68,7 @@ def _run_child(settings: Settings, number: int, member: int, end: End, main: Cal
 def _run_loop(main: Callable[[], Awaitable[None]]) -> None:
     try:
         trio.run(main)
-    except* MemberLost:
+    except* MainProcessLost:
         pass
     except* Exception:
         log.critical("exiting after an unexpected error; please report this", exc_info=True)
-
-
-async def serve_clients(
-    settings: Settings, start: Start, machine: Machine, member: MemberHub, end: End, published: Callable[[], int]
-) -> None:
-    """Run the turns of a reader until `MemberLost` is raised."""
-    reader = Reader(start, machine, monotonic(), published, secrets.token_bytes, tell, time.perf_counter)
-    reporter = Reporter(reader)
-    hub = ReaderHub(settings.limits, member, end, reporter.receive)
-    output = hub.messages.output
-    async with trio.open_nursery() as nursery:
-        if hub.certificates is not None:
-            nursery.start_soon(hub.certificates.keep_up)
-        while True:
-            take_clients = not reader.is_congested and output.size <= MAX_UNSENT_BYTES
-            inputs = await hub.gather(reader.next_deadline(), take_clients)
-            replies = reader.turn(inputs, monotonic())
-            if reporter.is_due:
-                reader.outbox.insert(0, reporter.take_figures(hub).encode())
-            if reader.outbox:
-                hub.messages.send(b"".join(reader.outbox))
-                reader.outbox.clear()
-            hub.reply(replies)

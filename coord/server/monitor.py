@@ -6,18 +6,26 @@ request.
 
 import os
 import time
-from collections.abc import Callable, Iterator
-from dataclasses import replace
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Protocol
 
 from coord.admin.directories import measure
-from coord.admin.facts import (
+from coord.admin.statistics import (
+    ABSENT,
+    NEVER_RESET,
+    AnswerCache,
+    Baseline,
+    ClientStatistics,
     ConnectionStatistics,
     Directories,
+    Health,
     Leading,
     Mode,
-    Recent,
+    Resources,
     SessionStatistics,
     Statistics,
+    Totals,
     ZooKeeperSettings,
 )
 from coord.frontend.connection import Connection
@@ -31,13 +39,14 @@ from coord.replica.events import Event
 from coord.replica.replica import Replica
 from coord.server.configuration.settings import BACKLOG, Settings
 from coord.server.logs.audit_log import AuditLog
-from coord.server.network.hub import PATIENCE, SocketHub
+from coord.server.network.clients import IDLE_TIMEOUT, ClientSockets
+from coord.server.network.hub import SocketHub
 from coord.storage.snapshot_files import SNAPSHOTS_NAME
 from coord.storage.snapshot_format import name_of
 from coord.tree.leases import End, EndedLease
 from coord.tree.tree import CONFIG_PATH
 from coord.tree.watches import Watches
-from coord_protocol.status import DurationStatistics, RequestCounts, Role, ServerStatus
+from coord_protocol.status import Role, ServerStatus
 
 MAX_SYNCED_LAG = 10_000
 """Committed entries that a synced member may lack. Under load, the slower follower always lacks the newest batch."""
@@ -51,26 +60,44 @@ _NOT_READY = {
 }
 
 
+class ReaderShare(Protocol):
+    """The part of the statistics that comes from reader processes: `coord.server.readers.totals.ReaderTotals`. A server
+    without readers does not load that module."""
+
+    async def refresh(self, word: str) -> None: ...
+
+    def add_to_status(self, own: ServerStatus) -> ServerStatus: ...
+
+    def add_to_statistics(self, own: Statistics) -> Statistics: ...
+
+    def reset_connection_counters(self) -> None: ...
+
+
 class Monitor:
-    """Implements `coord.admin.facts.FactsSource`."""
+    """Collects the statistics of a server. Implements `coord.admin.statistics.StatisticsSource`."""
 
     def __init__(
-        self, settings: Settings, directory: str, replica: Replica, hub: Callable[[], SocketHub], audit: AuditLog | None
+        self,
+        settings: Settings,
+        directory: Path | None,
+        replica: Replica,
+        hub: SocketHub,
+        audit: AuditLog | None,
+        readers: ReaderShare | None,
     ) -> None:
-        """`directory`: path of the data directory; "" if the files are in memory. `hub` is a function because the hub
-        is created after the monitor."""
+        """`directory` is the data directory, or None if the server's files are in memory."""
         self._configuration = _configuration(settings, directory)
         self._replica = replica
         self._hub = hub
-        # Values at the last `srst`:
-        self._requests_before = RequestCounts(received=0, sent=0, outstanding=0)
-        self._writes_before = DurationStatistics()
-        self.recent = Recent()
-        self.started_ms = _ms(time.time())
         self._audit = audit
+        self._readers = readers
+        self._baseline = NEVER_RESET
+        self.cache = AnswerCache()
+        self.started_ms = _ms(time.time())
         self._elections = Durations()
+        """Lengths of the past periods without a known leader."""
         self._searching_since: float | None = replica.now
-        """Time since when no leader is known; None while there is one."""
+        """Time since which no leader is known; None while a leader is known."""
         self._expired = {"session": 0, "lease": 0}
 
     def on_event(self, event: Event) -> None:
@@ -88,71 +115,77 @@ class Monitor:
         self._expired[ended.lease.kind] += ended.how is End.EXPIRED
 
     async def refresh(self, word: str) -> None:
-        """Return at once: a server without readers has all data in this process."""
+        if self._readers is not None:
+            await self._readers.refresh(word)
 
-    def look(self) -> Statistics:
-        replica, hub = self._replica, self._hub()
+    def collect(self) -> Statistics:
+        replica = self._replica
         machine = replica.machine
-        status = self.recent.get("status", self._status)
-        return Statistics(
+        status = self.cache.get("status", self._status)
+        own = Statistics(
             status=status,
+            baseline=self._baseline,
             configuration=self._configuration,
             mode=_mode(status, replica.requests.read_only.is_on),
             leading=_leading(replica),
             membership=(machine.znodes[CONFIG_PATH].data or b"").decode(),
-            directories=self._directories,
-            approximate_data_size=machine.tree.data_bytes,
-            ephemeral_paths=((lease.id, path) for lease in machine.leases.table.values() for path in lease.znodes),
-            count_watches=replica.watches.count,
-            watched_paths=watched_paths_of(replica.connections, replica.watches),
-            stranger=Viewer(machine.znodes),
-            sessions=_sessions(replica),
-            running_out=len(machine.tree.near_overflow),
+            clients=_clients(replica, self._hub.clients),
+            resources=Resources(
+                directories=self._directories,
+                approximate_data_size=machine.tree.data_bytes,
+                open_file_descriptors=open_file_descriptors,
+                max_file_descriptors=max_file_descriptors(),
+            ),
+            totals=self._totals(),
+            health=Health(
+                why_not_ready=why_not_ready(replica),
+                is_disk_full=not replica.background.disk_space.has_room,
+                is_audit_failing=self._audit is not None and self._audit.is_failing,
+                znodes_near_overflow=len(machine.tree.near_overflow),
+            ),
+        )
+        return own if self._readers is None else self._readers.add_to_statistics(own)
+
+    def reset_statistics(self) -> None:
+        status = self._status()
+        self._baseline = Baseline(status.requests, status.latency)
+        self._replica.requests.replies.latency.forget_extremes()
+        self.cache.clear()
+
+    def reset_connection_counters(self) -> None:
+        self._replica.connections.restart_counts()
+        self.cache.clear()
+        if self._readers is not None:
+            self._readers.reset_connection_counters()
+
+    def _status(self) -> ServerStatus:
+        own = self._replica.status()
+        return own if self._readers is None else self._readers.add_to_status(own)
+
+    def _totals(self) -> Totals:
+        replica = self._replica
+        return Totals(
+            started_ms=self.started_ms,
+            rejected_connections=self._hub.acceptor.refused_connections,
+            dropped_connections=self._hub.clients.dropped_connections,
             long_replies=replica.reads.long_replies,
-            connection_count=hub.connections,
-            connections=connections_of(replica.connections, hub, replica.wall_ms),
-            rejected_connections=hub.refused_connections,
-            dropped_connections=hub.dropped_connections,
-            received=status.requests.received - self._requests_before.received,
-            sent=status.requests.sent - self._requests_before.sent,
-            writes=_difference(status.latency, self._writes_before),
-            open_file_descriptors=open_file_descriptors,
-            max_file_descriptors=max_file_descriptors(),
+            leader_searches=self._elections.count + (self._searching_since is not None),
+            expired_sessions=self._expired["session"],
+            expired_leases=self._expired["lease"],
+            lost_audit_records=0 if self._audit is None else self._audit.lost,
             durations={
                 "updatelatency": replica.requests.replies.latency,
                 "fsynctime": replica.log_writes,
                 "snapshottime": replica.snapshots.durations,
                 "election_time": self._elections,
             },
-            why_not_ready=why_not_ready(replica),
-            started_ms=self.started_ms,
-            leader_searches=self._elections.count + (self._searching_since is not None),
-            expired_sessions=self._expired["session"],
-            expired_leases=self._expired["lease"],
-            lost_audit_records=0 if self._audit is None else self._audit.lost,
-            is_audit_failing=self._audit is not None and self._audit.is_failing,
-            is_disk_full=not replica.background.disk_space.has_room,
         )
 
-    def restart_statistics(self) -> None:
-        """Reset the statistics. Counters from which `coord status` and `coord top` compute rates are not reset."""
-        status = self._status()
-        self._requests_before, self._writes_before = status.requests, status.latency
-        self._replica.requests.replies.latency.forget_extremes()
-        self.recent.clear()
-
-    def restart_connections(self) -> None:
-        self._replica.connections.restart_counts()
-        self.recent.clear()
-
-    def _status(self, viewer: Viewer | None = None) -> ServerStatus:
-        return self._replica.status(viewer)
-
     def _directories(self) -> Directories:
-        told = self._configuration
-        if not told.log_directory:
+        settings = self._configuration
+        if not settings.log_directory:
             return Directories()
-        return measure(told.log_directory, told.snapshot_directory, name_of(self._replica.snapshots.newest))
+        return measure(settings.log_directory, settings.snapshot_directory, name_of(self._replica.snapshots.newest))
 
 
 def why_not_ready(replica: Replica) -> str:
@@ -171,13 +204,13 @@ def why_not_ready(replica: Replica) -> str:
     return ""
 
 
-def _configuration(settings: Settings, directory: str) -> ZooKeeperSettings:
+def _configuration(settings: Settings, directory: Path | None) -> ZooKeeperSettings:
     timing = settings.timing
     log_directory = os.path.abspath(directory) if directory else ""
     members_at = settings.listens_to_members
     return ZooKeeperSettings(
         client_port=settings.client.port,
-        tls_port=settings.tls.client.port if settings.tls.client is not None else -1,
+        tls_port=settings.tls.client.port if settings.tls.client is not None else ABSENT,
         peer_port=members_at.port if members_at is not None else 0,
         log_directory=log_directory,
         snapshot_directory=os.path.join(log_directory, SNAPSHOTS_NAME) if directory else "",
@@ -215,6 +248,19 @@ def _leading(replica: Replica) -> Leading | None:
     )
 
 
+def _clients(replica: Replica, sockets: ClientSockets) -> ClientStatistics:
+    machine = replica.machine
+    return ClientStatistics(
+        connection_count=sockets.admission.count,
+        connections=connections_of(replica.connections, sockets, replica.wall_ms),
+        sessions=_sessions(replica),
+        ephemeral_paths=((lease.id, path) for lease in machine.leases.table.values() for path in lease.znodes),
+        count_watches=replica.watches.count,
+        watched_paths=watched_paths_of(replica.connections, replica.watches),
+        anonymous=Viewer(machine.znodes),
+    )
+
+
 def _sessions(replica: Replica) -> Iterator[SessionStatistics]:
     machine = replica.machine
     for lease in machine.leases.after(0, "session"):
@@ -223,6 +269,7 @@ def _sessions(replica: Replica) -> Iterator[SessionStatistics]:
 
 
 def watched_paths_of(connections: Connections, watches: Watches) -> Iterator[tuple[int, str]]:
+    """Yield the watches of one process's clients as pairs of session id and path."""
     for watcher in watches.connections:
         connection = connections.table.get(watcher)  # type: ignore[call-overload]
         if connection is not None:
@@ -230,17 +277,18 @@ def watched_paths_of(connections: Connections, watches: Watches) -> Iterator[tup
                 yield connection.session, path
 
 
-def connections_of(connections: Connections, hub: SocketHub, wall_ms: int) -> Iterator[ConnectionStatistics]:
+def connections_of(connections: Connections, sockets: ClientSockets, wall_ms: int) -> Iterator[ConnectionStatistics]:
+    """Yield the statistics of all client connections of one process. `wall_ms` is the current wall-clock time."""
     started_ms = wall_ms - _ms(connections.now)  # wall-clock time at which the connections' monotonic clock read 0
-    for id_ in hub.connection_ids:
-        connection = connections.table.get(id_)
-        address = hub.endpoint(id_)
-        if connection is None:  # no complete request yet, or a four-letter word: most likely this one
+    for client in sockets:
+        connection = connections.table.get(client.id)
+        address, is_secure = client.endpoint(), client.tls is not None
+        if connection is None:  # the first request is incomplete, or is the four-letter word that asks for this list
             yield ConnectionStatistics(
-                address=address, is_secure=hub.is_secure(id_), received=1, expires_ms=wall_ms + _ms(PATIENCE)
+                address=address, is_secure=is_secure, received=1, expires_ms=wall_ms + _ms(IDLE_TIMEOUT)
             )
         else:
-            yield _connection(connection, address, hub.is_secure(id_), started_ms)
+            yield _connection(connection, address, is_secure, started_ms)
 
 
 def _connection(connection: Connection, address: str, is_secure: bool, started_ms: int) -> ConnectionStatistics:
@@ -255,15 +303,8 @@ def _connection(connection: Connection, address: str, is_secure: bool, started_m
         timeout_ms=connection.timeout_ms,
         established_ms=started_ms + _ms(connection.opened_at),
         heard_ms=heard_ms,
-        expires_ms=heard_ms + (connection.timeout_ms or _ms(PATIENCE)),
+        expires_ms=heard_ms + (connection.timeout_ms or _ms(IDLE_TIMEOUT)),
     )
-
-
-def _difference(writes: DurationStatistics, before: DurationStatistics) -> DurationStatistics:
-    """Return the statistics of the writes since `before`."""
-    if writes.samples == before.samples:
-        return DurationStatistics()
-    return replace(writes, samples=writes.samples - before.samples, total_ms=writes.total_ms - before.total_ms)
 
 
 def _ms(seconds: float) -> int:

@@ -1,0 +1,128 @@
+"""Accepts the connections of clients from the listening sockets, within the limits for connections and open files."""
+
+import logging
+import math
+import socket
+
+from coord.frontend.inputs import ConnectionId
+from coord.platform.clock import monotonic
+from coord.platform.descriptors import is_among_last, max_file_descriptors
+from coord.platform.sockets import accept, limit_unsent, send_without_delay, user_of_peer
+from coord.replica.inputs import Input
+from coord.server.network.clients import ClientSockets
+from coord.server.network.operator_socket import PEER_ADDRESS, may_operate
+from coord.server.network.sockets import work_since
+
+log = logging.getLogger("coord.server")
+
+MAX_ACCEPTED = 64
+"""Number of connections that are accepted at once. Thousands may arrive when another member stops, or in an attack."""
+
+MAX_UNSENT_BYTES = 256 * 1024
+"""Unsent output that the kernel buffers for a client. By default the kernel buffers up to 4 MB for each client that
+does not read, and none of the server's limits would count that memory."""
+
+ACCEPT_PAUSE = 0.1
+"""Seconds until connections are accepted again after the process has run out of file descriptors."""
+
+
+class Acceptor:
+    """Accepts connections, numbers them, and adds them to the hub's `ClientSockets`."""
+
+    def __init__(self, clients: ClientSockets) -> None:
+        self._clients = clients
+        self._paused: dict[socket.socket, _Listener] = {}
+        """Listeners that are not polled until `_resume_at`, because no file descriptor was left."""
+        self._resume_at = math.inf
+        self._last_id = 0
+        self.refused_connections = 0
+        """Number of connections that were closed at once because a limit was reached."""
+
+    def listen(self, listener: socket.socket, tls_setting: str = "") -> None:
+        """Accept clients from a listening, non-blocking socket.
+
+        `tls_setting` is the name of the setting that forbids plain text on this port, or "" if plain text is allowed.
+        """
+        self._clients.poll.add(listener, _Listener(listener, self, tls_setting))
+
+    def stop_listening(self, listener: socket.socket) -> None:
+        """Close a listening socket. The connections that were accepted from it stay open."""
+        if self._paused.pop(listener, None) is None:
+            self._clients.poll.remove(listener)
+        listener.close()
+
+    def pause(self, listener: "_Listener") -> None:
+        """Stop accepting from `listener` for `ACCEPT_PAUSE`, because no file descriptor is left. The waiting
+        connections would otherwise wake the hub continuously."""
+        self._clients.poll.remove(listener.socket)
+        self._paused[listener.socket] = listener
+        self._resume_at = monotonic() + ACCEPT_PAUSE
+
+    def resume_if_due(self, now: float) -> float:
+        """Accept connections again if the pause is over. Return the time of the next call."""
+        if now >= self._resume_at:
+            for sock, listener in self._paused.items():
+                self._clients.poll.add(sock, listener)
+            self._paused.clear()
+            self._resume_at = math.inf
+        return self._resume_at
+
+    def admit(self, sock: socket.socket, address: str, tls_setting: str) -> None:
+        """Add a client's connection, or close it at once if a limit is reached."""
+        if is_among_last(sock.fileno()):
+            reason = f"the limit of {max_file_descriptors()} open files (ulimit -n)"
+        elif sock.family == socket.AF_UNIX:
+            reason = ""  # operators must be able to connect even if clients use all connections
+        else:
+            reason = self._clients.admission.make_room(address)
+        if reason:
+            self.refused_connections += 1
+            sock.close()
+            text = "refused a client from %s: %s is reached (%d so far)"
+            log.warning(text, address, reason, self.refused_connections)
+            return
+        self._last_id += 1
+        self._clients.add(sock, ConnectionId(self._last_id), address, tls_setting)
+
+
+class _Listener:
+    """One listening socket, as a source of the hub's poll."""
+
+    def __init__(self, sock: socket.socket, acceptor: Acceptor, tls_setting: str) -> None:
+        self.socket = sock
+        self._acceptor = acceptor
+        self._tls_setting = tls_setting
+
+    def on_readable(self, batch: list[Input]) -> int:
+        begin = monotonic()
+        for _ in range(MAX_ACCEPTED):
+            try:
+                sock, address = accept(self.socket)
+            except ConnectionAbortedError:
+                continue
+            except (BlockingIOError, InterruptedError):
+                break
+            except OSError as error:
+                # Most likely the process has no file descriptors left. The client stays in the backlog and is accepted
+                # later.
+                log.warning("cannot accept a client: %s; raise the limit of open files (ulimit -n)", error)
+                self._acceptor.pause(self)
+                break
+            if sock.family == socket.AF_UNIX:
+                self._accept_operator(sock)
+                continue
+            send_without_delay(sock)
+            limit_unsent(sock, MAX_UNSENT_BYTES)
+            self._acceptor.admit(sock, address[0], self._tls_setting)
+        return work_since(begin)
+
+    def on_writable(self) -> int:
+        raise AssertionError("a listener is never registered for writing")
+
+    def _accept_operator(self, sock: socket.socket) -> None:
+        user = user_of_peer(sock)
+        if may_operate(user):
+            self._acceptor.admit(sock, PEER_ADDRESS, self._tls_setting)
+        else:
+            sock.close()
+            log.warning("refused user %s on the socket for operators: only root and the server's user may", user)

@@ -1,0 +1,334 @@
+"""All client connections of one process, from their first bytes until they are closed.
+
+The first bytes of a connection decide what happens to it:
+
+  a TLS handshake      TLS starts, and the first decrypted bytes decide again
+  a four-letter word   the word is answered, and the connection is closed
+  a request            the replica learns of the connection (`Opened`), and receives all its bytes from then on
+
+In a server with readers, the main process may pass the socket to a reader instead (`HubProcess.hand_off`).
+"""
+
+import logging
+import math
+import socket
+from collections import OrderedDict
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
+from typing import Protocol
+
+from coord.admin.four_letter_words import WORDS
+from coord.frontend.inputs import Closed, ConnectionId, Opened, Received, Replies
+from coord.platform.clock import monotonic
+from coord.replica.inputs import Input
+from coord.server.configuration.settings import Limits
+from coord.server.network.admission import Admission
+from coord.server.network.poll import Poll
+from coord.server.network.sockets import CONNECTION_BYTES, ClientSocket, work_since
+from coord.server.network.unread import UnreadOutput
+from coord.server.security.certificates import Certificates
+from coord.server.security.tls import FIRST_BYTE, TlsConnection
+
+log = logging.getLogger("coord.server")
+
+MAX_AHEAD_BYTES = 1024 * 1024
+"""Unread output of a client above which the hub stops reading from the client. So a client that asks faster than it
+reads is not disconnected, as long as it reads at all. The limit is large enough to keep the client busy while its next
+requests are answered."""
+
+MAX_FIRST_BYTES = 1024
+"""Size limit for the first request of a client, which creates a session and normally takes 45 bytes. The hub stores the
+request until it is complete, so a larger limit would let idle connections use much memory."""
+
+IDLE_TIMEOUT = 10.0
+"""Seconds in which a new client must send its first request, and in which a closing client must read its last
+replies."""
+
+MAX_CLOSED = 64
+"""Number of connections that one turn closes because of `IDLE_TIMEOUT`."""
+
+
+class HubProcess(Protocol):
+    """The decisions about clients that depend on the kind of process in which the hub runs.
+
+    A server without readers has a `SingleProcess`. `coord.server.readers` has `MainProcess` and `ReaderProcess`.
+    """
+
+    def hand_off(self, client: ClientSocket, data: bytes, served_here: int) -> bool:
+        """Try to pass a new client to another process, with the `data` that was read from it. Return whether it was
+        passed. `served_here` is the number of clients that this hub serves.
+
+        The hub then closes its own copy of the socket. `Admission` still counts the client, until the implementation
+        calls `Admission.on_closed`.
+        """
+        ...
+
+    def answer_word(self, connection: ConnectionId, word: bytes, send: Callable[[bytes], None]) -> None:
+        """Call `send` with the answer to a four-letter word, now or later, unless the connection is closed first."""
+        ...
+
+    def on_opened(self, client: ClientSocket) -> None:
+        """Handle a client whose first request this hub has passed to the replica."""
+        ...
+
+    def on_dropped(self, client: ClientSocket) -> None:
+        """Handle a connection that the hub is about to close. The hub may call this method repeatedly, and also calls
+        it when `Admission` evicts a client that was handed off."""
+        ...
+
+
+class SingleProcess:
+    """The only process of a server without readers. Implements `HubProcess`."""
+
+    def __init__(self, answer: Callable[[bytes], bytes]) -> None:
+        """`answer` returns the answer to a four-letter word."""
+        self._answer = answer
+
+    def hand_off(self, client: ClientSocket, data: bytes, served_here: int) -> bool:
+        return False
+
+    def answer_word(self, connection: ConnectionId, word: bytes, send: Callable[[bytes], None]) -> None:
+        send(self._answer(word))
+
+    def on_opened(self, client: ClientSocket) -> None:
+        pass
+
+    def on_dropped(self, client: ClientSocket) -> None:
+        pass
+
+
+class ClientSockets:
+    """The client connections of one process. Implements `ClientOwner`."""
+
+    def __init__(
+        self, limits: Limits, process: HubProcess, certificates: Certificates | None, post: Callable[[Input], None]
+    ) -> None:
+        """`post` adds an input to the replica's next batch. Clients may use TLS only if `certificates` are given."""
+        self._limits = limits
+        self._process = process
+        self._certificates = certificates
+        self._post = post
+        self.poll: Poll[list[Input]] = Poll()
+        """The descriptors that the hub does not read under back-pressure."""
+        self.admission = Admission(limits, self.drop)
+        self._unread = UnreadOutput(limits.max_total_output_bytes)
+        self._clients: dict[ConnectionId, ClientSocket] = {}
+        self._expiring: OrderedDict[ConnectionId, float] = OrderedDict()
+        """Deadlines of the clients to which `IDLE_TIMEOUT` applies, earliest first."""
+        self.dropped_connections = 0
+        """Number of connections that were closed because the client left too much unread, or because sending failed."""
+
+    def __iter__(self) -> Iterator[ClientSocket]:
+        """Iterate over all connections of this process, including those without a complete first request."""
+        return iter(self._clients.values())
+
+    def get(self, connection: ConnectionId) -> ClientSocket | None:
+        """Return the socket of a connection; None if the connection is closed or was handed off."""
+        return self._clients.get(connection)
+
+    def add(self, sock: socket.socket, id_: ConnectionId, address: str, tls_setting: str) -> ClientSocket:
+        """Start to read from a new connection. The caller has checked the limits."""
+        client = ClientSocket(sock, id_, address, self, self._limits.max_output_bytes, tls_setting)
+        self.admission.on_accepted(client)
+        self._clients[id_] = client
+        self._expiring[id_] = monotonic() + IDLE_TIMEOUT
+        self.poll.add(sock, client)
+        return client
+
+    # -- the first bytes
+
+    def on_first_bytes(self, client: ClientSocket, data: bytes, batch: list[Input]) -> int:
+        """Handle data from a client whose first request is not complete yet. Return the number of bytes that this work
+        counts as in the turn."""
+        begin = monotonic()
+        data = client.first_bytes + data
+        if client.tls is None and (client.tls_setting or data.startswith(FIRST_BYTE)):
+            self._start_tls(client, data)
+            return work_since(begin)
+        length = int.from_bytes(data[:4], "big")  # length of the first request, unless it is a four-letter word
+        if len(data) < 4:
+            client.first_bytes = data
+        elif data[:4].decode("latin-1") in WORDS:
+            self._answer_word(client, data[:4])
+        elif length > MAX_FIRST_BYTES:
+            log.warning("disconnected the client at %s: its first bytes are not a ZooKeeper request", client.address)
+            self.drop(client)
+        elif len(data) < 4 + length:
+            client.first_bytes = data
+        else:
+            self._open(client, data, batch)
+            return CONNECTION_BYTES + work_since(begin)
+        return len(data) + work_since(begin)
+
+    def _open(self, client: ClientSocket, data: bytes, batch: list[Input]) -> None:
+        """Pass a client to the replica, or to another process. `data` begins with its complete first request."""
+        client.first_bytes = b""
+        self.admission.on_first_request(client)
+        if client.tls is None and self._hand_off(client, data):  # the state of TLS cannot be passed on
+            return
+        client.is_known = True
+        del self._expiring[client.id]
+        batch.append(Opened(client.id, client.address, client.subject, client.is_operator))
+        batch.append(Received(client.id, data))
+        self._process.on_opened(client)
+
+    def _start_tls(self, client: ClientSocket, data: bytes) -> None:
+        """Start TLS with the bytes that the client has sent so far, here or in another process."""
+        client.first_bytes = b""
+        if not data.startswith(FIRST_BYTE):
+            text = "disconnected the client at %s: it speaks plain text, and %s allows only TLS"
+            log.warning(text, client.address, client.tls_setting)
+            self.drop(client)
+        elif self._certificates is None:
+            log.warning("disconnected the client at %s: it wants TLS, but there is no tls.cert", client.address)
+            self.drop(client)
+        else:
+            self.admission.on_tls_started(client)
+            if not self._hand_off(client, data) and not client.start_tls(TlsConnection(self._certificates.value), data):
+                self.drop(client)
+
+    def _hand_off(self, client: ClientSocket, data: bytes) -> bool:
+        """Offer a client to the other processes. Return whether one of them has taken it."""
+        is_taken = self._process.hand_off(client, data, len(self._clients) - len(self._expiring))
+        if is_taken:
+            self._remove(client)
+        return is_taken
+
+    def _answer_word(self, client: ClientSocket, word: bytes) -> None:
+        """Stop reading from the client, and request the answer to its word. The answer may come in a later turn."""
+        client.first_bytes = word  # a socket with an error is still read, and further bytes must not begin a session
+        client.is_paused = True
+        self.want_write(client, bool(client.output.size))
+        self._process.answer_word(client.id, word, partial(self._send_last, client))
+
+    def _send_last(self, client: ClientSocket, data: bytes) -> None:
+        """Send data, and then close the connection."""
+        if client.send(data):
+            self._close_when_sent(client)
+        else:
+            self.drop(client)
+
+    # -- output
+
+    def reply(self, replies: Replies) -> None:
+        """Send the output of a turn, and carry out its instructions to stop reading and to close connections."""
+        clients = self._clients
+        for connection, data in replies.chunks:
+            client = clients.get(connection)
+            if client is None:
+                continue
+            if not client.send(data):
+                self.lose(client)
+            elif client.output.size > MAX_AHEAD_BYTES:
+                self._notify_when_drained(client, is_paused=True)
+        for connection in replies.full:
+            if connection in clients:
+                self._notify_when_drained(clients[connection], is_paused=False)
+        for connection, may_read in replies.reading.items():
+            if connection in clients:
+                client = clients[connection]
+                client.is_stopped = not may_read
+                self.want_write(client, bool(client.output.size))
+        for connection in replies.closing:
+            if connection in clients:
+                self._close_when_sent(clients[connection])
+
+    def flush(self, connections: Iterable[ConnectionId]) -> None:
+        """Send as much waiting output of these connections as their sockets accept."""
+        for connection in connections:
+            client = self._clients.get(connection)
+            if client is not None and client.output.size:
+                client.on_writable()
+
+    def want_write(self, client: ClientSocket, on: bool) -> None:
+        """Start or stop waiting until the client's socket is writable. Also apply `ClientSocket.is_read`."""
+        if on:
+            self._unread.add(client, monotonic())
+        else:
+            self._unread.discard(client)
+        self.poll.want(client.socket, client.is_read, on)
+
+    def on_drained(self, client: ClientSocket) -> None:
+        """Continue with a client's requests, because all its waiting output is sent."""
+        client.is_paused = client.is_full = False
+        self.want_write(client, False)
+        self._post(Received(client.id, b""))
+
+    def _notify_when_drained(self, client: ClientSocket, is_paused: bool) -> None:
+        """Notify the replica when all waiting output of the client is sent, or now if no output waits. If `is_paused`,
+        read nothing from the client until then."""
+        if not client.output.size:
+            self._post(Received(client.id, b""))
+            return
+        client.is_full = True
+        if client.is_paused != is_paused:
+            client.is_paused = is_paused
+            self.poll.want(client.socket, client.is_read, True)
+
+    # -- closing
+
+    def drop(self, client: ClientSocket) -> None:
+        """Close a connection without notifying the replica. The connection may be closed or handed off already."""
+        self._process.on_dropped(client)
+        if client.id in self._clients:
+            self.admission.on_closed(client)
+            self._remove(client)
+
+    def lose(self, client: ClientSocket) -> None:
+        """Close a connection that has failed, count it, and notify the replica."""
+        self.dropped_connections += 1
+        if client.output.size > self._limits.max_output_bytes:
+            log.warning(
+                "disconnected the client at %s: it left more unread than limits.max_output_bytes = %d",
+                client.address,
+                self._limits.max_output_bytes,
+            )
+        if client.is_known:
+            self._post(Closed(client.id))
+        self.drop(client)
+
+    def close_overdue(self, now: float) -> float:
+        """Close the connections that have timed out or do not read their output. Return the time of the next call."""
+        if now >= self._unread.check_at:
+            for client in self._unread.take_stalled(now):
+                text = "disconnected the client at %s: it left %d bytes unread, and all together more than %s = %d"
+                limit = self._limits.max_total_output_bytes
+                log.warning(text, client.address, client.output.size, "limits.max_total_output_bytes", limit)
+                self.lose(client)
+        return min(self._drop_expired(now), self._unread.check_at) if self._expiring else self._unread.check_at
+
+    def close(self) -> None:
+        """Close all connections. Unsent output is dropped."""
+        for client in list(self):
+            self.drop(client)
+        self.poll.close()
+
+    def _drop_expired(self, now: float) -> float:
+        """Close up to `MAX_CLOSED` connections whose deadline has passed. Return the time of the next call."""
+        deadline = math.inf
+        for _ in range(min(MAX_CLOSED, len(self._expiring))):
+            connection, deadline = next(iter(self._expiring.items()))
+            if deadline > now:
+                break
+            self.drop(self._clients[connection])
+        return deadline
+
+    def _close_when_sent(self, client: ClientSocket) -> None:
+        client.is_closing = True
+        if not client.output.size:
+            self.drop(client)
+            return
+        # The hub reads nothing more from the client: neither another request nor the end of its input, which
+        # `echo cons | nc` sends before it reads the answer.
+        client.is_paused = True
+        self.poll.want(client.socket, False, True)
+        self._expiring.pop(client.id, None)
+        self._expiring[client.id] = monotonic() + IDLE_TIMEOUT
+
+    def _remove(self, client: ClientSocket) -> None:
+        """Close this process's descriptor of a connection, and forget the connection."""
+        del self._clients[client.id]
+        self._unread.discard(client)
+        self._expiring.pop(client.id, None)
+        self.poll.remove(client.socket)
+        client.close()
