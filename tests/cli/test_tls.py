@@ -184,7 +184,7 @@ def test_unusable_file_is_named(secured: Secured, monkeypatch: pytest.MonkeyPatc
 
 def diagnosis(shell: Shell, *options: str) -> str:
     findings = shell.ask("doctor", "--json", *options).document["findings"]
-    return "".join(f"{each['says']}; {each['remedy']}" for each in findings if each["check"].startswith("tls "))
+    return "".join(f"{each['message']}; {each['remedy']}" for each in findings if each["check"].startswith("tls "))
 
 
 def test_doctor_names_wrong_option(secured: Secured, tmp_path: Path) -> None:
