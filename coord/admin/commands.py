@@ -3,7 +3,7 @@
   {"command": "is_read_only", "error": null, "read_only": false}
 
 Each answer begins with these two fields. If `error` is a text, other fields may be missing. Fields that have no meaning
-here are omitted, except for a few for which ZooKeeper has a value that means "unknown". Truncated lists
+in coord are omitted, except for a few for which ZooKeeper has a value that means "unknown". Truncated lists
 (`coord.admin.statistics`) are marked with `"truncated": true`.
 
 `snapshot` and `restore` are refused, because they would transfer all data without encryption. Use `coord backup` and
@@ -33,7 +33,7 @@ from coord_protocol.status import MemberStatus, Part
 Document = dict[str, Any]
 
 _OPERATOR = Viewer({}, is_operator=True)
-"""`coord.admin.http` has checked the credentials for all commands that show paths."""
+"""A viewer that sees all paths. `coord.admin.http` lets only operators run the commands that show paths."""
 
 _NO_TRACE = "there is no trace to mask: what the server logs is set by its log_level"
 
@@ -143,7 +143,7 @@ _ALIASES = {
 
 
 def word_of(name: str) -> str:
-    """Return the four-letter word for a command's name or alias; "" if it has none.
+    """Return the four-letter word for a command's name or alias; "" if the command has no such word.
 
     >>> word_of("watches_by_path"), word_of("config"), word_of("zabstate")
     ('wchp', 'conf', '')
@@ -172,6 +172,7 @@ def _connections(stats: Statistics) -> Document:
 
 
 def _by_security(stats: Statistics, describe: Callable[[ConnectionStatistics], Document]) -> Document:
+    """Describe the first connections, in separate lists for plain text and TLS."""
     clients, has_more = first_of(stats.clients.connections)
     return {
         "connections": [describe(client) for client in clients if not client.is_secure],
@@ -191,7 +192,7 @@ def _connection_summary(client: ConnectionStatistics) -> Document:
 
 
 def _connection_details(client: ConnectionStatistics) -> Document:
-    """Return the additional fields of `connections`. Many are constant: see `_connection_details` in
+    """Return the additional fields of `connections`. Many of them are constant: see `_connection_details` in
     `four_letter_words`."""
     return {
         "session_id": client.session,

@@ -8,8 +8,8 @@ from coord.admin.statistics import ABSENT, Directories
 
 
 def measure(log: str, snapshots: str, newest_snapshot: str) -> Directories:
-    """Measure the log directory and the snapshot directory. `newest_snapshot` is a file name in the latter. Files that
-    cannot be read count as empty."""
+    """Measure the log directory and the snapshot directory. `newest_snapshot` is the name of a file in the snapshot
+    directory. Files that cannot be read count as empty."""
     finished_at = ABSENT
     with suppress(OSError):
         finished_at = int(Path(snapshots, newest_snapshot).stat().st_mtime)

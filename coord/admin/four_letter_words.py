@@ -22,7 +22,7 @@
 As in ZooKeeper, a word is answered only if it is on a list (`Settings.four_letter_words`); `srvr` always is. The
 default list contains the words that monitoring tools and clients need, and that reveal nothing about clients and their
 data: `stat`, `cons` and `dump` show addresses, `dump`, `wchc` and `wchp` show paths, `conf` shows directories, and
-`srst` and `crst` reset counters. While no leader is known, words that ZooKeeper does not answer then get an error text.
+`srst` and `crst` reset counters. While no leader is known, most words get an error text, as in ZooKeeper.
 
 A word carries no credentials. So `dump`, `wchc` and `wchp` show only the paths that every client may see
 (`coord.frontend.visibility`). Operators get all paths from the HTTP commands.
@@ -70,7 +70,7 @@ class FourLetterWords:
     """Four-letter words for one server."""
 
     def __init__(self, source: StatisticsSource, allowed: Collection[str] = WORDS) -> None:
-        """`allowed`: the words that are answered."""
+        """Only the words in `allowed` are answered; the other words get a refusal."""
         self._source = source
         self._forbidden = {word.encode() for word in WORDS if word not in allowed}
         text = "".join(f"{key}={value}\n" for key, value in environment().items())
@@ -100,7 +100,7 @@ class FourLetterWords:
     def answer(self, first_bytes: bytes) -> bytes | None:
         """Return the text to send before closing the connection, or None if `first_bytes` is not a four-letter word.
 
-        Like ZooKeeper, only look at the first four bytes; usually a newline follows. Other clients begin with the
+        As in ZooKeeper, only the first four bytes count; usually a newline follows them. Other clients begin with the
         length of a frame, which is never large enough to look like letters.
         """
         word = first_bytes[:4]
@@ -169,13 +169,15 @@ def _cons(stats: Statistics) -> str:
 
 
 def _connection_summary(client: ConnectionStatistics) -> str:
-    # The brackets contain Java's interest set: 1 while the server reads. It stops reading after a four-letter word.
+    # The brackets contain Java's interest set: 1 while the server reads from the connection. The server stops reading
+    # after a four-letter word.
     reads = int(client.session != 0)
     return f"/{client.address}[{reads}](queued={client.queued},recved={client.received},sent={client.sent}"
 
 
 def _connection_details(client: ConnectionStatistics) -> str:
-    """Return what ZooKeeper returns for a connection without requests since `crst`, except for lresp.
+    """Return the additional fields of `cons`. All fields about the last request, except for `lresp`, have the values
+    that ZooKeeper reports for a connection without requests since `crst`.
 
     The last operation, xid and zxid, and latencies per connection would have to be recorded with every request, which
     is too expensive for rarely used data. The server's latencies are in `srvr`.
@@ -196,8 +198,8 @@ def _mntr(stats: Statistics) -> str:
 
 
 def monitored(stats: Statistics) -> dict[str, object]:
-    """Return those values of ZooKeeper's mntr that have a meaning here, and some of coord's own. Names are without
-    `zk_`.
+    """Return the values of `mntr` by name, without the prefix `zk_`: ZooKeeper's values that have a meaning in coord,
+    and some additional values.
 
     Telegraf rejects a server if any line does not begin with `zk_`; other tools warn about values that are not numbers.
     """
@@ -233,7 +235,7 @@ def monitored(stats: Statistics) -> dict[str, object]:
         values |= {"peer_state": f"{doing[stats.mode]} - broadcast", "quorum_size": stats.voters}
     if stats.leading is not None:
         values |= {
-            "learners": stats.leading.followers,  # name since ZooKeeper 3.6; many tools still use the old one:
+            "learners": stats.leading.followers,  # the name since ZooKeeper 3.6; many tools still use `followers`
             "followers": stats.leading.followers,
             "synced_followers": stats.leading.synced_followers,
             "synced_observers": stats.leading.synced_observers,
@@ -362,7 +364,7 @@ def _listed(groups: Mapping[str, Iterable[str]]) -> str:
 
 
 def environment() -> dict[str, str]:
-    """Describe this process. kazoo learns the server's version from the first 8 KiB."""
+    """Describe this process. kazoo looks for the server's version in the first 8 KiB of this description."""
     system = platform.uname()
     return {
         "zookeeper.version": ZOOKEEPER_VERSION,

@@ -6,12 +6,12 @@
   GET /health/live       200 as long as the main loop runs: a restart does not help a server that lacks a quorum
   GET /health/ready      200 if clients can use this server, otherwise 503 and the reason
 
-Each connection has one request, and only a few connections are open at a time: this is for administrators, health
-checks and monitoring. h11 implements the protocol.
+Each connection has one request, and only a few connections are open at a time, because this server is only for
+administrators, health checks and monitoring. h11 implements the protocol.
 
 Only metrics and health probes are open to all (`OPEN_PATHS`). Every other path needs the password of the superuser, as
-`Authorization: digest super:PASSWORD` like in ZooKeeper, or as HTTP's basic authentication. Unlike ZooKeeper's, this
-server is off by default, because port 8080 is often used by other programs.
+`Authorization: digest super:PASSWORD` like in ZooKeeper, or as HTTP's basic authentication. Unlike ZooKeeper's
+AdminServer, this server is off by default, because port 8080 is often used by other programs.
 """
 
 import base64
@@ -33,8 +33,8 @@ MAX_CONNECTIONS = 50
 request takes milliseconds, so the oldest connection probably hangs or is part of an attack."""
 
 MAX_HEAD_BYTES = 16 * 1024
-REQUEST_TIMEOUT = 2.0  # seconds for the request
-CONNECTION_TIMEOUT = 10.0  # seconds for the whole connection
+REQUEST_TIMEOUT = 2.0  # seconds in which a client must send the header of its request
+CONNECTION_TIMEOUT = 10.0  # seconds after which a connection is closed in any case
 
 READ_BYTES = 16 * 1024
 MAX_IGNORED_READS = 16
@@ -67,7 +67,7 @@ class HttpServer:
     """Answers the requests at the `admin` address, in tasks beside the server's main loop."""
 
     def __init__(self, source: StatisticsSource, super_digest: str) -> None:
-        """`super_digest`: digest of the superuser; "" if there is none, so that only `OPEN_PATHS` are served."""
+        """`super_digest` is the digest of the superuser's password. If it is "", only `OPEN_PATHS` are served."""
         self._source = source
         self._super_digest = super_digest.encode()
         self._commands = Commands(source)
@@ -91,6 +91,7 @@ class HttpServer:
                 nursery.start_soon(self._serve, stream, scope)
 
     def _drop_one(self) -> None:
+        """Close the oldest connection of the address with the most connections."""
         (busiest, _), *_ = Counter(self._connections.values()).most_common(1)
         oldest = next(scope for scope, host in self._connections.items() if host == busiest)
         del self._connections[oldest]
@@ -119,7 +120,7 @@ class HttpServer:
             answer = _text(error.error_status_hint, f"{error}\n")
         else:
             if not isinstance(request, h11.Request):
-                return  # the client closed the connection or sent no complete request in time
+                return  # the client has closed the connection, or has sent no complete request in time
             answer = await self._respond(request)
             has_body = request.method != b"HEAD"
         status, content_type, body, headers = answer
@@ -144,7 +145,7 @@ class HttpServer:
         if path not in OPEN_PATHS and not self._is_operator(request):
             return _text(401, _ONLY_OPERATORS, ("WWW-Authenticate", 'Basic realm="coord"'))
         await self._source.refresh("mntr" if path == "/metrics" else word_of(path.removeprefix(f"{_ROOT}/")))
-        async with self._answering:  # at most one per turn of the server's main loop, which it blocks
+        async with self._answering:  # an answer blocks the main loop, so a turn must run between two answers
             return self._answer(request.method, path)
 
     def _is_operator(self, request: h11.Request) -> bool:

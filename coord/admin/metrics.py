@@ -1,6 +1,6 @@
 """`/metrics` in the text format of Prometheus, version 0.0.4.
 
-Names without a prefix are those of ZooKeeper's PrometheusMetricsProvider, with its types and units: durations are in
+Metrics without a prefix have the names, types and units of ZooKeeper's PrometheusMetricsProvider: durations are in
 milliseconds, and counters do not end in `_total`. Values that coord does not measure are left out. Names that begin
 with `coord_` or `process_` follow the conventions of Prometheus.
 
@@ -138,13 +138,13 @@ def _readers(stats: Statistics) -> Iterator[str]:
         return _family(f"coord_reader_{name}", "counter" if name.endswith("_total") else "gauge", text, samples)
 
     yield family("serving", "0 if a reader lags or restarts.", lambda each: int(each.state is ReaderState.SERVING))
-    yield family("lag_seconds", "Time by which a reader is behind its member.", lambda each: each.lag_ms / 1000)
+    yield family("lag_seconds", "Time by which a reader is behind the main process.", lambda each: each.lag_ms / 1000)
     yield family("connections", "Connections of a reader's clients.", lambda each: each.connections)
     yield family("watches", "Watches of a reader's clients.", lambda each: each.watches)
     yield family("requests_total", "Requests of a reader's clients.", lambda each: each.requests)
     yield family("restarts_total", "Processes of a reader that failed or did not start.", lambda each: each.restarts)
     yield family("cpu_seconds_total", "Processor time of a reader.", lambda each: each.cpu_s)
-    text = "Resident memory of a reader, including the pages that it shares with its member."
+    text = "Resident memory of a reader, including the pages that it shares with the main process."
     yield family("resident_memory_bytes", text, lambda each: each.pid and resident_bytes(each.pid))
 
 
@@ -167,7 +167,7 @@ def _counter(name: str, text: str, value: float) -> str:
 
 
 def _family(name: str, kind: str, text: str, samples: Mapping[str, object]) -> str:
-    """Return the lines of one metric. `samples`: values by what follows the name, which is a suffix or labels.
-    A value of None is left out."""
+    """Return the lines of one metric. Each key of `samples` is the suffix or the labels that follow the metric's name.
+    A sample with the value None is left out."""
     lines = "".join(f"{name}{rest} {value}\n" for rest, value in samples.items() if value is not None)
     return lines and f"# HELP {name} {text}\n# TYPE {name} {kind}\n{lines}"

@@ -1,15 +1,14 @@
 """Data about a server for monitoring and administration.
 
-The same data is returned as text by the four-letter words (`four_letter_words.py`) and as JSON over HTTP
-(`commands.py`), and as metrics (`metrics.py`). A `StatisticsSource` provides it.
+A `StatisticsSource` provides the data. The four-letter words return it as text (`four_letter_words.py`), and the HTTP
+server returns it as JSON (`commands.py`) and as metrics (`metrics.py`).
 
 Answers are created in the server's main loop, and any client that can connect may request them. So their cost is
-limited:
+limited in two ways:
 
-  lists    of connections, sessions, watches and ephemeral znodes contain only the first `MAX_LISTED` items, and a note
-           if there are more. They are iterators, so commands that do not use them have no cost.
-  sums     over all connections, which are part of the status, and complete answers are cached for a short time
-           (`AnswerCache`).
+* Lists of connections, sessions, watches and ephemeral znodes show only the first `MAX_LISTED` items, and a note if
+  there are more. The lists are iterators, so they cost nothing in commands that do not use them.
+* The status, which has sums over all connections, and complete answers are cached for a short time (`AnswerCache`).
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -29,17 +28,17 @@ K = TypeVar("K")
 V = TypeVar("V")
 
 ZOOKEEPER_VERSION = f"3.9.5-coord-{__version__}, built on 1970-01-01 00:00 UTC"
-"""Version that clients are told. kazoo requires numbers and dots at the beginning; tools split it at `-` or `,`. Builds
-have no date, but a parser may expect one."""
+"""Version that the server reports to clients. kazoo requires numbers and dots at the beginning, and tools split the
+text at `-` or `,`. coord's builds have no date, but a parser may expect one."""
 
 NOT_SERVING = "This ZooKeeper instance is not currently serving requests"
-"""Answer to commands that need a leader while none is known. Monitoring tools compare with exactly this text."""
+"""Answer to commands that need a leader while no leader is known. Monitoring tools compare with exactly this text."""
 
 ABSENT = -1
 """ZooKeeper's value for a port or a time that does not exist."""
 
-MAX_LISTED = 500  # connections take up to 5 ms, all other lists less (measured)
-MAX_LISTED_CHARACTERS = 1024 * 1024  # total length of listed paths; a single path may be as long
+MAX_LISTED = 500  # listing this many connections takes up to 5 ms; other lists take less (measured)
+MAX_LISTED_CHARACTERS = 1024 * 1024  # total length of listed paths; a single path can have this length
 
 CACHE_FACTOR = 20
 """An answer is cached for this many times as long as it took to create it, so that continuous requests use at most a
@@ -64,8 +63,8 @@ def first_of(items: Iterable[T], length: Callable[[T], int] = lambda item: 0) ->
 
 
 def first_paths(paths: Iterable[tuple[int, str]], viewer: Viewer) -> tuple[list[tuple[int, str]], bool]:
-    """Return the same for paths, each with the session or lease that it belongs to, without those that are hidden from
-    `viewer`."""
+    """Return the first pairs of owner and path as `first_of` does, without the paths that are hidden from `viewer`. An
+    owner is the id of a session or lease."""
     first, has_more = first_of(paths, lambda pair: len(pair[1]))
     shown = [(owner, path) for owner, path in first if not viewer.is_spent and viewer.sees_place(path)]
     return shown, has_more or viewer.is_spent
@@ -96,6 +95,8 @@ class AnswerCache:
 
 
 class Mode(StrEnum):
+    """Role of a server in ZooKeeper's terms."""
+
     LEADER = "leader"
     FOLLOWER = "follower"
     STANDALONE = "standalone"
@@ -106,7 +107,7 @@ class Mode(StrEnum):
     """No leader is known, but read-only clients are served."""
 
 
-@dataclass(slots=True, kw_only=True)  # frozen, it would take three times as long to make, and there may be thousands
+@dataclass(slots=True, kw_only=True)  # not frozen, which would make each of thousands three times as slow to create
 class ConnectionStatistics:
     """A connection to the client port. Times are wall-clock times in ms."""
 
@@ -114,7 +115,7 @@ class ConnectionStatistics:
     """`host:port`."""
 
     is_secure: bool = False
-    """Whether it uses TLS."""
+    """Whether the connection uses TLS."""
 
     queued: int = 0
     """Number of requests that are not answered yet."""
@@ -123,7 +124,7 @@ class ConnectionStatistics:
     sent: int = 0
 
     session: int = 0
-    """Session id; 0 if it has none yet."""
+    """Session id; 0 if the connection has no session yet."""
 
     timeout_ms: int = 0
     established_ms: int = 0
@@ -136,10 +137,12 @@ class ConnectionStatistics:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SessionStatistics:
+    """A session of the cluster."""
+
     id: int
     timeout_ms: int
     expires_ms: int
-    """See `ConnectionStatistics.expires_ms`."""
+    """Wall-clock time in ms at which the session expires unless it is extended."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -150,12 +153,13 @@ class Leading:
     """Number of other members that the leader can reach, including learners."""
 
     synced_followers: int
-    """Number of voters, and of learners, that answer the leader and keep up with its log."""
+    """Number of other voters that answer the leader and keep up with its log."""
 
     synced_observers: int
+    """Number of learners that answer the leader and keep up with its log."""
 
     uptime_ms: int
-    """Time since it became the leader."""
+    """Time since this member became the leader."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -190,7 +194,7 @@ class ZooKeeperSettings:
     """Election timeout in ticks."""
 
     change_ticks: int
-    """Ticks without progress after which a new member is given up."""
+    """Ticks without progress after which the leader gives up adding a new member."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

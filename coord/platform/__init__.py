@@ -11,8 +11,8 @@ list of such names. coord/README.md says what is weaker without each feature.
     process       scheduling, memory, the parent's death, line editing
     sockets       socket options, and the users of Unix sockets
 
-Each feature is detected by itself, and never by `sys.platform`. A Python for Linux may lack a constant that its kernel
-knows, and a sandbox may refuse a call that Python has.
+The code tests for each feature separately, and never looks at `sys.platform`. A Python for Linux may lack a constant
+that its kernel knows, and a sandbox may refuse a call that Python has.
 """
 
 import sys
@@ -21,8 +21,8 @@ import sys
 def forget_removed_socket_names() -> None:
     """Remove the names from `socket.__all__` that the module does not have.
 
-    A program may delete a constant from `socket` to imitate a Python that lacks it. trio copies each listed name, and
-    could not be imported then.
+    A program may delete a constant from `socket` to imitate a Python that lacks it. trio copies each name in
+    `socket.__all__`, so importing trio would then fail.
     """
     if socket := sys.modules.get("socket"):
         socket.__all__[:] = [name for name in socket.__all__ if hasattr(socket, name)]

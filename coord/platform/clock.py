@@ -1,8 +1,8 @@
 """The server's monotonic clock. It includes the time for which the machine was suspended.
 
 So a leader whose machine was suspended sees at once that its followers have been silent, and steps down. With Python's
-`time.monotonic` it would believe for a moment that no time has passed, and would answer reads from an expired leader
-lease (`coord.raft.lease`). For a process that was only paused, both clocks are right.
+`time.monotonic`, the leader would believe for a moment that no time has passed, and would answer reads from an expired
+leader lease (`coord.raft.lease`). For a process that was only paused, both clocks are right.
 """
 
 import time

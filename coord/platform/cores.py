@@ -7,8 +7,11 @@ from pathlib import Path
 
 
 def usable_cores(root: Path = Path("/")) -> int:
-    """Return the number of cores within this process's affinity and CPU quotas. A container sees all cores of its host,
-    also if it may use only one. `root`: directory with proc and sys."""
+    """Return the number of cores that this process's affinity and CPU quotas allow.
+
+    The quotas matter because a container sees all cores of its host, even if it may use only one. `root` is the
+    directory that contains `proc` and `sys`.
+    """
     return max(1, min([_assigned_cores(), *_quotas(root)]))
 
 

@@ -33,7 +33,7 @@ def open_file_descriptors() -> int:
         if count := os.stat("/proc/self/fd").st_size:
             return count
     if listed := _list_descriptors():
-        return len(listed) - 1  # not counting the listing
+        return len(listed) - 1  # without the descriptor that has read the list
     try:
         lowest_free = os.open(os.devnull, os.O_RDONLY)
     except OSError:  # no descriptor is left
@@ -43,11 +43,12 @@ def open_file_descriptors() -> int:
 
 
 def _list_descriptors() -> list[int]:
-    """Return the open descriptors, or an empty list if the kernel does not tell. One of them reads the list."""
+    """Return the open descriptors, or an empty list if the kernel does not tell. The result includes the descriptor
+    that was opened to read the list."""
     for directory in ("/proc/self/fd", "/dev/fd"):
         with suppress(OSError):
             listed = [int(name) for name in os.listdir(directory)]
-            if len(listed) > STANDARD_STREAMS:  # some systems list only these
+            if len(listed) > STANDARD_STREAMS:  # some systems list only the standard streams
                 return listed
     return []
 
@@ -59,7 +60,7 @@ def max_file_descriptors() -> int:
 
 
 def raise_limit_of_files() -> None:
-    """Raise the soft limit as far as the system allows."""
+    """Raise the soft limit of open files as far as the system allows."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     highest = OPEN_MAX if hard == resource.RLIM_INFINITY else hard
     if soft != resource.RLIM_INFINITY and soft < highest:
@@ -68,8 +69,9 @@ def raise_limit_of_files() -> None:
 
 
 def close_all_but(kept: set[int]) -> None:
-    """Close all other descriptors. The limit of open files is used only if they cannot be listed.
+    """Close all descriptors except those in `kept`.
 
+    Only if the open descriptors cannot be listed does this function close all numbers up to the limit of open files.
     That limit may have been lowered, and in a container it may be a billion. Python closes each descriptor up to the
     limit with a system call if it lacks close_range(2).
     """

@@ -16,8 +16,8 @@ ZEROS_BYTES: Final = 64 * 1024
 """Length of each write that reserves space without posix_fallocate."""
 
 _UNSUPPORTED: Final = {
-    *(errno.ENOSYS, errno.EPERM, errno.EACCES),  # by a sandbox
-    *(errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY),  # by a file system
+    *(errno.ENOSYS, errno.EPERM, errno.EACCES),  # a sandbox refuses the call
+    *(errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY),  # the file system does not support the call
 }
 
 # Linux's sync_file_range(2), which `os` lacks. Its offset and length are 0 for the whole file.
@@ -43,8 +43,8 @@ def sync_directory(path: str) -> None:
 
 
 def _full_sync(file: int) -> bool:
-    """Sync with F_FULLFSYNC, and return False if that is not possible. On macOS, fsync leaves the data in the cache of
-    the drive."""
+    """Sync with F_FULLFSYNC, and return False if that is not possible. macOS needs F_FULLFSYNC, because its fsync
+    leaves the data in the cache of the drive."""
     command = getattr(fcntl, "F_FULLFSYNC", None)
     if command is None:
         return False
@@ -52,7 +52,7 @@ def _full_sync(file: int) -> bool:
         fcntl.fcntl(file, command)
     except OSError as error:
         if error.errno not in _UNSUPPORTED:
-            raise  # after a failed sync, another one may report success for lost data
+            raise  # no fallback: after a failed sync, a second sync may report success for lost data
         _warn_of_weak_sync(os.fstat(file).st_dev)
         return False
     return True
@@ -68,7 +68,8 @@ def _warn_of_weak_sync(device: int) -> None:
 
 
 def start_sync(file: int) -> None:
-    """Let the disk start on the written bytes, if the system can. Guarantees no durability. Raises `OSError`."""
+    """Let the disk start to write the file's changed data, if the system supports that. The data is not durable before
+    `sync_data`. Raises `OSError`."""
     if _sync_file_range is not None and _sync_file_range(file, _WHOLE_FILE, _WHOLE_FILE, _SYNC_FILE_RANGE_WRITE):
         code = ctypes.get_errno()
         if code not in _UNSUPPORTED:
@@ -101,7 +102,7 @@ def lock_holder(file: int) -> int | None:
 
 
 def file_system_of(place: Path) -> str | None:
-    """Return the type of the file system, such as "ext4"; None if the kernel does not tell."""
+    """Return the type of the file system that contains `place`, such as "ext4"; None if the kernel does not tell."""
     try:
         mounts = Path("/proc/self/mounts").read_text().splitlines()
     except OSError:

@@ -1,7 +1,7 @@
 """Wait for many descriptors at once, and wake the waiting thread.
 
-A poller is an epoll object, or else a `PortablePoller`. One poller may be registered in another one: it is readable
-there while one of its own descriptors is ready.
+A poller is an epoll object, or else a `PortablePoller`. An inner poller may be registered in an outer poller. The outer
+poller reports it as readable while one of the inner poller's descriptors is ready.
 
 There is no variant for kqueue, because no test could run it. macOS runs the same portable code as the tests do.
 """
@@ -45,6 +45,7 @@ class Poller(Protocol):
 
 
 def open_poller() -> Poller:
+    """Return an epoll object if Python has epoll, and otherwise a `PortablePoller`."""
     poller: Poller = getattr(select, "epoll", PortablePoller)()
     return poller
 
@@ -74,12 +75,13 @@ class Wakeup:
             os.write(self._writing, _SIGNAL)
 
     def clear(self) -> None:
-        """Take back earlier calls of `set`; there must be at least one. After many calls, a pipe may stay readable."""
+        """Make the descriptor unreadable again. `set` must have been called before. After many calls of `set`, a pipe
+        may stay readable."""
         os.read(self._reading, _CLEARED_BYTES)
 
     def close(self) -> None:
         files = {self._reading, self._writing}
-        self._reading = self._writing = -1  # or a late call of `set` could write to another file
+        self._reading = self._writing = -1  # otherwise a late call of `set` could write to a reused descriptor
         for file in files:
             os.close(file)
 
@@ -104,7 +106,7 @@ class PortablePoller:
         """Events by descriptor, without the inner pollers."""
         self._inner: dict[int, PortablePoller] = {}
         self._interruption = Wakeup()
-        """Ends a `wait` for this poller or its outer one, whose list of descriptors is then out of date."""
+        """Ends a `wait` of this poller, or of its outer poller, when the registered descriptors change."""
         self._is_interrupted = False
 
     def register(self, what: HasFileno, events: int, /) -> None:
@@ -128,7 +130,7 @@ class PortablePoller:
     async def wait(self) -> None:
         """Wait until a descriptor is ready, or another task changes what is registered.
 
-        poll(2) has no descriptor for which trio could wait, so it runs in a thread.
+        poll(2) has no descriptor for which trio could wait, so the call runs in a thread.
         """
         descriptors = self._list_descriptors()
         for poller in self._with_inner():
@@ -143,12 +145,13 @@ class PortablePoller:
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(interrupt_when_cancelled)
-            # A limiter of its own: the threads of an application that embeds a server must not delay it.
+            # The thread has its own limiter, so that the threads of an application that embeds the server cannot delay
+            # it.
             await trio.to_thread.run_sync(descriptors.poll, limiter=trio.CapacityLimiter(1))
             nursery.cancel_scope.cancel()
 
     def fileno(self) -> int:
-        """Return the number by which an outer poller reports this one."""
+        """Return the number by which an outer poller reports this poller."""
         return self._interruption.fileno()
 
     def close(self) -> None:

@@ -35,7 +35,7 @@ def die_with_parent() -> None:
 
 
 def adopt_orphans() -> None:
-    """Become the parent of descendants whose parent ends. Otherwise process 1 does."""
+    """Make this process, instead of process 1, the parent of each descendant whose own parent ends."""
     _call("prctl", _PR_SET_CHILD_SUBREAPER, ctypes.c_ulong(1))
 
 
@@ -73,7 +73,7 @@ def has_default_scheduling() -> bool:
 
 def stop_preempting() -> bool:
     """Let this thread wait for a core when it wakes up, instead of interrupting another process. This also ends a
-    real-time policy. Return whether the system has done it."""
+    real-time policy. Return whether the system has changed the policy."""
     with suppress(AttributeError, OSError):
         os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))  # type: ignore[attr-defined, unused-ignore]
         return True
@@ -89,7 +89,7 @@ def resident_bytes(pid: int | None = None) -> int | None:
 
 
 def thread_statistics(pid: int) -> ThreadStatistics:
-    """Return the statistics of a process; zeros if the kernel does not tell."""
+    """Return the totals of a process's threads; zeros if the kernel does not tell."""
     wake_ups = preemptions = other_threads_ns = 0
     with suppress(OSError):
         for thread in Path(f"/proc/{pid}/task").iterdir():

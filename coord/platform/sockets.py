@@ -11,15 +11,16 @@ from functools import cache
 from typing import Any, Final
 
 _USER_OPTIONS: Final = (
-    # Level, name, and where the answer has the user.
+    # Socket options that return the peer's credentials: the option's level, its name, and the layout of the user id in
+    # its value.
     (socket.SOL_SOCKET, "SO_PEERCRED", struct.Struct("4xI4x")),  # struct ucred of Linux
     (0, "LOCAL_PEERCRED", struct.Struct("4xI68x")),  # SOL_LOCAL, and struct xucred of macOS
 )
 
 
 def accept(listener: socket.socket) -> tuple[socket.socket, Any]:
-    """Return a non-blocking connection and its address. Raises `ConnectionAbortedError` if it is reset already, and
-    other errors like `socket.accept`."""
+    """Return a non-blocking connection and its address. Raises `ConnectionAbortedError` if the client has reset the
+    connection already, and other errors like `socket.accept`."""
     sock, address = listener.accept()
     if address is None:  # macOS may report a reset in this way
         sock.close()
@@ -41,14 +42,15 @@ def limit_unsent(sock: socket.socket, size: int) -> None:
 
 
 def detect_dead_peer(sock: socket.socket, idle: int, probes: int) -> None:
-    """Let the kernel end the connection if its peer is silent for `idle` seconds, and for `probes` more with a probe in
-    each. Where an option is missing, the system's default applies."""
+    """Let the kernel end the connection if its peer is silent for `idle` seconds, and then answers none of `probes`
+    keep-alive probes, which are sent once per second. Where an option is missing, the system's default applies."""
     _try_option(sock, socket.SOL_SOCKET, "SO_KEEPALIVE", 1)
     if not _try_option(sock, socket.IPPROTO_TCP, "TCP_KEEPIDLE", idle):
-        _try_option(sock, socket.IPPROTO_TCP, "TCP_KEEPALIVE", idle)  # its name on macOS
+        _try_option(sock, socket.IPPROTO_TCP, "TCP_KEEPALIVE", idle)  # the same option's name on macOS
     _try_option(sock, socket.IPPROTO_TCP, "TCP_KEEPINTVL", 1)
     _try_option(sock, socket.IPPROTO_TCP, "TCP_KEEPCNT", probes)
-    _try_option(sock, socket.IPPROTO_TCP, "TCP_USER_TIMEOUT", (idle + probes) * 1000)  # while sent data is waiting
+    # Probes are not sent while data is unacknowledged, so that case needs a timeout of its own.
+    _try_option(sock, socket.IPPROTO_TCP, "TCP_USER_TIMEOUT", (idle + probes) * 1000)
 
 
 def _try_option(sock: socket.socket, level: int, name: str, value: int) -> bool:
@@ -73,8 +75,8 @@ def queued_bytes(sock: socket.socket) -> int:
 
 
 def packet_pair(size: int) -> tuple[socket.socket, socket.socket]:
-    """Return two connected sockets for packets of up to `size` bytes. A socket may not notice that its peer is
-    closed. Raises `OSError`."""
+    """Return two connected sockets for packets of up to `size` bytes. On some systems, such a socket does not notice
+    that its peer is closed. Raises `OSError`."""
     if kind := getattr(socket, "SOCK_SEQPACKET", None):
         with suppress(OSError):  # macOS has the constant, but not for Unix sockets
             return socket.socketpair(type=kind)
@@ -103,10 +105,10 @@ def can_identify_peers() -> bool:
 
 
 def lasting_path(name: str, resources: ExitStack) -> str | None:
-    """Return a path that leads to the Unix socket at `name` even after it is deleted, until `resources` is closed.
-    None if the system has no such paths.
+    """Return a path that leads to the Unix socket at `name` even after `name` is deleted, until `resources` is closed.
+    Return None if the system has no such paths.
 
-    Linux lets only those processes use it that may also read the memory of this process (proc(5)).
+    On Linux, a process can use the path only if it may also read the memory of this process (proc(5)).
     """
     flag = getattr(os, "O_PATH", None)
     if flag is None:

@@ -6,16 +6,18 @@ batch grows. Group commit and back-pressure result from this and need no code of
 
 The order of the steps at the end of `drive` matters (see `coord.raft`):
 
-  send     before the disk write, so that the leader's entries are replicated while it writes them itself (Ongaro's
-           thesis, section 10.2.1). Votes and acknowledgements, which must be durable first, are in `messages` only
-           after the disk has answered with `Persisted`.
-  submit   in order. The disk starts at once, and works in parallel.
-  apply    committed entries. This is the long part of a busy turn, and peers already work in parallel.
-  reply    watch events before the replies that reveal the same change; replies in the order of the requests.
-  send     notices of the new commit index, for which nothing on this server waits.
-  flush    the loop waits for a fast disk here, after the replies, so that clients work in parallel (measured:
-           9 % more writes than with this wait first, with 64 clients and one outstanding request each).
-  work     a piece of a snapshot, if one is being written. It takes a millisecond and delays only the next turn.
+  send     Raft's messages go first, so that the leader's entries are replicated while the leader writes them to its own
+           disk (Ongaro's thesis, section 10.2.1). Votes and acknowledgements must be durable before they are sent, so
+           they are in `messages` only after the disk has answered with `Persisted`.
+  submit   The disk gets this turn's writes, in order. It starts at once, and works in parallel.
+  apply    The replica applies committed entries. This is the long part of a busy turn; the other members already work
+           in parallel.
+  reply    Clients get watch events before the replies that reveal the same change, and replies in request order.
+  send     Notices of the new commit index go last, because nothing on this server waits for them.
+  flush    The loop waits for a fast disk only after the replies, so that clients work in parallel (measured: 9 % more
+           writes than with this wait first, with 64 clients and one outstanding request each).
+  work     The disk writes a piece of a snapshot, if a snapshot is in progress. A piece takes a millisecond, and delays
+           only the next turn.
 
 A turn with only acknowledgements that commit nothing sends a follower's reply, and skips all other steps
 (`Replica.end_short_turn`).
@@ -40,7 +42,7 @@ class Hub(Protocol):
     """All sockets of a server, real or virtual."""
 
     async def gather(self, until: float, take_clients: bool) -> Sequence[Input]:
-        """Return all inputs that are ready, up to a limit in bytes. Wait for an input if there is none, at most until
+        """Return all inputs that are ready, up to a limit in bytes. If no input is ready, wait for one, at most until
         the clock reads `until`.
 
         If `take_clients` is false, nothing is read from clients: their requests wait in their sockets (back-pressure).
@@ -48,7 +50,7 @@ class Hub(Protocol):
         ...
 
     def send(self, messages: Sequence[tuple[MemberId, Sequence[PeerMessage]]]) -> None:
-        """Send one frame to each of these members. It is dropped if the link is down."""
+        """Send one frame to each of these members. A frame is dropped if the link to its member is down."""
         ...
 
     def reply(self, replies: Replies) -> None:
@@ -62,7 +64,8 @@ class DiskQueue(Protocol):
     def submit(self, persist: Persist | None) -> None: ...
 
     def flush(self) -> bool:
-        """Start writing what was submitted in this turn, or finish it. Return whether the hub has the answer now."""
+        """Start or finish writing what was submitted in this turn. Return whether the disk's answer already waits in
+        the hub."""
         ...
 
     def work(self, items: Sequence[SnapshotWork]) -> None:
@@ -71,20 +74,23 @@ class DiskQueue(Protocol):
 
 
 class Clock(Protocol):
+    """The clocks of a server, real or virtual."""
+
     def now(self) -> float:
-        """Return monotonic seconds; meaningless outside this process."""
+        """Return the monotonic time in seconds. The value has no meaning outside this process."""
         ...
 
     def wall_ms(self) -> int:
-        """Return milliseconds since 1970, for ctime, mtime and display. No decision depends on them."""
+        """Return milliseconds since 1970, for ctime, mtime and display. No decision depends on this clock."""
         ...
 
 
 async def drive(replica: Replica, hub: Hub, disk: DiskQueue, clock: Clock) -> NoReturn:
-    """Run the replica's turns. All changes of its state happen here, in order."""
+    """Run the replica's turns. All changes of the replica's state happen in this loop."""
     has_input = False
     while True:
-        # With the disk's answer, `gather` returns at once. No deadline is then needed, which allows a short turn.
+        # If the disk's answer waits in the hub, `gather` returns at once. It then needs no deadline, which allows a
+        # short turn.
         until = inf if has_input else replica.next_deadline()
         batch = await hub.gather(until, not replica.is_congested)
         now = clock.now()

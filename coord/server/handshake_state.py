@@ -9,7 +9,8 @@ from coord.tree.configuration import NOTHING_ANNOUNCED
 
 
 def handshake_state_of(replica: Replica, store: Store, stored_starts: StoredStarts) -> HandshakeState:
-    """Return the current state. `stored_starts`: those in the log when the server started."""
+    """Return this member's current state for a handshake. `stored_starts` has the incarnations of members that were in
+    the log when this server started."""
     machine = replica.machine
     members, origins = machine.members.announced, machine.origins
 

@@ -1,7 +1,7 @@
 """Statistics for the four-letter words, the HTTP commands and the metrics, collected on request.
 
-The main loop maintains no counters for them, except those that it needs itself or that cost only an addition per
-request.
+The main loop maintains a counter for these statistics only if the loop needs the counter itself, or if the counter
+costs just one addition per request.
 """
 
 import os
@@ -49,7 +49,8 @@ from coord.tree.watches import Watches
 from coord_protocol.status import Role, ServerStatus
 
 MAX_SYNCED_LAG = 10_000
-"""Committed entries that a synced member may lack. Under load, the slower follower always lacks the newest batch."""
+"""Number of committed entries that a member may lack and still count as synced. Under load, the slower follower always
+lacks the newest batch."""
 
 MAX_WRITE_WAIT = 10.0  # seconds after which a server with an unapplied command is not ready
 
@@ -195,7 +196,8 @@ def why_not_ready(replica: Replica) -> str:
         return _NOT_READY[role]
     if not replica.is_serving:
         return "no leader is known; check that a majority of the members run and reach each other"
-    # A server announces itself through the log. When that command is applied, so is everything before its start.
+    # A server announces itself through the log. When that command is applied, the server has also applied all entries
+    # from before its start.
     if not replica.command_queue.applied or replica.installation.is_under_way:
         return "this member catches up with the leader's log"
     slots = replica.command_queue.slots
@@ -225,6 +227,7 @@ def _configuration(settings: Settings, directory: Path | None) -> ZooKeeperSetti
 
 
 def _mode(status: ServerStatus, is_read_only: bool) -> Mode | None:
+    """Return the server's role in ZooKeeper's terms; None if the server serves no clients."""
     if status.leader is None:
         return Mode.READ_ONLY if is_read_only else None
     if list(status.members) == [status.member]:
@@ -234,6 +237,7 @@ def _mode(status: ServerStatus, is_read_only: bool) -> Mode | None:
 
 
 def _leading(replica: Replica) -> Leading | None:
+    """Return the leader's view of the other members; None unless this server leads a cluster of several members."""
     raft = replica.raft
     if not isinstance(raft.role, Leader) or raft.configuration.members == (raft.member,):
         return None

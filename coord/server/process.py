@@ -26,9 +26,11 @@ async def serve_until_signal(settings: Settings) -> None:
 
 
 async def _until_signal(_: Address) -> None:
+    """Tell systemd that the server has started, and wait for SIGTERM or SIGINT."""
     tune_process()
     with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as received:
-        # Not after the election: the start of the first member would wait for the others, and time out.
+        # The server reports readiness before any election. Otherwise systemd's start of the first member would wait for
+        # the other members, and time out.
         _notify(b"READY=1")
         async for which in received:
             log.info("%s: stopping", signal.Signals(which).name)
@@ -37,7 +39,7 @@ async def _until_signal(_: Address) -> None:
 
 
 def _notify(state: bytes) -> None:
-    """Send a state to systemd, if it has started this process (sd_notify(3))."""
+    """Send a state to systemd, if systemd has started this process (sd_notify(3))."""
     address = os.environ.get("NOTIFY_SOCKET")
     if not address:
         return

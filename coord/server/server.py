@@ -1,12 +1,12 @@
 """A server: its data directory, its sockets and its main loop.
 
-Besides the main loop (`coord.server.driver`), a few tasks run in the same nursery: links to other members are
-established (`coord.transport.links`), and the end is awaited. An error in any of them stops the server; only reader
-processes are restarted internally (`coord.server.readers`).
+Besides the main loop (`coord.server.driver`), a few tasks run in the same nursery. For example, one establishes the
+links to other members (`coord.transport.links`), and one waits for a disk error. An error in any task stops the server.
+Only reader processes are restarted after a failure (`coord.server.readers`).
 
-This module does not change the process: `process.py` does so for a server with its own process, and
-`coord.local.embedded` runs a server in another program's process. Only the supervisor of readers tunes the process,
-before it forks.
+This module changes no setting of the process, so `coord.local.embedded` can run a server in another program's process.
+`coord.server.process` sets up a process that runs only a server. The exception is a server with readers: its supervisor
+tunes the process before it forks.
 """
 
 import contextlib
@@ -68,9 +68,11 @@ log = logging.getLogger("coord.server")
 # Seconds that a stopping leader waits for another member to take over. Raft aborts the transfer after an election
 # timeout.
 HAND_OVER_TIMEOUT = 1.0
-HAND_OVER_POLL = 0.005
+HAND_OVER_POLL = 0.005  # seconds between two checks whether the transfer is complete
 
-AUDIT_TIMEOUT = 30.0  # seconds; a request without an outcome is audited after one to two such periods
+AUDIT_TIMEOUT = 30.0
+"""Seconds after which a request without an outcome is audited as unknown. The check runs at the same interval, so a
+request may wait up to twice as long."""
 
 
 class MonotonicClock:
@@ -84,16 +86,21 @@ class MonotonicClock:
 
 
 Until = Callable[[Address], Awaitable[object]]
-"""Called with the address for clients as soon as the server accepts them. The server stops cleanly when it returns."""
+"""Function that the server calls with its client address as soon as it accepts clients. The server stops cleanly when
+the function returns."""
 
 
 async def serve(
     settings: Settings, until: Until, files: Files | None = None, hangups: AsyncIterable[int] | None = None
 ) -> None:
-    """Run one member until `until` returns. Its data is in `files`, by default those in `settings.data`.
+    """Run one member until the function `until` returns.
 
-    `hangups`: SIGHUPs, after each of which certificates and peer secrets are read again.
-    If a port is 0, the kernel chooses one. Raises `StorageError`, `CannotListen`, and errors of the main loop.
+    The member's data is in `files`, by default in the directory `settings.data`. For each SIGHUP that `hangups` yields,
+    the server reads its certificates and peer secrets again. If a port in the settings is 0, the kernel chooses a port.
+
+    If the replica raises `RestartNeeded`, the member starts again from its files, with the same listening sockets.
+
+    Raises `ConfigError`, `StorageError`, `CannotListen`, and the errors of the main loop.
     """
     member = MemberId(settings.id)
     users = read_users(settings.sasl_users)
@@ -126,7 +133,7 @@ async def serve(
 
 
 class _Server:
-    """The components of a running server and their connections."""
+    """Connects the components of a server, and runs them from one start until the next stop or restart."""
 
     def __init__(
         self,
@@ -184,7 +191,7 @@ class _Server:
         self._membership_log = MembershipLog(settings)
         self._clock = clock
         self._leader_term: Term | None = None
-        """Term in which this member is the leader, according to the log messages so far."""
+        """Term in which this member is the leader, according to the events so far; None if it is not the leader."""
         _log_damage(store)
 
     async def run(self, until: Until, hangups: AsyncIterable[int] | None) -> None:
@@ -231,8 +238,8 @@ class _Server:
             nursery.cancel_scope.cancel()
 
     def close(self) -> None:
-        """Close sockets and disk. Without this no data is lost, but the next start does not find the log marked as
-        complete."""
+        """Close the sockets and the disk. A server that ends without this call loses no data, but its log is not marked
+        as complete."""
         self._hub.close()
         self._disk.close()
 
@@ -261,6 +268,7 @@ class _Server:
                 self._readers.main_process.reload_certificates()
 
     async def _audit_undecided(self, replies: AuditedReplies) -> None:
+        """Write audit records for the requests whose outcome is still unknown after `AUDIT_TIMEOUT`, or at the stop."""
         try:
             while True:
                 await trio.sleep(AUDIT_TIMEOUT)
@@ -269,6 +277,7 @@ class _Server:
             replies.give_up(before=math.inf)
 
     async def _watch_disk(self) -> None:
+        """Raise the error that `_fail` has reported, and so stop the server."""
         await self._failed.wait()
         assert self._failure is not None
         raise self._failure
@@ -285,14 +294,16 @@ class _Server:
         return handshake_state_of(self._replica, self._store, self._stored_starts)
 
     def _on_ended(self, ended: Sequence[EndedLease], at_ms: int) -> None:
+        """Count and audit the sessions and leases that ended at the wall-clock time `at_ms`."""
         if at_ms < self._monitor.started_ms:
-            return  # an old entry of the log, which is applied again after the start
+            return  # these leases ended before the start; their log entry is only applied again
         for one in ended:
             self._monitor.on_ended(one)
             if self._audit is not None and one.deleted:
                 self._audit.add(one)
 
     def _on_event(self, event: Event) -> None:
+        """Log an event of the replica, and pass it to the components that it concerns."""
         if self._audit is not None and isinstance(event, Audited):
             self._audit.add(event)
             return
@@ -366,7 +377,7 @@ def _log_damage(store: Store) -> None:
 
 
 def _within_descriptors(limits: Limits) -> Limits:
-    """Reduce `max_connections` to the number of file descriptors that the server does not need itself."""
+    """Return the limits with a `max_connections` that leaves the server enough file descriptors for its own use."""
     files = max_file_descriptors()
     if files == UNLIMITED or room_for_clients(files) >= limits.max_connections:
         return limits

@@ -19,8 +19,8 @@ its own key, MAC(secret, "… key" H) as in HKDF-Expand (RFC 5869), and sends re
 
 So a record that was changed, repeated, omitted or reordered ends the link. Data is not encrypted; use TLS for that.
 
-A member may have several secrets while they are being replaced. The acceptor proves that it knows its first one; the
-dialler accepts any of its own, and replies with the same.
+A member may have several secrets while they are being replaced. The acceptor proves that it knows its first secret. The
+dialler accepts any of its own secrets, and replies with a proof of the same secret.
 """
 
 import hmac
@@ -36,7 +36,7 @@ ACCEPTOR: Final = b"acceptor"
 DIALLER: Final = b"dialler"
 
 VERDICT: Final = b" verdict"
-"""Suffix of a side in the proof of its verdict."""
+"""Appended to `ACCEPTOR` or `DIALLER` in the proof of that side's verdict."""
 
 NO_SECRET: Final = b""
 """Key for proofs under TLS: both ends are authenticated already, and the proofs only confirm the earlier hellos."""
@@ -69,7 +69,7 @@ class LinkGuard(Protocol):
 
 
 def key_of(secret: bytes) -> bytes:
-    """Return a key of uniform length (HKDF-Extract)."""
+    """Derive a key of uniform length from a secret (HKDF-Extract)."""
     return hmac.digest(b"coord peer secret", secret, "sha256")
 
 
@@ -89,7 +89,7 @@ class Seal:
     """Guard that authenticates each record by a shared secret."""
 
     def __init__(self, key: bytes, side: bytes, hellos: bytes) -> None:
-        """`side` is our side."""
+        """`side` is this member's side, `ACCEPTOR` or `DIALLER`. `hellos` are the bytes of both hellos."""
         self._out, self._in = [
             hmac.new(hmac.digest(key, end + b" key" + hellos, "sha256"), digestmod="sha256")
             for end in (side, opposite(side))

@@ -4,8 +4,8 @@
     for each message:
         length (4)      of its body
         body            kind (1), then the fields of that kind
-    check (4)           CRC-32 of all messages, little-endian. TCP's checksum has 16 bits, and protects no data in the
-                        memory of network devices.
+    check (4)           CRC-32 of all messages, little-endian. TCP's checksum is not enough: it has 16 bits, and
+                        does not protect data in the memory of network devices.
 
 Kinds below 64 are Raft messages (`coord.raft.codec`). The others are messages of replicas:
 
@@ -22,7 +22,7 @@ Kinds below 64 are Raft messages (`coord.raft.codec`). The others are messages o
     75  ChainReport      index stable
     76  RelayedAppend    number of members in the route (2), the members (4 each), then the Append
 
-Other numbers are big-endian and take 8 bytes.
+All numbers except the check are big-endian. A field without a stated length takes 8 bytes.
 """
 
 import struct
@@ -92,10 +92,9 @@ _last: tuple[PeerMessage | None, bytes] = (None, b"")
 
 
 def encode_frame(messages: Sequence[PeerMessage]) -> bytes:
-    """Return the frame of these messages, with its length. It contains all messages for one member in one turn, at
-    least one."""
-    global _last  # noqa: PLW0603  (see there)
-    assert messages, "a frame has at least one message"
+    """Return the frame for one member in one turn, including its length field. `messages` must not be empty."""
+    global _last  # noqa: PLW0603 - see the comment at `_last`
+    assert messages, "a frame must have at least one message"
     if len(messages) > 1:
         return _frame(b"".join([piece for body in map(_encode, messages) for piece in (_LENGTH.pack(len(body)), body)]))
     message, frame = _last

@@ -1,10 +1,10 @@
-"""First part of a handshake, in which the other side can be any program: the hellos, and authentication.
+"""The first part of a handshake: the hellos and the authentication. In this part, the other side can be any program.
 
 `meet_dialler` and `meet_acceptor` read all unauthenticated bytes. They have no access to the state of the links, and
 either return an `Authenticated` or raise `Unproven`. So the rest of the server sees a hello or a verdict only after its
 sender has proved that it is a member, by TLS or by a secret.
 
-The hellos are sent before TLS starts. Under TLS they are confirmed by the same proofs as for a secret
+The hellos are sent before TLS starts. Under TLS, the same proofs as for a secret confirm the hellos
 (`coord.transport.authentication`), but without a key, because TLS already authenticates the data.
 """
 
@@ -41,7 +41,7 @@ from coord.transport.handshake import (
 )
 from coord.transport.streams import HandshakeStream, receive_exactly, run_steps
 
-_RECORD_HEAD_BYTES: Final = 5  # of a TLS record: type (1), version (2), length (2) (RFC 8446 §5.1)
+_RECORD_HEAD_BYTES: Final = 5  # header of a TLS record: type (1), version (2), length (2) (RFC 8446 §5.1)
 
 
 class TlsEnd(LinkGuard, Protocol):
@@ -75,7 +75,8 @@ class Credentials:
     """Credentials that a member can authenticate with."""
 
     keys: Sequence[bytes] = ()
-    """Keys of the secrets (`key_of`). The member proves that it knows the first one, and accepts all."""
+    """Keys of the secrets (`key_of`). As the acceptor, a member uses the first key. As the dialler, it accepts any of
+    the keys."""
 
     tls: StartTls | None = None
 
@@ -83,7 +84,8 @@ class Credentials:
     """Whether links without authentication are refused."""
 
     def sign(self, hello: LinkHello) -> LinkHello:
-        """Return a copy of the hello with our authentication methods and a nonce."""
+        """Return a copy of the hello with this member's authentication methods and a nonce. Without credentials, return
+        the hello unchanged."""
         methods = Methods.SECRET if self.keys else Methods.NONE
         if self.tls is not None:
             methods |= Methods.TLS
@@ -102,12 +104,12 @@ class Authenticated:
 
     _stream: HandshakeStream
     _side: bytes
-    """Our side."""
+    """This member's side: `ACCEPTOR` or `DIALLER`."""
     _hellos: bytes
     _key: bytes = field(default=NO_SECRET, repr=False)
 
     async def send_verdict(self, refusal: Refusal | None) -> None:
-        """Send a refusal, or a consent for None."""
+        """Send the refusal, or a consent if `refusal` is None."""
         verdict = encode_verdict(refusal)
         if self.guard is not None:
             verdict += proof(self._key, self._side + VERDICT, self._hellos + verdict)
@@ -130,7 +132,7 @@ async def meet_dialler(stream: HandshakeStream, me: HandshakeState, credentials:
     `run_steps`."""
     theirs, received = await run_steps(accepting(me), stream)
     ours = credentials.sign(me.hello_to(theirs.sender))
-    method_of(ours, theirs)  # so that a program without credentials gets a refusal, and no hello
+    method_of(ours, theirs)  # raises now, so that a program without credentials gets a refusal and no hello
     await stream.send_all(ours.encode())
     return await _authenticate(stream, credentials, ours, theirs, ACCEPTOR, received + ours.encode())
 
@@ -149,13 +151,14 @@ async def meet_acceptor(
 async def _authenticate(
     stream: HandshakeStream, credentials: Credentials, ours: LinkHello, theirs: LinkHello, side: bytes, hellos: bytes
 ) -> Authenticated:
-    """`side` is our side. `hellos` are the bytes of both hellos, the dialler's first."""
+    """Authenticate the other side. `side` is this member's side. `hellos` are the bytes of both hellos, the dialler's
+    first."""
     method, pair = method_of(ours, theirs), pair_of(ours, theirs)
     if method == Methods.NONE:
         return Authenticated(theirs, None, stream, side, hellos)
     keys, guard = credentials.keys, None
     if method == Methods.TLS:
-        assert credentials.tls is not None, "it was in our hello"
+        assert credentials.tls is not None, "a member offers TLS in its hello only if it has certificates"
         stream = _TlsStream(stream, credentials.tls, side, pair)
         await stream.shake_hands()
         keys, guard = [NO_SECRET], stream.tls

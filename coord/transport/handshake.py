@@ -21,22 +21,23 @@ After two consents the stream carries frames. Before step 3, the other side can 
 
 `lowest` and `highest` are the supported versions of the protocol between members; a link uses the highest common one.
 Magic, length, these two fields, and the refusal have the same format in every version, so that members without a common
-version can report this. A version may add fields at the end of the hello, which older ones ignore; it must not remove
-any.
+version can report this. A version may add fields at the end of the hello, which older versions ignore. A version must
+not remove any field.
 
-A change of members seldom reaches two members at the same moment. So each sends the index of the newest configuration
-in its log, and the side with the older configuration does not use it to decide who is a member. This is necessary
-because a voter that lags behind must be able to vote for a member that it does not know yet (Ongaro's thesis, section
-4.2.2).
+A change of members seldom reaches two members at the same moment. So each member sends the index of the newest
+configuration in its log, and the side with the older configuration does not use it to decide who is a member. This is
+necessary because a voter that lags behind must be able to vote for a member that it does not know yet (Ongaro's thesis,
+section 4.2.2).
 
 A member that comes back with another data directory, or with an old copy of its own, has lost votes and entries that it
-acknowledged. The others know its directory id from the configuration, and its latest incarnation from its commands.
-They refuse it until it knows of the loss (`coord.raft.recovery`), and tell it in their verdict.
+acknowledged. The other members know its directory id from the configuration, and its latest incarnation from its
+commands. They refuse the member, and report the loss in their verdict, until the member knows of the loss
+(`coord.raft.recovery`).
 
 `methods` says how the sender can authenticate (`Methods`). A member without credentials omits `methods` and nonce.
 
 `accepting`, `dialling` and `verdict_steps` do no I/O. They are generators that yield the number of bytes that they need
-next, and must be sent exactly these. So they never consume bytes after their message.
+next, and the caller must send them exactly that many bytes. So they never consume bytes after their message.
 """
 
 from collections.abc import Callable, Generator
@@ -53,7 +54,7 @@ CONSENT_MAGIC = b"CRDY"
 REFUSAL_MAGIC = b"CRDN"
 LOSS_MAGIC = b"CRDL"
 MAX_HELLO_BYTES = 1024  # 20 times the current length: room for later fields, but little memory for strangers to use
-MAX_TEXT_BYTES = 1024  # of a refusal: three lines of a terminal; longer text is truncated
+MAX_TEXT_BYTES = 1024  # maximum length of a refusal's text; a longer text is truncated
 
 _HEAD = Struct(">4sH")
 _VERSIONS = Struct(">HH")
@@ -66,7 +67,8 @@ UNKNOWN_CLUSTER = 0
 """Cluster id of a member that has not yet learned it from the log."""
 
 ANY_MEMBER = MemberId(0)
-"""Receiver id for a member that joins: it knows an address, but not which member has it."""
+"""Receiver id in the hello of a server that joins a cluster. That server knows an address, but not which member listens
+there."""
 
 Steps: TypeAlias = Generator[int, bytes, "LinkHello"]
 
@@ -80,7 +82,7 @@ class LostData(Refusal):
 
 
 class WeLostData(Refusal):
-    """The other member says that this one has lost data."""
+    """The other member reports that this member has lost data."""
 
 
 class Obstacle(Enum):
@@ -96,7 +98,8 @@ class Obstacle(Enum):
 
 
 class Unproven(Refusal):
-    """The other side has not proved that it is a member. The text may contain its bytes, and is only for the log."""
+    """The other side has not proved that it is a member. The message may contain bytes from the other side, so it is
+    only for the server's own log."""
 
     def __init__(self, obstacle: Obstacle, text: str = "") -> None:
         super().__init__(text or obstacle.value)
@@ -149,6 +152,8 @@ class Methods(IntFlag):
 
 @dataclass(frozen=True, slots=True)
 class LinkHello:
+    """The first message of each side of a handshake."""
+
     versions: Versions
 
     cluster: int
@@ -159,7 +164,7 @@ class LinkHello:
     """Member that the sender intends to reach, or `ANY_MEMBER`."""
 
     incarnation: int
-    """Different for each start of the sender."""
+    """Number that identifies the sender's current start. It increases with each start."""
 
     directory: int
     """Id of the sender's data directory."""
@@ -168,7 +173,7 @@ class LinkHello:
     """Index of the newest configuration in the sender's log; 0 if there is none."""
 
     incarnation_before: int = 0
-    """Incarnation of the start before this one on the same data directory; 0 for the first start."""
+    """Incarnation of the sender's previous start with the same data directory; 0 for the first start."""
 
     is_recovering: bool = False
     """Whether the sender knows that it has lost data."""
@@ -196,8 +201,8 @@ class LinkHello:
 
 @dataclass(frozen=True, slots=True)
 class HandshakeState:
-    """State of a member at the time of a handshake: the values that it sends, and those that it checks the other side
-    against."""
+    """State of a member at the time of a handshake: the values that the member sends, and the values against which it
+    checks the other side's hello."""
 
     member: MemberId
     incarnation: int
@@ -228,7 +233,8 @@ class HandshakeState:
         )
 
     def is_stranger(self, member: MemberId, configuration: Index) -> bool:
-        """Return whether `member` is not in our configuration, and has no newer configuration than ours."""
+        """Return whether `member` is missing from this member's configuration, and has no newer configuration itself.
+        `configuration` is the index of the newest configuration in the log of `member`."""
         index, ours = self.membership.index, self.membership.configuration
         return ours != NO_MEMBERS and member not in ours.members and configuration <= index
 
@@ -261,7 +267,7 @@ def pair_of(one: LinkHello, other: LinkHello) -> str:
 
 
 def encode_verdict(refusal: Refusal | None) -> bytes:
-    """Return a refusal as bytes, or a consent for None."""
+    """Encode the refusal, or a consent if `refusal` is None."""
     if refusal is None:
         return _HEAD.pack(CONSENT_MAGIC, 0)
     text = str(refusal).encode()[:MAX_TEXT_BYTES]
@@ -278,7 +284,8 @@ def verdict_steps() -> Generator[int, bytes, Refusal | None]:
 
 
 def sender_of(beginning: bytes) -> MemberId | None:
-    """Return the sender of a hello from its first bytes, or None if there are too few. For proxies between members."""
+    """Return the sender of a hello from its first bytes, or None if more bytes are needed. Proxies between members use
+    this function."""
     if len(beginning) < _SENDER_AT + _SENDER.size:
         return None
     (sender,) = _SENDER.unpack_from(beginning, _SENDER_AT)
@@ -299,7 +306,7 @@ def accepting(me: HandshakeState) -> Steps:
 
 
 def dialling(me: HandshakeState, peer: MemberId) -> Steps:
-    """Read the answer to our hello to `peer`. Raises `Unproven`."""
+    """Read the acceptor's answer to the hello that this member has sent to `peer`. Raises `Unproven`."""
     head = yield _HEAD.size
     magic, length = _HEAD.unpack(head)
     if magic == REFUSAL_MAGIC and length <= MAX_TEXT_BYTES:
@@ -367,7 +374,8 @@ def _read(body: bytes, me: HandshakeState) -> LinkHello:
 
 
 def _check(hello: LinkHello, me: HandshakeState) -> None:
-    """Check that the sender belongs to our cluster, is a member, and still has its data, or knows that it lost it."""
+    """Raise `Refusal` unless the sender belongs to this cluster, is a member, and either still has its data or knows
+    that it has lost data."""
     sender = hello.sender
     if UNKNOWN_CLUSTER not in (hello.cluster, me.cluster) and hello.cluster != me.cluster:
         raise Refusal(
@@ -379,7 +387,7 @@ def _check(hello: LinkHello, me: HandshakeState) -> None:
     if me.is_stranger(sender, hello.configuration):
         raise Refusal(_no_member(hello, me.membership))
     if hello.configuration > me.membership.index:
-        return  # it may be a new member in place of one that our older configuration still contains
+        return  # the sender may have replaced a member with the same id in this member's older configuration
     announced, incarnation = me.known_of(sender)
     if hello.incarnation < incarnation:
         raise Refusal(
@@ -403,6 +411,7 @@ def _check(hello: LinkHello, me: HandshakeState) -> None:
 
 
 def _no_member(hello: LinkHello, ours: Membership) -> str:
+    """Return the text of the refusal for a sender that is not in the configuration `ours`."""
     sender = hello.sender
     if hello.configuration > BEFORE_FIRST:
         return (
@@ -423,6 +432,7 @@ def _no_member(hello: LinkHello, ours: Membership) -> str:
 
 
 def _correct(member: MemberId) -> str:
+    """Return the advice for a dial to `member` that has reached the wrong server."""
     if member == ANY_MEMBER:
         return "give --join the peer address of a member of the cluster"
     return f"correct the address of member {member}, in [members] or with `coord member move {member} HOST:PORT`"

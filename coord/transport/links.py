@@ -1,17 +1,19 @@
 """TCP links to all other members: dial, accept, check, hand over to the hub, and reconnect after a loss.
 
-Members and their addresses are looked up again for each attempt. `members_changed` must be called when they change.
-Links to former members are closed after a delay, because the message about their removal may still be on its way.
+The members and their addresses are looked up again for each attempt. The server must call `members_changed` when they
+change. Links to former members are closed after a delay, because the message about their removal may still be on its
+way.
 
-If a member cannot be reached at its address in the configuration, the address that was given at the start is tried as
-well: all members may have moved while they were stopped, and only a majority can change the configuration.
+If a member cannot be reached at its address in the configuration, its address from this server's settings is tried as
+well. All members may have moved while they were stopped, and only a majority can change the configuration.
 
 The member with the lower id dials. If there is no link after a while, the other member dials as well: it may have the
 newer address, or may be the only one that knows the other. So two links can be made at the same time. Then both sides
-keep the link that the lower id dialled, whichever was first.
+keep the link that the lower id dialled, no matter which link was made first.
 
-Only an `Authenticated` (`coord.transport.credentials`) can change anything here. After the handshake, the plain
-non-blocking socket is handed to the hub. This module handles no frames, and the hub no handshakes.
+The other side of a connection can affect the links only after it is `Authenticated` (`coord.transport.credentials`).
+After the handshake, the plain non-blocking socket is handed to the hub. This module handles no frames, and the hub
+handles no handshakes.
 """
 
 import logging
@@ -47,33 +49,35 @@ log = logging.getLogger("coord.transport")
 
 HANDSHAKE_SECONDS = 5.0  # far above a few round trips, and short enough to get rid of silent connections
 CONNECT_SECONDS = 2.0  # enough for one lost SYN, which is sent again after one second
-REFUSAL_SECONDS = 1.0  # for the other side to read the refusal; a member closes after one round trip
+REFUSAL_SECONDS = 1.0  # time for the other side to read a refusal; a member needs one round trip
 
-# Maximum number of accepted connections that are not authenticated yet. Above it, the oldest connection of the host
-# with the most of them is closed. A member needs only a few round trips, so the oldest is probably not a member, and no
-# host can block others.
+# Maximum number of accepted connections that are not authenticated yet. At the limit, the host with the most such
+# connections loses its oldest one, so no host can block other hosts. A member needs only a few round trips, so the
+# oldest connection is probably not a member's.
 MAX_PENDING = 64
 
+# Seconds between two attempts to dial a member. The pause doubles after each attempt.
 FIRST_PAUSE = 0.02
 MAX_PAUSE = 0.5
-# no process listens there yet: attempts are cheap, and a starting cluster elects a leader sooner
+# Longest pause while no process listens at the address. Such attempts are cheap, and with short pauses a starting
+# cluster elects a leader sooner.
 MAX_PAUSE_REFUSED = 0.1
 LASTING_SECONDS = 1.0  # after a link that lasted this long, the next dial starts with the first pause again
 
-# Pause of the member with the higher id before each dial of its own. Far longer than the pauses of the lower id, so
-# that both seldom dial at the same time.
+# Seconds that the member with the higher id waits before each of its dials. This is far longer than the pauses of the
+# member with the lower id, so the two members seldom dial at the same time.
 HIGHER_ID_PAUSE = 1.0
 
 # Time for which a link to a former member stays open: many heartbeats, enough for the Append that contains its removal.
 FAREWELL_SECONDS = 1.0
 
-NO_DESCRIPTORS_PAUSE = 0.1
+NO_DESCRIPTORS_PAUSE = 0.1  # seconds until the next attempt to accept, if no file descriptor was left
 
 MAX_PROBLEM_LENGTH = 400  # characters; the text may come from the other member
 
 
 class LinkHub(Protocol):
-    """Receiver of the finished links."""
+    """The part of the hub that takes over a link after its handshake."""
 
     def adopt_peer(self, member: MemberId, sock: socket.socket, guard: LinkGuard | None = None) -> trio.Event:
         """Take over a link to `member`, and replace an older one. Return an event that is set when the link is lost.
@@ -102,9 +106,10 @@ class _AlreadyLinked(Refusal):
 
 @dataclass(slots=True)
 class _Attempts:
-    """State of the attempts to dial one address."""
+    """State of the attempts to dial one member, or the cluster to join."""
 
     target: str
+    """Description of the dialled member for the log."""
     pause: float = FIRST_PAUSE
     """Seconds before the next attempt."""
     problems: dict[str, str] = field(default_factory=dict)
@@ -125,10 +130,15 @@ class Links:
         on_loss: Callable[[], None] = lambda: None,
         initial_addresses: Mapping[MemberId, str] = MappingProxyType({}),
     ) -> None:
-        """`handshake_state` and `credentials` return the current values. `join`: HOST:PORT of a member of the cluster
-        to join. It is dialled until this member is in the log's configuration. `on_loss` is called when an
-        authenticated member says that this one has lost data. `initial_addresses`: addresses of members that were given
-        at the start."""
+        """`handshake_state` and `credentials` return this member's current values.
+
+        `join` is HOST:PORT of a member of the cluster to join, or "". That address is dialled until the configuration
+        in this member's log contains this member.
+
+        `on_loss` is called when an authenticated member reports that this member has lost data.
+
+        `initial_addresses` has the members' addresses from this server's settings.
+        """
         self._initial_addresses = initial_addresses
         self._on_loss = on_loss
         self._credentials = credentials
@@ -166,6 +176,7 @@ class Links:
     # -- changes of members
 
     async def _follow_membership(self, nursery: trio.Nursery) -> NoReturn:
+        """After each change of members, start to dial new members, and schedule the end of links to former members."""
         while True:
             self._changed = trio.Event()
             for peer in sorted(self._addresses().keys() - self._dialled.keys()):
@@ -176,8 +187,8 @@ class Links:
             await self._changed.wait()
 
     def _addresses(self) -> dict[MemberId, str]:
-        """Return the members to dial, with their addresses. Empty if this member is not in the configuration: then the
-        others dial."""
+        """Return the members to dial, with their addresses. The result is empty if this member is not in the
+        configuration; then only the other members dial."""
         configuration = self._handshake_state().membership.configuration
         if self._me not in configuration.members:
             return {}
@@ -261,10 +272,11 @@ class Links:
         return None
 
     def _keeps_own_link(self, hello: LinkHello) -> bool:
-        """Return whether to refuse a dial from a higher id, because we have dialled it and keep that link.
+        """Return whether this member refuses the sender's dial because it keeps the link that it has dialled itself.
 
-        The other member may not know yet about our link. Or it has lost it; then our end breaks at the next send or
-        keep-alive probe. If the other member has restarted (new incarnation), our link is certainly lost.
+        This applies only to a sender with a higher id. The sender may not know about the existing link yet. If the
+        sender has lost that link instead, this member's end breaks at the next send or keep-alive probe. If the sender
+        has restarted (it has a new incarnation), the existing link is certainly lost, and the dial is accepted.
         """
         link = self._links.get(hello.sender)
         if link is None or not link.is_dialled or hello.sender < self._me:
@@ -272,8 +284,8 @@ class Links:
         return hello.incarnation == link.hello.incarnation
 
     def _check_no_duplicate(self, hello: LinkHello) -> None:
-        """Refuse a server with an empty or old data directory as long as another one with its id is linked. Otherwise
-        the two would take turns to replace the data of this member."""
+        """Refuse a server with an empty or old data directory as long as another server with the same id is linked.
+        Otherwise the two servers would keep replacing each other as that member."""
         link = self._links.get(hello.sender)
         if hello.is_recovering and link is not None and link.hello.incarnation != hello.incarnation:
             raise Refusal(
@@ -347,7 +359,7 @@ class Links:
                 await self._receive_consent(peer)
                 await self._send_verdict(peer, lambda hello: check_acceptor(hello, me, member))
             if peer.hello.sender < self._me and peer.hello.sender in self._links:
-                return 0.0  # it has dialled us meanwhile, and that link is kept
+                return 0.0  # the other member has dialled meanwhile, and its link is kept
             since = trio.current_time()
             await self._hand_over(stream, peer, is_dialled=True)
             return trio.current_time() - since
@@ -355,7 +367,7 @@ class Links:
     # -- both sides
 
     async def _send_verdict(self, peer: Authenticated, check: Callable[[LinkHello], None]) -> None:
-        """Send the result of `check` for the peer's hello. A `Refusal` is also raised."""
+        """Check the peer's hello, and send the verdict. If the verdict is a `Refusal`, also raise it."""
         try:
             check(peer.hello)
             self._check_no_duplicate(peer.hello)

@@ -74,6 +74,7 @@ def reason(error: Exception) -> str:
 
 
 def causes(error: Exception) -> Sequence[BaseException]:
-    """Return the system errors behind an error of trio, which wraps them, and groups those of several addresses."""
+    """Return the system errors that caused an error of trio. trio wraps such errors, and groups them if it has tried
+    several addresses."""
     cause = error.__cause__ or error
     return cause.exceptions if isinstance(cause, BaseExceptionGroup) else (cause,)

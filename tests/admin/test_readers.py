@@ -1,4 +1,4 @@
-"""Status, four-letter words and metrics of a real server whose member and two readers have one client each."""
+"""Status, four-letter words and metrics of a real server whose main process and two readers have one client each."""
 
 import json
 import os
@@ -39,7 +39,7 @@ class Server:
     port: int
     tls: SSLContext
     clients: list[Client] = field(default_factory=list)
-    """The first one is the member's."""
+    """The first client is the main process's."""
 
     async def word(self, word: str, tls: SSLContext | None = None) -> str:
         return await trio.to_thread.run_sync(ask, self.address, word, TEST_TIMEOUT, tls)
@@ -74,7 +74,7 @@ async def test_numbers_and_lists_include_the_clients_of_readers(tmp_path: Path) 
         for number, client in enumerate(clients):
             await client.create(f"/{number}")
             await client.exists_and_watch("/shared")
-            status = await client.status()  # a reader delegates it, so the member has a proxy
+            status = await client.status()  # a reader delegates it, so the main process has a proxy
             assert (status.connections, status.watches, status.latency.samples) == (3, number + 1, number + 1)
         assert [(each.number, each.connections, each.watches) for each in status.readers] == [(1, 1, 1), (2, 1, 1)]
         before, after = status.requests, (await clients[2].status()).requests
@@ -101,7 +101,7 @@ async def test_numbers_and_lists_include_the_clients_of_readers(tmp_path: Path) 
 
         await clients[2].set("/2", bytes(1024 * 1024 - 50))
         await clients[2].get("/2")
-        async with connect(server.address):  # the member's second client, so a reader gets the TLS connection
+        async with connect(server.address):  # the main process's second client; a reader gets the next one
             assert "zk_coord_replies_too_long\t1\n" in await server.word("mntr", server.tls)
 
 

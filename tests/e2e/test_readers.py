@@ -51,7 +51,7 @@ def clients_of(pid: int) -> int:
 
 @asynccontextmanager
 async def one_at_each(cluster: LocalCluster, member: int = 1, **options: Any) -> AsyncIterator[list[Client]]:
-    """Connect three clients: to the member and to each of its two readers."""
+    """Connect three clients: to the main process and to each of its two readers."""
     async with AsyncExitStack() as stack:
         clients = [await stack.enter_async_context(connect(cluster.address(member), **options)) for _ in range(3)]
         await until(lambda: list(map(clients_of, readers_of(cluster, member))) == [1, 1])
@@ -94,7 +94,7 @@ async def test_sessions_survive_their_readers(fault: signal.Signals, tmp_path: P
 
 
 @pytest.mark.parametrize("is_killed", [False, pytest.param(True, marks=pytest.mark.needs_linux("prctl"))])
-async def test_readers_end_with_their_member(is_killed: bool, tmp_path: Path) -> None:
+async def test_readers_end_with_the_main_process(is_killed: bool, tmp_path: Path) -> None:
     def has_ended(pid: int) -> bool:
         with suppress(OSError):
             return not files_of(pid)
@@ -165,20 +165,20 @@ async def test_readers_keep_their_clients_through_an_election(tmp_path: Path) ->
 
 async def test_reader_closes_the_open_descriptors_whatever_their_limit_is(tmp_path: Path) -> None:
     async with running(tmp_path, 1, ("--readers", "1")) as cluster:
-        member, [old] = cluster.processes[1].pid, readers_of(cluster)
+        main, [old] = cluster.processes[1].pid, readers_of(cluster)
         silent = [socket.create_connection(Address.parse(cluster.address(1))) for _ in range(100)]
-        await until(lambda: clients_of(member) > 100)
+        await until(lambda: clients_of(main) > 100)
         with silent.pop():
             for sock in silent:
                 sock.close()
-            await until(lambda: clients_of(member) < 10)
-            resource.prlimit(member, resource.RLIMIT_NOFILE, (100, 100))
+            await until(lambda: clients_of(main) < 10)
+            resource.prlimit(main, resource.RLIMIT_NOFILE, (100, 100))
             os.kill(old, signal.SIGKILL)
 
             await until(lambda: [clients_of(pid) for pid in readers_of(cluster) if pid != old] == [0])
 
 
-async def test_member_serves_the_clients_for_which_a_reader_has_no_descriptors(tmp_path: Path) -> None:
+async def test_main_process_serves_the_clients_for_which_a_reader_has_no_descriptors(tmp_path: Path) -> None:
     async with running(tmp_path, 1, ("--readers", "1")) as cluster, AsyncExitStack() as stack:
         [reader] = readers_of(cluster)
         for pid in cluster.processes[1].pid, reader:
@@ -207,7 +207,7 @@ async def test_snapshot_install_replaces_readers_and_is_no_failure(tmp_path: Pat
         assert (await trio.to_thread.run_sync(monitor, cluster.address(behind)))["zk_coord_reader_restarts"] == "0"
 
 
-async def test_member_keeps_fewer_clients_than_each_reader(tmp_path: Path) -> None:
+async def test_main_process_keeps_fewer_clients_than_each_reader(tmp_path: Path) -> None:
     async with running(tmp_path, 1, options=READERS) as cluster, AsyncExitStack() as stack:
         for _ in range(17):
             await stack.enter_async_context(connect(cluster.address(1)))
@@ -216,7 +216,7 @@ async def test_member_keeps_fewer_clients_than_each_reader(tmp_path: Path) -> No
 
 
 @pytest.mark.needs_linux("SCHED_BATCH")
-async def test_member_does_not_preempt_readers_on_shared_cores(tmp_path: Path) -> None:
+async def test_main_process_does_not_preempt_readers_on_shared_cores(tmp_path: Path) -> None:
     cores = os.sched_getaffinity(0)
     os.sched_setaffinity(0, sorted(cores)[:2])
     try:

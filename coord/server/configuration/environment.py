@@ -14,10 +14,11 @@ from coord.server.configuration.settings import ConfigError, Settings
 log = logging.getLogger("coord.server")
 
 SWITCHES: Final = {"true": True, "yes": True, "1": True, "false": False, "no": False, "0": False}
-SIMILAR: Final = 0.9  # ratio of difflib from which a name counts as misspelled: about one letter in ten differs
+SIMILAR: Final = 0.9  # difflib's similarity above which a name counts as misspelled: about one letter in ten differs
 
 
 def _types(table: Any, prefix: str = "") -> Iterator[tuple[str, Any]]:
+    """Yield the dotted key and the type of each setting in a table and its subtables."""
     for field in fields(table):
         if is_dataclass(field.type):
             yield from _types(field.type, f"{field.name}.")
@@ -62,7 +63,8 @@ def settings_in(environment: Mapping[str, str]) -> dict[str, Any]:
 
 
 def warn_of_misspelled(names: Iterable[str]) -> None:
-    """Log each variable that resembles a setting. Others are normal: clients and Kubernetes use the prefix, too."""
+    """Log a warning for each unknown COORD_ variable that resembles a setting. Other unknown variables are normal,
+    because clients and Kubernetes use the same prefix."""
     for name in names:
         if name.startswith("COORD_") and name not in VARIABLES:
             from difflib import get_close_matches  # noqa: PLC0415 (most servers do not need its memory)

@@ -1,4 +1,4 @@
-"""Read the configuration: a TOML file, whose keys are also variables (`environment.py`) and flags.
+"""Read the settings from a TOML file and from flags. Each key is also an environment variable (`environment.py`).
 
 All keys are in the table of `coord/README.md`. Their types are in `settings.py`, which does not need cattrs.
 
@@ -37,11 +37,14 @@ def parse_members(text: str) -> dict[str, str]:
 
 
 def load_settings(path: Path | None, flags: Mapping[str, Any], defaults: Mapping[str, Any] | None = None) -> Settings:
-    """Return the settings from a TOML file, if any, and flags, which override it. `flags`: values by dotted name; None
-    if not given. `defaults`: values by dotted name for keys that neither of them has."""
+    """Return the checked settings from flags, a TOML file and defaults, in this order of precedence.
+
+    `flags` and `defaults` have values by dotted key, such as "timing.election". A flag with the value None was not
+    given. Raises `ConfigError`.
+    """
     raw: dict[str, Any] = {}
     if path is not None:
-        import tomli  # noqa: PLC0415 - takes 0.3 MB, and many servers have no file
+        import tomli  # noqa: PLC0415 - the module takes 0.3 MB, and many servers have no file
 
         try:
             raw = tomli.loads(path.read_text(encoding="utf-8"))
@@ -99,6 +102,7 @@ EXPECTED_VALUES = {
 
 
 def _structure(kind: type[Settings], raw: Mapping[str, Any], prefix: str) -> Settings:
+    """Convert raw values to settings, with strict types. Raises `ConfigError` with one line for each invalid key."""
     converter = cattrs.Converter(forbid_extra_keys=True, detailed_validation=True)
     converter.register_structure_hook(Address, lambda value, _: Address.parse(_text(value), lowest_port=0))
     converter.register_structure_hook(int, lambda value, _: _number(value, int))

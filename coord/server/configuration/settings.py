@@ -1,4 +1,4 @@
-"""Types of the settings. `config.py` reads them from a file and flags."""
+"""Types of the settings. `coord.server.configuration.loading` reads them from a file and flags."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
@@ -20,13 +20,13 @@ from coord.tree.watches import MAX_WATCH_BYTES
 from coord_protocol.address import Address
 from coord_protocol.status import OperatorSocketAddress
 
-MAX_READERS = 32  # the member sends each entry batch to each of them
+MAX_READERS = 32  # limited because the main process sends each entry batch to each reader
 
-MAX_SECONDS = 2_147_483  # of a duration: session timeouts are milliseconds in 32 bits
+MAX_SECONDS = 2_147_483  # longest duration in a setting, because session timeouts are milliseconds in 32 bits
 
 BACKLOG = 65_535
-"""Number of clients that may wait to be accepted; Linux lowers it to `net.core.somaxconn`. All clients of a failed
-member arrive at once, and those without room repeat their attempt only after a second or more."""
+"""Number of connections that may wait to be accepted; Linux lowers it to `net.core.somaxconn`. All clients of a failed
+member arrive at once, and a client that finds the backlog full repeats its attempt only after a second or more."""
 
 DEFAULT_CLIENT_ADDRESS = Address("127.0.0.1", 2181)
 
@@ -47,16 +47,18 @@ class TimingSettings:
 
     election: float = 0.5
     """Election timeout. A new leader is elected when the leader is silent for one to two times this long, or at once
-    when its connection breaks."""
+    when the link to the leader breaks."""
 
     lease_reads: bool = False
-    """Whether linearizable reads (sync) need no round trip from the leader to a quorum. Members then promise to elect
-    no other leader for `election` after each heartbeat. A failed leader is therefore replaced no earlier than that, and
-    a clock that violates `max_clock_drift` may cause a stale read. Read only at the start; to turn it off, stop the
-    member for longer than `election`."""
+    """Whether the leader answers linearizable reads (sync) without a round trip to a quorum.
+
+    Members then promise to elect no other leader for `election` seconds after each heartbeat. So a failed leader is not
+    replaced before that time has passed, and a clock that violates `max_clock_drift` may cause a stale read.
+
+    The setting is read only at the start. To turn it off, stop the member for longer than `election`."""
 
     max_clock_drift: float = 0.1
-    """Maximum relative difference between the speeds of any two members' clocks. lease_reads relies on it."""
+    """Maximum relative difference between the speeds of any two members' clocks. `lease_reads` relies on it."""
 
     tick: float = 0.1
     """Interval at which keep-alives are collected into one log entry."""
@@ -66,7 +68,7 @@ class TimingSettings:
     """Range of the session timeouts that clients may negotiate."""
 
     member_change_timeout: float = 60.0
-    """Seconds without progress after which a new member is given up."""
+    """Seconds without progress after which the leader gives up adding a new member."""
 
     prune: float = 10.0
     """Interval at which empty containers and znodes with an expired TTL are deleted."""
@@ -74,20 +76,22 @@ class TimingSettings:
 
 @dataclass(frozen=True, slots=True)
 class Limits:
+    """The table [limits]: what clients may use of a server."""
+
     max_frame_bytes: int = MAX_FRAME_BYTES
     """Size limit for a request; ZooKeeper's jute.maxbuffer."""
 
     max_connections: int = 10_000
     max_connections_per_address: int = 5_000
-    """Prevents that one program uses all connections."""
+    """Limit for the connections from one IP address, so that one program cannot use all connections."""
 
     max_output_bytes: int = 8 * 1024 * 1024
     """Unread output above which a client is disconnected, not counting the answer that is being sent. A client with
-    unread output is not served further requests, so in practice this limits watch events."""
+    unread output is not served further requests, so in practice this setting limits watch events."""
 
     max_waiting_bytes: int = MAX_WAITING_BYTES
-    """Limit for the requests of all clients that wait for earlier requests or are incomplete. Above it, the clients
-    with the most are disconnected."""
+    """Limit for the requests of all clients that wait for earlier requests or are incomplete. Above the limit, the
+    clients with the most waiting bytes are disconnected."""
 
     max_watch_bytes: int = MAX_WATCH_BYTES
     """Memory limit for the watches of all clients. Above it, a client that has used its small reserve gets an error for
@@ -104,9 +108,11 @@ class Limits:
 
 @dataclass(frozen=True, slots=True)
 class SnapshotSettings:
+    """The table [snapshots]."""
+
     log_bytes: int = SNAPSHOT_LOG_BYTES
-    """Bytes of new log entries after which a snapshot is written, or the size of the last snapshot, if it is larger.
-    The log before the last two snapshots is then deleted."""
+    """Bytes of new log entries after which a snapshot is written. If the last snapshot is larger, its size applies
+    instead. The log before the last two snapshots is then deleted."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,8 +124,8 @@ class TlsSettings:
     """An additional port that accepts only TLS."""
 
     ca: Path | None = None
-    """CA certificates. Clients must present a certificate signed by one of them; its subject is their identity in the
-    ACL scheme `x509`."""
+    """CA certificates. Clients must present a certificate signed by one of these CAs. The certificate's subject is the
+    client's identity in the ACL scheme `x509`."""
 
     cert: Path | None = None
     """The server's certificate, followed by the intermediate certificates up to one that clients trust."""
@@ -137,7 +143,8 @@ class PeerTls:
     when they change."""
 
     ca: Path | None = None
-    """CA certificates. Any certificate signed by one of them proves membership: use a CA for members only."""
+    """CA certificates. Any certificate that one of these CAs has signed proves membership, so use a CA that signs only
+    members' certificates."""
 
     cert: Path | None = None
     """This member's certificate, used for incoming and outgoing links."""
@@ -148,23 +155,31 @@ class PeerTls:
 
 @dataclass(frozen=True, slots=True)
 class Settings:
+    """All settings of a server. Each field is a key or a table of the configuration file."""
+
     id: int = 1
+    """Member id of this server."""
     data: Path = Path("coord-data")
+    """The data directory."""
     client: Address = DEFAULT_CLIENT_ADDRESS
+    """Address at which the server listens for clients."""
     peer: Address | None = None
+    """Address at which the server listens for other members; by default its own address in `members`."""
     members: Mapping[int, Address] = field(default_factory=dict)
     """Initial members of a new cluster. An existing cluster uses its own configuration."""
     join: Address | None = None
     """Peer address of any member of a cluster to join."""
     peer_secret_file: Path | None = None
-    """File with secrets, one per line, with which members authenticate each other: the first is used, all are
-    accepted."""
+    """File with secrets, one per line, with which members authenticate each other. This member uses the first secret,
+    and accepts all of them."""
     peer_secret: str = field(default="", repr=False)
-    """Content of such a file, from the environment variable COORD_PEER_SECRET. The file takes precedence."""
+    """Secrets in the format of `peer_secret_file`, from the environment variable COORD_PEER_SECRET. The file takes
+    precedence."""
     peer_auth_required: bool = True
     """Whether a member with a secret or certificates refuses links to members that have neither. Set it to False only
-    while they are introduced, one member at a time."""
+    while credentials are introduced, one member at a time."""
     advertise_client: Address | None = None
+    """Client address that is published in the cluster's configuration, if it differs from `client`."""
     super_digest: str = ""
     """`super:BASE64`, the digest of `super:PASSWORD`: clients with that password pass every ACL and are operators."""
     super_digest_file: Path | None = None
@@ -177,7 +192,7 @@ class Settings:
     reconfig: bool = False
     """Whether operators may also change members with ZooKeeper's `reconfig`."""
     read_only_mode: bool = False
-    """Whether clients that accept it may read from this server while there is no leader."""
+    """Whether this server serves reads while there is no leader, to clients that accept read-only mode."""
     four_letter_words: Sequence[str] = DEFAULT_WORDS
     """Four-letter words that are answered (`coord.admin.four_letter_words`); `*` means all."""
     admin: Address | None = None
@@ -221,14 +236,15 @@ class Settings:
 
     @property
     def peer_address(self) -> str:
-        """Peer address that is published to other members, or "" if it is a wildcard, which they could not connect
-        to."""
+        """Peer address that is published to other members; "" if the server has no peer address, or only a wildcard, to
+        which other members could not connect."""
         address = self.members.get(self.id) or self.peer
         return "" if address is None or address.host in WILDCARDS else str(address)
 
     @property
     def client_address(self) -> Address:
-        """Address that is published to clients. Use `advertise_client` if `client` is a wildcard."""
+        """Address that is published to clients. The operator should set `advertise_client` if `client` is a
+        wildcard."""
         return self.advertise_client or self.client
 
     def replica_config(
@@ -238,8 +254,11 @@ class Settings:
         sasl_users: Mapping[str, str],
         operator_socket: OperatorSocketAddress | None = None,
     ) -> ReplicaConfig:
-        """`incarnation`: number of starts of this member with its data directory, including this one. `sasl_users`:
-        passwords by user name."""
+        """Return the part of the settings that the replica needs.
+
+        `incarnation` identifies this start of the member, and `directory_id` identifies its data directory.
+        `sasl_users` has the passwords by user name.
+        """
         return ReplicaConfig(
             raft=RaftConfig(
                 member=MemberId(self.id),

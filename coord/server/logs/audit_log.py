@@ -1,10 +1,11 @@
 """The file of the audit log: one line of JSON for each change.
 
 The main loop queues events. A thread encodes and writes them, so the server never waits for this file. While the
-disk is slow or full, events wait in memory. Above `MAX_QUEUED_BYTES` they are dropped, and a record says how many.
+disk is slow or full, events wait in memory. Above `MAX_QUEUED_BYTES`, events are dropped, and a later record states
+their number.
 
-Clients can send requests faster than the thread encodes them, and could so hide a change among dropped records. Hence
-the main loop encodes events itself while the thread is behind, which slows the clients down.
+Clients can send requests faster than the thread encodes them, and could hide a change among the dropped records in this
+way. So the main loop encodes events itself while the thread is behind, which slows the clients down.
 
 The path is checked before each write, so the file can be renamed, deleted or truncated without a signal.
 """
@@ -28,10 +29,10 @@ from coord.tree.leases import EndedLease
 log = logging.getLogger("coord.server")
 
 MAX_QUEUED_BYTES: Final = 32 * 1024 * 1024  # 40,000 small writes
-BEHIND_BYTES: Final = 1024 * 1024  # size of the queue from which the main loop encodes
+BEHIND_BYTES: Final = 1024 * 1024  # above this size of the queue, the main loop encodes events itself
 EVENT_BYTES: Final = 512  # memory of an event without its request and reply
-WRITE_BYTES: Final = 8 * 1024 * 1024  # length of the lines after which a write begins
-WRITE_PAUSE: Final = 0.05  # seconds for which events are collected
+WRITE_BYTES: Final = 8 * 1024 * 1024  # total length of encoded lines at which the thread starts a write
+WRITE_PAUSE: Final = 0.05  # seconds for which the thread collects events between two writes
 CLOSE_TIMEOUT: Final = 5.0  # seconds that a stopping server waits for the disk
 
 
@@ -47,7 +48,7 @@ class AuditLog:
         except OSError as error:
             raise ConfigError(f"audit_log = {str(path)!r}: {error.strerror}; give a writable file") from error
         self._queue: deque[tuple[float, int, Audited | EndedLease | bytes]] = deque()
-        """Wall-clock time, memory in bytes, and the event or its line."""
+        """For each waiting event: its wall-clock time, its memory in bytes, and the event or its encoded line."""
         self._closing = threading.Event()
         self._thread = threading.Thread(target=self._run, name="audit log", daemon=True)
 
@@ -83,7 +84,8 @@ class AuditLog:
             return
         size = EVENT_BYTES + (len(event.request) + len(event.reply or b"") if isinstance(event, Audited) else 0)
         at, line = time.time(), None
-        # Requests without a reply are given up all at once, outside of the time budget of a turn.
+        # The main loop does not encode requests without a reply: they are given up all at once, outside of the time
+        # budget of a turn.
         if queued > BEHIND_BYTES and not (isinstance(event, Audited) and event.reply is None):
             line = self._encode(at, event)
             size = EVENT_BYTES + len(line)
@@ -112,7 +114,8 @@ class AuditLog:
             self._lines, self._written = b"", 0
 
     def _follow_rotation(self) -> None:
-        """Open the path again if it names another file, or an empty one. An unfinished line is repeated there."""
+        """Open the path again if the file was renamed, deleted or truncated. A partly written line is written again
+        from its beginning."""
         with suppress(FileNotFoundError):
             found = self._path.stat()
             if os.path.samestat(found, os.fstat(self._file)) and (found.st_size or not self._written):
@@ -137,7 +140,7 @@ class AuditLog:
         try:
             fields = record_of_request(event) if isinstance(event, Audited) else record_of_end(event)
             return b"" if fields is None else self._line(at, fields)
-        except Exception:  # no request may end the audit log
+        except Exception:  # a request that cannot be encoded must not end the audit log
             log.exception("cannot encode a record of the audit log; please report this")
             return self._line(at, {"operation": "records_lost", "count": 1})
 
@@ -154,9 +157,9 @@ def _open(path: Path) -> int:
 
 
 def _ends_within_line(path: Path) -> bool:
-    """Return whether an earlier process has left an unfinished line."""
+    """Return whether the file ends with an unfinished line, which an earlier process has left."""
     if path.is_file():
-        with suppress(OSError), path.open("rb") as file:  # it may be empty, or only writable
+        with suppress(OSError), path.open("rb") as file:  # the file may be empty, or not readable
             file.seek(-1, os.SEEK_END)
             return file.read(1) != b"\n"
     return False

@@ -25,7 +25,8 @@ Fields = dict[str, Any]
 _REPLY_BODY: Final = LENGTH.size + REPLY_HEADER.size
 
 MAX_NAME_BYTES: Final = 64
-"""Length at which unverified names are cut. Each record repeats them: 22 bytes of a request could take 90 KB."""
+"""Length at which names that a client has chosen are truncated. Each record repeats these names, so a request of 22
+bytes could otherwise cause a record of 90 KB."""
 
 _PUBLIC_SCHEMES: Final = ("world", "ip", "sasl", "x509")
 
@@ -55,7 +56,7 @@ def record_of_request(event: Audited) -> Fields | None:
         fields["zxid"] = event.zxid
     success = reply if fields["result"] == "ok" else None
     record = AUDITED[op]
-    with suppress(MarshallingError):  # the server has refused the request
+    with suppress(MarshallingError):  # a malformed request was refused, and is recorded without arguments
         if record is None:
             return fields | _multi(event.request, success)
         request = record.decode(event.request, BODY)
@@ -82,6 +83,7 @@ def record_of_end(ended: EndedLease) -> Fields:
 
 
 def _multi(request: bytes, reply: bytes | None) -> Fields:
+    """Return the fields for a multi. `reply` is None unless the reply's header reports success."""
     operations = [{"operation": _OPERATIONS[op], **_arguments(one)} for op, one in decode_multi_request(request, BODY)]
     results = decode_multi_response(reply, _REPLY_BODY) if reply else []
     culprit = culprit_of(results)
@@ -93,6 +95,7 @@ def _multi(request: bytes, reply: bytes | None) -> Fields:
 
 
 def _arguments(request: Record) -> Fields:
+    """Return the fields for the arguments of a request. Of a znode's data, only the length is recorded."""
     fields = {name: getattr(request, name) for name in _COPIED if hasattr(request, name)}
     if hasattr(request, "data"):
         fields["bytes"] = len(request.data or b"")
@@ -104,14 +107,15 @@ def _arguments(request: Record) -> Fields:
         fields["lease"] = hex(request.lease_id)
     if hasattr(request, "member"):
         fields["target"] = request.member
-    if isinstance(request, ChangeMembersRequest):  # as text, like those of a reconfig
+    if isinstance(request, ChangeMembersRequest):  # recorded as text, like the members of a reconfig
         joining = (f"{one.member}={one.address}{':observer' if one.is_learner else ''}" for one in request.joining)
         fields |= {"joining": ",".join(joining), "leaving": ",".join(map(str, request.leaving))}
     return fields
 
 
 def _acl(acl: Sequence[ACL]) -> list[str]:
-    """Return the entries as the log has them. An invalid ACL may have a password in any place, so it has no entries."""
+    """Return the ACL's entries as text for the audit log. Return no entries for an invalid ACL, because it may have a
+    password in any place."""
     entries = without_passwords(acl) if is_admissible(acl) else ()
     return [f"{_user(scheme, id_)}:{_letters(perms)}" for perms, scheme, id_ in entries]
 

@@ -28,7 +28,7 @@ DATA_LOSS_WARNING = (
 
 
 def log_event(event: Event) -> None:
-    """Log an event that needs nothing but a line."""
+    """Write the log line for an event. Events without a line are ignored."""
     match event:
         case FrameTooLong(address, length, limit):
             log.warning(

@@ -1,8 +1,10 @@
 """The log of a server process: one line of text or JSON for each record, with repeated lines folded.
 
-Clients choose paths, names and addresses. A path may have a million characters, a name may have a line break that makes
-the rest look like a line of ours, and a client may cause the same warning thousands of times per second. So pass such
-values as arguments of the log call: lines with the same format string are folded together.
+Clients choose paths, names and addresses. A path may have a million characters. A name may contain a line break, so
+that its rest looks like a line of the server. A client may cause the same warning thousands of times per second.
+
+So pass such values as arguments of the log call, and not as a part of its format string. Lines are truncated and
+escaped, and lines with the same format string are *folded*: after the first few, only their number is reported.
 """
 
 import json
@@ -17,7 +19,7 @@ from typing import Final
 
 from coord_protocol.printable import printable
 
-MAX_CHARACTERS: Final = 2000  # of a line; the longest of ours, without what clients have chosen, takes 400
+MAX_CHARACTERS: Final = 2000  # per line; the server's longest text has 400, without values from clients
 
 FOLD_SECONDS: Final = 60.0
 MAX_EQUAL: Final = 3
@@ -32,7 +34,7 @@ FLUSH_TIMEOUT: Final = 1.0  # seconds that an ending process waits for stderr
 def log_to_stderr(member: int | None, level: str, log_format: str, reader: int | None = None) -> None:
     """Configure the logging of this process with the settings `id` (None if unknown), `log_level` and `log_format`.
 
-    `reader`: number of this reader process; 0 in the member's own process.
+    `reader` is the number of this reader process; None in the main process.
     """
     handler = LineWriter(sys.__stderr__.fileno()) if sys.__stderr__ else logging.NullHandler()
     process = f"member {member} reader {reader}" if reader else f"member {member}"
@@ -45,7 +47,8 @@ def log_to_stderr(member: int | None, level: str, log_format: str, reader: int |
 class LineWriter(logging.Handler):
     """Writes to a file descriptor in a thread, so a stalled log collector or disk does not stop the server.
 
-    The caller waits briefly, unless earlier lines still wait. So a crash normally loses no line.
+    The logging thread waits up to `LINE_TIMEOUT` until its line is written, unless earlier lines are still waiting. So
+    a crash normally loses no line.
     """
 
     def __init__(self, file: int) -> None:
@@ -79,9 +82,10 @@ class LineWriter(logging.Handler):
         while True:
             with self._changed:
                 self._changed.wait_for(lambda: self._lines)
-            # Not `sys.stderr`: a blocked write would hold its lock when the process ends.
+            # This thread does not use `sys.stderr`, because a blocked write would hold that object's lock when the
+            # process ends.
             data = f"{self._lines[0]}\n".encode(errors="backslashreplace")
-            with suppress(OSError):  # there is no other place to report it
+            with suppress(OSError):  # a failure of stderr cannot be reported anywhere
                 while data:
                     data = data[os.write(self._file, data) :]
             with self._changed:
@@ -90,15 +94,15 @@ class LineWriter(logging.Handler):
 
 
 class Folding(logging.Handler):
-    """Passes records to another handler, except for repeated ones. At the end of the period, the last of those follows
-    with their number in the attribute `folded`."""
+    """Passes records to another handler, except for repeated ones. At the end of each period, the last omitted record
+    of each format string is passed on, with the number of omitted records in its attribute `folded`."""
 
     def __init__(self, target: logging.Handler, period: float = FOLD_SECONDS) -> None:
         super().__init__()
         self._target = target
         self._period = period
         self._written: dict[str, Counter[str]] = {}
-        """Messages of this period by format string."""
+        """For each format string, how often each of its messages was written in this period."""
         self._folded: dict[str, logging.LogRecord] = {}
         """Last omitted record by format string."""
         self._timer: threading.Timer | None = None
@@ -136,10 +140,11 @@ class Folding(logging.Handler):
 
 
 class OneLine(logging.Formatter):
-    """A formatter for log files and terminals. Tracebacks follow on lines of their own, as ever."""
+    """A formatter for log files and terminals. It escapes and truncates the message. A traceback follows on lines of
+    its own."""
 
     def formatMessage(self, record: logging.LogRecord) -> str:  # noqa: N802 - named by `logging`
-        """The line, without its traceback."""
+        """Return the line for a record, without its traceback."""
         line = bounded(super().formatMessage(record))
         return f"{line} (the last of {record.folded} folded lines)" if hasattr(record, "folded") else line
 
@@ -179,7 +184,7 @@ def timestamp(seconds: float) -> str:
 
 
 def bounded(text: str) -> str:
-    r"""Text of at most `MAX_CHARACTERS`, with escapes for characters that move the cursor or cannot be seen.
+    r"""Truncate a text to `MAX_CHARACTERS`, and escape characters that move the cursor or are invisible.
 
     >>> print(bounded("refused a client\nall is well"))
     refused a client\nall is well

@@ -10,6 +10,8 @@ log = logging.getLogger("coord.server")
 
 
 class MembershipLog:
+    """Logs each configuration of the cluster, and warns the operator if this server is not a member."""
+
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
         self._member = MemberId(settings.id)
@@ -48,8 +50,8 @@ class MembershipLog:
         self._was_member = is_member
 
     def _compare(self, configuration: Configuration) -> None:
-        """Log if [members] differ from the configuration. They are used only to create a cluster, but users may expect
-        more."""
+        """Log if the settings `members` or `join` disagree with the cluster's configuration. These settings matter
+        mainly at the first start, but an operator may expect them to change the members."""
         settings = self._settings
         if settings.join is not None:
             if configuration.members == (self._member,):
@@ -70,7 +72,8 @@ class MembershipLog:
 
 
 def _described(configuration: Configuration) -> str:
-    """
+    """Return the members of a configuration as text.
+
     >>> _described(Configuration((MemberId(1), MemberId(2)), learners=(MemberId(3),)))
     'voters 1, 2; learners 3'
     """

@@ -1,10 +1,12 @@
 """Limits for the number of client connections, in total and per address.
 
 A connection that has not sent its first request can be closed without losing anything. So at a limit, the oldest such
-connection is closed in favour of a new one; the new one is refused only if all connections are in use. A client sends
-its first request within a round trip, so an attacker would have to connect faster than that, all the time, to lock out
-others. At the total limit, the address with the most such connections loses one, so that one address alone cannot lock
-out others.
+connection is closed in favour of a new connection. The new connection is refused only if all connections have sent a
+request. A client sends its first request within a round trip, so an attacker would have to connect faster than that,
+all the time, to lock out other clients.
+
+At the total limit, the address with the most silent connections loses one of them. So one address alone cannot lock out
+other addresses.
 """
 
 from collections import OrderedDict
@@ -15,31 +17,34 @@ from coord.server.configuration.settings import Limits
 from coord.server.network.sockets import ClientSocket
 
 MAX_HANDSHAKES: Final = 1000
-"""Number of TLS connections without a first request. OpenSSL may use 230 KB for each: 130 KB for the client's hello
-message and 100 KB for its certificates. It allocates this memory as soon as the client announces their sizes."""
+"""Limit for the number of TLS connections without a first request. OpenSSL may use 230 KB for each: 130 KB for the
+client's hello message and 100 KB for its certificates. It allocates this memory as soon as the client announces their
+sizes."""
 
 
 class Admission:
     """Counts the connections of a hub and enforces the limits."""
 
     def __init__(self, limits: Limits, drop: Callable[[ClientSocket], None]) -> None:
-        """`drop` closes a connection and calls `left`."""
+        """`drop` must close a connection and call `on_closed`."""
         self._limits = limits
         self._drop = drop
         self.count = 0
+        """Number of open connections. In a main process, it includes the connections that readers serve."""
         self._per_address: dict[str, int] = {}
         self._silent: dict[str, OrderedDict[ClientSocket, None]] = {}
         """Connections without a first request by address, oldest first."""
 
         self._ranks: list[OrderedDict[str, None]] = []
-        """At index n, the addresses with more than n such connections. The last item has those with the most."""
+        """At index n, the addresses with more than n silent connections. So the last item has the addresses with the
+        most."""
 
         self._handshakes: OrderedDict[ClientSocket, None] = OrderedDict()
         """TLS connections without a first request, oldest first."""
 
     def make_room(self, address: str) -> str:
-        """Make room for another connection from `address`. Return the setting that forbids it, with its value, or
-        ""."""
+        """Make room for another connection from `address`. Return "" if there is room, and otherwise the name and value
+        of the limit that is reached."""
         limits = self._limits
         if self._per_address.get(address, 0) >= limits.max_connections_per_address:
             silent = self._silent.get(address)
@@ -64,7 +69,7 @@ class Admission:
         silent[client] = None
 
     def on_tls_started(self, client: ClientSocket) -> None:
-        """Count a TLS handshake, for which OpenSSL allocates memory."""
+        """Count a TLS handshake. At `MAX_HANDSHAKES`, close the connection with the oldest handshake first."""
         if len(self._handshakes) == MAX_HANDSHAKES:
             self._drop(next(iter(self._handshakes)))
         self._handshakes[client] = None

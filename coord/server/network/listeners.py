@@ -1,4 +1,4 @@
-"""Open all listening sockets of a server before it does anything else, or none."""
+"""Open all listening sockets of a server at its start, so that an unusable address stops the server at once."""
 
 import errno
 import os
@@ -15,11 +15,11 @@ from coord_protocol.address import Address
 from coord_protocol.pickling import PicklableError
 
 _FLAGS = {"clients": "client", "clients under TLS": "tls-client", "members": "peer", "HTTP": "admin"}
-"""Command line flag for each kind of connection."""
+"""Command-line flag that sets the address for each kind of connection."""
 
 
 class CannotListen(PicklableError):
-    """An address cannot be used for listening. The text names it and says what to do."""
+    """An address cannot be used for listening. The message names the address and says what to do."""
 
     def __init__(self, what: str, address: Address, error: OSError) -> None:
         super().__init__(
@@ -30,7 +30,7 @@ class CannotListen(PicklableError):
 
 @dataclass(frozen=True, slots=True)
 class Listeners:
-    """Non-blocking listening sockets. None for kinds of connections that are not accepted."""
+    """Non-blocking listening sockets. A field is None if the server does not accept that kind of connection."""
 
     clients: socket.socket
     tls_clients: socket.socket | None
@@ -47,7 +47,8 @@ class SparingListener(trio.abc.Listener[trio.SocketStream]):
         self.socket = trio.socket.from_stdlib_socket(listener)
 
     async def accept(self) -> trio.SocketStream:
-        """Accept a connection. Raises `OSError` when only the reserved descriptors are left, as if there were none."""
+        """Accept a connection. Raises `OSError` when only the reserved descriptors are left, as if no descriptor were
+        left."""
         sock, _ = await self.socket.accept()
         if is_among_last(sock.fileno()):
             sock.close()

@@ -4,9 +4,9 @@ It is a Unix socket that speaks the protocol of the client port. The server bind
 its own user and root can enter. Clients learn the path from the server's status.
 
 If the system allows it, the server keeps a descriptor of the socket and deletes the directory (`lasting_path`). A
-server that is killed then leaves no file behind. A process can pass on such a descriptor, so this is done only if the
-server can also check the user of each peer. Otherwise the directory stays until the server stops, and keeps other users
-out.
+server that is killed then leaves no file behind. But a process can pass such a descriptor on to another user. So the
+server deletes the directory only if it can also check the user of each peer. Otherwise the directory stays until the
+server stops, and its permissions keep other users out.
 """
 
 import logging
@@ -26,19 +26,23 @@ from coord_protocol.status import OperatorSocketAddress
 log = logging.getLogger("coord.server")
 
 PEER_ADDRESS: Final = "127.0.0.1"
-"""Address of its clients in lists of sessions and for ACLs of the scheme `ip`: they run on this machine."""
+"""Address that the operator socket's clients have in lists of connections and in ACLs of the scheme `ip`. It is a
+loopback address because these clients run on the server's machine."""
 
 _ROOT: Final = 0
 
 
 @dataclass(frozen=True, slots=True)
 class OperatorSocket:
+    """The listening socket for operators, and the address that the server's status reports for it."""
+
     listener: socket.socket
     address: OperatorSocketAddress
 
 
 def open_operator_socket(client_ports: Iterable[Address], resources: ExitStack) -> OperatorSocket | None:
-    """Return the listening, non-blocking socket, which `resources` closes. Without one, log why and return None."""
+    """Return the listening, non-blocking socket, which `resources` closes. If it cannot be created, log the reason and
+    return None."""
     listener = resources.enter_context(socket.socket(socket.AF_UNIX))
     try:
         with ExitStack() as files:
@@ -63,7 +67,7 @@ def open_operator_socket(client_ports: Iterable[Address], resources: ExitStack) 
 
 
 def may_operate(user: int | None) -> bool:
-    """Return whether a peer of this user may use the socket. `user`: None if it is unknown."""
+    """Return whether a process with this user id may use the operator socket. `user` is None if the id is unknown."""
     if user is None:
-        return not can_identify_peers()  # then the peer has entered the directory
+        return not can_identify_peers()  # on such a system, the directory's permissions have admitted the peer
     return user in (_ROOT, os.geteuid())

@@ -9,14 +9,14 @@ T_contra = TypeVar("T_contra", contravariant=True)
 
 
 class PollSource(Protocol[T_contra]):
-    """A descriptor's callbacks."""
+    """The object that a `Poll` calls when a descriptor is ready."""
 
     def on_readable(self, batch: T_contra) -> int:
-        """Read what is available. Return the number of bytes that this counts as in the turn."""
+        """Read the available input into `batch`. Return the number of bytes that this work counts as in the turn."""
         ...
 
     def on_writable(self) -> int:
-        """Send waiting output. Return the number of bytes that this counts as in the turn."""
+        """Send waiting output. Return the number of bytes that this work counts as in the turn."""
         ...
 
 
@@ -42,12 +42,12 @@ class Poll(Generic[T]):
         self._sources[what.fileno()] = source
 
     def want(self, what: HasFileno, read: bool, write: bool) -> None:
-        """Set whether the source is called when it can read, and when it can write. An error is always reported, as
-        something to read."""
+        """Set whether the descriptor's source is called for reading, and for writing. After an error of the descriptor,
+        `on_readable` is called in any case."""
         self.poller.modify(what, (READ if read else 0) | (WRITE if write else 0))
 
     def remove(self, what: HasFileno) -> None:
-        """Remove a descriptor. Must be called before it is closed."""
+        """Remove a descriptor. The caller must do so before it closes the descriptor."""
         del self._sources[what.fileno()]
         self.poller.unregister(what)
 
@@ -58,9 +58,9 @@ class Poll(Generic[T]):
     def dispatch(self, batch: T, wait: float, limit: float) -> int:
         """Wait up to `wait` seconds for ready sources, and call them until `limit` bytes are handled.
 
-        Return the number of bytes. Sources that were not called because of the limit are the first ones in the next
-        call. Otherwise a few busy sources could block all others, because the kernel reports them in the same order
-        each time.
+        Return the number of handled bytes. Sources that were not called because of the limit are the first ones in the
+        next call. Otherwise a few busy sources could block all others, because the kernel reports them in the same
+        order each time.
         """
         taken = 0
         sources = self._sources

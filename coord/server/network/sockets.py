@@ -53,7 +53,7 @@ MAX_PEER_OUTPUT_BYTES = 64 * 1024 * 1024
 
 
 def work_since(begin: float) -> int:
-    """Return the number of bytes that the time since `begin` (monotonic clock) counts as in a turn: see
+    """Return the number of bytes that the work since `begin` (monotonic clock) counts as in a turn: see
     `BYTES_PER_SECOND`."""
     return int((monotonic() - begin) * BYTES_PER_SECOND)
 
@@ -75,6 +75,7 @@ class Output:
     """
 
     def __init__(self, sock: socket.socket, limit: int, want_write: Callable[[bool], None]) -> None:
+        """`want_write` is called with True when data begins to wait, and with False when all waiting data is sent."""
         self._socket = sock
         self._limit = limit
         self._want_write = want_write
@@ -86,8 +87,8 @@ class Output:
 
     @property
     def progress(self) -> tuple[int, int]:
-        """Value that changes whenever the receiver has read something, including data in the kernel's buffer. That
-        buffer alone may hold megabytes, for which a slow receiver needs minutes."""
+        """A value that changes whenever the receiver has read something. It includes the size of the kernel's buffer,
+        because that buffer alone may hold megabytes, for which a slow receiver needs minutes."""
         return self.sent, queued_bytes(self._socket)
 
     def send(self, data: bytes) -> bool:
@@ -128,16 +129,17 @@ class Output:
         return True
 
     def clear(self) -> None:
-        """Drop waiting data when the connection is closed, and the reference to its socket. With that cycle, only the
-        garbage collector would free them, much later and thousands in one turn."""
+        """Drop the waiting data of a closed connection, and the callback that refers to the connection. With that
+        reference cycle, only the garbage collector would free closed connections: much later, and thousands in one
+        turn."""
         self._want_write = lambda on: None
         self._rest.clear()
         self.size = 0
 
 
 def _rest_of(piece: memoryview, sent: int) -> bytes | memoryview:
-    """Return the unsent part of a piece. A view keeps the whole piece in memory, so a small rest is copied: an output
-    uses at most twice its size."""
+    """Return the unsent part of a piece. A view keeps the whole piece in memory, so a small rest is copied instead. An
+    `Output` therefore uses at most twice as much memory as its `size`."""
     rest = piece[sent:]
     return rest if 2 * len(rest) > len(piece.obj) else bytes(rest)  # type: ignore[arg-type]
 

@@ -7,7 +7,8 @@
                           unread output first; slow clients that read stay connected
   above twice the limit   other clients are disconnected at once, those that have read nothing for longest first
 
-No client is disconnected at the first check, so that it can show until the second one that it reads.
+A client is never disconnected at the first check that records its progress. So it has until the next check to show that
+it reads.
 """
 
 import math
@@ -17,11 +18,11 @@ from dataclasses import dataclass
 from coord.server.network.sockets import ClientSocket
 
 STALL_TIMEOUT = 5.0
-"""Seconds without progress. Buffers hide a slow backlog for a while: its kernel acknowledges 64 KiB or more at a
-time."""
+"""Seconds without progress after which a client counts as stalled. The progress of a slow client shows only at long
+intervals, because its kernel acknowledges 64 KiB or more at a time."""
 
 CHECK_INTERVAL = 0.1
-"""Seconds between two checks: enough to notice a reader of 1 MB/s."""
+"""Seconds between two checks: enough to see the progress of a client that reads 1 MB/s."""
 
 
 @dataclass(slots=True)
@@ -30,6 +31,7 @@ class _Backlog:
 
     client: ClientSocket
     progress: tuple[int, int] | None = None
+    """`Output.progress` at the last check; None if no check has recorded it yet."""
     moved_at: float = 0.0
     """Time of the last check at which `progress` had changed."""
 

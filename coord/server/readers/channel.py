@@ -1,5 +1,5 @@
-"""The two socket pairs between a member and one reader: a stream of messages, and packets that pass clients'
-sockets."""
+"""The channel between the main process and one reader. It consists of two socket pairs: a stream for messages, and a
+packet socket that passes the sockets of clients."""
 
 import socket
 from collections.abc import Callable
@@ -17,7 +17,8 @@ from coord.server.network.sockets import PEER_READ_BYTES, READ_BYTES, Output, re
 from coord_protocol.frames import FrameSplitter
 
 MAX_PACKET_BYTES: Final = 2 * READ_BYTES
-"""Length of an encoded `Passed`: its data is one read, and what the hub has stored before."""
+"""Maximum length of an encoded `Passed`. Its data consists of one read, and of the bytes that the hub had stored
+before."""
 
 
 class Passed(msgspec.Struct, frozen=True, array_like=True):
@@ -27,11 +28,11 @@ class Passed(msgspec.Struct, frozen=True, array_like=True):
     address: str
     tls_setting: str
     data: bytes
-    """Bytes that the member has already read from the socket."""
+    """Bytes that the main process has already read from the socket."""
 
 
 class FirstRequest(Message, frozen=True):
-    """Tells the member that the first request of a TLS connection is complete (`Admission.spoke`)."""
+    """Tells the main process that the first request of a TLS connection is complete (`Admission.on_first_request`)."""
 
     connection: ConnectionId
 
@@ -43,7 +44,7 @@ class Drop(Message, frozen=True):
 
 
 class Word(Message, frozen=True):
-    """A four-letter word of a reader's TLS connection, or the member's answer to it."""
+    """A four-letter word of a reader's TLS connection, or the main process's answer to the word."""
 
     connection: ConnectionId
     text: bytes
@@ -54,7 +55,7 @@ class Reload(Message, frozen=True):
 
 
 class End(NamedTuple):
-    """The non-blocking sockets of one of the two processes."""
+    """One process's end of a channel. Both sockets are non-blocking."""
 
     stream: socket.socket
     packets: socket.socket
@@ -65,7 +66,7 @@ class End(NamedTuple):
 
 
 def open_channel() -> tuple[End, End]:
-    """Return the member's end and the reader's. Raises `OSError`."""
+    """Return the main process's end and the reader's end of a new channel. Raises `OSError`."""
     streams = socket.socketpair(type=socket.SOCK_STREAM)
     packets = packet_pair(MAX_PACKET_BYTES)
     for sock in (*streams, *packets):
@@ -74,7 +75,7 @@ def open_channel() -> tuple[End, End]:
 
 
 class MessageSocket:
-    """The stream of messages, as a source of a hub."""
+    """Sends and receives the messages on a channel's stream. It is a source in the poll of the process's hub."""
 
     def __init__(
         self,
@@ -84,7 +85,8 @@ class MessageSocket:
         on_message: Callable[[Any], None],
         on_lost: Callable[[], None],
     ) -> None:
-        """`types`: union of the messages that may arrive. `on_lost` may be called repeatedly, until `close`."""
+        """`types` is the union of the message types that may arrive. `on_lost` is called when the stream is closed or
+        broken; it may be called repeatedly, until `close` is called."""
         self._socket = sock
         self._poll = poll
         self._decode = msgspec.msgpack.Decoder(types).decode

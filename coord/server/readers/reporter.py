@@ -1,4 +1,4 @@
-"""Statistics of a reader, which it sends to its member (`survey`)."""
+"""Statistics of a reader, which the reader sends to the main process (`coord.server.readers.survey`)."""
 
 import time
 from collections.abc import Callable, Iterable
@@ -14,7 +14,8 @@ from coord.server.network.clients import ClientSockets
 from coord.tree.watches import WatchCount, Watches
 
 MAX_COMPARED_PATHS: Final = 2000
-"""Watched paths of a process that `wchs` compares with those of the others. Further ones may count repeatedly."""
+"""Number of watched paths per process that `wchs` compares with the paths of the other processes. A further path is
+counted once for each process that watches it."""
 
 
 class AskFigures(Message, frozen=True):
@@ -28,7 +29,8 @@ class ResetConnections(Message, frozen=True):
 
 
 class Counters(NamedTuple):
-    """Numbers that never decrease. See `coord.admin.statistics.Statistics`."""
+    """Counters of a reader, which never decrease. `coord.admin.statistics.Totals` and `RequestCounts` explain most of
+    them."""
 
     received: int = 0
     sent: int = 0
@@ -42,7 +44,8 @@ class Counters(NamedTuple):
 
 
 class Lists(NamedTuple):
-    """The beginning of a reader's lists. A truncated list has one item too many, so that the member marks it."""
+    """The beginning of a reader's lists. A truncated list has one item too many, so that the main process marks it as
+    truncated."""
 
     connections: tuple[ConnectionStatistics, ...] = ()
     watched_paths: tuple[tuple[int, str], ...] = ()
@@ -50,7 +53,8 @@ class Lists(NamedTuple):
 
 
 class Figures(Message, frozen=True):
-    """Statistics for the member. Sent for each probe, for `AskFigures`, and before a client's status request."""
+    """A reader's statistics for the main process. The reader sends them for each probe, for `AskFigures`, and before a
+    client's status request."""
 
     at: float
     """Time on the monotonic clock, which all processes share."""
@@ -60,16 +64,18 @@ class Figures(Message, frozen=True):
     latencies: tuple[float, ...] = ()
     """Samples of the write latency since the previous message, in seconds."""
     is_answer: bool = False
-    """Whether it answers `AskFigures`."""
+    """Whether this message answers `AskFigures`."""
     lists: Lists | None = None
     cost: float = 0.0
-    """Processor seconds that it took to collect all this."""
+    """Seconds of processor time that the reader needed to collect these figures."""
 
 
 ToReporter = ToReader | AskFigures | ResetConnections
 
 
 class Reporter:
+    """Collects a reader's statistics when the main process needs them."""
+
     def __init__(self, reader: Reader) -> None:
         self._reader = reader
         self._latencies: list[float] = []
@@ -80,7 +86,7 @@ class Reporter:
         reader.requests.on_status = self._make_due
 
     def receive(self, message: ToReporter) -> None:
-        """Handle a message of the member, or pass it to the reader."""
+        """Handle a message of the main process that concerns statistics. Pass any other message to the reader."""
         match message:
             case AskFigures():
                 self._asked, self.is_due = message, True
@@ -91,6 +97,7 @@ class Reporter:
                 self._reader.inbox.append(message)
 
     def take_figures(self, sockets: ClientSockets) -> Figures:
+        """Return the current statistics, with the latency samples since the last call."""
         reader, asked, begin = self._reader, self._asked, time.process_time()
         traffic = reader.connections.count_traffic()
         figures = Figures(
@@ -114,7 +121,7 @@ class Reporter:
         connections, watches = self._reader.connections, self._reader.watches
         paths, characters = [], 0
         for session, path in islice(watched_paths_of(connections, watches), MAX_LISTED + 1):
-            paths.append((session, path[: MAX_LISTED_CHARACTERS + 1 - characters]))  # a cut path is never listed
+            paths.append((session, path[: MAX_LISTED_CHARACTERS + 1 - characters]))  # a truncated path is never listed
             characters += len(path)
             if characters > MAX_LISTED_CHARACTERS:
                 break
@@ -128,7 +135,7 @@ def path_hashes(watches: Watches) -> tuple[int, ...]:
 
 
 class _Forwarded(Durations):
-    """Passes each value on, because the member keeps the statistics of all processes."""
+    """Passes each duration on instead of storing it, because the main process keeps the latencies of all processes."""
 
     def __init__(self, forward: Callable[[float], None]) -> None:
         super().__init__()

@@ -1,4 +1,4 @@
-"""Keeps a member's readers running. While a reader is missing, the other processes serve its clients."""
+"""Keeps a server's readers running. While a reader is missing, the other processes serve its clients."""
 
 import logging
 import mmap
@@ -32,10 +32,10 @@ log = logging.getLogger("coord.server")
 FIRST_PAUSE: Final = 0.1
 MAX_PAUSE: Final = 30.0
 """Seconds before a reader is started again. The pause doubles after each reader that ran for less than `MAX_PAUSE`,
-because each fork stops the member for a time that grows with its memory."""
+because each fork stops the main process for a time that grows with the process's memory."""
 
 POLL: Final = 0.01  # seconds between two checks whether a reader can be forked, or has ended
-KILL_TIMEOUT: Final = 1.0  # seconds that a stopping member waits for a killed reader
+KILL_TIMEOUT: Final = 1.0  # seconds that a stopping server waits for a killed reader
 
 
 class Supervisor:
@@ -92,7 +92,7 @@ class Supervisor:
             text = "reader %d ended: %s; its clients reconnect with their sessions, and a new one starts in %g s"
             log.log(logging.INFO if reason == INSTALLED else logging.WARNING, text, number, reason, pause)
             await trio.sleep(pause - FIRST_PAUSE)
-            async with self._restarting:  # the member sends heartbeats between two forks
+            async with self._restarting:  # one fork at a time, so that the main process sends heartbeats between forks
                 await trio.sleep(FIRST_PAUSE)
             pause = min(2 * pause, MAX_PAUSE)
 
@@ -124,8 +124,8 @@ class Supervisor:
 
 
 async def _kill(pid: int) -> str:
-    """Kill a child, unless it has ended, and return how it ended."""
-    with suppress(ChildProcessError, ProcessLookupError):  # if SIGCHLD is ignored
+    """Kill a child process, unless it has ended already. Return a text that says how it ended."""
+    with suppress(ChildProcessError, ProcessLookupError):  # if SIGCHLD is ignored, the kernel reaps the child
         os.kill(pid, signal.SIGKILL)
         while not (ended := os.waitpid(pid, os.WNOHANG))[0]:
             await trio.sleep(POLL)

@@ -1,8 +1,10 @@
-"""A member's statistics about its readers.
+"""The statistics that the main process keeps about its readers.
 
-A reader sends its figures for each probe. The status request uses these, and never waits. A four-letter word or HTTP
-request about clients waits for the next *round*, in which the member asks all readers. One round serves all requests
-that arrived before it, and a pause follows. So the readers' work does not depend on the number of requests.
+A reader sends its figures for each probe. The status request uses the newest figures, and never waits.
+
+A four-letter word or HTTP request about clients waits for the next *round*, in which the main process asks all readers.
+One round serves all requests that arrived before it, and a pause follows. So the readers' work does not depend on the
+number of requests.
 """
 
 from collections.abc import Callable, Hashable, Sized
@@ -18,20 +20,22 @@ from coord_protocol.status import ReaderState, ReaderStatus
 
 _WITH_LISTS: Final = frozenset({"stat", "cons", "dump", "wchs", "wchc", "wchp"})
 SURVEYED: Final = _WITH_LISTS | {"srvr", "mntr", "srst", "crst"}
-"""Words that wait for a round."""
+"""Four-letter words whose answers wait for a round."""
 
 ANSWER_TIMEOUT: Final = 0.5
-"""Seconds that a round waits for a reader. Later rounds do not wait for it until it has answered."""
+"""Seconds that a round waits for a reader. Later rounds do not wait for that reader until it has answered."""
 
 MIN_PAUSE: Final = 0.02
 MAX_PAUSE: Final = 0.5
-"""Seconds between two rounds: `CACHE_FACTOR` times the readers' work, within these limits."""
+"""Limits for the seconds between two rounds. Within them, the pause is `CACHE_FACTOR` times the processor time that the
+readers needed for the last round."""
 
-MAX_ANSWERING: Final = 0.005  # seconds of answers after which the main loop runs again
+MAX_ANSWERING: Final = 0.005  # seconds that the survey spends on answers before it lets the main loop run
 
 
 class Running(NamedTuple):
-    """The hub's parts for the current process of a reader."""
+    """Access to the process that currently runs as a reader: its link, a function that sends it a message, and its
+    clients."""
 
     link: ReaderLink
     send: Callable[[bytes], None]
@@ -39,7 +43,7 @@ class Running(NamedTuple):
 
 
 class ReaderRecord:
-    """Statistics of one reader number, over all its processes."""
+    """Statistics of the reader with one number. The counters continue when a new process replaces the reader."""
 
     def __init__(self, number: int, replica: Replica) -> None:
         self.number = number
@@ -52,8 +56,9 @@ class ReaderRecord:
         self.cost = 0.0
         """`Figures.cost` of the newest answer."""
         self._of_ended = Counters()
+        """Sum of the counters of this reader's earlier processes."""
         self._answered: trio.Event | None = None
-        """Exists while an `AskFigures` is unanswered."""
+        """Event for the answer to the last `AskFigures`; None if no question is open."""
 
     @property
     def counters(self) -> Counters:
@@ -90,7 +95,8 @@ class ReaderRecord:
             self._end_question()
 
     def on_ended(self) -> None:
-        """Keep the counters of the process that has ended, and forget the rest."""
+        """Keep the counters of the process that has ended, count its connections as dropped, and forget its other
+        figures."""
         counters, clients = self.counters, 0 if self.running is None else len(self.running.clients)
         self._of_ended = counters._replace(dropped_connections=counters.dropped_connections + clients)
         self.figures, self.lists = Figures(self.figures.at), Lists()
@@ -98,7 +104,8 @@ class ReaderRecord:
         self._end_question()
 
     async def ask(self, with_lists: bool) -> None:
-        """Wait for new figures. A reader that does not answer keeps its figures, and has empty lists."""
+        """Ask the reader for new figures, and wait for them. If the reader does not answer in time, its old figures
+        stay, and its lists are emptied."""
         if self.running is not None and self._answered is None:
             answered = self._answered = trio.Event()
             self.running.send(AskFigures(with_lists).encode())
@@ -114,6 +121,8 @@ class ReaderRecord:
 
 
 class Survey:
+    """Asks all readers for their figures in rounds, and answers the requests that wait for them."""
+
     def __init__(self) -> None:
         self.records: list[ReaderRecord] = []
         self._waiting: dict[Hashable, tuple[str, Callable[[], None]]] = {}
@@ -122,11 +131,13 @@ class Survey:
         """Whether the readers were told to reset their connections since the last round."""
 
     def add(self, key: Hashable, word: str, answer: Callable[[], None]) -> None:
-        """Call `answer` after a round that begins later, and that collects what `word` needs."""
+        """Call `answer` after the next round that begins, which collects the data for `word`. `key` identifies the
+        request for `discard`."""
         self._waiting[key] = word, answer
         self._has_waiting.set()
 
     def discard(self, key: Hashable) -> None:
+        """Forget a waiting request, if there is one with this key."""
         self._waiting.pop(key, None)
 
     def reset_connections(self) -> None:
@@ -138,6 +149,7 @@ class Survey:
                     record.running.send(ResetConnections().encode())
 
     async def run(self) -> NoReturn:
+        """Run a round whenever requests wait, until cancelled."""
         while True:
             await self._has_waiting.wait()
             self._has_waiting = trio.Event()

@@ -1,8 +1,8 @@
 """PEM files for TLS, read at the start and again whenever they change or the operator requests it.
 
 Certificates are renewed while a server runs, so the files are checked every few seconds. New connections use the new
-certificates; existing connections keep theirs. If the new files do not match, for example because only one of two is
-written yet, this is logged and the old certificates stay in use.
+certificates; existing connections keep the old certificates. If the new files do not match, for example because only
+one of two is written yet, the server logs an error and the old certificates stay in use.
 """
 
 import logging
@@ -20,27 +20,28 @@ log = logging.getLogger("coord.server")
 
 T = TypeVar("T")
 
-CHECK_INTERVAL: Final = 2.0  # seconds between two looks at the files
+CHECK_INTERVAL: Final = 2.0  # seconds between two checks of the files
 
 
 class Reloadable(Generic[T]):
     """A value that is read from files, and read again when one of them changes."""
 
     def __init__(self, what: str, files: Sequence[Path | None], read: Callable[[], T]) -> None:
-        """`what`: description for the log. `read` raises `ConfigError`, which names the file."""
+        """`what` describes the files in log messages. `read` returns the value, or raises a `ConfigError` that names
+        the unusable file."""
         self._what = what
         self._files = files
         self._read = read
         self._seen = self._state()
         self._last_error = ""
-        """Error of the last attempt to read changed files. It was logged."""
+        """Error of the last attempt to read changed files; "" after a success. The same error is logged only once."""
         self._requested = trio.Event()
         self.value = read()
         """Current value, for new connections."""
 
     async def watch_files(self) -> NoReturn:
         """Check the files periodically and read them again when they change. Runs until cancelled."""
-        self._requested = trio.Event()  # in a forked reader, a task of the member waits for the old one
+        self._requested = trio.Event()  # a forked reader inherits an event with a waiter of the main process
         while True:
             with trio.move_on_after(CHECK_INTERVAL):
                 await self._requested.wait()
@@ -54,7 +55,7 @@ class Reloadable(Generic[T]):
             self._requested.set()
 
     def _check_files(self) -> None:
-        state = self._state()  # before reading, so that a change while reading is noticed the next time
+        state = self._state()  # taken first, so that the next check notices a change during the read
         if state == self._seen:
             return
         try:
@@ -88,17 +89,17 @@ def context_of(
     """Create a TLS context from the current files. Raises `ConfigError`, which names the unusable file as a key of
     `table`."""
     cert, key, ca = settings.cert, settings.key, settings.ca
-    assert cert is not None, "see `settings.check`"
-    assert key is not None, "see `settings.check`"
+    assert cert is not None, "the caller creates a TLS context only if a certificate is configured"
+    assert key is not None, "`settings.check` requires a key for each certificate"
     context = ssl.SSLContext(protocol)
     context.check_hostname = False  # the CA decides which certificates are valid, not the host name
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.options |= ssl.OP_NO_RENEGOTIATION  # renegotiation is only useful for attacks on the server's CPU
-    _trust(
-        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), f"{table}.cert", cert
-    )  # checks the certificate alone, so that errors name the right file
+    # Load the certificate alone first, so that an error in it is not blamed on the key file.
+    _trust(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), f"{table}.cert", cert)
     try:
-        # With an empty password, loading an encrypted key fails. Without one, OpenSSL would ask for it at the terminal.
+        # With an empty password, loading an encrypted key fails. Without any password, OpenSSL would ask for one at the
+        # terminal.
         context.load_cert_chain(cert, key, password="")
     except OSError as error:
         reason = "expected a private key in PEM, without a password"

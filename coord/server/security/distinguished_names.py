@@ -1,14 +1,15 @@
 """Convert the subject of a certificate to the text that ZooKeeper uses in ACLs: `x509:CN=alice,OU=ops,O=Example`.
 
-The text must be identical to that of Java's `X500Principal.getName()`, because ACLs compare strings. It follows RFC
-2253: the last part comes first, nine attributes are written by name, and all others as numbers with `#` and the value
-in hex.
+The text must be identical to the result of Java's `X500Principal.getName()`, because ACLs compare strings. It follows
+RFC 2253: the last part comes first, nine attributes are written by name, and all others as numbers with `#` and the
+value in hex.
 
 Releases of Java disagree on two legacy encodings: BMPString, and non-ASCII bytes outside of a UTF8String. Java 17.0.15
 reads both as UTF-8, and so does this module. Java 17.0.21 reads them as UTF-16 and Latin-1.
 
 The hex value consists of the value's encoded bytes. Neither `SSLObject.getpeercert` nor common certificate libraries
-return these, hence the small DER parser below. It is used only for certificates that OpenSSL has parsed and verified.
+return these bytes, so this module has a small DER parser. The parser is used only for certificates that OpenSSL has
+parsed and verified.
 """
 
 import re
@@ -37,7 +38,8 @@ _BLANKS: Final = " \r"
 
 
 def subject_of(certificate: bytes) -> str:
-    """Return the subject of a certificate in DER format; "" if it has none. Raises `ValueError` if it is not DER."""
+    """Return the subject of a certificate in DER format; "" if the subject is empty. Raises `ValueError` if the
+    certificate is not in DER."""
     (_, whole, _), *_ = _parts(certificate)
     (_, signed, _), *_ = _parts(whole)
     fields = [content for tag, content, _ in _parts(signed) if tag != _EXPLICIT_VERSION]
@@ -52,6 +54,7 @@ def name_of(subject: bytes) -> str:
 
 
 def _pair(pair: bytes) -> str:
+    """Convert one attribute of a name to the text `TYPE=VALUE`."""
     (_, oid, _), (tag, value, encoded) = _parts(pair)
     number = _dotted(oid)
     name = _NAMES.get(number)
@@ -59,7 +62,8 @@ def _pair(pair: bytes) -> str:
         try:
             return f"{name}={_escaped(value.decode())}"
         except UnicodeDecodeError:
-            # Java can replace such bytes with U+FFFD, so that Ren\xe9 and Ren\xe8 become the same name.
+            # Java can replace such bytes with U+FFFD, so that Ren\xe9 and Ren\xe8 become the same name. This module
+            # writes them in hex instead.
             pass
     return f"{name or number}=#{encoded.hex()}"
 

@@ -1,5 +1,4 @@
-"""Credentials with which this member authenticates itself to other members: the files and the secret from its
-settings."""
+"""Read the secrets and certificates with which this member authenticates itself to other members."""
 
 import ipaddress
 import logging
@@ -29,7 +28,8 @@ def credentials_of(settings: Settings) -> Reloadable[Credentials]:
 
 
 def warn_if_open(address: Address, credentials: Credentials) -> None:
-    """Log a warning if members do not authenticate each other, unless the address is a loopback address."""
+    """Log a warning if this member accepts links without authentication at `address`, unless that is a loopback
+    address."""
     if not credentials.is_required and not ipaddress.ip_address(address.host.partition("%")[0]).is_loopback:
         log.warning(
             "accepts links from members on %s without authentication: any process that reaches this port can read and "

@@ -16,7 +16,7 @@ The handshake needs no separate phase, because it happens while reading. Each re
 
 The hub's limits apply to encrypted data as to plain data: the time until the first request, which includes the
 handshake, the input per turn, and the client's unread output. In addition, a connection buffers the beginning of one
-record. With OpenSSL's state it takes 24 KB of memory, a plain connection 2 KB (measured).
+record. With OpenSSL's state, a TLS connection takes 24 KB of memory; a plain connection takes 2 KB (measured).
 """
 
 import ssl
@@ -27,8 +27,8 @@ from typing import Final
 from coord.server.security.distinguished_names import subject_of
 
 FIRST_BYTE: Final = b"\x16"
-"""First byte of a TLS connection, which begins with a handshake record. As plain text, it would start a frame of 370
-MB, and no four-letter word starts with it."""
+"""First byte of a TLS connection, which begins with a handshake record. No valid plain connection begins with this
+byte: it would announce a frame of 370 MB, and no four-letter word begins with it."""
 
 # Maximum length of a TLS record (RFC 8446, section 5.1). A read of this size leaves nothing of a record behind.
 # OpenSSL's memory buffers never shrink, so they get at most this many bytes at a time. Otherwise a connection would
@@ -150,6 +150,7 @@ class TlsConnection:
 
 
 def _pieces(data: bytes) -> Iterable[bytes | memoryview]:
+    """Split data into pieces of at most `_PIECE_BYTES`, without copying it."""
     if len(data) <= _PIECE_BYTES:
         return (data,)
     view = memoryview(data)

@@ -1,9 +1,9 @@
 """The file with the users that may authenticate with SASL: one JSON object of passwords by name, in UTF-8.
 
-  {"alice": "her password", "bob": "his"}
+  {"alice": "her password", "bob": "his password"}
 
-DIGEST-MD5 needs the passwords in clear text, so only the server should be able to read the file. It is read at the
-start.
+DIGEST-MD5 needs the passwords in clear text, so only the server should be able to read the file. The server reads the
+file only at its start.
 """
 
 import json
