@@ -46,7 +46,7 @@ class Additions:
         self._connection = 0
         self._id = b""
         self._number = 0
-        self._open: set[int] = set()
+        self._unacknowledged: set[int] = set()
         """Numbers without a reply."""
 
     async def send(self, full: str, amount: int) -> CrdtResponse:
@@ -54,15 +54,15 @@ class Additions:
         if self._connection != self._session.connections or not self._id:
             # Use a new id on each connection. Unanswered additions are sent again with their old id.
             self._connection = self._session.connections
-            self._id, self._number, self._open = self._session.rng.randbytes(ID_BYTES), 0, set()
+            self._id, self._number, self._unacknowledged = self._session.rng.randbytes(ID_BYTES), 0, set()
         self._number += 1
-        number, open_ = self._number, self._open
-        open_.add(number)
-        request = CrdtRequest(full, b"%+d" % amount, self._id, number, min(open_), None, DataType.COUNTER)
+        number, unacknowledged = self._number, self._unacknowledged
+        unacknowledged.add(number)
+        request = CrdtRequest(full, b"%+d" % amount, self._id, number, min(unacknowledged), None, DataType.COUNTER)
         try:
             return await send(self._session, request)
         finally:
-            open_.discard(number)
+            unacknowledged.discard(number)
 
 
 async def send(session: Session, request: CrdtRequest) -> CrdtResponse:

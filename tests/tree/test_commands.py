@@ -152,7 +152,7 @@ def test_kinds_keep_their_numbers() -> None:
 
 def test_multi_accepts_only_znode_operations() -> None:
     """The client's server refuses other operations before this function is called."""
-    with pytest.raises(AssertionError, match="operation of a multi"):
+    with pytest.raises(AssertionError, match="a multi contains only create, delete, set_data and check"):
         commands.multi(3, 5, [(0, commands.close_session(3, 5))])
 
 
