@@ -22,7 +22,7 @@ class Merges:
         self._reporters: dict[DeltaId, set[MemberId]] = {}
         """Members that have reported a copy of each delta."""
         self._merged: set[DeltaId] = set()
-        self._open: dict[bytes, set[int]] = {}
+        self._unacknowledged: dict[bytes, set[int]] = {}
         """Numbers of the merged additions that each client may send again."""
         self._first: dict[bytes, int] = {}
         """Number below which each client has all replies."""
@@ -70,14 +70,14 @@ class Merges:
     def _remember_additions(self, delta: Delta) -> None:
         for client, additions in delta.additions.items():
             first = self._first[client] = max(self._first.get(client, 0), additions.first)
-            numbers = self._open.get(client, set()) | dict(delta.counted(client)).keys()
-            self._open[client] = {number for number in numbers if number >= first}
+            numbers = self._unacknowledged.get(client, set()) | dict(delta.counted(client)).keys()
+            self._unacknowledged[client] = {number for number in numbers if number >= first}
 
     def _check_additions(self, delta: Delta, remembered: MergedAdditions) -> None:
         if len(remembered.table) >= MAX_CLIENTS:
             return  # the state may forget clients
         for client in delta.additions:
-            if forgotten := [number for number in self._open[client] if not remembered.has(client, number)]:
+            if forgotten := [number for number in self._unacknowledged[client] if not remembered.has(client, number)]:
                 raise Violation(
                     "an addition is remembered while the client may send it again",
                     f"additions {sorted(forgotten)} of client {client.hex()} are forgotten after {delta.id}",
