@@ -1,11 +1,13 @@
-"""Backups of a cluster, made while it serves, and the creation of a new cluster from one.
+"""Backups of a cluster, made while it serves, and the creation of a new cluster from a backup.
 
     manifest.py     the list of files of a backup
     log_files.py    the format of files with log entries added since the last whole backup
     archive.py      a backup's directory: written, read, checked
     download.py     reading a backup from a server, whole or incremental
     survivors.py    reading the directories of the remaining members after the loss of a majority
-    bootstrap.py    creating the data directory of a member of a new cluster from either
+    validation.py   removing from a saved state what a server would refuse
+    bootstrap.py    creating the data directory of a member of a new cluster, from a backup or from survivors
+    verification.py checking all files of a backup or of a stopped member
 
-`coord.tree.restore` describes how the new cluster relates to the old one.
+`coord.tree.restore` describes how the new cluster relates to the old cluster.
 """

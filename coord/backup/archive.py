@@ -2,7 +2,7 @@
 
     backup.json                     the list of files of the backup (`manifest.py`)
     state-INDEX-ID.snap             a snapshot file, as a server writes it (`coord.storage.snapshot_format`)
-    log-FIRST-LAST.log              log entries applied after it (`log_files.py`); there may be several such files
+    log-FIRST-LAST.log              log entries after the snapshot (`log_files.py`); there may be several such files
     *.part                          unfinished files
     lock                            held by the process that writes or reads the backup
 
@@ -32,7 +32,7 @@ BACKUP_FILE_NAME = re.compile(
 
 
 class SavedBackup:
-    """A backup opened for reading: its state once, then its log once. Raises `DamagedFile` for any changed byte.
+    """A backup opened for reading. Read its state once, then its log once. Raises `DamagedFile` for any changed byte.
 
     Data that was read is only valid if everything was read without an error.
     """
@@ -61,7 +61,7 @@ class SavedBackup:
         return cls(files, read_manifest(files))
 
     def pieces(self) -> Iterator[bytes]:
-        """The pieces of the saved state."""
+        """Yield the pieces of the saved state."""
         part = self.manifest.state
         reader = SnapshotReader(self._files, part.name)
         head = reader.head
@@ -70,7 +70,7 @@ class SavedBackup:
         yield from reader.pieces()
 
     def batches(self) -> Iterator[EntryBatch]:
-        """The entry batches of the log after the state."""
+        """Yield the entry batches of the log after the saved state."""
         log_id, log_hash = self.manifest.state.log_id, bytes.fromhex(self.manifest.state.chain)
         for part in self.manifest.log:
             file = LogFile(self._files, part.name, self.cluster, log_id, log_hash)
@@ -132,7 +132,7 @@ class Archive:
         self._files.lock()
         try:
             self.manifest = read_manifest(self._files) if MANIFEST_NAME in names else None
-            """None if there is no backup yet."""
+            """Manifest of the current backup; None if the directory has no backup yet."""
             self._remove_others()
         except BaseException:
             self._files.close()
@@ -144,10 +144,12 @@ class Archive:
     # -- whole backups
 
     def begin_state(self) -> Draft:
+        """Create the file into which the caller downloads a snapshot, for `take_state`."""
         return Draft(self._files, STATE_PART)
 
     def take_state(self, draft: Draft, saved_ms: int) -> Manifest:
-        """Check the state, make it durable, and replace the backup with it. Raises `DamagedFile`, `OtherCluster`."""
+        """Check the downloaded snapshot, make it durable, and replace the backup with it. Raises `DamagedFile`,
+        `OtherCluster`."""
         files = self._files
         files.sync(draft.name)
         reader = SnapshotReader(files, draft.name)
@@ -162,7 +164,8 @@ class Archive:
     # -- incremental backups
 
     def begin_log(self) -> LogDraft:
-        assert self.manifest is not None, "there is nothing to go on from"
+        """Create the file into which the caller downloads new entries, for `take_log`."""
+        assert self.manifest is not None, "an incremental backup needs an earlier backup"
         return LogDraft(self._files, self.manifest.cluster, self.manifest.end, self.manifest.log_hash)
 
     def take_log(self, draft: LogDraft, saved_ms: int) -> Manifest:
@@ -197,6 +200,7 @@ class Archive:
             )
 
     def _publish(self, draft: str, name: str, manifest: Manifest) -> Manifest:
+        """Give a durable draft its final name, write the new manifest, and delete the files that it no longer lists."""
         self._files.rename(draft, name)
         self._files.sync_directory()
         write_manifest(self._files, manifest)
@@ -205,7 +209,7 @@ class Archive:
         return manifest
 
     def _remove_others(self) -> None:
-        """Remove files that do not belong to the backup: those of an earlier backup or of an interrupted attempt."""
+        """Remove files that do not belong to the backup: files of an earlier backup or of an interrupted attempt."""
         kept = {part.name for part in self.manifest.parts} if self.manifest is not None else set()
         gone = [name for name in self._files.names() if BACKUP_FILE_NAME.fullmatch(name) and name not in kept]
         for name in gone:

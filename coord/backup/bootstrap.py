@@ -32,19 +32,24 @@ class LogEnd(Protocol):
     end: LogId
     """Term and index of the last entry."""
     log_hash: bytes
-    """Hash of the log up to there."""
+    """Log hash at `end`."""
     is_final: bool
     """True if no entry can follow, because the log's writer has stopped for good."""
 
 
 class Saved(LogEnd, Protocol):
-    """A state and the log after it, from a backup or from a member's directory. Each is read once, the state first."""
+    """A state and the log after it, from a backup or from a member's directory. Read `pieces` once, then `batches`
+    once."""
 
     cluster: int
 
-    def pieces(self) -> Iterator[bytes]: ...
+    def pieces(self) -> Iterator[bytes]:
+        """Yield the pieces of the saved snapshot; none if the log begins with the first entry."""
+        ...
 
-    def batches(self) -> Iterator[EntryBatch]: ...
+    def batches(self) -> Iterator[EntryBatch]:
+        """Yield the entry batches after the snapshot."""
+        ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,8 +60,8 @@ class NewMember:
     members: Mapping[MemberId, str]
     """All members of the new cluster, with their addresses for other members ("" for a single member)."""
     bootstrap_ms: int
-    """When the cluster was bootstrapped, by the clock of the machine that created the first directory. The same for all
-    members."""
+    """When the cluster was bootstrapped, by the clock of the machine that created the first directory. In milliseconds
+    since 1970; the same for all members."""
     directory: int
     """Unique id of the new directory."""
 
@@ -67,6 +72,7 @@ class NewMember:
 
 
 def machine_without_clients() -> Machine:
+    """Return an empty state machine that discards its watch events."""
     return Machine(Watches(lambda connection, event, path, zxid, acl: None))
 
 
@@ -106,7 +112,8 @@ def bootstrap_member(
     """Validate the state, and write the new member's directory. Raises `StorageError`, and `BootstrapError` if there is
     no cluster state to continue.
 
-    `confirm` gets what the validation has dropped, before anything is written. It raises `BootstrapError` to refuse.
+    `confirm` is called with the parts that the validation has dropped, before anything is written. It raises
+    `BootstrapError` to refuse.
     """
     confirm(validate(machine))
     try:

@@ -1,9 +1,9 @@
 """Read a backup from a server: a whole snapshot, or the log entries since the last backup.
 
-Any member can serve a backup, and it continues to serve clients: it writes the snapshot between other work, and the
-snapshot is read from its disk piece by piece; new log entries come from its memory. If the connection breaks, the
-session continues with the next server: from the same position if that server has the same file, otherwise from the
-start.
+Any member can serve a backup, and continues to serve clients meanwhile. The member writes the snapshot between other
+work, and reads it from its disk piece by piece. New log entries come from the member's memory. If the connection
+breaks, the session continues with the next server: from the same position if that server has the same file, otherwise
+from the start.
 """
 
 import time
@@ -31,9 +31,9 @@ from coord_protocol.extensions import (
 )
 from coord_protocol.requests import OpCode
 
-CHUNK_BYTES = 256 * 1024  # of a snapshot per request; servers send no more at a time
-LOG_BYTES = 1024 * 1024  # of the log per request
-ATTEMPTS = 10  # to read one snapshot completely, while servers replace it or die
+CHUNK_BYTES = 256 * 1024  # bytes of a snapshot per request; servers send no more at a time
+LOG_BYTES = 1024 * 1024  # bytes of the log per request
+ATTEMPTS = 10  # attempts to read one snapshot completely, while servers replace it or fail
 OUTGROWN_BYTES = 64 * 1024 * 1024
 """Log size in bytes above which the whole state is saved again, if the log is also larger than the state. A longer log
 would make a restore slow."""
@@ -52,15 +52,18 @@ class WholeBackupReason(Enum):
 
 @dataclass(frozen=True, slots=True)
 class BackupResult:
+    """Result of `back_up`."""
+
     manifest: Manifest
     size: int
     """Number of bytes saved now; 0 if there was nothing new."""
     whole: WholeBackupReason | None
-    """None if only new log entries were saved."""
+    """Reason why the whole state was saved; None if only new log entries were saved."""
 
 
 async def back_up(client: Client, archive: Archive, *, is_whole: bool) -> BackupResult:
-    """Save everything that was acknowledged before this call; only what is new if possible, unless `is_whole`.
+    """Save all writes that were acknowledged before this call. If possible, only the log entries since the last backup
+    are added. `is_whole` forces a new copy of the whole state.
 
     Raises `BackupError`, `StorageError`, `CoordError`, OSError; then the previous backup is unchanged.
     """
@@ -131,7 +134,7 @@ async def _save_new(client: Client, archive: Archive, manifest: Manifest) -> Bac
 
 async def _read_log(client: Client, log_id: LogId) -> ReadLogResponse:
     answer = await _ask_log(client, log_id)
-    if answer.last_zxid < log_id.index:  # another server than before, which lags behind
+    if answer.last_zxid < log_id.index:  # the session has moved to a server that lags behind
         await client.sync()
         answer = await _ask_log(client, log_id)
     return answer

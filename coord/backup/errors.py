@@ -1,9 +1,9 @@
 """Errors of making and using backups. A damaged file raises `coord.storage.errors.DamagedFile` instead.
 
 BackupError
-├── NoBackup       there is no backup, or the directory holds something else
-├── OtherCluster   the backup belongs to another cluster than the servers
-└── BootstrapError    no new cluster can be created from the data
+├── NoBackup         there is no backup, or the directory holds something else
+├── OtherCluster     the backup belongs to another cluster than the servers
+└── BootstrapError   no new cluster can be created from the data
 """
 
 from typing import Final
@@ -12,19 +12,19 @@ from coord.storage.errors import StorageError
 
 
 class BackupError(Exception):
-    """Root of the tree. The message says what to do."""
+    """Base class of this package's errors. The message says what to do."""
 
 
 class NoBackup(BackupError):
-    pass
+    """The directory contains no backup, or contains other files."""
 
 
 class OtherCluster(BackupError):
-    pass
+    """The servers cannot continue this backup: they are another cluster, or have lost entries that the backup has."""
 
 
 class BootstrapError(BackupError):
-    pass
+    """No new cluster can be created from the data."""
 
 
 DATA_ERRORS: Final = (BackupError, StorageError, OSError)

@@ -2,15 +2,15 @@
 
      0   4  magic "CBL1"
      4   4  check    CRC-32 of the rest of this head
-     8   4  format   that of data directories
+     8   4  format   the format version of data directories
     12   8  cluster
     20   8  index    )
-    28   8  term     ) of the entry before the first
+    28   8  term     ) of the entry before the file's first entry
     36  16  log hash )
     52      records as in the write-ahead log (`coord.storage.wal`), of kind ENTRY_BATCH or CONFIGURATION
 
-Each record has its CRC, and the hash of the whole log up to and including it. This detects changed bytes, and files in
-the wrong order.
+Each record has its CRC, and the hash of the whole log up to and including that record. This detects changed bytes, and
+files in the wrong order.
 """
 
 from collections.abc import Iterator
@@ -57,7 +57,7 @@ class LogFile:
             raise self._damaged(0, f"it does not go on after index {log_id.index} of cluster {cluster:x}")
 
     def batches(self) -> Iterator[EntryBatch]:
-        """The entry batches of the file. Raises `DamagedFile` at the first damaged record."""
+        """Yield the entry batches of the file. Raises `DamagedFile` at the first damaged record."""
         while self.offset < self._size:
             head = self._files.read(self._name, self.offset, RECORD_HEAD.size)
             length = RECORD_HEAD.unpack(head)[2] if len(head) == RECORD_HEAD.size else 0

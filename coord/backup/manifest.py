@@ -1,7 +1,7 @@
 """The list of files of a backup: `backup.json`, one line of JSON that is replaced atomically.
 
-Only the files that it names belong to the backup; others are left from interrupted attempts. So the previous backup
-stays valid until all new files are durable, and a missing file is detected.
+Only the files that the manifest names belong to the backup; other files are left from interrupted attempts. So the
+previous backup stays valid until all new files are durable, and a missing file is detected.
 """
 
 import json
@@ -26,9 +26,9 @@ class Part:
     index: int
     """Index of the last entry in the file."""
     term: int
-    """Term of that entry."""
+    """Term of the last entry in the file."""
     chain: str
-    """Log hash up to that entry, in hexadecimal. The field's name is a key in the manifest's file."""
+    """Log hash up to the last entry in the file, in hexadecimal. The field's name is a key in the manifest's file."""
 
     @property
     def log_id(self) -> LogId:
@@ -37,6 +37,8 @@ class Part:
 
 @dataclass(frozen=True, slots=True)
 class Manifest:
+    """Content of `backup.json`: the cluster id and the files of the backup."""
+
     cluster: int
     state: Part
     log: tuple[Part, ...]
@@ -51,6 +53,7 @@ class Manifest:
 
     @property
     def end(self) -> LogId:
+        """Log position of the backup's last entry."""
         return self.parts[-1].log_id
 
     @property

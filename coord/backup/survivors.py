@@ -2,11 +2,11 @@
 
 Their directories are read and not changed. The most up-to-date directory contains all acknowledged writes that any of
 them has. "Most up-to-date" is defined as in Raft's elections: the higher term of the last entry, then the higher index
-(Raft paper, section 5.4.1). All its entries are kept, also uncommitted ones: they cannot be told apart from committed
-ones, and keeping too much does no harm.
+(Raft paper, section 5.4.1). All its entries are kept, also uncommitted entries: they cannot be told apart from
+committed entries, and keeping them does no harm.
 
-If a majority of the last members is present, no acknowledged write is missing. Otherwise the missing members may have
-committed entries that none of the present ones has. All of this holds for the log only; see `Survivor.values`.
+If a majority of the last configuration is present, no acknowledged write is missing. Otherwise the missing members may
+have committed entries that none of the present members has. All of this holds for the log only; see `Survivor.values`.
 """
 
 from collections.abc import Iterator, Sequence
@@ -43,7 +43,8 @@ class Survivor:
             if not found.sequence:
                 raise BootstrapError(f"{directory} has lost its log: recover without it")
             self.values = found.values
-            """Data of this member alone: unmerged writes to CRDT subtrees. It is not recovered."""
+            """Local values of this member, such as unmerged writes to CRDT subtrees. The new cluster does not get
+            them."""
             self._snapshots = files.subdirectory(SNAPSHOTS_NAME)
             self._head, self._batches, self.end, self.log_hash = _snapshot_and_log(found, self._snapshots, directory)
         except BaseException:
@@ -72,14 +73,14 @@ class Losses:
     members: tuple[MemberId, ...]
     """The members of the cluster's last known configuration."""
     missing: tuple[MemberId, ...]
-    """Members that are not here, or that had lost data themselves and not restored it yet."""
+    """Members whose directory was not given, or that had lost data and not restored it yet."""
     is_complete: bool
     """True if no acknowledged write is missing, because a majority of the members is present."""
 
 
 def most_up_to_date(survivors: Sequence[Survivor]) -> Survivor:
-    """The survivor with the most up-to-date log. Raises `BootstrapError` if they belong to different clusters, or two
-    to one member."""
+    """Return the survivor with the most up-to-date log. Raises `BootstrapError` if the directories belong to different
+    clusters, or if two directories belong to one member."""
     clusters = {one.cluster for one in survivors if one.cluster}
     if len(clusters) > 1:
         listed = ", ".join(f"{one.directory} of {one.cluster:016x}" for one in survivors)
@@ -94,7 +95,8 @@ def most_up_to_date(survivors: Sequence[Survivor]) -> Survivor:
 
 
 def losses(survivors: Sequence[Survivor], machine: Machine) -> Losses:
-    """What may be lost. `machine`: the state of the most up-to-date survivor."""
+    """Return which members are missing, and whether acknowledged writes may be lost. `machine`: the state of the most
+    up-to-date survivor."""
     present = {one.member for one in survivors if one.identity.integrity == Integrity.INTACT}
     configuration = machine.members.membership.configuration
     # The configuration is empty until all initial members have announced their data directories.
@@ -107,8 +109,8 @@ def losses(survivors: Sequence[Survivor], machine: Machine) -> Losses:
 def _snapshot_and_log(
     found: Recovered, snapshots: ReadableFiles, directory: str
 ) -> tuple[Head | None, list[EntryBatch], LogId, bytes]:
-    """The newest usable snapshot, the entry batches after it, and the end of the log with its hash. The rules are those
-    of `coord.storage.store`."""
+    """Return the head of the newest usable snapshot, the entry batches after that snapshot, the log's last position and
+    the log hash there. A server applies the same rules when it starts (`coord.storage.store`)."""
     names = sorted((name for name in snapshots.names() if SNAPSHOT_NAME.fullmatch(name)), reverse=True)
     damaged: list[str] = []
     start, history = found.history.start, found.history
@@ -120,7 +122,7 @@ def _snapshot_and_log(
         if head.log_id.index < start.index:
             break
         log_hash = history.hash_at(head.log_id)
-        if log_hash is None:  # it came from another member, and a crash interrupted the truncation of the log
+        if log_hash is None:  # the snapshot is ahead of the log, and a crash came before the log was restarted
             return head, [], head.log_id, head.summary.log_hash
         if log_hash != head.summary.log_hash:
             raise CorruptLog(directory, f"{SNAPSHOTS_NAME}/{name}", 0, head.log_id.index, "it is of another log")

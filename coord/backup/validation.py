@@ -1,13 +1,13 @@
 """Remove from a saved state what a server would not have accepted in a request.
 
-A server checks each request, and then relies on its state. But ZooKeeper has other rules, an earlier release had fewer,
-and a backup with valid checksums may be forged. So every state passes `validate` before a new cluster starts from it.
-The rules are the server's own functions. A state that this release has built passes unchanged.
+A server checks each request, and then relies on its state. But ZooKeeper has other rules, an earlier release of coord
+had fewer rules, and a backup with valid checksums may be forged. So every state passes `validate` before a new cluster
+starts from it. The rules are the server's own functions. A state that this release has built passes unchanged.
 
     an invalid path                    the znode is dropped, with its descendants
     data that fits in no request       the data is dropped
     an invalid ACL                     the invalid entries are dropped, so that the ACL never permits more than before
-    a system znode that is refused     the znode is dropped; only its data if it is the parent of valid znodes
+    a system znode that is refused     the znode is dropped; only its data if it has valid children
 
 Without its policy, a CRDT subtree consists of ordinary znodes with the same data.
 
@@ -56,7 +56,7 @@ class Dropped(NamedTuple):
 
     @property
     def is_user_data(self) -> bool:
-        """Whether it is outside /zookeeper, where applications keep their data."""
+        """Whether the dropped part is outside /zookeeper, where applications keep their data."""
         return not system.is_system_path(self.path)
 
     def __str__(self) -> str:
@@ -64,8 +64,8 @@ class Dropped(NamedTuple):
 
 
 def validate(machine: Machine) -> list[Dropped]:
-    """Remove everything from the state that a server would refuse, and return it. Raises `BootstrapError` if the state
-    contradicts itself."""
+    """Remove everything from the state that a server would refuse, and return a list of the dropped parts. Raises
+    `BootstrapError` if the state contradicts itself."""
     _check_owners(machine)
     validation = _Validation(machine)
     validation.check_znodes()
@@ -79,7 +79,8 @@ def validate(machine: Machine) -> list[Dropped]:
 
 
 def _check_owners(machine: Machine) -> None:
-    """Raise `BootstrapError` unless the end of the sessions and leases can delete exactly their znodes."""
+    """Raise `BootstrapError` unless each ephemeral znode is listed by exactly its owner, and has no children. Otherwise
+    the end of the sessions and leases could not delete these znodes."""
     owned = {(path, lease.id) for lease in machine.leases.table.values() for path in lease.znodes}
     ephemerals = {(path, znode.owner) for path, znode in machine.znodes.items() if znode.owner}
     wrong = [path for path, _ in owned ^ ephemerals]
@@ -92,6 +93,8 @@ def _check_owners(machine: Machine) -> None:
 
 
 class _Validation:
+    """One pass over a state, which removes the invalid parts and lists them in `dropped`."""
+
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
         self._tree = machine.tree
@@ -108,7 +111,7 @@ class _Validation:
             path = paths.pop()
             znode = self._znodes[path]
             if znode.owner and path not in SYSTEM_PATHS:
-                continue  # it is deleted with its session
+                continue  # an ephemeral znode is deleted with its session
             if not is_valid_path(path):
                 self._drop_subtree(path, _INVALID_PATH, _COPY_ELSEWHERE)
                 continue
@@ -146,7 +149,8 @@ class _Validation:
         self._tree.expirable.pop(path, None)
         self._replace(path, owner=0, expiry=NO_EXPIRY, renewed_ms=0)
         data = znode.data or b""
-        is_configuration = path == CONFIG_PATH and data.startswith((b"server.", b"version="))  # it is replaced anyway
+        # The new cluster replaces this data.
+        is_configuration = path == CONFIG_PATH and data.startswith((b"server.", b"version="))
         if path != ROOT and data != fresh.data and not is_configuration:
             # An ACL that a client chose for its own /zookeeper/ext must not hide the server's document.
             self._replace(path, data=fresh.data, acl=fresh.acl if path == EXTENSIONS_PATH else znode.acl)
@@ -179,7 +183,7 @@ class _Validation:
         subtree = path.removeprefix(POLICY_PATH)
         if is_policy_path(path) and subtree in self._znodes and not system.is_system_path(subtree):
             root = self._znodes[subtree]
-            if self._is_crdt_data(subtree, data):  # it was written after the policy was accepted
+            if self._is_crdt_data(subtree, data):  # the subtree's data was written after the policy was accepted
                 root = replace(root, data=None, children=None, child_count=0)
             self._accepted.znodes[subtree] = root
         return system.refusal(self._accepted, (SUPER,), path, data)

@@ -1,4 +1,4 @@
-"""Verification of backups and of the data directories of stopped members: each changed byte is found."""
+"""Verification of backups and of the data directories of stopped members: any changed byte is detected."""
 
 from coord.backup.archive import SavedBackup
 from coord.backup.bootstrap import load
@@ -14,9 +14,9 @@ from coord.storage.snapshot_files import SNAPSHOT_NAME, SNAPSHOTS_NAME, intact_h
 
 
 def verify(files: ReadableFiles) -> str:
-    """Read all files of a backup or of a data directory, and load the state. Return a description of it.
+    """Read all files of a backup or of a data directory, and load the state. Return a description of the state.
 
-    Raises `StorageError` or `BackupError`, which name the first damaged place.
+    Raises `StorageError` or `BackupError`, which name the first damaged file and offset.
     """
     names = files.names()
     if MANIFEST_NAME not in names and IDENTITY_NAME not in names:

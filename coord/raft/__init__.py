@@ -34,17 +34,18 @@ What the driver does with a `Ready`
    restart, then the entry batches, then the integrity. A crash may leave any prefix of what is not confirmed yet. When
    the write is durable, pass the token to `persisted`; one call may confirm several tokens. A write that fails must
    stop the process, because a promise cannot be taken back.
-3. **committed** entry batches are applied now, in order. Each comes once in the lifetime of a `Raft` object; after a
-   restart, those that follow the snapshot (`Stored.snapshot`) come again. They may be ahead of this member's own disk.
+3. **committed** entry batches are applied now, in order. Each batch comes once in the lifetime of a `Raft` object;
+   after a restart, the batches that follow the snapshot (`Stored.snapshot`) come again. Committed batches may be ahead
+   of this member's own disk.
 4. **reads** can be answered from a state that has applied their index.
 5. **notices** are sent last: they are for peers only, and no local client waits for them.
-6. **happened** is for logs and metrics.
+6. **events** are for logs and metrics.
 
 A long committed log comes in slices of `Config.max_committed_entries`. `next_deadline` is in the past until all slices
 are taken, so that messages are handled in between.
 
 After a crash, build a new `Raft` from the disk's content (`Stored`): the last hard state, and all entry batches in
-order. `Config.incarnation` must then be higher than in any earlier process.
+order. `Config.incarnation` must then be higher than in any earlier process of this member.
 
 Snapshots
 ---------
@@ -53,9 +54,9 @@ positions. The driver decides what a snapshot contains, and how it is written an
 applied state at any time, and calls `snapshot_saved` with its position when the snapshot is durable. Only then may the
 log entries that it contains be removed: from memory with `compact`, from the disk without telling Raft.
 
-If a peer needs entries that its leader has removed, the leader offers it the newest snapshot, with every heartbeat. The
-peer finds the offer in `Follower.offer` as long as it is valid; a later offer may name a newer snapshot. The peer's
-driver
+If a peer needs entries that its leader has removed, the leader offers the newest snapshot to that peer, with every
+heartbeat. The peer's driver finds the offer in `Follower.offer` as long as the offer is valid; a later offer may name a
+newer snapshot. The peer's driver
 
 1. fetches the snapshot from that leader, and makes it durable;
 2. loads the state, while the old state machine still serves clients;
@@ -63,11 +64,11 @@ driver
    loaded state replaces the state machine before anything in `committed` of this turn is applied.
 
 The `Persist` of the same turn drops the log that does not lead to the snapshot (`restart_at`: every entry batch is
-deleted, on the disk too, and the log continues after the snapshot's position). Until that is durable the peer
+deleted, on the disk too, and the log continues after the snapshot's position). Until that Persist is durable, the peer
 acknowledges nothing. A crash in between leaves a snapshot that does not match the log: the log ends before it, or has
 another entry batch there. The snapshot is right, because it is committed: recovery restarts such a log at the
-snapshot's position before it builds `Stored`. It does the same when the log on the disk ends before a snapshot of this
-member's own state.
+snapshot's position before it builds `Stored`. Recovery does the same when the log on the disk ends before a snapshot of
+this member's own state.
 
 Members
 -------
@@ -78,8 +79,9 @@ comes out of `committed` like any other.
 
 A member without a vote does not become a candidate, with one exception: if it had a vote before a change that it does
 not know to be committed, the cluster may need it as the leader to complete that change (Ongaro's thesis, section
-4.2.2). But it grants its vote to any candidate that asks, because it may have become a voter without knowing it yet.
-That is safe only if the member has lost no data. One that has must know it (`recovery`).
+4.2.2). But a member without a vote grants its vote to any candidate that asks, because it may have become a voter
+without knowing it yet. That is safe only if the member has lost no data. A member that has lost data must know of the
+loss (`recovery`).
 
 Glossary
 --------
@@ -93,11 +95,13 @@ round           a number that is sent with Appends and returned with their answe
 log position    a boundary between entry batches, where a snapshot can be taken and where the log can begin (`LogId`;
                 variables are called `log_id`)
 behind          a peer is behind if it needs entries that the leader's log no longer contains (progress)
-turn, ready     inputs in, then the resulting actions out
+turn            some inputs, followed by one call of `take_ready`
+ready           the actions that result from a turn (`Ready`)
+local values    durable keys and values of one member, which are not replicated (`Persist.values`)
 
-Where to look: the rules for all servers are in `server`, the others in the module of their role, `follower`,
-`candidate` or `leader`; linearizable reads in `reads` and `lease`; members that have lost data in `recovery`; the
-invariants in `tests.sim.checks.consensus`.
+The rules for all servers are in the module `server`, and the rules of each role in `follower`, `candidate` and
+`leader`. Linearizable reads are in `reads` and `lease`. The module `recovery` describes members that have lost data.
+The simulator checks the invariants in `tests.sim.checks.consensus`.
 """
 
 from .codec import MalformedMessage, decode_message, encode_message

@@ -2,7 +2,7 @@
 
     pre-vote    asks about term + 1 without entering it, so that a member that is partitioned or behind does not disturb
                 the cluster
-    election    enters the new term and votes for itself; asks the others when that vote is durable
+    election    enters the new term and votes for itself; asks the other voters when that vote is durable
 
 A pre-vote without a majority is repeated after a short wait. An election without a majority goes back to pre-votes,
 each time after a longer wait: a split vote is resolved quickly, and a disk that is slower than the first wait gets
@@ -37,11 +37,13 @@ class Candidate:
         self._votes: dict[MemberId, Integrity] = {}
         """Members that granted their vote or pre-vote, this member included."""
         self._integrities = {raft.member: raft.integrity}
-        """Integrity of the members that may not be intact."""
+        """Integrity of this member, and of each peer that has reported a loss of data. All other peers count as
+        intact."""
         self.deadline = now + self._wait(raft)
-        """Time at which this attempt has failed."""
+        """Time at which this attempt ends if it has found no majority."""
 
     def _wait(self, raft: "Raft") -> float:
+        """Return a random duration for this attempt, in seconds."""
         config = raft.config
         if self.pre:
             wait = config.pre_vote_interval
@@ -52,9 +54,9 @@ class Candidate:
     def goes_before(self, raft: "Raft", sender: MemberId, message: RequestPreVote) -> bool:
         """Return whether this member, which also asks for pre-votes, should become leader rather than the sender.
 
-        Without this rule the last two of three members would split the votes repeatedly, until one is ahead of the
-        other by more than a round trip. The member with the longer log wins, then the one with the lower id; but not
-        when it repeats its pre-vote, because it may be unable to win.
+        Without this rule the last two of three members would split the votes repeatedly, until one of them starts more
+        than a round trip before the other. The member with the longer log goes first. With equal logs, the member with
+        the lower id goes first, unless it already repeats its pre-vote: then it may be unable to win.
         """
         ends = message.last_index, message.last_term
         is_tie = message.term == raft.term + 1 and ends == (raft.log.last_index, raft.log.last_term)
@@ -83,6 +85,7 @@ class Candidate:
         return RequestVote(raft.term, log.last_index, log.last_term, self.transfer)
 
     def _count(self, raft: "Raft", member: MemberId, now: float) -> None:
+        """Count a granted vote or pre-vote. With a quorum, start the election or become the leader."""
         self._votes[member] = self._integrities.get(member, Integrity.INTACT)
         majorities = raft.configuration.majorities
         if not all(is_quorum(voters, self._votes, raft.integrity) for voters in majorities):
@@ -90,7 +93,7 @@ class Candidate:
         if self.pre:
             raft.become_candidate(now, pre=False, attempt=self.attempt)
         else:
-            assert raft.member in self._votes, "we ask for votes only when our own is durable"
+            assert raft.member in self._votes, "a candidate asks for votes only when its own vote is durable"
             raft.become_leader(now)
 
     def hears_leader(self, now: float, raft: "Raft") -> bool:
@@ -108,12 +111,13 @@ class Candidate:
 
     def on_vote_reply(self, raft: "Raft", sender: MemberId, message: VoteReply, now: float) -> None:
         """Count the vote; become leader with a majority of the votes of this term (Raft paper, section 5.2). A vote
-        that is handled after the timeout does not count: the voter may have lost it since (`recovery`)."""
+        that is handled after the timeout does not count: the voter may have lost its record of the vote since
+        (`recovery`)."""
         if not self.pre and message.granted and now < self.deadline:
             self._count(raft, sender, now)
 
     def on_persisted(self, raft: "Raft", now: float) -> None:
-        """Count this member's own vote when it is durable, and ask the others for theirs."""
+        """Count this member's own vote when it is durable, and ask the other voters for their votes."""
         if not self.pre and not self.has_asked(raft) and raft.is_saved(self._own_vote):
             self._ask(raft, now)
 
@@ -138,4 +142,4 @@ class Candidate:
         """Drop the request: no leader is known."""
 
     def finish_turn(self, raft: "Raft") -> None:
-        """Do nothing: all messages were sent already."""
+        """Do nothing: a candidate queues its messages at once."""

@@ -17,10 +17,9 @@
    13  RecoveringReply  integrity incarnation, then a message of kind 1, 2, 4, 6 or 12
    14  SetIntegrity     term integrity incarnation
 
-Terms, indexes, rounds, batch numbers and incarnations take 8 bytes, lengths, counts and milliseconds 4, flags and
-integrities 1. The first index of
-an entry batch is not sent: it follows from the entries before it. The data of entry batches is copied once, into the
-message.
+Terms, indexes, rounds, batch numbers and incarnations take 8 bytes. Lengths, counts and milliseconds take 4 bytes,
+flags and integrities 1 byte. The first index of an entry batch is not sent: it follows from the entries before the
+batch. The data of entry batches is copied once, into the message.
 
 `decode_message` checks everything that `Raft` assumes about a single message, and rejects any other message.
 """
@@ -92,8 +91,8 @@ class _Kind(IntEnum):
 
 
 class MalformedMessage(Exception):
-    """A peer sent a message that no correct member would send, or not in the current state (`plausibility`). Close the
-    connection."""
+    """A peer sent a message that no correct member would send, at all or in the current state (`plausibility`). Close
+    the connection."""
 
 
 def encode_message(message: Message) -> bytes:
@@ -292,7 +291,7 @@ def _integrity(value: int) -> Integrity:
 
 
 def _check_numbers(term: int, *others: int) -> None:
-    if not 0 < term <= MAX_NUMBER:  # only a member that refuses a vote may still be in term 0: these callers add 1
+    if not 0 < term <= MAX_NUMBER:  # a reply to a request for a vote may have term 0; its decoder adds 1
         raise MalformedMessage(f"term {term} is out of range")
     for number in others:
         if number > MAX_NUMBER:

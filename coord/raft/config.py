@@ -14,15 +14,15 @@ class Config:
     """Id of this member."""
 
     voters: tuple[MemberId, ...]
-    """Voters as long as the disk contains no configuration: equal on all initial members of a cluster, in ascending
-    order. Empty for a member that joins an existing cluster."""
+    """Initial voters, in ascending order; used until the disk contains a configuration. The list is equal on all
+    initial members of a cluster, and empty for a member that joins an existing cluster."""
 
     infos: tuple[MemberInfo, ...] = ()
     """Addresses and other data of the initial members; used as long as `voters` is used."""
 
     incarnation: int
-    """Number of this start of the member; higher than at any earlier one. Distinguishes the process from earlier ones,
-    whose messages may arrive late."""
+    """Number of this start of the member; higher than at any earlier start. It distinguishes this process from earlier
+    processes, whose messages may arrive late."""
 
     heartbeat_interval: float = 0.05
     """Interval at which a leader sends a message to every peer, even without new entries."""
@@ -30,10 +30,10 @@ class Config:
     election_timeout: float = 0.5
     """Election timeout T. A follower that does not hear from the leader for T to 2T (drawn at random each time it finds
     a leader) starts an election. A leader that does not hear from a majority for T steps down. A member that heard from
-    a leader less than T ago does not help to replace it."""
+    a leader less than T ago does not help to replace that leader."""
 
     pre_vote_interval: float = 0.05
-    """Wait before pre-votes are repeated, multiplied by a random factor from 1 to 2. It can be short, because a
+    """Seconds until a pre-vote is repeated, multiplied by a random factor from 1 to 2. It can be short, because a
     pre-vote does not disturb the cluster."""
 
     lease_reads: bool = False
@@ -50,15 +50,15 @@ class Config:
     """Time after a peer's read or command during which the leader delays no message to that peer."""
 
     max_append_bytes: int = 1 << 20
-    """Highest size of the entry batches in one Append, which always contains at least one. 1 MiB takes a few
-    milliseconds on a 1 Gbit/s link."""
+    """Size limit in bytes for the entry batches of one Append. A larger entry batch is sent in an Append of its own. 1
+    MiB takes a few milliseconds on a 1 Gbit/s link."""
 
     max_inflight_appends: int = 64
     """Highest number of unacknowledged Appends with entries per peer."""
 
     max_inflight_bytes: int = 8 << 20
-    """Limit for unacknowledged bytes of entries per peer. The Append that exceeds it is still sent, and is the last
-    one."""
+    """Limit for unacknowledged bytes of entries per peer. The Append that exceeds the limit is still sent; later
+    Appends wait."""
 
     max_committed_entries: int = 10_000
     """Highest number of entries returned for applying per turn; at least one entry batch is returned. 10,000 entries at

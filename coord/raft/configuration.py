@@ -20,18 +20,18 @@ MAX_MEMBER_ID = (1 << 32) - 1  # an unsigned 32-bit field in messages between me
 
 
 class MemberInfo(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """Addresses and directory id of a member, voter or learner. Raft does not use them. They are part of the
-    configuration, so that a member can find the others by its log before it has applied any entry."""
+    """Addresses and directory id of a member, voter or learner. Raft does not use these values. They are part of the
+    configuration, so that a member can find its peers from its log before it has applied any entry."""
 
     member: MemberId
     address: str
-    """HOST:PORT where other members reach it; resolved for each connection. "" if unknown."""
+    """HOST:PORT where other members reach this member; resolved for each connection. "" if unknown."""
     directory: int = 0
-    """Id of its data directory; 0 until it is known. If the member comes back with another id, it has lost its votes
-    and its log."""
+    """Id of the member's data directory; 0 until the id is known. If the member comes back with another id, it has lost
+    its votes and its log."""
     client: str = ""
-    """HOST:PORT where clients reach it, as the operator set it in ZooKeeper's syntax. The address that the running
-    member reports has priority."""
+    """HOST:PORT where clients reach this member, as the operator set it in ZooKeeper's syntax. The address that the
+    running member reports has priority."""
     election: str = ""
     """Second port of the member in ZooKeeper's syntax (the election port), as the operator set it. The value that the
     running member reports has priority."""
@@ -48,6 +48,7 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def is_joint(self) -> bool:
+        """Whether a change of the voters is in progress, so that decisions need a majority of both sets."""
         return bool(self.outgoing)
 
     @property
@@ -95,11 +96,12 @@ class Membership(msgspec.Struct, frozen=True, array_like=True):
 
 
 UNKNOWN_MEMBERSHIP = Membership(BEFORE_FIRST, NO_MEMBERS)
+"""Membership of a state that has no configuration entry yet. Raft then uses the initial members (`Config.first`)."""
 
 
 class ChangeUnderWay(Exception):
     """The members cannot be changed now: `membership`, the newest configuration, is joint or not committed yet, the
-    leader has no committed entry of its own term, or too many of the new voters recover from a loss of data."""
+    leader has no committed entry of its own term, or too many of the new voters are recovering from a loss of data."""
 
     def __init__(self, membership: Membership) -> None:
         super().__init__(

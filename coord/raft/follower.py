@@ -70,13 +70,16 @@ class Follower:
         """Vote that is sent as soon as it is durable; None if no vote is pending."""
 
         self.match_index = BEFORE_FIRST
-        """Our log equals the leader's up to this index. The disk may be behind (log.durable_index)."""
+        """Our log equals the leader's log up to this index. The disk may be behind (log.durable_index)."""
         self.round = NO_ROUND
         """Newest round among the accepted Appends."""
         self.replied_match = BEFORE_FIRST
+        """`match_index` in the last AppendReply."""
         self.replied_round = NO_ROUND
+        """`round` in the last AppendReply."""
         self.rejected: AppendRejected | None = None
-        """Newest rejection of this turn."""
+        """Rejection to send at the end of this turn; None if no Append was rejected. Only the newest rejection is
+        sent."""
         self._offer: Offer | None = None
         self._offer_match = BEFORE_FIRST
         """match_index when the offer arrived."""
@@ -84,7 +87,7 @@ class Follower:
 
     def hears_leader(self, now: float, raft: "Raft") -> bool:
         """Return whether this member heard from a leader within the election timeout, and so does not vote for another
-        (Ongaro's thesis, section 4.2.3)."""
+        member (Ongaro's thesis, section 4.2.3)."""
         return now - self.contact < raft.config.election_timeout
 
     def on_recovering(self, raft: "Raft", sender: MemberId, message: RecoveringReply, now: float) -> None:
@@ -109,8 +112,7 @@ class Follower:
                 self._reject(raft, message)
                 return
             # All entries that we removed are committed, and every leader has them: both logs are equal up to our commit
-            # index at least. A search for a conflict before that index would find one in entries that we no longer
-            # have.
+            # index at least. A search for a conflict before that index would end in entries that we no longer have.
             last, batches = raft.commit_index, self._after(raft.commit_index, batches)
         if batches:
             last = batches[-1].last
@@ -121,8 +123,8 @@ class Follower:
                 log.extend(missing)
         self.match_index = max(self.match_index, last)
         self.round = max(self.round, message.round)
-        # After match_index our log may still differ from the leader's, so that the leader's commit index says nothing
-        # about it.
+        # After match_index our log may still differ from the leader's log, so the leader's commit index does not apply
+        # to those entries.
         raft.commit(min(message.commit_index, self.match_index))
 
     def _reject(self, raft: "Raft", message: Append) -> None:
@@ -151,10 +153,10 @@ class Follower:
 
     @property
     def offer(self) -> Offer | None:
-        """The leader, and the position of the snapshot that this member needs from it; None if it needs none.
+        """The leader's offer of a snapshot that this member needs; None if this member needs no snapshot.
 
-        The offer ends when match_index has grown since it arrived: the snapshot was installed, or the log reached it in
-        another way. If the leader still cannot continue from there, it makes a new offer.
+        The offer ends when match_index has grown since it arrived: the snapshot was installed, or the log reached the
+        snapshot's position in another way. If the leader still cannot continue from there, it makes a new offer.
         """
         return self._offer if self.match_index == self._offer_match else None
 
@@ -165,13 +167,13 @@ class Follower:
 
     def _truncate(self, raft: "Raft", first: Index) -> None:
         assert first > raft.commit_index, f"the leader contradicts our committed entry at {first}"
-        assert first > self.match_index, "the leader contradicts itself"
+        assert first > self.match_index, "the leader contradicts entries that it has sent in this term"
         raft.emit(Truncated(first, raft.log.last_index))
         raft.log.truncate(first)
 
     def grant_vote(self, raft: "Raft", candidate: MemberId, now: float) -> None:
-        """Answer the candidate when the vote is durable, and restart the election timer to give it time to win (Raft
-        paper, section 5.2)."""
+        """Answer the candidate when the vote is durable, and restart the election timer to give the candidate time to
+        win (Raft paper, section 5.2)."""
         self.granted = PendingVote(candidate, raft.unsaved_token())
         self.deadline = now + raft.draw_election_timeout()
         self.on_persisted(raft, now)
@@ -197,7 +199,7 @@ class Follower:
             self.deadline = now + raft.draw_election_timeout()
 
     def on_peer_lost(self, raft: "Raft", member: MemberId, now: float) -> None:
-        """Treat a broken connection like silence, of the leader or of the candidate that has our vote."""
+        """Prepare for an election if the lost peer is the leader, or the candidate that has this member's vote."""
         if member == raft.leader:
             raft.distrust(member, now)
         if member == raft.leader or (raft.leader is None and member == raft.voted_for):
@@ -229,7 +231,7 @@ class Follower:
             self.replied_round = self.round
             raft.send(leader, AppendReply(raft.term, self.round, match_index, raft.promise.lease_ms))
         if self.rejected is not None:
-            if self.rejected.prev_index > self.match_index:  # else a later Append contained it
+            if self.rejected.prev_index > self.match_index:  # otherwise a later Append brought the missing entry
                 raft.send(leader, self.rejected)
             self.rejected = None
         if self.reads.waiting:

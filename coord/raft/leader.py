@@ -4,19 +4,20 @@ paper, sections 5.3 and 5.4; Ongaro's thesis, chapter 6).
 Each term has its own Leader object; its state is lost when the leadership ends.
 
 Messages are decided once, at the end of a turn. Each peer gets the entries that it lacks in one Append, or in several
-if they exceed max_append_bytes and the window allows it; the rest follows when acknowledgements open the window. A peer
-that lacks nothing gets an empty Append if a round has started (heartbeat, reads) or the commit index has moved since
-the last Append. So a peer usually gets one message per turn, and often the same object as the other peers.
+if they exceed max_append_bytes and the window allows it; the remaining entries follow when acknowledgements open the
+window. A peer that lacks nothing gets an empty Append if a round has started (heartbeat, reads) or the commit index has
+moved since the last Append. So a peer usually gets one message per turn, and often the same object as the other peers.
 
-An Append that only brings the commit index is a *notice*. The proposer may expect more entries so soon that their
-Append can bring it (`notices_at`). Then only peers with active clients get a notice at once.
+An Append that only brings a new commit index is a *notice*. If the proposer expects more entries very soon, it delays
+the notices (`notices_at`), because the Append with those entries can bring the commit index. Peers with active clients
+still get their notice at once.
 
-A peer that the latest commit did not need is *spare*. While its notices are held, a few of its entries are held too
-("thrifty" replication: Moraru et al., SOSP 2013). If another member is slow, the commit waits for that member or for
-`notices_at`.
+A peer is *spare* if the latest commit was decided without its acknowledgement. While notices are delayed, the leader
+also holds up to `MAX_HELD_ENTRIES` entries for a spare peer ("thrifty" replication: Moraru et al., SOSP 2013). If
+another member is slow in that time, the next commit waits for that member or until `notices_at`.
 
 A peer that needs entries that our log no longer contains gets a snapshot offer in place of the empty Append that starts
-a round. Such a peer follows us, counts for the quorum and confirms rounds like the others.
+a round. Such a peer follows this leader, counts for the quorum and confirms rounds like any other peer.
 """
 
 from collections.abc import Callable, Collection
@@ -52,10 +53,12 @@ if TYPE_CHECKING:
 
 
 DISK_STALL_ELECTION_TIMEOUTS: Final = 2
-"""Election timeouts without an answer of the leader's disk until it transfers the leadership."""
+"""Number of election timeouts without an answer from the leader's disk after which the leader transfers the
+leadership."""
 
 MAX_HELD_ENTRIES: Final = 3
-"""Entries that are held for a spare peer. Four single writes thus cost that peer one frame and one sync."""
+"""Maximum number of entries that the leader holds back for a spare peer. Four single writes thus cost that peer one
+frame and one sync."""
 
 
 class Majority:
@@ -71,8 +74,8 @@ class Majority:
         """Integrity of each voter; None if all are intact."""
 
     def agrees_on(self, ours: Value, of: Callable[[Progress], Value]) -> Value:
-        """Return the highest value that more than half of the voters have reached. `ours` counts if this member is a
-        voter."""
+        """Return the highest value that more than half of the voters have reached. `of` returns a peer's value. `ours`
+        is this member's value, which counts only if this member is one of the voters."""
         values = list(map(of, self._others))
         if self._with_us:
             values.append(ours)
@@ -97,7 +100,8 @@ class Transfer:
         self.deadline = deadline
         """Time at which the transfer is aborted, and this leader accepts proposals again."""
         self.asked_round = NO_ROUND
-        """Round in which TimeoutNow was last sent. It is sent again in each later round, because it may get lost."""
+        """Round in which TimeoutNow was last sent. TimeoutNow is sent again in each later round, because it may get
+        lost."""
 
 
 class Leader:
@@ -136,14 +140,14 @@ class Leader:
         self.deadline = now + raft.config.heartbeat_interval
         """Time of the next heartbeat."""
         self.notices_at = -inf
-        """Time before which peers without active clients get no notice, and spare ones no single entries. The
-        proposer sets it, and requests a turn for that time."""
+        """Time until which notices are delayed for peers without active clients, and entries are held for spare peers.
+        The proposer sets this time, and requests a turn for it."""
         self._active_period = raft.config.active_period
         self._heartbeats = Heartbeats(raft.config)
         self._heartbeats.begin(self.round, now)
         self._may_be_replaced = False
         """Whether this leader ever sent TimeoutNow, which lets a peer start an election in spite of the promises given
-        to us."""
+        to this leader."""
         self._disk_moved = False
         """Whether the durable index of this member or of a peer moved in this turn."""
         log.append(EntryBatch(self.term_start, 1, raft.term, b""))
@@ -164,14 +168,14 @@ class Leader:
         return first
 
     def change(self, raft: "Raft", configuration: Configuration, now: float) -> Index:
-        """Append a configuration, which takes effect at once: a joint one if the voters change (Raft paper, section
-        6)."""
+        """Append a configuration, which takes effect at once: a joint configuration if the voters change (Raft paper,
+        section 6)."""
         if self.transfer is not None:
             raise CannotPropose(None)
         membership = raft.log.memberships[-1]
-        # One change at a time, and none before an entry of our term is committed: an earlier leader may have made
-        # another change that we do not know of (Ongaro's thesis, section 4.2.1, and its erratum on the raft-dev mailing
-        # list, 2015).
+        # Only one change is made at a time, and no change before an entry of our term is committed: an earlier leader
+        # may have made another change that we do not know of (Ongaro's thesis, section 4.2.1, and its erratum on the
+        # raft-dev mailing list, 2015).
         if membership.configuration.is_joint or raft.commit_index < max(membership.index, self.term_start):
             raise ChangeUnderWay(membership)
         present = membership.configuration.voters
@@ -187,16 +191,18 @@ class Leader:
         return self._configure(raft, replace(configuration, outgoing=outgoing, infos=infos), now)
 
     def can_decide(self, voters: Collection[MemberId]) -> bool:
-        """Return whether a majority of `voters` is intact. Others could not decide until they are restored."""
+        """Return whether a majority of `voters` is intact. Otherwise these voters could not commit anything until their
+        data is restored."""
         recovering = [peer.member for peer in self._peers if peer.recovery is not None]
         return is_majority(voters, set(voters).difference(recovering))
 
     def _configure(self, raft: "Raft", configuration: Configuration, now: float) -> Index:
+        """Append `configuration` to the log, start to replicate to its members, and return the index of its entry."""
         index = Index(raft.log.last_index + 1)
         raft.log.append(EntryBatch(index, 1, raft.term, encode_configuration(configuration), True))
         raft.emit(MembersChanged(raft.term, index, configuration))
-        # Start a new round: answers to older rounds may come from a time when a member that is new now was a member
-        # before, with another disk.
+        # Start a new round. A member that is added now may have been a member before, with another disk, and its
+        # answers to older rounds must not count.
         self.round = Round(self.round + 1)
         self._update_peers(raft, now)
         for peer in self._peers:
@@ -205,8 +211,8 @@ class Leader:
         return index
 
     def _update_peers(self, raft: "Raft", now: float) -> None:
-        """Replicate to all members of the newest configuration, and only to them. For a new member, start at the end of
-        our log."""
+        """Replicate to all members of the newest configuration, and only to them. The progress of a new member starts
+        at the end of the leader's log."""
         configuration = raft.configuration
         known, last_index = self.progress, raft.log.last_index
         self._peers = [
@@ -237,15 +243,17 @@ class Leader:
         raft.emit(TransferStarted(raft.term, target))
 
     def _leave_slow_disk(self, raft: "Raft", now: float) -> None:
-        """Transfer the leadership, because our disk does not respond, if the disk of another voter does. The majority
-        commits without us, and our unwritten entries would use more and more memory."""
+        """Transfer the leadership because the leader's disk does not respond, provided that another voter's disk is
+        ahead. Otherwise the majority would commit without the leader, and the leader's unwritten entries would use more
+        and more memory."""
         successor = self._successor(raft)
         if successor is not None and self.progress[successor].match_index > raft.log.durable_index:
             raft.emit(DiskStalled(raft.term, raft.disk_silence(now)))
             self.start_transfer(raft, successor, now)
 
     def _successor(self, raft: "Raft") -> MemberId | None:
-        """Return the most up-to-date of the other voters; reachable ones are preferred."""
+        """Return the most up-to-date of the other voters; reachable voters are preferred. Returns None if no other
+        voter is intact."""
         voters = [peer for peer in self._peers if peer.member in raft.configuration.voters and peer.recovery is None]
         best = max(voters, key=lambda peer: (peer.is_reachable, peer.match_index, peer.contact), default=None)
         return None if best is None else best.member
@@ -253,7 +261,7 @@ class Leader:
     # Input from peers and from the disk.
 
     def on_append_reply(self, raft: "Raft", sender: MemberId, message: AppendReply, now: float) -> None:
-        """Record that the peer accepted our Appends up to this round, and how far its disk is."""
+        """Record that the peer accepted our Appends up to this round, and up to which index its disk has the log."""
         assert message.round <= self.round, "the peer confirms a round that was not started yet"
         peer = self.progress.get(sender)
         if peer is None or message.round < peer.since:
@@ -277,20 +285,20 @@ class Leader:
                 if peer.match_index >= raft.log.start.index:
                     peer.catch_up()
             elif message.round >= peer.probe_round:
-                # All Appends since then were probes of the same index, and one of them was accepted.
+                # All Appends since `probe_round` were probes of the same index, and one of them was accepted.
                 peer.is_probing = False
 
     def on_append_rejected(self, raft: "Raft", sender: MemberId, message: AppendRejected, now: float) -> None:
-        """Go back to the index where the peer's log may match ours: it lacks the entry before our Append (Raft paper,
-        section 5.3)."""
+        """Handle a peer that lacks the entry before an Append: go back to the index where the peer's log may match the
+        leader's log (Raft paper, section 5.3)."""
         peer = self.progress.get(sender)
         if peer is None or message.round < peer.since:
             return
         peer.answered(message.round, now)
         lacks_acknowledged = message.prev_index <= peer.match_index or message.hint_index < peer.match_index
         if lacks_acknowledged and message.round > peer.match_round:
-            # It lacks an entry that it had acknowledged before we sent this Append. If it rejected several Appends, the
-            # answer is to the last one, and only the hint shows it.
+            # The peer lacks an entry that it had acknowledged before we sent this Append, so it has lost data. If the
+            # peer rejected several Appends, it answers only the last Append, and only the hint shows the loss.
             self._recover(raft, sender, Recovery(Integrity.LOST, now, is_reported=False), now)
             return
         if message.round < peer.probe_round or message.prev_index <= peer.match_index:
@@ -309,7 +317,8 @@ class Leader:
         peer = self.progress.get(sender)
         if peer is None or message.term != raft.term:
             return
-        is_new_loss = peer.recovery is None and message.incarnation == peer.incarnation  # it lost data while it ran
+        # The peer lost data without a restart.
+        is_new_loss = peer.recovery is None and message.incarnation == peer.incarnation
         if is_new_loss or message.incarnation > peer.incarnation:
             self._recover(raft, sender, Recovery(message.integrity, now, is_reported=True), now)
             self.progress[sender].incarnation = message.incarnation
@@ -317,7 +326,7 @@ class Leader:
             peer.recovery.is_over = False
 
     def _recover(self, raft: "Raft", member: MemberId, recovery: Recovery, now: float) -> None:
-        """Start again with a peer that has lost data: forget what it has acknowledged."""
+        """Reset the progress of a peer that has lost data: its earlier acknowledgements no longer count."""
         self.round = Round(self.round + 1)
         peer = Progress(member, raft.log.last_index, now, self.round, recovery=recovery)
         peer.incarnation = self.progress[member].incarnation
@@ -327,8 +336,8 @@ class Leader:
         raft.emit(PeerRecovers(raft.term, member))
 
     def _continue_recovery(self, raft: "Raft", peer: Progress, recovery: Recovery, now: float) -> None:
-        """Tell a peer that it has lost data, or that it is intact again, if the conditions hold (`recovery`). Repeated
-        with each heartbeat until the peer's replies confirm it."""
+        """Tell a peer that it has lost data, or that it is intact again, if the conditions hold (`recovery`). The
+        message is repeated with each heartbeat until the peer's replies confirm it."""
         if not recovery.is_reported:
             raft.send(peer.member, SetIntegrity(raft.term, recovery.integrity, ANY_INCARNATION))
         elif recovery.goal is None:
@@ -351,7 +360,7 @@ class Leader:
             self.progress[member].active_until = now + self._active_period
 
     def on_persisted(self, raft: "Raft", now: float) -> None:
-        """Count our own disk like a peer's at the end of the turn."""
+        """Note that the leader's own disk has made progress. The commit index is updated at the end of the turn."""
         self._disk_moved = True
 
     def on_compacted(self, raft: "Raft") -> None:
@@ -380,7 +389,7 @@ class Leader:
     # Time.
 
     def heard_at(self, now: float) -> float:
-        """Return the time of the latest answers of a majority."""
+        """Return the latest time since which a majority of the voters has answered this leader."""
         return min([majority.agrees_on(now, _contact) for majority in self._majorities])
 
     def confirmed_at(self) -> float:
@@ -497,12 +506,14 @@ class Leader:
         raft.become_follower(raft.term, None, now)
 
     def _replicate(self, raft: "Raft") -> None:
+        """Queue the Appends and snapshot offers that each peer needs in this turn (see the module's docstring)."""
         last_index, commit_index = raft.log.last_index, raft.commit_index
         round_, config = self.round, raft.config
         outbox = raft.outbox
-        # Before a transfer ends our term, peers should learn the commit index: send it with the other messages.
+        # Before a transfer ends our term, peers should learn the commit index. So notices are sent with the other
+        # messages.
         notices = raft.notices if self.transfer is None else outbox
-        append: Append | None = None  # last one built; shared by peers with equal sent_index
+        append: Append | None = None  # the last Append that was built; peers with equal sent_index share it
         size = 0
         for peer in self._peers:
             if peer.is_spare and self._can_hold(raft, peer):
@@ -520,8 +531,8 @@ class Leader:
                 if peer.is_behind:
                     outbox.append((peer.member, self._offer(raft)))
                 else:
-                    # It follows the last entries sent: if those were lost, the peer rejects it, and we learn of the
-                    # loss.
+                    # The empty Append follows the last entries that were sent. If those were lost, the peer rejects it,
+                    # and the leader learns of the loss.
                     if append is None or append.prev_index != peer.sent_index or append.batches:
                         append = self._append(raft, peer.sent_index, ())
                     (outbox if peer.sent_round < round_ else notices).append((peer.member, append))
@@ -533,6 +544,7 @@ class Leader:
         return lacks_few and peer.sent_round == self.round and not self._is_notice_due(peer, raft.now)
 
     def _is_notice_due(self, peer: Progress, now: float) -> bool:
+        """Return whether the peer should learn a new commit index in this turn."""
         if peer.is_probing:
             return False
         return now >= self.notices_at or now < peer.active_until or self.transfer is not None
@@ -554,13 +566,13 @@ class Leader:
         return raft.now < min([majority.agrees_on(inf, _lease_until) for majority in self._majorities])
 
     def _answer_confirmed(self, raft: "Raft") -> None:
-        """Answer the reads whose round is confirmed: after they arrived, a majority still followed this leader
+        """Answer the reads whose round is confirmed: after the reads arrived, a majority still followed this leader
         (Ongaro's thesis, section 6.4)."""
         self._answer(raft, self.reads.take_confirmed(self._confirmed_round()))
 
     def _is_majority_with(self, asker: MemberId | None) -> bool:
-        """Return whether this member and a follower are a majority. The follower has confirmed this leader by asking,
-        which was after its reads had arrived."""
+        """Return whether the leader and the follower `asker` together are a majority. Then the follower's reads need no
+        round: by asking, the follower has confirmed this leader after those reads arrived."""
 
         def is_asker(peer: Progress) -> int:
             return peer.member == asker
@@ -575,6 +587,7 @@ class Leader:
                 raft.send(request.asker, ReadIndexReply(raft.term, request.number, index))
 
     def _continue_transfer(self, raft: "Raft", transfer: Transfer) -> None:
+        """Send TimeoutNow to the target, at most once per round, as soon as the target has the whole log."""
         if transfer.asked_round < self.round:
             peer = self.progress.get(transfer.target)
             if peer is not None and peer.match_index == raft.log.last_index:

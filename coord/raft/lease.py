@@ -1,8 +1,9 @@
 """Leader lease: linearizable reads without a round, as long as the clocks of the members keep their limit (Ongaro's
 thesis, section 6.4.1).
 
-A lease saves the round trip from the leader to a majority for each read. It reduces availability, because elections
-must wait until it ends, and it depends on the clocks. Therefore it is off by default (`Config.lease_reads`).
+A lease saves the round trip from the leader to a majority for each read. But it reduces availability, because elections
+must wait until the lease ends, and it depends on the clocks. Therefore leases are off by default
+(`Config.lease_reads`).
 
     promise     A member that accepts an Append or a snapshot offer at time c, by its own clock, does not help to
                 replace that leader before c + T, where T is its election timeout: it grants no vote and no pre-vote,
@@ -23,7 +24,7 @@ Leases are correct because of these rules:
    member that starts may have given a promise just before its restart, so it makes no election possible for T.
 2. The leader votes for another member only after it has stepped down, and answers no reads from then on.
 3. TimeoutNow asks a peer to start an election in spite of all promises, and may arrive at any time within the term. So
-   a leader that has ever sent one does not use leases any more. A peer that receives it is released from its promise.
+   a leader that has ever sent TimeoutNow stops using leases. A peer that receives it is released from its promise.
 4. A lease counts from the start of a round, not from its answers. Promises count if they come from voters of the newest
    configuration, however old they are: a promise that a learner gave is valid when it has become a voter.
 5. An entry of the leader's own term is committed, as for every read (`reads`).
@@ -55,9 +56,10 @@ class Promise:
     def __init__(self, config: Config, now: float) -> None:
         self._length = config.election_timeout if config.lease_reads else 0.0
         self.lease_ms = int(self._length * 1000)
-        """Length in milliseconds of the promise in each answer to the leader, from the arrival of the leader's message;
-        0 for no promise."""
+        """Length of the promise in milliseconds, counted from the arrival of the leader's message; 0 for no promise.
+        Each answer to the leader contains this value."""
         self.until = NEVER
+        """Time at which the promise ends, by this member's clock."""
         self.renew(now)  # the member may have given a promise just before a restart
         self.heard_at = NEVER
         """Time of the latest message of a leader since the start. If this member was the leader itself and lost its
@@ -74,6 +76,7 @@ class Promise:
         self.until = NEVER
 
     def binds(self, now: float) -> bool:
+        """Return whether the promise is still in force."""
         return now < self.until
 
 
@@ -99,8 +102,8 @@ class Heartbeats:
         self._begun.append(Heartbeat(round_, now))
 
     def confirmed_by(self, round_: Round) -> Heartbeat | None:
-        """Return the newest heartbeat that is not newer than this round, with its start time; None if that is too long
-        ago."""
+        """Return the newest heartbeat that is not newer than this round, with its start time; None if that heartbeat is
+        so old that it is no longer stored."""
         for heartbeat in reversed(self._begun):
             if heartbeat.round <= round_:
                 return heartbeat

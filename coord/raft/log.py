@@ -1,4 +1,4 @@
-"""Log: entry batches in memory, and how much of them is on the disk.
+"""Log: entry batches in memory, and up to which index they are on the disk.
 
     … start.index          removed: committed, and contained in a snapshot
     … durable_index        on the disk
@@ -27,10 +27,11 @@ def _term_of(batch: EntryBatch) -> Term:
 
 
 COMMITTED: Final = b"committed"
-"""Key of the commit index among the member's own values. With it, a member that starts without the others can show its
-clients the state that it had."""
+"""Key of the commit index among the member's local values. With the stored commit index, a member that starts while its
+peers are down can serve the state that it had."""
 
 COMMITTED_INTERVAL: Final = 1.0
+"""Seconds after which the next Persist stores the commit index again."""
 
 
 class Log:
@@ -70,8 +71,8 @@ class Log:
         self._lasts: list[Index] = []
         """Last index of each entry batch, for binary search."""
         self.memberships = [membership]
-        """Configurations that may still be needed, oldest first: those in the log, and the one before them. The last
-        one is in effect."""
+        """Configurations that may still be needed, oldest first: each configuration in the log, and the newest
+        configuration before the log's start. The last item is in effect."""
         self.last_index = start.index
         self.last_term = start.term
         self.durable_index = BEFORE_FIRST
@@ -84,9 +85,9 @@ class Log:
         """Log position at which the next Persist has to restart the log; None for no restart. Never set together with
         `_cut`."""
         self._values: dict[bytes, bytes] = {}
-        """Values for the next Persist."""
+        """Local values for the next Persist."""
         self._are_values_due = False
-        """Whether they need a Persist in this turn."""
+        """Whether `_values` must be written in this turn, even if there are no new entries."""
         self._committed_due_at = 0.0
         """Time from which the next Persist contains the commit index."""
         self._handed: deque[tuple[int, Index]] = deque()
@@ -94,7 +95,7 @@ class Log:
         self.reported_commit = BEFORE_FIRST
         """Newest commit index that a leader has reported. This log may not have the entries yet."""
         self.reported_term = Term(0)
-        """Term of that leader."""
+        """Term of the leader that reported `reported_commit`."""
         self.extend(stored)
         self.unsaved = []
         self.durable_index = self.last_index
@@ -124,8 +125,8 @@ class Log:
         return self.start.index <= index < self.last_index and self.term_at(index) == term
 
     def ends_batch_at(self, log_id: LogId) -> bool:
-        """Return whether an entry batch of the log ends at `log_id`, or the log starts there: then the entries after it
-        can be handed out."""
+        """Return whether an entry batch of the log ends at `log_id`, or the log starts there: then the entries after
+        `log_id` can be sent."""
         return self.has(log_id.index, log_id.term) and self.is_boundary(log_id.index)
 
     def is_boundary(self, index: Index) -> bool:
@@ -136,16 +137,16 @@ class Log:
         return position < len(self._lasts) and self._lasts[position] == index
 
     def is_up_to_date(self, last_index: Index, last_term: Term) -> bool:
-        """Return whether a log with this last entry is at least as up-to-date as ours (Raft paper, section 5.4.1).
+        """Return whether a log with this last entry is at least as up-to-date as this log (Raft paper, section 5.4.1).
 
-        It must also have all entries that were reported as committed. A log without them has lost them, because a disk
-        did not store what it had acknowledged.
+        The other log must also have all entries that a leader has reported as committed. A log without these entries
+        has lost them, because a disk did not store what it had acknowledged.
         """
         is_complete = last_index >= self.reported_commit or last_term > self.reported_term
         return is_complete and (last_term, last_index) >= (self.last_term, self.last_index)
 
     def may_have_vote(self, member: MemberId, commit_index: Index) -> bool:
-        """Return whether a member has a vote, or had one, and the configuration without it may not be committed.
+        """Return whether a member has a vote, or has lost its vote by a change that may not be committed.
 
         Example for the second case (Ongaro's thesis, section 4.2.2): in a cluster of members 1 and 2, leader 1 removes
         itself, and fails before member 2 has that entry. Then member 2 needs the vote of member 1, but does not get it,
@@ -162,8 +163,8 @@ class Log:
     def find_conflict_by_term(self, index: Index, term: Term) -> Index | None:
         """Return the last boundary between entry batches that is not after `index` and whose term is not above `term`.
 
-        Two logs that differ at `index`, where the other one has `term`, match at this boundary or at an earlier one.
-        None if it is before the start of this log.
+        If another log has `term` at `index` and differs from this log there, the two logs match at this boundary or at
+        an earlier boundary. Returns None if the boundary is before the start of this log.
         """
         position = min(bisect_right(self._lasts, index), bisect_right(self.batches, term, key=_term_of))
         if position:
@@ -172,8 +173,8 @@ class Log:
         return start.index if start.index <= index and start.term <= term else None
 
     def following(self, index: Index, max_bytes: int) -> tuple[EntryBatch, ...]:
-        """Return the entry batches after `index`, which must be a boundary at or after the start: at least one, then as
-        many as fit in `max_bytes`, and at most `MAX_BATCHES`."""
+        """Return the entry batches after `index`, which must be a boundary at or after the start: at least one batch,
+        then as many as fit in `max_bytes`, and at most `MAX_BATCHES`."""
         start = bisect_right(self._lasts, index)
         assert self.batches[start].first == index + 1, f"{index} is inside an entry batch"
         following = self.batches[start : start + MAX_BATCHES]
@@ -186,8 +187,8 @@ class Log:
         return tuple(following)
 
     def between(self, after: Index, until: Index, max_entries: int) -> list[EntryBatch]:
-        """Return the entry batches in (after, until], which must be boundaries at or after the start: at least one,
-        then as many as fit in `max_entries`."""
+        """Return the entry batches in (after, until], which must be boundaries at or after the start: at least one
+        batch, then as many as fit in `max_entries`."""
         start = bisect_right(self._lasts, after)
         stop = bisect_right(self._lasts, min(until, after + max_entries))
         return self.batches[start : max(stop, start + 1)]
@@ -196,8 +197,8 @@ class Log:
         """Return the end of `batches` that this log lacks. The log must contain the entry before them, or start later.
 
         The result begins after our last entry, or at the first conflict: the same index with another term. An old or
-        repeated message yields nothing, even if our log continues after it: those entries do not conflict with it (Raft
-        paper, section 5.3, and figure 2, AppendEntries, step 3).
+        repeated message yields nothing, even if our log continues after the message's entries: our later entries do not
+        conflict with the message (Raft paper, section 5.3, and figure 2, AppendEntries, step 3).
         """
         if batches[0].first > self.last_index:
             return batches
@@ -250,7 +251,7 @@ class Log:
         del self._lasts[position:]
         self.last_index = self._lasts[-1] if self._lasts else self.start.index
         self.last_term = self.batches[-1].term if self.batches else self.start.term
-        if dropped > len(self.unsaved):  # some of it is on the disk, or being written
+        if dropped > len(self.unsaved):  # some deleted batches are on the disk, or are being written
             self._cut = first if self._cut is None else min(self._cut, first)
             self.unsaved.clear()
         else:
@@ -305,15 +306,16 @@ class Log:
         return bool(self.unsaved) or self._cut is not None or self._restart is not None or self._are_values_due
 
     def keep(self, values: dict[bytes, bytes], *, is_urgent: bool) -> None:
-        """Store values of this member alone with the next Persist (`Persist.values`). An empty value deletes all keys
-        that begin with its key. `is_urgent`: in this turn, even if there is nothing else to write."""
+        """Store local values with the next Persist (`Persist.values`). An empty value deletes all keys that begin with
+        its key. `is_urgent`: write the values in this turn, even if there is nothing else to write."""
         for key, value in values.items():
             self._values.pop(key, None)  # so that the values are stored in the order of these calls
             self._values[key] = value
         self._are_values_due |= is_urgent and bool(values)
 
     def take_values(self, commit_index: Index, now: float) -> dict[bytes, bytes] | None:
-        """Return the values for the next Persist. The commit index is one of them, but not in each Persist."""
+        """Remove and return the local values for the next Persist; None if it needs none. The commit index is added
+        whenever other values are written, and otherwise once per `COMMITTED_INTERVAL`."""
         if not self._values and now < self._committed_due_at:
             return None
         self._committed_due_at = now + COMMITTED_INTERVAL

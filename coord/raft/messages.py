@@ -16,14 +16,14 @@ transport can encode it once.
 
 A follower answers an Append promptly even if its disk is slow, because AppendReply reports two separate things. `round`
 confirms that the member followed the leader when the Append arrived; it says nothing about the log and is reported at
-once. `match_index` is the last entry that is both equal to the leader's *and on the follower's disk*; its current value
-is reported at once, and the new one when the disk has confirmed the write. A follower answers when either value has
-increased, at most once per turn. So an Append that needs an answer carries a new round (heartbeats, probes, reads). An
-empty Append that only brings a newer commit index carries a round that was answered already, and is not answered.
+once. `match_index` is the last entry that is both equal to the leader's entry *and on the follower's disk*; its current
+value is reported at once, and the new value when the disk has confirmed the write. A follower answers when either value
+has increased, at most once per turn. So an Append that needs an answer carries a new round (heartbeats, probes, reads).
+An empty Append that only brings a newer commit index carries a round that was answered already, and is not answered.
 
 An OfferSnapshot replaces the Append for a peer that needs entries which the leader has removed from its log; it carries
 a round in the same way. The snapshot itself is transferred outside of Raft: the peer fetches it. The leader learns from
-match_index that the peer has installed it.
+match_index that the peer has installed the snapshot.
 """
 
 from typing import TypeAlias
@@ -47,7 +47,7 @@ class RequestPreVote(msgspec.Struct, frozen=True, gc=False):
 
 
 class PreVoteReply(msgspec.Struct, frozen=True, gc=False):
-    """Answer to RequestPreVote. It does not bind the member."""
+    """Answer to RequestPreVote. A granted pre-vote does not oblige the sender to vote."""
 
     term: Term
     """If granted, the term of the request; otherwise the answering member's own term."""
@@ -86,31 +86,32 @@ class Append(msgspec.Struct, frozen=True, gc=False):
 
 
 class AppendReply(msgspec.Struct, frozen=True, gc=False):
-    """The log matches the Append. The module's docstring explains what `round` and `match_index` confirm."""
+    """Confirms that the sender's log matches the Append. The module's docstring explains what `round` and `match_index`
+    confirm."""
 
     term: Term
     round: Round
     """Newest round among the accepted Appends and snapshot offers of this term."""
     match_index: Index
-    """Last index up to which the log is on this member's disk and equal to the leader's."""
+    """Last index up to which the log is on the sender's disk and equal to the leader's log."""
     lease_ms: int = 0
     """Milliseconds from the arrival of that round during which the sender does not help to replace this leader
     (`lease`); 0 for no promise."""
 
 
 class AppendRejected(msgspec.Struct, frozen=True, gc=False):
-    """The log does not contain (prev_index, prev_term). The hint is the latest entry at which it may match the leader's
-    log."""
+    """Reports that the sender's log does not contain (prev_index, prev_term). The hint is the latest entry at which the
+    sender's log may match the leader's log."""
 
     term: Term
     round: Round
-    """Round of the rejected Append. A rejection also confirms the leader."""
+    """Round of the rejected Append. A rejection also confirms that the sender follows this leader."""
     prev_index: Index
     hint_index: Index
-    """Last entry of this log that is not after prev_index and whose term is not above prev_term."""
+    """Last entry of the sender's log that is not after prev_index and whose term is not above prev_term."""
     hint_term: Term
-    """Term of the entry at hint_index. This log contains no entry of a later term that the leader has up to
-    prev_index."""
+    """Term of the entry at hint_index. The leader's entries of later terms, up to prev_index, are not in the sender's
+    log."""
 
 
 class OfferSnapshot(msgspec.Struct, frozen=True, gc=False):
@@ -159,7 +160,7 @@ class RecoveringReply(msgspec.Struct, frozen=True, gc=False):
     """A reply of a member that is not intact (`recovery`)."""
 
     integrity: Integrity
-    """Not INTACT."""
+    """Integrity of the sender; never INTACT."""
     incarnation: int
     """Incarnation of the sender, greater than 0."""
     reply: "Reply"
@@ -170,13 +171,13 @@ class RecoveringReply(msgspec.Struct, frozen=True, gc=False):
 
 
 class SetIntegrity(msgspec.Struct, frozen=True, gc=False):
-    """The leader tells a member that it has lost data, or that it has restored it (`recovery`)."""
+    """The leader tells a member that it has lost data, or that it has restored the lost data (`recovery`)."""
 
     term: Term
     integrity: Integrity
     incarnation: int
-    """Incarnation of the receiver; or `ANY_INCARNATION`. Prevents that a restored member takes over the answer to an
-    earlier process, which had lost less."""
+    """Incarnation of the receiver; or `ANY_INCARNATION`. With this field, a member that has restarted and lost more
+    data ignores an INTACT that was meant for its earlier process."""
 
 
 Reply: TypeAlias = AppendReply | AppendRejected | PreVoteReply | VoteReply

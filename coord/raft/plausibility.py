@@ -33,11 +33,11 @@ if TYPE_CHECKING:
     from .server import Raft
 
 MAX_TERM_JUMP: Final = 1 << 24
-"""Highest difference between the term of a message and ours.
+"""Highest difference between the term of a message and this member's term.
 
 A correct member that was down for long must still be accepted: 16 million elections take 32 years at one per minute, or
 half a year at one per second. The limit also protects the last term, after which no election is possible: a faulty peer
-needs 2³⁹ messages, or 10 TB, to reach it.
+needs 2³⁹ messages, or 10 TB, to reach that term.
 """
 
 
@@ -115,8 +115,8 @@ def _check_round(leader: Leader, message: AppendReply | AppendRejected) -> None:
 
 
 def _check_append(raft: "Raft", message: Append) -> None:
-    """Check the entries: the leader's log and ours may diverge only at boundaries between entry batches, and only after
-    the last committed entry (Raft paper, sections 5.3 and 5.4)."""
+    """Check the entries: the leader's log and this member's log may diverge only at boundaries between entry batches,
+    and only after the last committed entry (Raft paper, sections 5.3 and 5.4)."""
     log, batches, commit_index = raft.log, message.batches, message.commit_index
     prev_index = message.prev_index
     if prev_index < log.start.index:

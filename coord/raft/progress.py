@@ -1,4 +1,4 @@
-"""The leader's view of one peer: how much of the log it has, and how much can be sent to it.
+"""The leader's view of one peer: how much of the log the peer has, and how much can be sent to the peer.
 
 A peer is in one of three states (as in etcd-io/raft, design.md; pipelining: Ongaro's thesis, section 10.2.2):
 
@@ -7,9 +7,9 @@ A peer is in one of three states (as in etcd-io/raft, design.md; pipelining: Ong
     behind        our log starts after the entries that it needs: it gets a snapshot offer per round, and no Appends
 
 A new leader starts in the state "replicating" at the end of its own log, because most peers are up-to-date. A member
-that was just added is probed first. A rejection or a lost connection leads to probing; the first accepted probe leads
-back. A peer is behind until its disk contains an index from which our log continues. The leader does not remember which
-snapshot it offered, so it never waits for a particular one.
+that was just added is probed first. A rejection or a lost connection leads to "probing"; the first accepted probe leads
+back to "replicating". A peer is behind until its disk contains an index from which our log continues. The leader does
+not remember which snapshot it offered, so it never waits for a particular snapshot.
 """
 
 from collections import deque
@@ -32,10 +32,11 @@ class Progress:
     which the logs may match. Never below match_index; before the start of our log only if the peer is behind."""
 
     contact: float
-    """Time of its last answer."""
+    """Time of the peer's last answer."""
 
     since: Round
-    """Round in which it became a peer. Answers to older rounds are from an earlier membership and are ignored."""
+    """Round in which the member became a peer, or in which its progress was reset after a loss of data. Answers to
+    older rounds are ignored."""
 
     is_probing: bool = False
     """Whether only probes or snapshot offers may be sent."""
@@ -51,7 +52,7 @@ class Progress:
     """Newest round when match_index last increased. A peer that lacks that entry in a later round has lost data."""
 
     recovery: Recovery | None = None
-    """None if the peer is intact."""
+    """State of the peer's recovery from a loss of data; None if the peer is intact."""
 
     incarnation: int = 0
     """Incarnation of the peer when it last reported a loss; 0 for none. Late reports of earlier losses are ignored."""
@@ -67,7 +68,9 @@ class Progress:
     """Newest round in which the peer followed this leader."""
 
     sent_round: Round = NO_ROUND
+    """Round of the last message to the peer."""
     sent_commit: Index = BEFORE_FIRST
+    """Leader's commit index at the time of the last message to the peer."""
 
     active_until: float = NEVER
     """Time until which the peer's clients count as active (`Config.active_period`)."""
@@ -76,12 +79,12 @@ class Progress:
     """Whether the latest commit was decided without the peer."""
 
     relayed_index: Index = BEFORE_FIRST
-    """Last entry that the driver sends to the peer in another way. While the log ends there, the leader sends the peer
-    no entries. The driver resets it if the peer does not acknowledge them."""
+    """Last entry that the driver delivers to the peer itself, instead of the leader. While the log ends at this index,
+    the leader sends the peer no entries. The driver resets the index if the peer does not acknowledge these entries."""
 
     probe_round: Round = NO_ROUND
-    """Round of the last step back. Answers to older rounds belong to earlier Appends and are ignored: after one lost
-    Append the peer rejects all that follow, and only the first rejection may count."""
+    """Round in which probing last began. Answers to older rounds belong to earlier Appends and are ignored: after one
+    lost Append the peer rejects all later Appends, and only the first rejection may count."""
 
     is_reachable: bool = True
     """False after the transport reported a lost connection, until the next answer."""
@@ -90,6 +93,7 @@ class Progress:
     """(last index, bytes) of each unacknowledged Append with entries."""
 
     inflight_bytes: int = 0
+    """Sum of the bytes in `inflight`."""
 
     @property
     def next_index(self) -> Index:

@@ -1,10 +1,11 @@
 """Majorities. Any two majorities of the same voters share a member, which Raft's safety depends on (Raft paper,
 sections 5.2 and 5.4.3).
 
-Voters that have lost data may not be the only shared ones. So a decision needs
+The shared member protects earlier decisions only if it has not lost its data. So a decision needs
 
     either  a majority that is intact
-    or      all voters, of which less than a majority have lost data: then an intact one was in every earlier majority
+    or      all voters, if those that have lost data are not a majority: then each earlier majority includes a voter
+            that still has its data
 """
 
 from collections.abc import Collection, Container, Iterable, Mapping, Sequence
@@ -41,9 +42,11 @@ def is_majority(voters: Collection[MemberId], votes: Container[MemberId]) -> boo
 def is_quorum(
     voters: Collection[MemberId], votes: Mapping[MemberId, Integrity], candidate: Integrity = Integrity.INTACT
 ) -> bool:
-    """Return whether `votes` elect a candidate, given the integrity of each member that has voted, and its own.
+    """Return whether `votes` elect a candidate, given the integrity of each member that has voted, and the candidate's
+    integrity.
 
-    A candidate that is not intact needs all votes: one that it has forgotten may still elect another in this term.
+    A candidate that is not intact needs the votes of all voters: it may have forgotten a vote for another candidate in
+    this term.
 
     >>> is_quorum((1, 2, 3), {1: Integrity.INTACT, 2: Integrity.LOST})
     False

@@ -34,10 +34,11 @@ class ReadRequest:
 
 @dataclass(slots=True)
 class ReadRounds:
-    """Reads of a leader: those that wait for a round to start, and those whose round is in progress."""
+    """Reads of a leader: reads that wait for a round to start, and reads whose round is in progress."""
 
     waiting: list[ReadRequest] = field(default_factory=list)
     under_way: deque[tuple[Round, Index, list[ReadRequest]]] = field(default_factory=deque)
+    """(round, commit index at the round's start, reads) of each unconfirmed round, oldest first."""
 
     def start(self, round_: Round, commit_index: Index) -> None:
         """Assign all waiting reads to this round, whose number was not sent in any message yet."""
@@ -52,7 +53,7 @@ class ReadRounds:
         return found
 
     def take_confirmed(self, round_: Round) -> list[tuple[Index, ReadRequest]]:
-        """Remove and return the reads of this round and of older ones, once a majority has confirmed it."""
+        """Remove and return the reads of this round and of older rounds, once a majority has confirmed this round."""
         confirmed: list[tuple[Index, ReadRequest]] = []
         while self.under_way and self.under_way[0][0] <= round_:
             _, index, requests = self.under_way.popleft()
@@ -70,7 +71,7 @@ class ReadRounds:
 
 @dataclass(slots=True)
 class ForwardedReads:
-    """Reads of a follower: those that wait for the end of the turn, and the read batches that were sent to the
+    """Reads of a follower: reads that wait for the end of the turn, and the read batches that were sent to the
     leader."""
 
     waiting: list[int] = field(default_factory=list)
@@ -83,7 +84,7 @@ class ForwardedReads:
         self.waiting = []
 
     def take_answered(self, read_batch: int) -> list[int]:
-        """Remove and return the requests of this batch; empty if it was not sent, or answered before.
+        """Remove and return the requests of this batch; empty if the batch was never sent, or was answered before.
 
         Older batches are dropped: the leader answers in order, so their request or answer was lost.
         """

@@ -20,19 +20,19 @@ class Persist(msgspec.Struct, frozen=True):
     A crash may leave a prefix."""
 
     token: int
-    """1, 2, 3, …: call `persisted(token)` when this write and all earlier ones are durable."""
+    """Number of this write: 1, 2, 3, … Call `persisted(token)` when this write and all earlier writes are durable."""
     hard_state: HardState | None
     """New term and vote; None if unchanged."""
     truncate_from: Index | None
     """Delete every entry batch that starts at this index or later, before appending `batches`. None: delete nothing."""
     batches: list[EntryBatch]
     restart_at: LogId | None = None
-    """Delete all entry batches and continue the log after this position, at which a snapshot is durable. Replaces a
-    truncation."""
+    """Delete all entry batches and continue the log after this position, at which a snapshot is durable. None: no
+    restart. Never set together with `truncate_from`."""
     integrity: Integrity | None = None
-    """None if unchanged."""
+    """New integrity of this member; None if unchanged."""
     values: dict[bytes, bytes] | None = None
-    """Values of this member alone, by key (`Stored.values`). An empty one deletes all keys that begin with its key."""
+    """Local values to store, by key (`Stored.values`). An empty value deletes all keys that begin with its key."""
 
 
 class ReadReady(msgspec.Struct, frozen=True, gc=False):
@@ -61,7 +61,7 @@ class ElectionStarted(msgspec.Struct, frozen=True, gc=False):
     term: Term
     pre: bool
     silence: float | None
-    """Seconds since the last message of the leader; None if this member followed none."""
+    """Seconds since the last message of the leader; None if this member followed no leader."""
 
 
 class Voted(msgspec.Struct, frozen=True, gc=False):
@@ -108,13 +108,13 @@ class TransferAborted(msgspec.Struct, frozen=True, gc=False):
 
 
 class IntegrityChanged(msgspec.Struct, frozen=True, gc=False):
-    """This member learned that it has lost data, or has restored it (`recovery`)."""
+    """This member learned that it has lost data, or has restored the lost data (`recovery`)."""
 
     integrity: Integrity
 
 
 class PeerRecovers(msgspec.Struct, frozen=True, gc=False):
-    """This leader learned that a peer has lost data, and restores it."""
+    """This leader learned that a peer has lost data, and starts to restore that data."""
 
     term: Term
     peer: MemberId

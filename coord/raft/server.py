@@ -1,8 +1,8 @@
 """Raft: one member of the cluster, and the rules for all servers (Raft paper, figure 2).
 
-The role objects contain what only they need, and act through the methods at the end of the class. This module contains
-what every member does in any role: terms (Raft paper, section 5.1), votes (sections 5.2 and 5.4.1), disk writes, and
-the result of a turn.
+This module contains what every member does in any role: terms (Raft paper, section 5.1), votes (sections 5.2 and
+5.4.1), disk writes, and the result of a turn. Each role object has the state that only this role needs, and acts
+through the methods at the end of the class `Raft`.
 """
 
 from collections.abc import Callable
@@ -118,21 +118,25 @@ class Raft:
         self.now = now
         """Time of this turn."""
         self._commit_taken = self.snapshot.index
+        """Last committed index that was returned in `Ready.committed`, or that a snapshot contains."""
         self._last_token = 0
+        """Token of the newest Persist."""
         self._saved_token = 0
+        """Newest token that the disk has confirmed."""
         self._disk_moved_at = now
-        """Time at which the disk confirmed a write, or got one after it had confirmed all."""
+        """Time of the disk's last confirmation, or at which an idle disk got a new write."""
         self._hard_state_changed = False
         self.integrity = stored.integrity
         self._integrity_changed = False
         self._read_batches = 0
         self._distrusted: MemberId | None = None
+        """Leader whose messages are ignored until `_distrusted_until` (`distrust`)."""
         self._distrusted_until = now
         self.promise = Promise(config, now)
         """Promise to the last leader that this member heard from, in any role and term."""
         self.outbox: list[Outgoing] = []
         self.notices: list[Outgoing] = []
-        """Messages and notices of this turn."""
+        """`outbox` and `notices` become `Ready.messages` and `Ready.notices` at the end of this turn."""
         self._reads: list[ReadReady] = []
         self._events: list[RaftEvent] = []
 
@@ -160,12 +164,13 @@ class Raft:
 
     @property
     def configuration(self) -> Configuration:
-        """Newest configuration in the log, committed or not: the one in effect (Raft paper, section 6)."""
+        """Newest configuration in the log, committed or not: the configuration in effect (Raft paper, section 6)."""
         return self.log.memberships[-1].configuration
 
     @property
     def promotable(self) -> bool:
-        """Whether the cluster may need this member as the leader."""
+        """Whether this member may become a candidate: it may have a vote, and its log has all entries that were
+        reported as committed."""
         log = self.log
         return log.may_have_vote(self.member, self.commit_index) and log.is_up_to_date(log.last_index, log.last_term)
 
@@ -245,7 +250,7 @@ class Raft:
                 assert_never(message)
 
     def _on_set_integrity(self, leader: MemberId, message: SetIntegrity, now: float) -> None:
-        """Take over what the leader knows about this member's data (`recovery`)."""
+        """Apply the leader's statement that this member has lost data, or is intact again (`recovery`)."""
         if message.integrity:
             self.lose_data(message.integrity, now)
         elif self.integrity and message.incarnation == self.config.incarnation:
@@ -277,7 +282,7 @@ class Raft:
     def propose(self, data: bytes, count: int, now: float) -> Index:
         """Append `count` entries, encoded in `data`, as one entry batch; return the index of the first.
 
-        If they are committed, they appear in `Ready.committed`, on this member or under another leader. Raises
+        If the entries are committed, they appear in `Ready.committed`, on this member or under another leader. Raises
         `CannotPropose`, also during a leadership transfer; `can_propose` checks both without an exception.
         """
         assert data, "only a leader's no-op is empty"
@@ -294,9 +299,9 @@ class Raft:
     def change_members(self, configuration: Configuration, now: float) -> Index:
         """Append a configuration without `outgoing`; return the index of its entry.
 
-        It takes effect at once. If the voters change, `outgoing` is filled in, and the leader appends a second entry
-        that completes the change when the first is committed. Raises `CannotPropose` as `propose` does, and
-        `ChangeUnderWay` until the newest configuration, and an entry of the leader's own term, are committed.
+        The configuration takes effect at once. If the voters change, `outgoing` is filled in, and the leader appends a
+        second entry that completes the change when the first entry is committed. Raises `CannotPropose` as `propose`
+        does, and `ChangeUnderWay` until the newest configuration, and an entry of the leader's own term, are committed.
         """
         assert not configuration.is_joint, "the leader creates the joint configuration itself"
         flaws = list(configuration.flaws())
@@ -309,9 +314,9 @@ class Raft:
         """Request an index such that a state which has applied it contains every write acknowledged before this call.
 
         The answer is a ReadReady with the same number. The request is dropped without an answer if there is no leader,
-        if the leader or the term changes (then BecameFollower, BecameLeader or ElectionStarted happens), or if the
-        request or its answer is lost: ask again. If a number is repeated while its request is in progress, there may be
-        two answers.
+        if the leader or the term changes (then `Ready.events` has BecameFollower, BecameLeader or ElectionStarted), or
+        if the request or its answer is lost: ask again. If a number is repeated while its request is in progress, there
+        may be two answers.
         """
         self.role.on_read_request(self, request)
 
@@ -324,7 +329,7 @@ class Raft:
         self.role.on_peer_up(self, member, now)
 
     def transfer_leadership(self, now: float, to: MemberId | None = None) -> None:
-        """Transfer the leadership to `to`, another voter, or to the most up-to-date one (Ongaro's thesis, section
+        """Transfer the leadership to `to`, another voter, or to the most up-to-date voter (Ongaro's thesis, section
         3.10).
 
         `propose` is refused until the transfer succeeds or an election timeout has passed. Does nothing on a member
@@ -334,8 +339,8 @@ class Raft:
             self.role.start_transfer(self, to, now)
 
     def install(self, log_id: LogId, membership: Membership) -> bool:
-        """Continue from a leader's snapshot. It must be durable on this member, and its state loaded and ready to
-        replace the state machine. `membership`: the newest configuration in it.
+        """Continue from a leader's snapshot. The snapshot must be durable on this member, and its state must be loaded
+        and ready to replace the state machine. `membership`: the newest configuration in the snapshot.
 
         Returns False if the snapshot became obsolete during the transfer, because this member knows of later committed
         entries or is the leader. Then nothing has changed, and the loaded state must be dropped. If True, the next
@@ -360,15 +365,15 @@ class Raft:
     def snapshot_saved(self, log_id: LogId) -> None:
         """Report that a snapshot of this member's own state is durable. Snapshots may be reported late, and out of
         order."""
-        assert log_id.index <= self._commit_taken, "a snapshot of entries that were not applied"
+        assert log_id.index <= self._commit_taken, "a snapshot contains only applied entries"
         if log_id.index > self.snapshot.index:
             self.snapshot = log_id
 
     def compact(self, index: Index) -> None:
         """Remove the entry batches up to `index`, a boundary, from memory. The newest snapshot must contain them.
 
-        A peer that still needs them gets the whole snapshot, even if it is only a little slow: keep the entries that
-        peers lack as long as there is enough memory.
+        A peer that still needs these entries gets the whole snapshot, even if it is only a little slow: keep the
+        entries that peers lack as long as there is enough memory.
         """
         assert index <= self.snapshot.index, "the newest snapshot does not contain these entries"
         self.log.compact(index)
@@ -395,15 +400,16 @@ class Raft:
     # Terms (Raft paper, section 5.1, and figure 2, "All Servers").
 
     def _settle_term(self, sender: MemberId, message: Message, now: float) -> bool:
-        """Handle a message whose term is not ours. Returns whether the message itself must still be handled."""
+        """Handle a message whose term differs from this member's term. Returns whether the message itself must still be
+        handled."""
         if message.term < self.term:
             self._answer_old_term(sender, message)
             return False
         match message:
             case RequestPreVote():
-                return True  # it only asks about that term
+                return True  # a pre-vote request only asks about the higher term
             case PreVoteReply() if message.granted:
-                return True  # it only repeats the term that we asked about
+                return True  # a granted pre-vote only repeats the term that we asked about
             case RequestVote() if not message.transfer and self.in_leader_lease(now):
                 # Entering the term would already depose the leader that we hear from (Ongaro's thesis, section 4.2.3).
                 self.send(sender, VoteReply(self.term, granted=False))
@@ -428,8 +434,8 @@ class Raft:
                 pass  # an answer to one of our requests of that term
 
     def _follow(self, sender: MemberId, now: float) -> Follower | None:
-        """Follow the sender, which leads our term (Raft paper, section 5.2). Returns None if its connection was just
-        lost: it may have failed."""
+        """Follow the sender, which leads our term (Raft paper, section 5.2). Returns None if the connection to the
+        sender was just lost (`distrust`)."""
         role = self.role
         if isinstance(role, Follower) and self.leader == sender:
             return role
@@ -442,8 +448,8 @@ class Raft:
     # Votes (Raft paper, sections 5.2 and 5.4.1; Ongaro's thesis, section 9.6).
 
     def in_leader_lease(self, now: float) -> bool:
-        """Return whether this member must not help to replace a leader, because it heard from it recently or promised
-        it."""
+        """Return whether this member must not help to replace a leader, because it has heard from the leader recently,
+        or is bound by a promise (`lease`)."""
         return self.role.hears_leader(now, self) or self.promise.binds(now)
 
     @property
@@ -486,7 +492,7 @@ class Raft:
     # Disk.
 
     def _set_hard_state(self, term: Term, voted_for: MemberId | None) -> None:
-        assert term > self.term or self.voted_for is None, "one vote per term"
+        assert term > self.term or self.voted_for is None, "a member votes at most once per term"
         self.term = term
         self.voted_for = voted_for
         self._hard_state_changed = True
@@ -513,8 +519,8 @@ class Raft:
     # Methods for the roles.
 
     def become_follower(self, term: Term, leader: MemberId | None, now: float, wait: float | None = None) -> Follower:
-        """Follow `leader`, or wait for one. `wait`: seconds until this member asks for an election if there is no
-        leader; by default a short random time."""
+        """Follow `leader`, or wait for a leader if it is None. `wait`: seconds until this member asks for an election
+        if there is no leader; by default a short random time."""
         assert term >= self.term
         if term > self.term:
             self._set_hard_state(term, None)
@@ -554,8 +560,8 @@ class Raft:
         self.emit(BecameLeader(self.term))
 
     def distrust(self, leader: MemberId, now: float) -> None:
-        """Ignore this leader for one heartbeat interval after its connection broke, because it may have failed after
-        sending the messages that still arrive.
+        """Ignore this leader for one heartbeat interval after its connection broke, because the leader may have failed
+        after sending the messages that still arrive.
 
         The loss of these messages does no harm. If the leader is alive, its next heartbeat arrives.
         """
@@ -586,8 +592,8 @@ class Raft:
         return token <= self._saved_token
 
     def new_read_batch(self) -> int:
-        """Return a number for a read batch. This member does not reuse it for weeks, not even after a restart: its
-        upper bits are from the incarnation, which may be a time in milliseconds."""
+        """Return a number for a read batch. This member does not reuse the number for weeks, not even after a restart:
+        the upper bits are from the incarnation, which may be a time in milliseconds."""
         self._read_batches += 1
         assert self._read_batches < 1 << 32
         return ((self.config.incarnation & 0x7FFF_FFFF) << 32) | self._read_batches

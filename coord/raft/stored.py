@@ -20,7 +20,7 @@ class Stored(msgspec.Struct, frozen=True):
     """Newest configuration in the snapshot."""
     integrity: Integrity = Integrity.INTACT
     values: dict[bytes, bytes] = {}
-    """What this member keeps for itself (`Log.keep`). It is not replicated."""
+    """Local values of this member, by key (`Log.keep`). They are not replicated."""
 
     @classmethod
     def nothing(cls) -> "Stored":

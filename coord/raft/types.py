@@ -24,7 +24,7 @@ MAX_NUMBER = (1 << 63) - 1  # terms, indexes, rounds: they are stored in signed 
 MAX_BATCH_COUNT = (1 << 32) - 1  # an unsigned 32-bit field in messages and in the write-ahead log
 # 64 MiB: one turn of a leader that is overloaded with requests of 1 MiB; far above any normal turn.
 MAX_BATCH_BYTES = 64 << 20
-MAX_BATCHES = 4096  # entry batches in one Append; above that, their number limits the speed, not their size
+MAX_BATCHES = 4096  # entry batches in one Append; with more, their number would limit the speed, not their size
 
 
 class EntryBatch(msgspec.Struct, frozen=True, gc=False):
@@ -69,9 +69,10 @@ class Integrity(IntEnum):
     INTACT = 0
 
     UNSURE = 1
-    """Its data directory was copied, and the copy may be older than the original."""
+    """The member's data directory was copied, and the copy may be older than the original."""
 
     LOST = 2
+    """The member has lost votes or entries that it acknowledged."""
 
 
 class CannotPropose(Exception):

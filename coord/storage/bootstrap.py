@@ -23,12 +23,12 @@ def bootstrap_directory(
     pieces: Iterable[bytes],
     segment_bytes: int = SEGMENT_BYTES,
 ) -> None:
-    """Write a new data directory durably. `pieces` are those of the state at `log_id`; `log_hash` is the log's hash
-    chain up to there.
+    """Write a new data directory durably. `pieces` is the encoded state at `log_id`; `log_hash` is the log hash at that
+    position.
 
     Raises `DirectoryNotEmpty` if the directory contains files, and `DiskFailed`. The identity is written first and the
-    log last. So after a crash, a server reports the incomplete directory as damaged, and does not take it for a new
-    member's.
+    log last. So after a crash, a server reports the incomplete directory as damaged, and does not take it for the empty
+    directory of a new member.
     """
     try:
         files.lock()

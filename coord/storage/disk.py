@@ -5,7 +5,7 @@ send one request at a time: 13–20 k writes/s inline, 7–10 k through a thread
 heartbeats and reads. So the disk's latency is measured, and each write is done in one of two ways:
 
     fast    `submit` starts the write; `flush`, at the end of the turn, waits for the sync and posts the answer
-    slow    `submit` queues the write; a worker thread writes everything in the queue at once (group commit), and posts
+    slow    `submit` queues the write; a worker thread writes the whole queue at once (group commit), and answers
 
 The order is kept, because inline writes are done only when the worker has finished all its work. Writes that need new
 space are always left to the worker, because they wait while the disk is full.
@@ -41,17 +41,18 @@ from coord.storage.store import Store
 
 T = TypeVar("T")
 
-FAST_SECONDS = 1.5e-3  # maximum time per turn that the loop may block; a hand-over costs 0.1 ms and two wake-ups
+FAST_SECONDS = 1.5e-3  # a write that takes less may block the loop; a hand-over costs 0.1 ms and two wake-ups
 STALL_SECONDS = 25e-3  # half a heartbeat interval; after such a write the loop leaves the disk to the worker
 STALL_MEMORY_SECONDS = 1.0
-SAMPLES = 32  # at a thousand writes a second, this covers the last 30 ms
+"""Seconds after a stalled write during which the disk counts as slow."""
+SAMPLES = 32  # number of recent writes that `Pace` considers: 30 ms at a thousand writes a second
 
 
 class Pace:
-    """Whether the disk is fast: at least half of its recent writes were fast, and none has stalled recently."""
+    """Decides whether the disk is fast: at least half of its recent writes were fast, and none has stalled recently."""
 
     def __init__(self) -> None:
-        # Slow until measured.
+        # The disk counts as slow until enough writes were measured.
         self._were_fast: deque[bool] = deque([False] * SAMPLES, maxlen=SAMPLES)
         self._fast_count = 0
         self._stalled_until = float("-inf")
@@ -69,12 +70,14 @@ class Pace:
 
 
 class _ClusterId(NamedTuple):
+    """Request to store the cluster id, in order with the log's writes."""
+
     number: int
 
 
 class _SummaryRequest(NamedTuple):
-    """Request for the log's hashes at a place, for a new snapshot. The log thread sends the answer to the snapshot
-    thread."""
+    """Request for the log's hashes at a log position, for a new snapshot. The log thread sends the answer to the
+    snapshot thread."""
 
     log_id: LogId
     answer: "SimpleQueue[LogSummary]"
@@ -105,7 +108,7 @@ class Disk:
         self._due: Persist | None = None
         """Inline write that is started, and is finished at the end of this turn."""
         self._start_seconds = 0.0
-        """Time that its start took."""
+        """Seconds that the start of the inline write took."""
         self._queue: SimpleQueue[_LogWork] = SimpleQueue()
         self._snapshot_queue: SimpleQueue[tuple[SnapshotWork, _SummaryRequest | None] | None] = SimpleQueue()
         self._enqueued = 0
@@ -124,7 +127,8 @@ class Disk:
         self._snapshot_worker.start()
 
     def submit(self, persist: Persist | None) -> None:
-        """Write to the log. The answer is `Persisted` with this token or a later one. None is ignored."""
+        """Start a write to the log; do nothing if `persist` is None. The answer is `Persisted` with this token or a
+        later token."""
         if persist is None:
             return
         if self._failure is not None:
@@ -213,6 +217,7 @@ class Disk:
             raise
 
     def _work_on_log(self) -> None:
+        """Main function of the log's worker thread."""
         with suppress(Exception):  # `fail` has informed the loop
             while True:
                 writes = self._take_all()
@@ -229,8 +234,9 @@ class Disk:
                 self._finished += len(writes)
 
     def _write_all(self, persists: list[Persist]) -> None:
-        """Write the collected items. This must happen before other work: a later restart of the log would remove the
-        place that a `_SummaryRequest` asks for."""
+        """Write the collected Persists and empty the list. They must be written before the next item of other work, and
+        not together with later Persists: a later restart of the log would remove the log position that a
+        `_SummaryRequest` asks for."""
         if persists:
             self._write(persists)
             persists.clear()
@@ -254,12 +260,15 @@ class Disk:
                 self._post(ProofRead(item, self._store.prove(item)))
 
     def _work_on_snapshots(self) -> None:
+        """Main function of the snapshot thread."""
         with suppress(Exception):  # `fail` has informed the loop
             while (given := self._snapshot_queue.get()) is not None:
                 if not self._is_closing:
                     self._call_or_fail(self._do_snapshot_work, given)
 
     def _do_snapshot_work(self, given: tuple[SnapshotWork, _SummaryRequest | None]) -> None:
+        """Do one item of snapshot work. For `BeginSnapshot`, first wait until the log thread has sent the log's
+        hashes."""
         item, summary = given
         value = None
         while summary is not None and value is None:
@@ -273,7 +282,7 @@ class Disk:
             self._post(answer)
 
     def _take_all(self) -> list[_LogWork]:
-        """Return all queued items; wait if there are none. None means that the disk is being closed."""
+        """Return all queued items; wait if the queue is empty. The item None means that the disk is being closed."""
         writes = [self._queue.get()]
         try:
             while True:

@@ -26,6 +26,8 @@ class StorageError(PicklableError):
 
 
 class DirectoryInUse(StorageError):
+    """Another process holds the directory's lock. `pid` is that process, if the system reports it."""
+
     def __init__(self, directory: str, pid: int | None) -> None:
         holder = f"process {pid}" if pid else "another process"
         super().__init__(f"{directory} is in use by {holder}: stop it, or choose another directory with --data")
@@ -38,6 +40,8 @@ class ForeignDirectory(StorageError):
 
 
 class DirectoryNotEmpty(StorageError):
+    """A new data directory was requested at a path that contains files."""
+
     def __init__(self, directory: str) -> None:
         super().__init__(
             f"{directory} is not empty, and nothing in it is overwritten: name another directory, or, if this is what"
@@ -46,12 +50,14 @@ class DirectoryNotEmpty(StorageError):
 
 
 class NewerFormat(StorageError):
+    """A newer release wrote the data, in a format that this release cannot read."""
+
     def __init__(self, directory: str, found: int, known: int) -> None:
         super().__init__(f"{directory} has format {found}, this release knows up to {known}: use the newer release")
 
 
 class DamagedDirectory(StorageError):
-    """Acknowledged data is damaged or missing. The member must not vote with the rest."""
+    """Acknowledged data is damaged or missing. The member must not vote with the remaining data."""
 
     def __init__(self, directory: str, what: str) -> None:
         super().__init__(
@@ -62,13 +68,16 @@ class DamagedDirectory(StorageError):
 
 
 class CorruptIdentity(DamagedDirectory):
-    """Without the identity, the incarnation of the latest start is unknown. It must not repeat."""
+    """The identity file is damaged or missing. Without that file the member does not know its latest incarnation, and
+    could use an incarnation twice."""
 
     def __init__(self, directory: str, name: str, what: str) -> None:
         super().__init__(directory, f"{directory}/{name} {what}")
 
 
 class CorruptLog(DamagedDirectory):
+    """An acknowledged part of the log is damaged or missing, at `offset` of the file `name`."""
+
     def __init__(self, directory: str, name: str, offset: int, index: Index, what: str) -> None:
         super().__init__(directory, f"{directory}/{name}, offset {offset}, index {index}: {what}")
         self.name = name

@@ -1,8 +1,8 @@
 """File system interface of the storage: one flat directory, and only the POSIX operations that a write-ahead log needs.
 
 There are three implementations: `RealFiles` in this module, `memory.MemoryFiles` for servers without durable data, and
-that of the simulator, which loses and tears data within the limits below. `StoppedFiles` reads a directory that must
-not be changed. The interface defines what a crash (of the machine, not only of the process) may do:
+the simulator's disk, which loses and tears data within the limits below. `StoppedFiles` reads a directory that must not
+be changed. The interface defines what a crash (of the machine, not only of the process) may do:
 
     contents   `read` returns written bytes at once. They are durable when the next `sync` of that file has returned.
                Until then a crash may keep any part of the bytes written since the last `sync`: any subset of 512-byte
@@ -42,7 +42,7 @@ class ReadableFiles(Protocol):
     def lock(self) -> int:
         """Lock the directory for exclusive use until `close`. Must be the first call. Raises `DirectoryInUse`.
 
-        Returns a number that identifies the lock file. A copy of the directory has another one.
+        Returns a number that identifies the lock file. A copy of the directory has another number.
         """
         ...
 
@@ -89,13 +89,19 @@ class Files(ReadableFiles, Protocol):
         """Let the disk start on the written bytes, so that `sync` waits less. Guarantees no durability."""
         ...
 
-    def sync(self, name: str) -> None: ...
+    def sync(self, name: str) -> None:
+        """Make the file's content and size durable."""
+        ...
 
-    def rename(self, old: str, new: str) -> None: ...
+    def rename(self, old: str, new: str) -> None:
+        """Rename a file atomically. Replaces an existing file named `new`."""
+        ...
 
     def remove(self, name: str) -> None: ...
 
-    def sync_directory(self) -> None: ...
+    def sync_directory(self) -> None:
+        """Make all earlier calls of `create`, `rename` and `remove` durable."""
+        ...
 
     def free_bytes(self) -> int:
         """Return the free space of the disk."""
@@ -112,7 +118,7 @@ class RealFiles:
 
     def __init__(self, directory: str, *, waits_for_room: bool = False) -> None:
         """`waits_for_room`: wait while the disk is full, instead of raising an error. Does not apply to subdirectories,
-        which contain nothing that the server cannot do without."""
+        because the server can continue without new snapshots."""
         self.directory = directory
         self.waits_for_room = waits_for_room
         self._lock: int | None = None
@@ -157,13 +163,14 @@ class RealFiles:
     def subdirectory(self, name: str) -> "RealFiles":
         if not os.path.isdir(self._path(name)):
             os.mkdir(self._path(name), 0o750)
-        sync_directory(self.directory)  # always: the process that created it may have been killed before the sync
+        # Even if the subdirectory exists: its creator may have been killed before the sync.
+        sync_directory(self.directory)
         return RealFiles(self._path(name))
 
     def write(self, name: str, offset: int, data: bytes) -> None:
         file = self._descriptor(name)
         written = 0
-        while written < len(data):  # more than once after a signal, or if the disk is nearly full
+        while written < len(data):  # a write may be partial after a signal, or if the disk is nearly full
             try:
                 written += os.pwrite(file, memoryview(data)[written:] if written else data, offset + written)
             except OSError as error:
@@ -191,7 +198,8 @@ class RealFiles:
         return disk.f_bavail * disk.f_frsize
 
     def _wait_for_room(self, error: OSError) -> None:
-        """Pause before a call that failed is repeated, because the disk is full. Raises all other errors."""
+        """If the disk is full and `waits_for_room` is set, pause so that the caller can try again. Otherwise raise
+        `error`."""
         if error.errno != errno.ENOSPC or not self.waits_for_room:
             raise error
         time.sleep(FULL_PAUSE)
@@ -285,8 +293,9 @@ def _take_lock(lock: int, directory: str) -> None:
 def _number_of(lock: int) -> int:
     """Return a number that no copy of the lock file has.
 
-    File systems use the inode number of a deleted file again, so it is not enough. The time of the last change cannot
-    be copied. Nothing may be written to the file, because that would change it.
+    The inode number is not enough, because file systems reuse the numbers of deleted files. So the result includes the
+    file's ctime, which cannot be copied. Nothing may be written to the lock file, because a write would change its
+    ctime.
     """
     status = os.fstat(lock)
     return (status.st_ino << 64) + status.st_ctime_ns

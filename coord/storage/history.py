@@ -1,4 +1,5 @@
-"""Hashes of the log: the hash chain, with its value before every entry batch, and the Merkle tree over them.
+"""Hashes of the log: the hash chain, with its value before every entry batch, and the Merkle tree over the entry
+batches.
 
 Only entry batches change the log hash. So two members with the same log have the same log hash after every entry batch,
 whatever else they have written to disk. Truncating the log restores an earlier log hash. For this, the log hash and the
@@ -22,16 +23,16 @@ from coord_protocol.history import Batch, leaf_hash
 
 
 class LogSummary(msgspec.Struct, frozen=True, gc=False):
-    """Hashes of everything up to a place in the log. They are stored with a snapshot of this place."""
+    """Hashes of the whole log up to a log position. They are stored with the snapshot of that position."""
 
     log_hash: bytes
-    """Hash chain, which all later hashes include."""
+    """Log hash at that position. All later log hashes depend on it."""
 
     batches: int = 0
-    """Number of entry batches since the cluster exists."""
+    """Number of entry batches in the cluster's history up to that position."""
 
     peaks: bytes = b""
-    """What remains of the Merkle tree over these entry batches (`coord.storage.merkle`)."""
+    """Peaks of the Merkle tree over these entry batches, concatenated (`coord.storage.merkle`)."""
 
 
 EMPTY_SUMMARY = LogSummary(EMPTY_LOG_HASH)
@@ -59,12 +60,14 @@ class HashChain:
         self.log_hash = summary.log_hash
         """Hash of everything before `next_index`."""
         self._removed = summary.batches
-        """Number of entry batches that were removed."""
+        """Number of entry batches before `start`. Adding it to a position in the arrays gives the batch's leaf
+        number."""
         self._tree.restart(summary.batches, summary.peaks)
         self._firsts = array("Q")
         self._terms = array("Q")
         self._hashes = bytearray()
-        """First index of each entry batch; term and log hash before each, concatenated."""
+        """For each entry batch: `_firsts` has its first index, `_terms` the term before the batch, and `_hashes` the
+        log hash before the batch (`LOG_HASH_BYTES` each)."""
 
     def append(self, first: Index, count: int, log_hash: bytes, term: Term) -> None:
         """Add the entry batch that starts at `first`. `log_hash` includes it."""
@@ -104,27 +107,27 @@ class HashChain:
             del self._hashes[: gone * LOG_HASH_BYTES]
 
     def hash_at(self, log_id: LogId) -> bytes | None:
-        """Return the log hash up to this place, or None if no entry batch ends there."""
+        """Return the log hash at `log_id`, or None if no entry batch ends there."""
         position = self._position_after(log_id)
         return None if position is None else self._hash_before(position)
 
     # -- Merkle tree
 
     def anchor(self, log_id: LogId, summary: LogSummary) -> None:
-        """Number the entry batches after a restart. `summary` is that of a snapshot at `log_id`, which is in the
-        log."""
+        """Assign leaf numbers to the entry batches after a start of the server, when the beginning of the log is
+        deleted. `summary` comes from a snapshot at `log_id`, which must be a position in the log."""
         position = self._position_after(log_id)
-        assert position is not None, "the log has the place of the snapshot"
+        assert position is not None, "the log contains the snapshot's position"
         self._removed = summary.batches - position
         self._tree.restart(summary.batches, summary.peaks)
         self.hash_batches()
 
     def hash_batches(self) -> None:
-        """Add the new entry batches to the tree. Call it regularly, so that this never takes long."""
+        """Add the new entry batches to the Merkle tree. Call this after each write, so that no call takes long."""
         self._tree.grow(self._removed + len(self._firsts))
 
     def summary_at(self, log_id: LogId) -> LogSummary | None:
-        """Return the summary up to this place, or None if no entry batch ends there."""
+        """Return the summary of the log up to `log_id`, or None if no entry batch ends there."""
         position = self._position_after(log_id)
         if position is None:
             return None
@@ -133,7 +136,7 @@ class HashChain:
 
     def prove(self, committed: Index, old_size: int, zxid: int) -> HistoryProof | Index:
         """Answer a `HistoryRequest` for the log up to the committed index. If a proof needs entry batches that are
-        deleted, return the index up to which they are."""
+        deleted, return the last deleted index instead."""
         tree = self._tree
         size = self._removed + self._position_of(committed + 1)
         last = self._index_before(size)
@@ -148,7 +151,7 @@ class HashChain:
         return HistoryProof(*head, leaf, *self._batch(leaf), b"".join(tree.inclusion(leaf, size)))
 
     def _batch(self, number: int) -> Batch:
-        """Return what the leaf of an entry batch contains."""
+        """Return the content of the leaf with this number."""
         position = number - self._removed
         is_last = position + 1 == len(self._firsts)
         term = self.term if is_last else self._terms[position + 1]
@@ -161,7 +164,8 @@ class HashChain:
     # -- positions in the arrays
 
     def _index_before(self, number: int) -> Index:
-        """Return the last index before an entry batch, which may be the next to be written."""
+        """Return the last index before the entry batch with this leaf number. The number may also belong to the next
+        batch that will be written."""
         position = number - self._removed
         return Index((self.next_index if position == len(self._firsts) else self._firsts[position]) - 1)
 
@@ -170,8 +174,8 @@ class HashChain:
         return len(self._firsts) if index >= self.next_index else max(0, bisect_right(self._firsts, index) - 1)
 
     def _position_after(self, log_id: LogId) -> int | None:
-        """Return the position of the entry batch that follows this place, which may be the next to be written. None if
-        no entry batch ends there."""
+        """Return the array position of the entry batch that follows `log_id`, or the arrays' length at the end of the
+        log. Returns None if no entry batch ends at `log_id`."""
         next_index = log_id.index + 1
         position = bisect_left(self._firsts, next_index)
         if position == len(self._firsts):

@@ -10,7 +10,7 @@ from coord.storage.files import Files, ReadableFiles, replace_file
 from coord.storage.records import FORMAT
 
 IDENTITY_NAME = "identity.json"
-MAX_IDENTITY_BYTES = 4096  # current files have 150; a longer one is invalid
+MAX_IDENTITY_BYTES = 4096  # an identity file has about 150 bytes; a file above this limit is invalid
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,12 +22,12 @@ class Identity:
     """Cluster id; 0 until the member has learned it."""
     incarnation: int
     """Number of the latest server start. It must never repeat, not even if the directory is replaced by an earlier
-    copy. So it is the time in ms since 2020, or one more than at the start before."""
+    copy. So it is the time in ms since 2020, but at least one more than the previous incarnation."""
     directory: int
     """Random id, generated when the directory was created. The cluster identifies its members' directories by it: a
     member that returns with another directory has lost data that it acknowledged."""
     integrity: int = Integrity.INTACT
-    """See `coord.raft.recovery`."""
+    """Whether the member has lost data: a value of `Integrity` (`coord.raft.recovery`)."""
     lock: int = 0
     """Number that `Files.lock` returned at the latest start. If it differs, the directory is a copy. 0 before the first
     start."""

@@ -11,7 +11,7 @@ from coord.storage.files import LOCK_NAME
 class _File:
     size: int
     data: bytearray = field(default_factory=bytearray)
-    """Bytes up to the last written one; the rest of the file is zeros. A log segment has 64 MiB from the start."""
+    """Bytes up to the last written byte; the rest of the file is zeros. A log segment has 64 MiB from the start."""
 
 
 class MemoryFiles:

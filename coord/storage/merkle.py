@@ -2,10 +2,12 @@
 appended to.
 
 A *node* is a complete subtree: its level, and its position among the nodes of the level. Level 0 are the leaves. Nodes
-from level `KEPT_LEVEL` on are kept in memory, about 20 bytes for each leaf. The others are computed from the leaves.
+from level `KEPT_LEVEL` on are kept in memory, about 20 bytes for each leaf. Lower nodes are computed from the leaves
+when they are needed.
 
-Leaves before `start` were deleted with the log. Proofs about later ones need only the *peaks* before it: the largest
-nodes that together contain these leaves, one for each 1 in the binary representation of `start`.
+Leaves before `start` were deleted with the log. Proofs about later leaves need only the *peaks* before `start`: the
+largest nodes that together contain the deleted leaves. There is one peak for each 1 bit in the binary representation of
+`start`.
 """
 
 from collections.abc import Callable
@@ -28,7 +30,7 @@ class MerkleTree:
 
     def restart(self, start: int, peaks: bytes) -> None:
         """Continue after `start` leaves with these peaks, the largest first."""
-        assert len(peaks) == HASH_BYTES * start.bit_count(), "there is a peak for each 1"
+        assert len(peaks) == HASH_BYTES * start.bit_count(), "there is one peak for each 1 bit of `start`"
         self.start = start
         self._grown = start & -KEPT_LEAVES
         """Number of leaves whose nodes were computed."""
@@ -52,7 +54,7 @@ class MerkleTree:
         self._nodes = {place: node for place, node in self._nodes.items() if place[1] + 1 << place[0] <= size}
 
     def forget(self, before: int) -> None:
-        """Let the tree start at a later leaf."""
+        """Drop the leaves before number `before`, and keep only their peaks."""
         peaks = self.peaks(before)
         later = {place: node for place, node in self._nodes.items() if place[1] + 1 << place[0] > before}
         grown = self._grown
@@ -61,11 +63,12 @@ class MerkleTree:
         self._grown = max(self._grown, grown)
 
     def root(self, size: int) -> bytes:
+        """Return the root hash of the tree with the first `size` leaves."""
         return self._range(0, size)
 
     def inclusion(self, leaf: int, size: int) -> list[bytes]:
         """Return the proof that the tree with `size` leaves contains this leaf (RFC 6962, 2.1.1)."""
-        assert self.start <= leaf < size, "the leaf is in the log"
+        assert self.start <= leaf < size, "a proof needs a leaf that is not deleted"
         first, end, path = 0, size, []
         while end - first > 1:
             middle = first + _split(end - first)
@@ -79,7 +82,7 @@ class MerkleTree:
 
     def consistency(self, old: int, size: int) -> list[bytes]:
         """Return the proof that the tree with `size` leaves begins with all `old` leaves (RFC 6962, 2.1.2)."""
-        assert max(self.start, 1) <= old <= size, "the leaves after the old tree are in the log"
+        assert max(self.start, 1) <= old <= size, "the leaves after the old tree are not deleted"
         first, end, path = 0, size, []
         while old != end:
             middle = first + _split(end - first)

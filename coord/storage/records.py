@@ -31,6 +31,8 @@ SEED_FIELDS = Struct(">Q16s")  # sequence, log hash at the segment's start
 
 
 class RecordKind(IntEnum):
+    """Kinds of records. `wal.py` describes the fields of each kind."""
+
     SEGMENT = 1
     ENTRY_BATCH = 2
     HARD_STATE = 3
@@ -42,9 +44,11 @@ class RecordKind(IntEnum):
 
 
 class BatchHead(msgspec.Struct, frozen=True, gc=False):
+    """Decoded head of a write batch."""
+
     number: int
     length: int
-    """Length of the records. The batch is longer by its head and padding."""
+    """Length of the records in bytes, without the batch's head and padding."""
     log_hash: bytes
 
     @property
@@ -54,6 +58,8 @@ class BatchHead(msgspec.Struct, frozen=True, gc=False):
 
 
 class LogRecord(msgspec.Struct, frozen=True, gc=False):
+    """Decoded record. The meaning of `count`, `first` and `term` depends on the kind (`wal.py`)."""
+
     kind: int
     count: int
     first: int
@@ -88,12 +94,13 @@ def segment_name(sequence: int) -> str:
 def segment_seed(sequence: int, log_hash: bytes) -> int:
     """Return the seed for the checksums of a segment's batch heads.
 
-    It ties a head to its segment, so that bytes in a client's data are not mistaken for a batch.
+    The seed ties a head to its segment, so that bytes in a client's data are not mistaken for a batch.
     """
     return crc32(SEED_FIELDS.pack(sequence, log_hash))
 
 
 def encode_batch_head(number: int, length: int, log_hash: bytes, seed: int) -> bytes:
+    """Return the head of a write batch whose records have `length` bytes. `seed` is from `segment_seed`."""
     fields = BATCH_FIELDS.pack(number, length, log_hash)
     return MAGIC + CHECK.pack(crc32(fields, seed)) + fields
 
@@ -158,6 +165,8 @@ def follows(record: LogRecord, log_hash: bytes) -> bool:
 
 
 def encode_batch(batch: EntryBatch, log_hash: bytes) -> tuple[bytes, bytes]:
+    """Return the head of the record for an entry batch, which `batch.data` must follow, and the log hash after the
+    batch."""
     kind = RecordKind.CONFIGURATION if batch.is_configuration else RecordKind.ENTRY_BATCH
     return encode_record(kind, batch.data, log_hash, first=batch.first, count=batch.count, term=batch.term)
 
@@ -182,7 +191,7 @@ def encode_value(key: bytes, value: bytes, log_hash: bytes) -> bytes:
 
 
 def set_value(values: dict[bytes, bytes], key: bytes, value: bytes) -> None:
-    """Set one of the member's own values. An empty one deletes all keys that begin with `key`."""
+    """Set a local value. An empty value deletes all keys that begin with `key`."""
     if value:
         values[key] = value
     else:

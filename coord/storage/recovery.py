@@ -8,19 +8,21 @@ the member must not vote or serve requests with the rest of its log.
 If the intact batches end at offset p of a segment, the bytes from p on decide:
 
     zeros to the segment's end                         end of this segment, and of the log if it is the last segment
-    other bytes, and a later segment exists            damage: the later segment was created after this was durable
+    other bytes, and a later segment exists            damage: the next segment is created when this one is durable
     a valid head, and non-zero bytes after its extent  damage: a later batch was started
-    no valid head, but a valid one further on          damage: the same
+    no valid head, but a valid one further on          damage: a later batch was started
     other bytes                                        a torn batch: cut off
 
 A batch with correct checksums that does not continue the log before it (number, hash chain, indexes) is always damage,
 not a torn write. So is a missing segment.
 
-*Limits.* Damage in the last batch looks like a torn write. This risk is limited, because the log is marked when it is
-opened and closed: only the last batch of a server that was killed is affected, until the log is opened again. Also, if
-the head of the last batch but one is damaged, and the last batch has a torn head, nothing proves the damage. The
-same is true if the end of the log has vanished completely and left zeros: then it looks as if it was never written. In
-these cases only the leader can detect that this member lacks entries that it has acknowledged (`coord.raft.recovery`).
+*Limits.* Recovery cannot detect three kinds of damage. First, damage in the last batch looks like a torn write. This
+affects only a server that was killed, until its next start, because the log is marked when it is opened and closed.
+Second, if the head of the second to last batch is damaged and the last batch has a torn head, no valid head proves the
+damage. Third, if the end of the log was replaced by zeros, it looks as if it was never written.
+
+In these cases only the leader can detect that this member lacks entries that it has acknowledged
+(`coord.raft.recovery`).
 """
 
 from collections.abc import Iterable
@@ -87,20 +89,22 @@ class Recovered:
     hard_state: HardState = field(default_factory=lambda: Stored.nothing().hard_state)
     batches: list[EntryBatch] = field(default_factory=list)
     next_number: int = 1
-    """Number of the next batch."""
+    """Number of the next write batch."""
     sequence: int = 0
     """Number of the last segment, to which the next batch is written; 0 if there is none."""
     seed: int = 0
+    """Seed for the checksums of the last segment's batch heads."""
     last_batch: int = 0
-    """Offset of the last intact batch in that segment."""
+    """Offset of the last intact batch in the last segment."""
     offset: int = 0
-    """Offset of its end, where the next batch starts."""
+    """Offset of the end of the last intact batch, where the next batch starts."""
     size: int = 0
+    """Size of the last segment in bytes."""
     torn: Torn | None = None
     segments: list[SegmentStart] = field(default_factory=list)
-    """Number of each segment, and the next index at its start."""
+    """All existing segments, the oldest first."""
     values: dict[bytes, bytes] = field(default_factory=dict)
-    """Data of this member alone."""
+    """Local values of this member, by key."""
 
     @property
     def is_empty(self) -> bool:
@@ -176,7 +180,7 @@ class Segment:
 
 
 class Recovery:
-    """One pass over the log."""
+    """Reads the log once from its first segment, and collects the content in a `Recovered`."""
 
     def __init__(self, files: ReadableFiles, member: MemberId) -> None:
         self._files = files
@@ -190,6 +194,7 @@ class Recovery:
         return self._found
 
     def run(self) -> Recovered:
+        """Return the whole log. Raises `CorruptLog`, `ForeignDirectory` or `NewerFormat`."""
         sequences = [int(name[:10]) for name in self._files.names() if SEGMENT_NAME.fullmatch(name)]
         for expected, sequence in enumerate(sequences, start=sequences[0] if sequences else 1):
             if sequence != expected:
@@ -200,7 +205,8 @@ class Recovery:
         return self._found
 
     def _begin_at(self, segment: Segment, sequence: int) -> None:
-        """Continue from the first existing segment's own description, because the earlier segments were deleted."""
+        """Take the initial state from the SEGMENT record of the first existing segment, because the earlier segments
+        were deleted."""
         found = self._found
         data = segment.read(0, BATCH_HEAD.size)
         log_hash = BATCH_HEAD.unpack(data)[-1] if len(data) == BATCH_HEAD.size else EMPTY_LOG_HASH
@@ -231,7 +237,7 @@ class Recovery:
             self._classify_tail(segment, offset, head, seed, is_last)
         elif offset == 0 and not is_last:
             raise self._corrupt(segment.name, 0, "the segment is empty, though later ones exist")
-        if offset == 0:  # created for a batch that was not written completely
+        if offset == 0:  # the segment was created for a batch that was not written completely
             found.torn = Torn(segment.name, 0, segment.size)
             found.segments.pop()
         else:
@@ -240,8 +246,8 @@ class Recovery:
     def _head_at(self, segment: Segment, sequence: int, offset: int, seed: int) -> BatchHead | None:
         data = segment.read(offset, BATCH_HEAD.size)
         if offset == 0 and len(data) == BATCH_HEAD.size:
-            # The head contains the log hash at the segment's start. If the head is valid with this log hash, but the
-            # log hash differs from ours, then we have found a wrong end for the previous segment.
+            # The head contains the log hash at the segment's start. If the head is valid with that hash, but the
+            # previous segment ended with another hash, then the two segments do not fit together.
             log_hash = BATCH_HEAD.unpack_from(data)[-1]
             head = decode_batch_head(data, segment_seed(sequence, log_hash))
             if head is not None and log_hash != self._found.history.log_hash:
@@ -250,7 +256,8 @@ class Recovery:
         return decode_batch_head(data, seed)
 
     def _take_batch(self, segment: Segment, offset: int, head: BatchHead) -> bool:
-        """Replay the batch if it is intact. Raises `CorruptLog` if it is intact, but does not belong here."""
+        """Replay the batch if it is intact, and return whether it is. Raises `CorruptLog` if the batch is intact, but
+        does not continue the log."""
         found = self._found
         data = segment.read(offset, head.extent)
         end = BATCH_HEAD.size + head.length
@@ -319,7 +326,8 @@ class Recovery:
             raise self._corrupt(segment.name, 0, f"the segment, number {sequence}, continues from another state")
 
     def _classify_tail(self, segment: Segment, offset: int, head: BatchHead | None, seed: int, is_last: bool) -> None:
-        """Decide by the table above whether the incomplete batch at `offset` is torn or damaged."""
+        """Decide by the table in the module's docstring whether the incomplete batch at `offset` is torn or damaged.
+        Records a torn batch; raises `CorruptLog` for damage."""
         if not is_last:
             raise self._damaged(segment, offset, head, "a later segment exists")
         if head is not None:

@@ -1,11 +1,12 @@
-"""Repair of a damaged data directory, so that the member can restore the lost data from the others.
+"""Repair of a damaged data directory, so that the member can restore the lost data from the other members.
 
 The log is replaced by its intact beginning. The damaged files are kept, with `DAMAGED` in their names, until the member
 is intact again: they may contain entries that no other member has.
 
-A crash in between does no harm. The identity says from the first step on that data is lost (`coord.raft.recovery`). It
-gets the next incarnation in the last step. Until then, the next start undoes what was done. The new log is one segment
-with a higher number than all damaged ones, so the two can be told apart.
+A crash during the repair does no harm. The first step records in the identity that data is lost
+(`coord.raft.recovery`). The last step gives the identity the next incarnation. After a crash between these steps, the
+next start undoes the repair (`undo_repair`). The new log is one segment with a higher number than all damaged segments,
+so `undo_repair` can tell them apart.
 """
 
 import re
@@ -26,10 +27,10 @@ DAMAGED: Final = ".damaged-"
 
 
 def repair(files: Files, new: Identity, *, keeps: bool = True) -> LogId:
-    """Replace the damaged log of a locked directory. Return the position up to which it is kept.
+    """Replace the damaged log of a locked directory. Return the position up to which the log is kept.
 
-    `new`: identity for the case that the directory's own is damaged. `keeps`: whether to keep the data before the
-    damage, and the snapshots; the member's own values are always kept. Raises `ForeignDirectory` or `NewerFormat`.
+    `new`: identity to use if the directory's identity is damaged or missing. `keeps`: whether to keep the snapshots and
+    the log before the damage; the member's local values are always kept. Raises `ForeignDirectory` or `NewerFormat`.
     """
     try:
         identity = read_identity(files) or new
@@ -55,7 +56,8 @@ def repair(files: Files, new: Identity, *, keeps: bool = True) -> LogId:
         batches = [batch for batch in found.batches if batch.first > start.index]
     _rename(files, SEGMENT_NAME, suffix)
     restart_at = start if start != BEGINNING else None
-    log = Wal(files, member, Recovered(sequence=last), SECTOR_BYTES, snapshots.summary_at)  # as small as its only batch
+    # The new segment is only as large as its one batch.
+    log = Wal(files, member, Recovered(sequence=last), SECTOR_BYTES, snapshots.summary_at)
     log.write([Persist(NO_TOKEN, found.hard_state, None, batches, restart_at, values=values)])
     snapshots.close()
     write_identity(files, replace(identity, incarnation=identity.incarnation + 1))
@@ -70,8 +72,8 @@ def _rename(files: Files, pattern: re.Pattern[str], suffix: str) -> None:
 
 
 def undo_repair(files: Files, incarnation: int) -> None:
-    """If a repair was interrupted, remove its new log, and give the damaged files their names back. `incarnation`: that
-    of the identity."""
+    """If a repair was interrupted, remove its new log, and give the damaged files their names back. `incarnation`: the
+    incarnation in the directory's identity."""
     suffix = f"{DAMAGED}{incarnation}"
     for directory in (files, files.subdirectory(SNAPSHOTS_NAME)):
         damaged = [name for name in directory.names() if name.endswith(suffix)]

@@ -1,8 +1,8 @@
 """Entries that a member does not apply: `skipped.json`, a list of their indexes, written by `coord skip`.
 
-If a command in the log cannot be applied, each member stops there, and again after each restart. Then an operator can
-make all members treat that entry as a command without effect. The log itself is not changed. A lagging member that
-receives the entry from another member gets it without the command.
+If a command in the log cannot be applied, each member stops at that entry, and does so again after each restart. Then
+an operator can make all members treat that entry as a command without effect. The log itself is not changed. A lagging
+member that receives the entry from another member gets the entry without the command.
 """
 
 import json
@@ -21,7 +21,7 @@ MAX_BYTES: Final = 64 * 1024
 
 
 def read_skipped(files: ReadableFiles) -> list[int]:
-    """Return the indexes, in no particular order. Raises `DamagedFile`."""
+    """Return the indexes of the skipped entries, in no particular order. Raises `DamagedFile`."""
     if SKIPPED_NAME not in files.names():
         return []
     try:
@@ -31,12 +31,12 @@ def read_skipped(files: ReadableFiles) -> list[int]:
 
 
 def write_skipped(files: Files, indexes: Collection[int]) -> None:
-    """Write the indexes. They are durable on return."""
+    """Write the indexes of the skipped entries. They are durable on return."""
     replace_file(files, SKIPPED_NAME, json.dumps(sorted(indexes)).encode())
 
 
 def command_of(batches: Sequence[EntryBatch], index: int) -> bytes:
-    """Return the command at this index; b"" if there is none, or if the entry is a configuration."""
+    """Return the command at this index; b"" if `batches` does not contain the index, or if the entry has no command."""
     for batch in batches:
         if batch.first <= index <= batch.last and not batch.is_configuration and len(batch.data) > BATCH_HEAD.size:
             return command_at(batch.data, index - batch.first)

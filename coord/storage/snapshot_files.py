@@ -6,10 +6,10 @@
 
 `snapshot_format.py` describes their format.
 
-A file gets its final name when all of it is durable: write data, sync, rename, sync the directory. Then the log before
-it may be deleted, and so is the oldest snapshot. Snapshots from other members take the same steps; their pieces are
-checked when they arrive, and the END piece at the end. After a crash, the intact pieces at the start of a `.part` file
-are kept, and the rest is requested again.
+A file gets its final name when all of it is durable: write data, sync, rename, sync the directory. Then the oldest
+snapshot is deleted, and the log before the kept snapshots may be deleted. Snapshots from other members take the same
+steps; their pieces are checked when they arrive, and the END piece at the end. After a crash, the intact pieces at the
+start of a `.part` file are kept, and the rest is requested again.
 """
 
 import re
@@ -73,7 +73,7 @@ PART_NAME = re.compile(r"\d{20}\.part")
 DRAFT_NAME = "draft.tmp"
 
 SYNC_BYTES = 4 * 1024 * 1024
-"""Number of bytes between two syncs. Frequent syncs keep the last one short, and also those of the log meanwhile."""
+"""Number of bytes between two syncs. Frequent syncs keep the final sync short, and delay the log's syncs less."""
 
 
 @dataclass(slots=True)
@@ -85,10 +85,13 @@ class _Unfinished:
     offset: int = 0
     """Number of written bytes."""
     synced: int = 0
+    """Offset up to which the file was synced."""
     checked: int = 0
     """Number of bytes in complete pieces that were checked."""
     pieces: int = 0
+    """Number of complete pieces."""
     is_ended: bool = False
+    """Whether a valid END piece was received."""
     hash: "Hash" = field(default_factory=sha256)
 
 
@@ -104,20 +107,21 @@ class SnapshotFiles:
         self.damaged: list[str] = []
         """Names of damaged snapshots, for the server's log."""
         self.kept: list[Head] = []
-        """Intact snapshots, the newest first. If the newest one is intact, only the head of the older one is
-        checked."""
+        """Intact snapshots, the newest first. At the start, only the newest intact snapshot is checked completely; of
+        an older snapshot, only the head is checked."""
         self._log_id = BEGINNING
-        """Place of the latest snapshot of our own state."""
+        """Log position of the snapshot of this member's own state that was begun last."""
         self._draft: _Unfinished | None = None
         self._part: _Unfinished | None = None
         self._received: dict[LogId, LogSummary] = {}
-        """Hashes of the log at the places of received snapshots. The log restarts there later. If the disk is slow,
-        newer snapshots may have replaced this one by then."""
+        """Hashes of the log at the positions of received snapshots, for the restart of the log there. `kept` is not
+        enough: if the disk is slow, newer snapshots may replace a received snapshot before the log restarts."""
         self._scan_directory()
 
     # -- when the server starts
 
     def _scan_directory(self) -> None:
+        """Delete an unfinished snapshot of this member, and sort the complete snapshots into `kept` and `damaged`."""
         names = self._files.names()
         if DRAFT_NAME in names:
             self._files.remove(DRAFT_NAME)
@@ -135,7 +139,7 @@ class SnapshotFiles:
         return self.kept[0] if self.kept else None
 
     def summary_at(self, log_id: LogId) -> LogSummary:
-        """Return the hashes of the log at the place of a kept or a received snapshot. Called by the log's thread."""
+        """Return the hashes of the log at the position of a kept or a received snapshot. Called by the log's thread."""
         for other in list(self._received):
             if other.index < log_id.index:
                 del self._received[other]
@@ -164,7 +168,8 @@ class SnapshotFiles:
             self._append(draft, HEAD, encode_head(head))
 
     def carry_out(self, item: SnapshotWork) -> SnapshotAnswer:
-        """Do a piece of snapshot work, except `BeginSnapshot` and `CutLog`."""
+        """Do one item of snapshot work, and return its answer. `Store` handles `BeginSnapshot` and the work that
+        concerns the log."""
         match item:
             case WritePiece(data):
                 with self._giving_up_if_full():
@@ -196,15 +201,16 @@ class SnapshotFiles:
                 raise AssertionError(item)
 
     def close(self) -> None:
-        """Close the files. The next start deletes our own unfinished snapshot, and continues one from another
-        member."""
+        """Close the files. The next start deletes our own unfinished snapshot, and continues to receive an unfinished
+        snapshot from another member."""
         self._files.close()
 
     # -- our own snapshots
 
     @contextmanager
     def _giving_up_if_full(self) -> Iterator[None]:
-        """If the disk is full, delete the draft and suppress the error: the log still has everything."""
+        """If the disk is full, delete the draft and suppress the error: the log still has all entries that the snapshot
+        would have replaced."""
         try:
             yield
         except OSError as error:
@@ -238,7 +244,7 @@ class SnapshotFiles:
         self._append(draft, END, END_DATA.pack(draft.pieces, draft.hash.digest()))
         self._publish(draft, draft.head)
         self._draft = None
-        # With only one snapshot, the whole log is kept as its replacement.
+        # While there is only one snapshot, the whole log is kept, in case that snapshot gets damaged.
         return SnapshotSaved(
             log_id, draft.offset, self.kept[-1].log_id if len(self.kept) == KEPT_SNAPSHOTS else BEGINNING
         )
@@ -310,13 +316,14 @@ class SnapshotFiles:
         return SnapshotReceived(log_id, 0 if part.head is None else part.head.id, part.offset, is_whole, refusal)
 
     def _write_received(self, item: WriteReceived) -> SnapshotReceived:
-        # The same bytes may arrive twice: if the disk is slow, the transfer is begun again while they are in the queue.
+        # The same bytes may arrive twice: if the disk is slow, the transfer is begun again while the first copy is
+        # still in the queue.
         part = self._part
         if part is None:
-            return self._receive(item.log_id)  # the file was complete by then
+            return self._receive(item.log_id)  # the file was completed by earlier writes
         if item.offset == 0 and part.offset:
             part = self._begin_part(part)
-        assert item.offset <= part.offset, "what was received comes in order"
+        assert item.offset <= part.offset, "received bytes are written without gaps"
         end = item.offset + len(item.data)
         if end <= part.offset:
             return self._answer(item.log_id)
@@ -335,7 +342,8 @@ class SnapshotFiles:
         return self._finish(part, item.log_id)
 
     def _finish(self, part: _Unfinished, log_id: LogId) -> SnapshotReceived:
-        """Check and name a file that was received completely."""
+        """Check a file that was received completely, and give it its final name. An invalid file is emptied and
+        refused."""
         head = part.head
         refusal = self._refusal_of(part, log_id)
         if refusal or head is None:
@@ -391,7 +399,7 @@ class SnapshotFiles:
     # -- reading
 
     def _read_piece(self, name: str, offset: int) -> Piece:
-        """Return number, kind and data of a piece that was checked before, and the offset of the next one."""
+        """Return the piece at `offset`, which was checked before."""
         _, _, _, kind, length = PIECE_HEAD.unpack(self._files.read(name, offset, PIECE_HEAD.size))
         start = offset + PIECE_HEAD.size
         return Piece(kind, self._files.read(name, start, length), start + length)

@@ -42,7 +42,7 @@ SEED_FIELDS = Struct(">QI")  # file id, number of the piece
 
 @dataclass(frozen=True, slots=True)
 class Head:
-    """Head of a snapshot: its place in the log, its cluster, and its file id."""
+    """Head of a snapshot: its log position, its cluster, and its file id."""
 
     log_id: LogId
     cluster: int
@@ -80,8 +80,8 @@ def encode_piece(id_: int, number: int, kind: int, data: bytes) -> bytes:
 
 
 def _seed(id_: int, number: int) -> int:
-    """Return the checksum seed that ties a piece to its file and position. The first piece contains the id, so its seed
-    does not."""
+    """Return the checksum seed that ties a piece to its file and position. The seed of the first piece does not depend
+    on the file id, because the reader learns the id from that piece."""
     return crc32(SEED_FIELDS.pack(id_ if number else 0, number))
 
 
@@ -100,7 +100,7 @@ def decode_head(data: bytes, size: int = 0) -> Head:
 
 
 def _is_head(data: bytes) -> bool:
-    """Whether the data have the length of a head."""
+    """Return whether `data` has the right length for the data of a HEAD piece."""
     if len(data) < HEAD_DATA.size:
         return False
     batches: int = HEAD_DATA.unpack_from(data)[-1]
@@ -110,8 +110,8 @@ def _is_head(data: bytes) -> bool:
 def intact_piece(
     files: ReadableFiles, name: str, offset: int, limit: int, number: int, head: Head | None
 ) -> Piece | None:
-    """Return kind, data and end of the piece at `offset`. Return None if it is incomplete before `limit`, damaged, or
-    not the expected one."""
+    """Return the piece at `offset`. Returns None if the piece does not end before `limit`, is damaged, or is not piece
+    `number` of the file that `head` describes."""
     raw = files.read(name, offset, PIECE_HEAD.size)
     if len(raw) < PIECE_HEAD.size:
         return None
@@ -130,7 +130,7 @@ def intact_piece(
 
 
 class SnapshotReader:
-    """Reads a file from start to end, and checks it."""
+    """Reads a snapshot file from start to end, and checks it."""
 
     def __init__(self, files: ReadableFiles, name: str) -> None:
         """Read the head. Raises `DamagedFile`; `NewerFormat` if a newer release wrote the file."""

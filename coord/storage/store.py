@@ -53,13 +53,16 @@ class Store:
     ) -> None:
         """Used by `open`."""
         self.incarnation_before = before
-        """Incarnation up to which this directory has all that its member acknowledged: that of the start before this
-        one, 0 for a new directory, or the current one when the member has restored what it had lost."""
+        """Latest incarnation of this member whose acknowledged data is all in this directory. It is the incarnation of
+        the previous start, or 0 for a new directory. When the member has restored lost data, it is the current
+        incarnation."""
         self._files = files
         self._identity = identity
         self._wal = wal
         self._is_consistent = True
+        """False while a change of the disk is in progress, and after a change has failed."""
         self._is_marked = True
+        """Whether the log ends with a MARK record."""
         self._failure: DiskFailed | None = None
         self.snapshots = snapshots
         """Snapshot files. Their work is done by a separate thread."""
@@ -78,7 +81,8 @@ class Store:
         self.torn: Torn | None = found.torn
         """Torn batch that recovery has cut off, for the server's log."""
         self.is_obsolete = False
-        """Whether `close` sets all data aside, because it differs from that of the other members."""
+        """Whether `close` renames the log and the snapshots as damaged, because the state differs from the other
+        members' state."""
         self.damage = ""
         """Description of the damage that was repaired, for the server's log."""
 
@@ -97,9 +101,8 @@ class Store:
         locked.
 
         `draw_id` returns a random id for a new directory. `clock` returns the milliseconds since 2020, which become the
-        incarnation.
-        `repairs`: repair a damaged directory. The member then restores the lost data from the others, which it must
-        have.
+        incarnation. `repairs`: repair a damaged directory. The member then restores the lost data from its peers, so
+        use this only in a cluster of several members.
         """
         try:
             lock = files.lock()
@@ -180,7 +183,7 @@ class Store:
         return self._identity.cluster
 
     def write(self, persists: list[Persist]) -> None:
-        """Make all of it durable with one write and one sync. Raises `DiskFailed`, and then again at each later
+        """Make all `persists` durable with one write and one sync. Raises `DiskFailed`, and then again at each later
         call."""
         self._begin_change()
         try:
@@ -194,8 +197,8 @@ class Store:
         self._is_consistent = True
 
     def start_write(self, persist: Persist) -> None:
-        """Start a write that `is_quick`. The disk works until `finish_write`, which must be the next change of the
-        store. Raises `DiskFailed`."""
+        """Start a write for which `is_quick` is true. The disk works until `finish_write`, which must be the next
+        change of the store. Raises `DiskFailed`."""
         self._begin_change()
         try:
             self._wal.start_write(persist)
@@ -223,7 +226,7 @@ class Store:
 
     @property
     def has_room(self) -> bool:
-        """Whether the disk has space for more than the commands of an idle cluster (`coord.storage.wal`)."""
+        """Whether the disk has at least a segment of free space (`coord.storage.wal`)."""
         return self._wal.has_room
 
     def read_state(self) -> Iterator[bytes]:
@@ -231,25 +234,28 @@ class Store:
         return self.snapshots.read_state()
 
     def summary_at(self, log_id: LogId) -> LogSummary | None:
-        """Return the hashes of the log at a place that was written before, or None if no entry batch ends there."""
+        """Return the hashes of the log at a position that was written before, or None if no entry batch ends there."""
         return self._wal.history.summary_at(log_id)
 
     def prove(self, question: ReadProof) -> HistoryProof | Index:
-        """Return the proofs that a client has requested, or the index up to which the log that they need is deleted
-        (`HashChain.prove`)."""
+        """Return the proofs that a client has requested. If they need deleted entries, return the last deleted index
+        instead (`HashChain.prove`)."""
         return self._wal.history.prove(question.committed, question.old_size, question.zxid)
 
     def comparable_hash_at(self, log_id: LogId) -> bytes | None:
-        """Return the hash chain at a place for the comparison with other members. None also if entries are skipped:
-        members that received the log from one like this have other hashes (`coord.storage.skipped`)."""
+        """Return the log hash at `log_id` for the comparison with other members; None if no entry batch ends there.
+
+        Also returns None if this member skips entries (`coord.storage.skipped`): a peer that received such entries
+        without their commands has other hashes.
+        """
         return None if read_skipped(self._files) else self._wal.history.hash_at(log_id)
 
     def cut_log(self, before: Index) -> None:
         """Delete the log segments that contain only entries up to `before`, the index of the oldest kept snapshot.
         Raises `DiskFailed`."""
         kept = self.snapshots.kept
-        assert kept, "without a snapshot nothing is cut"
-        assert before <= kept[-1].log_id.index, "what is cut is contained in every kept snapshot"
+        assert kept, "the log is cut only if a snapshot exists"
+        assert before <= kept[-1].log_id.index, "every kept snapshot contains the entries that are cut"
         self._begin_change()
         try:
             self._wal.cut(before)
@@ -258,8 +264,8 @@ class Store:
         self._is_consistent = True
 
     def carry_out(self, item: SnapshotWork, summary: LogSummary | None = None) -> SnapshotAnswer | None:
-        """Do snapshot work, except `CutLog`. For `BeginSnapshot`, `summary` has the hashes of the log at its place.
-        Raises `DiskFailed`."""
+        """Do snapshot work, except `CutLog`. For `BeginSnapshot`, `summary` has the hashes of the log at the snapshot's
+        position. Raises `DiskFailed`."""
         try:
             if isinstance(item, BeginSnapshot):
                 assert summary is not None
@@ -271,8 +277,8 @@ class Store:
 
     def adopt_cluster(self, cluster_id: int) -> None:
         """Store durably which cluster this member belongs to. Raises `ForeignDirectory` if it belongs to another
-        one."""
-        assert cluster_id != 0, "0 stands for not known"
+        cluster."""
+        assert cluster_id != 0, "a cluster id is never 0"
         if self._identity.cluster == cluster_id:
             return
         if self._identity.cluster:
@@ -318,7 +324,7 @@ class Store:
 
 
 def _align_log_with_snapshot(wal: Wal, snapshots: SnapshotFiles, found: Recovered, directory: str) -> None:
-    """Check that snapshot and log fit together. Raises `CorruptSnapshot` or `CorruptLog` if they do not.
+    """Check that snapshot and log fit together. Raises `CorruptSnapshot` or `CorruptLog` if they do not fit.
 
     The snapshot may be newer than the log in two cases: it came from another member, and a crash happened before the
     log was restarted; or it contains committed entries that were not yet durable on this member. In both cases the log
@@ -340,7 +346,8 @@ def _align_log_with_snapshot(wal: Wal, snapshots: SnapshotFiles, found: Recovere
 
 
 def _number_batches(history: HashChain, kept: Sequence[Head]) -> None:
-    """Number the log's entry batches. If the first ones are deleted, this needs a snapshot that is in the log."""
+    """Assign the Merkle tree's leaf numbers to the log's entry batches. If the beginning of the log is deleted, the
+    numbers come from the oldest snapshot whose position is in the log."""
     if history.start == BEGINNING:
         history.hash_batches()
     else:

@@ -33,27 +33,29 @@ The log is a sequence of *segments*, files named by their number (`0000000001.wa
     8 VALUE         0                    key bytes 0      key, then value; no value: delete all keys that begin so
 
 All numbers are big-endian. Each segment's first record is SEGMENT, so that segments can be verified independently, and
-the log may begin with any of them: `cut` deletes the earlier ones when snapshots contain all their entries. TRUNCATION
-removes every entry batch that starts at `first` or later. RESTART removes all entry batches: the log continues after a
-snapshot from another member. VALUE records hold data of this member alone; each segment begins with all that are valid.
+the log may begin with any of them: `cut` deletes the earlier segments when snapshots contain all their entries.
+TRUNCATION removes every entry batch that starts at `first` or later. RESTART removes all entry batches: the log
+continues after a snapshot from another member. VALUE records hold the member's local values, which are not replicated;
+each segment begins with a copy of all current values.
 
 *Hash chain.* H_i = SHA-256(H_{i-1} ‖ head without check and log hash ‖ data), truncated to 128 bits; H_0 is zero. The
 hash of each record includes the entry batches before it. But only entry batches advance the log hash, and TRUNCATION
 moves it back. So members with the same log have the same log hash after every entry batch, and a changed byte is
 detected and reported with its index.
 
-*One batch at a time.* A batch is written only after the previous one is durable. So a crash can damage only one batch
-(any part of it may be missing, see `files.py`), and this is always the last one. This allows recovery to distinguish a
-torn batch from damage. Two rules ensure it: a sync follows each write; and recovery makes durable what it has
-found and cut off, before anything else is written. The latter is needed because a process that was killed may have left
-a complete batch in the page cache that is not on disk yet.
+*One batch at a time.* A batch is written only after the previous batch is durable. So a crash can damage only one batch
+(any part of it may be missing, see `files.py`), and that is always the last batch. This allows recovery to distinguish
+a torn batch from damage. Two rules ensure it. A sync follows each write. And after a start, the recovered log is made
+durable before anything else is written. The second rule is needed because a process that was killed may have left a
+complete batch in the page cache that is not on disk yet.
 
-*Marks.* A later batch proves that everything before it was acknowledged. The last batch has no later one, so an empty
+*Marks.* A later batch proves that everything before it was acknowledged. The last batch has no later batch, so an empty
 batch with a MARK record is written when the log is opened and when it is closed.
 
-*Full disk.* `has_room` is false when the free space, with the rest of this segment, is less than a segment. Then the
-cluster refuses commands that need space, if most members are in this state (`coord.replica.leadership.proposer`), and
-the rest is used for sessions and deletions. On a nearly full disk, new segments are smaller.
+*Full disk.* `has_room` is false when the free space and the rest of the current segment together are smaller than a
+segment. If most members are in this state, the cluster refuses commands that need space
+(`coord.replica.leadership.proposer`). The remaining space is then used for sessions and deletions. On a nearly full
+disk, new segments are smaller.
 
 *Preallocation.* Measured: an fdatasync takes 80–160 µs if the space already contains data, and 210–260 µs if the file
 must grow, or if the space was reserved but never written, because the file system commits its journal. So a segment's
@@ -94,22 +96,23 @@ from coord.storage.records import (
 )
 from coord.storage.recovery import Recovered, SegmentStart, cut_off
 
-# several seconds of writes at full speed; changing to a new segment takes a millisecond
+# Size of a segment: several seconds of writes at full speed. Changing to a new segment takes a millisecond.
 SEGMENT_BYTES = 64 * 1024 * 1024
-ROOM_CHECK_BYTES = 1024 * 1024  # bytes between two looks at the free space, each of which takes 2 µs
-OTHER_RECORDS_BYTES = 2 * SECTOR_BYTES  # the head of a batch, its padding, and records other than entry batches
+ROOM_CHECK_BYTES = 1024 * 1024  # bytes written between two checks of the free space; a check takes 2 µs
+OTHER_RECORDS_BYTES = 2 * SECTOR_BYTES  # allowance for a batch's head, its padding and its small records
 ZERO_AHEAD_BYTES = 256 * 1024  # see "Preallocation": 64 KiB and 1 MiB were not faster overall
-MIN_ZEROS_BYTES = 16 * 1024  # per write; see "Preallocation"
+MIN_ZEROS_BYTES = 16 * 1024  # minimum length of one write of zeros; see "Preallocation"
 
 
 class Position(msgspec.Struct, frozen=True, gc=False):
-    """State of the log at the start of a batch. Also written to the segment, if the batch is its first one."""
+    """State of the log at the start of a batch. If the batch begins a new segment, the SEGMENT record stores this
+    state."""
 
     index: Index
     log_hash: bytes
     hard_state: HardState
     term: Term
-    """Term of the entry before."""
+    """Term of the entry before `index`."""
 
 
 class Wal:
@@ -124,7 +127,7 @@ class Wal:
         summary_of: Callable[[LogId], LogSummary] = lambda log_id: EMPTY_SUMMARY,
     ) -> None:
         """Continue after `found`. Call `start` first. `summary_of` returns the hashes of the log at a snapshot's
-        place."""
+        position."""
         assert segment_bytes % SECTOR_BYTES == 0, "segments are whole sectors"
         self._files = files
         self._member = member
@@ -135,7 +138,7 @@ class Wal:
         self._values = found.values
         self._summary_of = summary_of
         self._segments = found.segments
-        """Number of each segment and the next index at its start, the oldest first."""
+        """All existing segments, the oldest first."""
         self._number = found.next_number
         self._sequence = found.sequence
         self._name = segment_name(found.sequence)
@@ -149,13 +152,13 @@ class Wal:
         self._is_segment_new = False
         """Whether the name of the segment is not durable yet."""
         self.has_room = True
-        """Whether the disk has space for more than the commands of an idle cluster."""
+        """Whether the disk has at least a segment of free space; see "Full disk"."""
         self._unchecked_bytes = ROOM_CHECK_BYTES
         """Bytes written since `has_room` was computed."""
 
     def start(self) -> None:
-        """Make durable what recovery found; see "One batch at a time". Must be called once, before all other
-        methods."""
+        """Cut off a torn batch, and make the recovered log durable; see "One batch at a time". Must be called once,
+        before all other methods."""
         if self._torn is not None:
             cut_off(self._files, self._torn)
         if self._sequence:
@@ -168,7 +171,7 @@ class Wal:
         self.mark()
 
     def write(self, persists: list[Persist]) -> None:
-        """Write everything as one batch. It is durable on return."""
+        """Write all `persists` as one batch. The batch is durable on return."""
         self._append(persists)
         self.sync()
 
@@ -221,7 +224,7 @@ class Wal:
         history.hash_batches()
 
     def fits(self, persist: Persist) -> bool:
-        """Whether this write needs no new segment."""
+        """Return whether this write fits into the current segment."""
         end = self._offset + OTHER_RECORDS_BYTES
         for batch in persist.batches:
             end += RECORD_HEAD.size + len(batch.data)
@@ -254,7 +257,8 @@ class Wal:
         return Position(history.next_index, history.log_hash, self._hard_state, history.term)
 
     def _write_batch(self, parts: list[bytes], position: Position) -> None:
-        """Write a batch that starts at `position`, without a sync."""
+        """Write a batch with the records in `parts`, without a sync. `position` is the state of the log before these
+        records."""
         length = sum(map(len, parts))
         extent = padded(BATCH_HEAD.size + length)
         if self._offset + extent > self._size:
@@ -262,7 +266,8 @@ class Wal:
             parts = [first_records, *parts]
             length += len(first_records)
             extent = padded(BATCH_HEAD.size + length)
-            # Room for as much as the copied values take. Otherwise each small write could copy them to a new segment.
+            # The new segment has at least twice the size of the copied values. Otherwise each small write could need
+            # another segment, and copy the values again.
             self._create_segment(extent, padded(2 * len(first_records)), position)
         head = encode_batch_head(self._number, length, position.log_hash, self._seed)
         end = self._offset + extent
@@ -281,7 +286,7 @@ class Wal:
             self._files.write(self._name, offset, bytes(min(piece_bytes, end - offset)))
 
     def _first_records(self, position: Position) -> bytes:
-        """Return the first records of the next segment."""
+        """Return the records that begin the next segment: the SEGMENT record, and a copy of all local values."""
         state = position.hard_state
         data = SEGMENT_DATA.pack(
             FORMAT, self._member, self._sequence + 1, state.term, state.voted_for or 0, position.term
@@ -290,8 +295,8 @@ class Wal:
         return b"".join([head, data, *(encode_value(*item, position.log_hash) for item in self._values.items())])
 
     def _create_segment(self, needed: int, wanted: int, position: Position) -> None:
-        """Create the next segment, with the usual size or `wanted` bytes, and at least as large as its first batch. On
-        a nearly full disk it takes half of the free space."""
+        """Create the next segment. It has the usual size, or `wanted` bytes if that is more, but at most half of the
+        disk's free space. In any case it has the `needed` bytes for its first batch."""
         self._sequence += 1
         self._segments.append(SegmentStart(self._sequence, position.index))
         self._name = segment_name(self._sequence)

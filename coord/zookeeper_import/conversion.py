@@ -1,9 +1,9 @@
 """Convert ZooKeeper's tree to a state from which `coord.backup.bootstrap` creates the directories of a new cluster.
 
-Sessions are converted with their ephemeral znodes, and end with the first entry of the new cluster, like those of a
-backup. All members must derive the same state from the same files, and ZooKeeper's data has neither a cluster id nor a
-secret. So both are derived from a hash of the files. This is safe: a user who can read these files can read all data
-anyway.
+Sessions are converted with their ephemeral znodes, and end with the first entry of the new cluster, like the sessions
+in a backup. All members must derive the same state from the same files, and ZooKeeper's data has neither a cluster id
+nor a secret. So both are derived from a hash of the files. This is safe: a user who can read these files can read all
+data anyway.
 """
 
 from dataclasses import dataclass
@@ -29,7 +29,8 @@ from coord.zookeeper_import.old_tree import CONTAINER, OldTree, OldZnode, ttl_of
 from coord_protocol.paths import parent_of
 
 MAX_ZXID_BITS: Final = 61
-"""Highest accepted zxid in bits. The new cluster continues above it, and one bit remains in reserve."""
+"""Number of bits that an imported zxid may have. The new cluster continues above that zxid, and one bit remains in
+reserve."""
 
 
 @dataclass(slots=True)
@@ -55,8 +56,8 @@ def convert(tree: OldTree, zxid: int, fingerprint: bytes) -> tuple[Machine, Virt
     )
     own = state.tree.znodes
     state.tree.znodes = {}
-    # An owner without a session belongs to a session that ended while the snapshot was written. Our ids are never
-    # negative.
+    # An owner without a session belongs to a session that ended while the snapshot was written. Sessions get new ids
+    # from 1 on, because ZooKeeper's ids may be negative and coord's ids may not.
     sessions = {
         session: number for number, session in enumerate(sorted(tree.sessions.keys() | tree.ephemerals.keys()), 1)
     }
@@ -66,7 +67,7 @@ def convert(tree: OldTree, zxid: int, fingerprint: bytes) -> tuple[Machine, Virt
         state.tree.index(path, znode)
     _add_own(state.tree, {path: own[path] for path in sorted(SYSTEM_PATHS) if path not in tree.znodes})
     znodes = state.tree.znodes
-    assert sum(one.child_count for one in znodes.values()) == len(znodes) - 1, "each but the root is some other's child"
+    assert sum(one.child_count for one in znodes.values()) == len(znodes) - 1, "each znode except the root has a parent"
     for session, number in sessions.items():
         lease = Lease(number, tree.sessions.get(session, 0), epoch=1)
         state.leases.restore(lease, lease.ttl_ms)

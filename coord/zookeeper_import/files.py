@@ -1,7 +1,7 @@
 """Select the files of a ZooKeeper server that are needed, and load the tree from them.
 
 As when ZooKeeper starts, loading begins with the newest complete snapshot. Then the logs are applied, beginning with
-the last one that starts at or before the snapshot. Zxids have no gaps within an epoch, so a missing file is detected.
+the last log that starts at or before the snapshot. Zxids have no gaps within an epoch, so a missing file is detected.
 From 3.6 on a snapshot also says up to which zxid the logs must reach.
 """
 
@@ -31,6 +31,7 @@ REMEDY: Final = (
     "take the data of another server of the ensemble; or start this one, if it still starts, for it writes a new"
     " snapshot then"
 )
+"""Advice to the operator for the case that a file is damaged."""
 
 
 @dataclass(slots=True)
@@ -95,7 +96,8 @@ class ServerFiles:
         return found
 
     def _read_snapshot(self) -> tuple[LoadedTree, FuzzyEnd | None, int]:
-        """Load the newest complete snapshot. The last result is the highest zxid of an unfinished snapshot, or 0."""
+        """Load the newest complete snapshot. Returns the tree, the snapshot's `FuzzyEnd`, and the highest zxid of a
+        newer, incomplete snapshot (0 if there is no such snapshot)."""
         unfinished: list[int] = []
         warnings: list[str] = []
         for zxid, name in self._snapshots:
@@ -159,7 +161,8 @@ class ServerFiles:
         return changed, digest
 
     def _needed(self, snapshot: int) -> list[str]:
-        """Logs that may have transactions from after the start of the snapshot with this zxid."""
+        """Return the names of the logs that may have transactions from after the start of the snapshot with this
+        zxid."""
         start = max([zxid for zxid, _ in self._logs if zxid <= snapshot], default=0)
         return [name for zxid, name in self._logs if zxid >= start]
 

@@ -36,6 +36,7 @@ class Fields:
 
     @property
     def left(self) -> int:
+        """Number of bytes that are not read yet."""
         return self.end - self.offset
 
     def take(self, size: int) -> int:

@@ -7,7 +7,7 @@
 A crash can leave the last entry unfinished: zeros or the end of the file come before its "B". Such a transaction was
 never acknowledged, and ZooKeeper continues with a new file. Any other error is damage. An entry whose length is damaged
 and too large looks unfinished; so before an entry is treated as unfinished, the rest of the file is searched for a
-complete one.
+complete entry.
 """
 
 from collections.abc import Iterator
@@ -31,14 +31,14 @@ _SMALLEST: Final = ENTRY_HEAD.size + 32 + len(END)
 
 @dataclass(slots=True)
 class LogFile:
-    """One log file. `torn_at` is set after all of it was read."""
+    """One log file. `torn_at` is valid after `transactions` has reached the end."""
 
     content: bytes
     torn_at: int | None = None
     """Offset of an unfinished last entry, if any."""
 
     def transactions(self) -> Iterator[tuple[int, LoggedTransaction]]:
-        """The transactions with their offsets. Raises `MalformedFile`."""
+        """Yield each transaction with its offset. Raises `MalformedFile`."""
         content = self.content
         written = len(content.rstrip(b"\0"))
         if not written:
@@ -68,8 +68,8 @@ def _check_header(content: bytes) -> None:
 
 
 def _end_of(content: bytes, offset: int, written: int) -> int | None:
-    """End of the entry at `offset`, or None if the entry is unfinished. After `written` there are only zeros. Raises
-    `MalformedFile`."""
+    """Return the end of the entry at `offset`, or None if the entry is unfinished. After `written` there are only
+    zeros. Raises `MalformedFile`."""
     begin = offset + ENTRY_HEAD.size
     if begin > len(content):
         return None
@@ -111,6 +111,6 @@ def _hides_an_entry(content: bytes, offset: int) -> bool:
 
 
 def _head_at(content: bytes, offset: int) -> tuple[int, int]:
-    """Checksum and length of the payload of the entry at `offset`."""
+    """Return the checksum and the length of the payload of the entry at `offset`."""
     checksum, length = ENTRY_HEAD.unpack_from(content, offset)
     return checksum, length

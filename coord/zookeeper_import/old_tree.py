@@ -4,10 +4,10 @@ ZooKeeper's snapshots are fuzzy: the tree changes while a snapshot is written, s
 and others do not. All these changes are in the logs as well, and are applied again. So it is no error if a change is
 already present, and version numbers never decrease, as in ZooKeeper's `DataTree`.
 
-One rule differs from ZooKeeper: a create replaces an existing znode, and a delete also removes everything below it.
-What the snapshot has there is from later transactions, which the log applies again. ZooKeeper keeps the existing znode.
-As a result 3.8.0 may fail to start because of a missing ACL (ZOOKEEPER-4846), 3.9.5 may have znodes that no parent
-lists, and both may assign a sequence number twice.
+One rule differs from ZooKeeper: a create replaces an existing znode, and a delete also removes everything below it. The
+znodes that the snapshot has at such a path are from later transactions, which the log applies again. ZooKeeper keeps
+the existing znode. As a result 3.8.0 may fail to start because of a missing ACL (ZOOKEEPER-4846), 3.9.5 may have znodes
+that no parent lists, and both may assign a sequence number twice.
 """
 
 from collections.abc import Iterable, Iterator
@@ -33,7 +33,7 @@ _SYSTEM: Final = "/zookeeper/"
 
 
 def ttl_of(owner: int) -> int | None:
-    """The TTL in milliseconds that a znode's owner field encodes; None if it is not a TTL.
+    """Return the TTL in milliseconds that a znode's owner field encodes; None if it is not a TTL.
 
     >>> ttl_of(-(1 << 56) | 60_000), ttl_of(CONTAINER), ttl_of(0x1_0000_0000_0000)
     (60000, None, None)
@@ -43,7 +43,7 @@ def ttl_of(owner: int) -> int | None:
 
 
 def owner_for(ttl_ms: int) -> int:
-    """The owner field for a TTL.
+    """Return the owner field that encodes a TTL.
 
     >>> ttl_of(owner_for(60_000))
     60000
@@ -52,6 +52,7 @@ def owner_for(ttl_ms: int) -> int:
 
 
 def is_session(owner: int) -> bool:
+    """Return whether an owner field is a session id, so that the znode is ephemeral."""
     return owner not in (0, CONTAINER) and ttl_of(owner) is None
 
 
@@ -61,7 +62,7 @@ class OldZnode:
 
     data: bytes | None
     acl: Acl | None
-    """None if the ACL was created after the start of the snapshot. The log then contains it."""
+    """None if the ACL was created after the start of the snapshot. A log then contains the ACL."""
 
     czxid: int
     mzxid: int
@@ -148,14 +149,15 @@ class OldTree:
             znode.acl, znode.aversion = acl, version
 
     def close_session(self, session: int, paths: Iterable[str], zxid: int) -> None:
-        """`paths`: the session's znodes as named by the transaction, from 3.6 on. The snapshot may lack them."""
+        """Remove a session and its ephemeral znodes. `paths`: the session's znodes as named by the transaction, from
+        3.6 on. The snapshot may lack them."""
         self.sessions.pop(session, None)
         for path in [*paths, *self.ephemerals.pop(session, {})]:
             self.delete(path, zxid)
 
     def digest(self) -> int:
-        """The digest that ZooKeeper records with each transaction from 3.6 on: a sum over all znodes except its own
-        ones."""
+        """Return the digest that ZooKeeper records with each transaction from 3.6 on: a sum over all znodes except
+        those below /zookeeper."""
         return sum(self._digests()) & 0xFFFF_FFFF_FFFF_FFFF
 
     def _digests(self) -> Iterator[int]:

@@ -8,9 +8,9 @@
     digest         from 3.6 on: the zxid at the end of writing, version, digest of the tree; and a seal
     zxid           from 3.9 on: the last transaction at that time; and a seal
 
-The file may be compressed; its name then says so. ZooKeeper does not sync it before it continues, so after a crash it
-may be incomplete. An incomplete file does not end with "/", and the previous snapshot is used instead, as ZooKeeper
-does.
+The file may be compressed; its name then has a suffix. ZooKeeper does not sync the file before it continues, so after a
+crash the file may be incomplete. An incomplete file does not end with "/", and the previous snapshot is used instead,
+as ZooKeeper does.
 """
 
 import gzip
@@ -38,7 +38,7 @@ _STAT: Final = Struct(">qqqqqiiiqq")
 
 
 class IncompleteSnapshot(Exception):
-    """The snapshot is incomplete, because the server died while it wrote it."""
+    """The snapshot is incomplete, because ZooKeeper was stopped while it wrote the file."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,11 +47,12 @@ class FuzzyEnd:
 
     zxid: int
     digest: int | None
-    """None if the digest has another version."""
+    """Digest of the tree; None if the snapshot has no digest, or a digest of another version."""
 
 
 def unpack(stored: bytes, is_gzip: bool) -> bytes:
-    """The content of a snapshot file. Raises `IncompleteSnapshot`, and `MalformedFile` if it is damaged."""
+    """Return the uncompressed content of a snapshot file. Raises `IncompleteSnapshot`, and `MalformedFile` if it is
+    damaged."""
     content = stored
     if is_gzip:
         try:
@@ -66,7 +67,8 @@ def unpack(stored: bytes, is_gzip: bool) -> bytes:
 
 
 def read_snapshot(content: bytes, tree: OldTree) -> FuzzyEnd | None:
-    """Load the snapshot into the empty `tree`. Returns None if it does not say how far it is fuzzy.
+    """Load the snapshot into the empty `tree`. Returns the last transaction that the snapshot may partly contain, or
+    None if the file does not record it.
 
     Raises `IncompleteSnapshot` and `MalformedFile`.
     """

@@ -83,8 +83,9 @@ class LoggedTransaction:
             case Type.CREATE_SESSION:
                 tree.sessions[self.session] = body.int32()
             case Type.CLOSE_SESSION:
-                # If the server was configured not to record the paths, exactly a digest remains. Its first number is 2,
-                # and two paths would need more than the eight bytes after it.
+                # If the server was configured not to record the paths, only a digest remains, which begins with its
+                # version, 2. That cannot be a list of two paths, because two paths would need more than the eight bytes
+                # that follow.
                 has_paths = body.left and not (body.left == _DIGEST.size and _version_at(body) == DIGEST_VERSION)
                 tree.close_session(self.session, body.texts() if has_paths else [], self.zxid)
             case Type.MULTI:
@@ -127,4 +128,5 @@ def read_transaction(fields: Fields) -> LoggedTransaction:
 
 
 def _version_at(fields: Fields) -> int:
+    """Return the next 32-bit number without consuming it."""
     return Fields(fields.content, fields.offset, fields.end).int32()
