@@ -124,7 +124,7 @@ class Archive:
         ]
         if others and MANIFEST_NAME not in names:
             raise NoBackup(
-                f"{directory} is not empty, and what is there is no backup ({others[0]}): name an empty directory, or"
+                f"{directory} is not empty, and does not contain a backup ({others[0]}): name an empty directory, or"
                 " one that does not exist"
             )
         self._files = RealFiles(directory)
@@ -191,12 +191,12 @@ class Archive:
         if cluster != manifest.cluster:
             raise OtherCluster(
                 f"the backup in {self.directory} is of cluster {manifest.cluster:016x}, and the servers are cluster"
-                f" {cluster:016x}: give it another directory"
+                f" {cluster:016x}: name another directory"
             )
         if index < manifest.end.index:
             raise OtherCluster(
                 f"the backup in {self.directory} goes up to zxid {manifest.end.index:#x}, and the servers only to"
-                f" {index:#x}: they have lost what they had, so keep this one, and give it another directory"
+                f" {index:#x}: the servers have lost data, so keep this backup; for a new one, name another directory"
             )
 
     def _publish(self, draft: str, name: str, manifest: Manifest) -> Manifest:

@@ -121,9 +121,7 @@ def bootstrap_member(
             machine, saved.end, saved.log_hash, new.configuration, new.bootstrap_ms, is_final=saved.is_final
         )
     except NoCluster as error:
-        raise BootstrapError(
-            f"{error}: there is nothing to go on from; start new members on empty directories"
-        ) from None
+        raise BootstrapError(f"{error}: there is no state to restore; start new members on empty directories") from None
     identity = Identity(new.member, restored.cluster.id, incarnation=0, directory=new.directory)
     bootstrap_directory(files, identity, restored.log_id, restored.log_hash, _pieces(machine), segment_bytes)
     return restored

@@ -47,7 +47,7 @@ class WholeBackupReason(Enum):
     FIRST = "the first backup"
     ASKED = "as asked"
     CUT = "the server's log does not reach back to the last one"
-    OUTGROWN = "what was added since the last whole one had become larger than that"
+    OUTGROWN = "the log since the last whole backup had become larger than the state"
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,7 +150,7 @@ def _write(draft: LogDraft, batches: list[LoggedBatch]) -> None:
     for batch in batches:
         data = batch.data or b""
         if batch.check != check_of_batch(batch.first, batch.count, batch.term, batch.is_configuration, data):
-            raise ConnectionLost(f"what the server sent of index {batch.first} was damaged on the way; try again")
+            raise ConnectionLost(f"the entries at index {batch.first} were damaged in transit; try again")
         if batch.first != draft.log_id.index + 1:
             raise ConnectionLost(f"the server sent index {batch.first} where {draft.log_id.index + 1} was to follow")
         draft.write(EntryBatch(Index(batch.first), batch.count, Term(batch.term), data, batch.is_configuration))

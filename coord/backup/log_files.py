@@ -54,7 +54,7 @@ class LogFile:
         if written_by > FORMAT:
             raise NewerFormat(f"{files.directory}/{name}", written_by, FORMAT)
         if found != [cluster, log_id.index, log_id.term, log_hash]:
-            raise self._damaged(0, f"it does not go on after index {log_id.index} of cluster {cluster:x}")
+            raise self._damaged(0, f"it does not continue after index {log_id.index} of cluster {cluster:x}")
 
     def batches(self) -> Iterator[EntryBatch]:
         """Yield the entry batches of the file. Raises `DamagedFile` at the first damaged record."""

@@ -84,12 +84,12 @@ def most_up_to_date(survivors: Sequence[Survivor]) -> Survivor:
     clusters = {one.cluster for one in survivors if one.cluster}
     if len(clusters) > 1:
         listed = ", ".join(f"{one.directory} of {one.cluster:016x}" for one in survivors)
-        raise BootstrapError(f"these are of different clusters: {listed}")
+        raise BootstrapError(f"the directories belong to different clusters: {listed}")
     members = [one.member for one in survivors]
     for one in survivors:
         if members.count(one.member) > 1:
             raise BootstrapError(
-                f"{one.directory} is not the only one of member {one.member}: name the one it used last"
+                f"{one.directory} is not the only directory of member {one.member}: name only its latest directory"
             )
     return max(survivors, key=lambda one: (one.end.term, one.end.index))
 
@@ -125,7 +125,7 @@ def _snapshot_and_log(
         if log_hash is None:  # the snapshot is ahead of the log, and a crash came before the log was restarted
             return head, [], head.log_id, head.summary.log_hash
         if log_hash != head.summary.log_hash:
-            raise CorruptLog(directory, f"{SNAPSHOTS_NAME}/{name}", 0, head.log_id.index, "it is of another log")
+            raise CorruptLog(directory, f"{SNAPSHOTS_NAME}/{name}", 0, head.log_id.index, "it belongs to another log")
         batches = [batch for batch in found.batches if batch.first > head.log_id.index]
         return head, batches, _end(found), history.log_hash
     if start.index:

@@ -11,12 +11,24 @@ largest nodes that together contain the deleted leaves. There is one peak for ea
 """
 
 from collections.abc import Callable
-from typing import Final
+from typing import Final, NamedTuple
 
 from coord_protocol.history import HASH_BYTES, node_hash
 
 KEPT_LEVEL: Final = 5
 KEPT_LEAVES: Final = 1 << KEPT_LEVEL
+
+
+class _Node(NamedTuple):
+    """Coordinates of a node."""
+
+    level: int
+    position: int
+
+    @property
+    def end(self) -> int:
+        """Number of the first leaf after this node's leaves."""
+        return (self.position + 1) << self.level
 
 
 class MerkleTree:
@@ -34,12 +46,12 @@ class MerkleTree:
         self.start = start
         self._grown = start & -KEPT_LEAVES
         """Number of leaves whose nodes were computed."""
-        places = _peaks(start)
-        self._nodes = {place: peaks[i * HASH_BYTES : (i + 1) * HASH_BYTES] for i, place in enumerate(places)}
+        self._nodes = {peak: peaks[i * HASH_BYTES : (i + 1) * HASH_BYTES] for i, peak in enumerate(_peaks(start))}
+        """Hashes of the peaks before `start`, and of the computed nodes from `KEPT_LEVEL` on."""
 
     def peaks(self, size: int) -> bytes:
         """Return the peaks of the tree with `size` leaves, concatenated."""
-        return b"".join([self._node(*place) for place in _peaks(size)])
+        return b"".join([self._node(*peak) for peak in _peaks(size)])
 
     def grow(self, size: int) -> None:
         """Compute the nodes over the leaves before number `size`. Regular calls distribute the work."""
@@ -51,12 +63,12 @@ class MerkleTree:
     def truncate(self, size: int) -> None:
         """Remove the leaves from number `size` on."""
         self._grown = min(self._grown, size & -KEPT_LEAVES)
-        self._nodes = {place: node for place, node in self._nodes.items() if place[1] + 1 << place[0] <= size}
+        self._nodes = {node: hash_ for node, hash_ in self._nodes.items() if node.end <= size}
 
     def forget(self, before: int) -> None:
         """Drop the leaves before number `before`, and keep only their peaks."""
         peaks = self.peaks(before)
-        later = {place: node for place, node in self._nodes.items() if place[1] + 1 << place[0] > before}
+        later = {node: hash_ for node, hash_ in self._nodes.items() if node.end > before}
         grown = self._grown
         self.restart(before, peaks)
         self._nodes |= later
@@ -106,7 +118,7 @@ class MerkleTree:
         return node_hash(self._range(first, middle), self._range(middle, end))
 
     def _node(self, level: int, position: int) -> bytes:
-        node = self._nodes.get((level, position))
+        node = self._nodes.get(_Node(level, position))
         if node is None:
             first = position << level
             if level <= KEPT_LEVEL and first >= self.start:
@@ -114,7 +126,7 @@ class MerkleTree:
             else:
                 node = node_hash(self._node(level - 1, 2 * position), self._node(level - 1, 2 * position + 1))
             if level >= KEPT_LEVEL:
-                self._nodes[level, position] = node
+                self._nodes[_Node(level, position)] = node
         return node
 
     def _subtree(self, first: int, end: int) -> bytes:
@@ -130,6 +142,6 @@ def _split(length: int) -> int:
     return 1 << (length - 1).bit_length() - 1
 
 
-def _peaks(size: int) -> list[tuple[int, int]]:
-    """Return level and position of the peaks of a tree, the largest first."""
-    return [(level, (size >> level) - 1) for level in reversed(range(size.bit_length())) if size >> level & 1]
+def _peaks(size: int) -> list[_Node]:
+    """Return the peaks of a tree with `size` leaves, the largest first."""
+    return [_Node(level, (size >> level) - 1) for level in reversed(range(size.bit_length())) if size >> level & 1]

@@ -280,7 +280,7 @@ class Recovery:
         match record.kind:
             case RecordKind.ENTRY_BATCH | RecordKind.CONFIGURATION:
                 if record.first != found.history.next_index:
-                    raise self._corrupt(segment.name, offset, f"the log goes on with index {record.first}")
+                    raise self._corrupt(segment.name, offset, f"the log continues with index {record.first}")
                 found.history.append(Index(record.first), record.count, record.log_hash, Term(record.term))
                 index, term = Index(record.first), Term(record.term)
                 found.batches.append(

@@ -342,7 +342,7 @@ def _align_log_with_snapshot(wal: Wal, snapshots: SnapshotFiles, found: Recovere
         found.batches.clear()
     elif log_hash != newest.summary.log_hash:
         name = f"{SNAPSHOTS_NAME}/{name_of(newest.log_id)}"
-        raise CorruptLog(directory, name, 0, newest.log_id.index, "its hash chain is not that of the log")
+        raise CorruptLog(directory, name, 0, newest.log_id.index, "its log hash is not in the log's hash chain")
 
 
 def _number_batches(history: HashChain, kept: Sequence[Head]) -> None:

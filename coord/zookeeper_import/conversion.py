@@ -48,7 +48,7 @@ def convert(tree: OldTree, zxid: int, fingerprint: bytes) -> tuple[Machine, Virt
     `fingerprint`: hash of the files from which the tree was read.
     """
     if zxid >> MAX_ZXID_BITS:
-        raise BootstrapError(f"zxid {zxid:#x} is of an epoch that no ensemble comes to: are these ZooKeeper's files?")
+        raise BootstrapError(f"zxid {zxid:#x} has an impossibly high epoch: are these ZooKeeper's files?")
     state = ReplicatedState(
         LATEST_FEATURE_LEVEL,
         applied_index=zxid,

@@ -28,7 +28,7 @@ _SNAPSHOT: Final = re.compile(r"snapshot\.([0-9a-f]{1,16})(?:\.(gz|snappy))?")
 _LOG: Final = re.compile(r"log\.([0-9a-f]{1,16})")
 
 REMEDY: Final = (
-    "take the data of another server of the ensemble; or start this one, if it still starts, for it writes a new"
+    "take the data of another server of the ensemble; or start this one, if it still starts, because it writes a new"
     " snapshot then"
 )
 """Advice to the operator for the case that a file is damaged."""
@@ -83,15 +83,15 @@ class ServerFiles:
         reached = max(unfinished, fuzzy_end.zxid if fuzzy_end is not None else 0)
         if found.zxid < reached:
             raise BootstrapError(
-                f"{self.log_directory}: the logs end with zxid {found.zxid:#x}, and a snapshot has something of"
+                f"{self.log_directory}: the logs end with zxid {found.zxid:#x}, and a snapshot has data from"
                 f" {reached:#x}: logs are missing (does the server have a dataLogDir? Name it with --log-dir)"
             )
         if digest is not None:
             found.digest = found.tree.digest() == digest
             if not found.digest:
                 found.warnings.append(
-                    "the tree is not what ZooKeeper noted as its digest; its own servers would load the same, and log"
-                    " it: compare the digests in their logs"
+                    "the tree does not match the digest that ZooKeeper recorded; ZooKeeper would load the same tree,"
+                    " and log the mismatch: compare the digests in the logs of its servers"
                 )
         return found
 
@@ -133,7 +133,7 @@ class ServerFiles:
         """
         needed = self._needed(found.zxid)
         if not needed:
-            found.warnings.append(f"{self.log_directory} has no log: it is as the snapshot has it, and no later")
+            found.warnings.append(f"{self.log_directory} has no log: writes after the snapshot are not imported")
         changed, digest = 0, None
         for name in needed:
             log = LogFile((self.log_directory / name).read_bytes())

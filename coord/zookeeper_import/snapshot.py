@@ -60,7 +60,7 @@ def unpack(stored: bytes, is_gzip: bool) -> bytes:
         except EOFError:
             raise IncompleteSnapshot from None
         except (OSError, zlib.error) as error:
-            raise MalformedFile(0, f"no sound gzip file: {error}") from None
+            raise MalformedFile(0, f"not a valid gzip file: {error}") from None
     if not content.endswith(SEAL_END):
         raise IncompleteSnapshot
     return content

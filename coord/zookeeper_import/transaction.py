@@ -91,7 +91,7 @@ class LoggedTransaction:
             case Type.MULTI:
                 self._multi(tree, body)
             case _:
-                raise MalformedFile(body.offset, f"a transaction of type {type_}, which ZooKeeper 3.9 has not")
+                raise MalformedFile(body.offset, f"a transaction of type {type_}, unknown in ZooKeeper 3.9")
 
     def _create(self, tree: OldTree, type_: int, body: Fields) -> None:
         path, data, acl = body.text(), body.buffer(), body.acl()

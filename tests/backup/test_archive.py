@@ -162,7 +162,7 @@ def test_state_of_other_cluster_or_older_index_is_refused(
     archive = Archive(str(backup))
     draft = archive.begin_state()
     draft.write(history.snapshot_file(index, cluster))
-    with pytest.raises(OtherCluster, match="give it another directory"):
+    with pytest.raises(OtherCluster, match="name another directory"):
         archive.take_state(draft, BOOTSTRAP_MS)
     archive.close()
 

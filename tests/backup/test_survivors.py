@@ -100,7 +100,7 @@ def test_unusable_directories_are_named(history: History, tmp_path: Path) -> Non
         Survivor(StoppedFiles(str(directory))),
         Survivor(StoppedFiles(str(history.member(tmp_path / "copy", 1, 30)))),
     ]
-    with pytest.raises(BootstrapError, match="not the only one of member 1"):
+    with pytest.raises(BootstrapError, match="not the only directory of member 1"):
         most_up_to_date(same)
     for survivor in same:
         survivor.close()

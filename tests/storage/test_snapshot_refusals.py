@@ -243,7 +243,7 @@ def test_log_is_kept_after_oldest_snapshot() -> None:
     files = two_snapshots()
     store = live_store(files)
 
-    with pytest.raises(AssertionError, match="contained in every kept snapshot"):
+    with pytest.raises(AssertionError, match="every kept snapshot contains"):
         store.cut_log(place(4).index)
 
 

@@ -50,7 +50,7 @@ def test_zxids_continue_above_highest_epoch(tmp_path: Path, epoch: int) -> None:
 
 
 def test_impossible_epoch_is_refused() -> None:
-    with pytest.raises(BootstrapError, match="no ensemble comes to"):
+    with pytest.raises(BootstrapError, match="impossibly high epoch"):
         convert(tree_with({}), 1 << 62, FINGERPRINT)
 
 

@@ -263,7 +263,7 @@ def test_missing_logs_are_detected(tmp_path: Path, form: dict[str, int]) -> None
     written(tmp_path, {"snapshot.5": base})
     with pytest.raises(BootstrapError, match="name the server's dataLogDir with --log-dir"):
         read(tmp_path)
-    with pytest.raises(BootstrapError, match="end with zxid 0x5, and a snapshot has something of 0x9"):
+    with pytest.raises(BootstrapError, match="end with zxid 0x5, and a snapshot has data from 0x9"):
         read(tmp_path, tmp_path)
     written(tmp_path, {"log.9": log_file(entry(9, DELETE, text("/a")))})
     with pytest.raises(DamagedFile, match="zxid 0x9 after 0x5: what is between them is missing"):
@@ -281,7 +281,7 @@ def test_unfinished_snapshot_is_skipped_if_logs_are_complete(tmp_path: Path, mis
     assert "snapshot.3 was not finished" in found.warnings[0]
     assert "/3" in found.tree.znodes
     written(tmp_path, {"snapshot.4": b""})
-    with pytest.raises(BootstrapError, match="a snapshot has something of 0x4"):
+    with pytest.raises(BootstrapError, match="a snapshot has data from 0x4"):
         read(tmp_path)
 
 

@@ -115,7 +115,7 @@ def logs_match_if_they_are_long_enough(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Log, "has", lambda self, index, term: self.start.index <= index <= self.last_index)
 
 
-@bug(scenarios.REORDERED, Stop("AssertionError", "the leader contradicts itself"))
+@bug(scenarios.REORDERED, Stop("AssertionError", "the leader contradicts entries that it has sent"))
 def append_truncates_without_conflict(patch: pytest.MonkeyPatch) -> None:
     """A late Append deletes newer entries that the follower has already acknowledged."""
     patch.setattr(Log, "missing", lambda self, runs: runs)
