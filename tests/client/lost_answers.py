@@ -8,7 +8,7 @@ import pytest
 from coord_protocol.jute import Record
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
-from tests.client.keeper import Action, Keeper
+from tests.client.inline_server import Action, InlineServer
 
 WRITES: Final = {OpCode.CREATE, OpCode.CREATE2, OpCode.DELETE, OpCode.SET_DATA, OpCode.MULTI}
 MOST_WRITES: Final = 60  # per scenario
@@ -34,18 +34,18 @@ class AtWrite:
         return self.action if self.writes == self.position + 1 else Action.SERVE
 
 
-def at_every_write(story: Callable[[Keeper], Awaitable[None]]) -> Callable[..., None]:
+def at_every_write(story: Callable[[InlineServer], Awaitable[None]]) -> Callable[..., None]:
     """Create a test from a scenario. It must succeed whichever write, or reply to a write, is lost."""
 
     @pytest.mark.parametrize("action", [Action.CUT_BEFORE, Action.CUT_AFTER])
     @pytest.mark.parametrize("backend", ["trio", "asyncio"])
     def run(backend: str, action: Action) -> None:
         for position in range(MOST_WRITES):
-            keeper = Keeper()
-            keeper.on_request = fault = AtWrite(action, position)
+            server = InlineServer()
+            server.on_request = fault = AtWrite(action, position)
 
-            async def told(keeper: Keeper = keeper) -> None:
-                await story(keeper)
+            async def told(server: InlineServer = server) -> None:
+                await story(server)
 
             on_both_backends(told)(backend)
             if not fault.is_over:

@@ -1,11 +1,11 @@
-"""Clients of a `Keeper`, without randomness."""
+"""Clients of an `InlineServer`, without randomness."""
 
 from contextlib import AbstractAsyncContextManager
 
 from coord_client import Client, connect
 from coord_client.host_provider import HostProvider
 from coord_protocol.address import Address
-from tests.client.keeper import Keeper
+from tests.client.inline_server import InlineServer
 
 
 def calm(*addresses: Address) -> HostProvider:
@@ -14,26 +14,26 @@ def calm(*addresses: Address) -> HostProvider:
 
 
 def client_of(
-    keeper: Keeper,
+    server: InlineServer,
     *,
     hosts: str = "a:1",
     timeout: float = 10.0,
     name: str | None = None,
     retry_timeout: float | None = None,
 ) -> AbstractAsyncContextManager[Client]:
-    """A client that connects to the keeper, whatever the host names are."""
+    """A client that connects to the server, whatever the host names are."""
     return connect(
         hosts,
         session_timeout=timeout,
         name=name,
         retry_timeout=retry_timeout,
-        dial=keeper.dialler(name or ""),
+        dial=server.dialler(name or ""),
         host_provider=calm(Address("a", 1), Address("b", 2)),
     )
 
 
-def cut(keeper: Keeper, client: Client) -> None:
+def cut(server: InlineServer, client: Client) -> None:
     """Close the client's connection."""
-    for link in keeper.links:
+    for link in server.links:
         if link.session_id == client.session_id:
             link.cut()

@@ -10,7 +10,7 @@ import pytest
 
 import coord_client.recipes
 from coord_client import connect
-from tests.client.keeper import Keeper
+from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of
 
 recipes: Any = coord_client.recipes
@@ -44,7 +44,7 @@ CALLS: dict[str, Callable[[Any], Awaitable[object]]] = {
 
 @pytest.mark.parametrize("message", CALLS)
 async def test_operation_names_the_wrong_argument(message: str) -> None:
-    async with client_of(Keeper()) as client:
+    async with client_of(InlineServer()) as client:
         with pytest.raises(TypeError) as raised:
             await CALLS[message](client)
 
@@ -72,14 +72,14 @@ async def test_connect_names_the_wrong_argument(name: str, value: object) -> Non
 
 async def test_buffer_with_wide_items_is_sent_whole() -> None:
     data: Any = memoryview(array("i", [1, 2]))
-    async with client_of(Keeper()) as client:
+    async with client_of(InlineServer()) as client:
         await client.create("/a", data)
 
         assert (await client.get("/a")).data == bytes(data)
 
 
 async def test_recipes_name_a_wrong_timeout() -> None:
-    async with client_of(Keeper()) as client:
+    async with client_of(InlineServer()) as client:
         calls: list[Callable[[], Any]] = [
             lambda: recipes.Barrier(client, "/a").wait("5"),
             lambda: recipes.DoubleBarrier(client, "/a", 2, timeout="5"),

@@ -7,7 +7,7 @@ from coord_client.recipes import Barrier
 from coord_protocol.errors import ConnectionLost
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
-from tests.client.keeper import Action, Keeper
+from tests.client.inline_server import Action, InlineServer
 from tests.client.lost_answers import at_every_write
 from tests.client.opening import client_of, cut
 from tests.client.strangers import in_thread, kazoo_of
@@ -58,19 +58,19 @@ async def test_barrier_works_with_kazoo(world: World) -> None:
 
 
 @at_every_write
-async def test_create_and_remove_succeed_when_any_reply_is_lost(keeper: Keeper) -> None:
-    async with client_of(keeper) as client:
+async def test_create_and_remove_succeed_when_any_reply_is_lost(server: InlineServer) -> None:
+    async with client_of(server) as client:
         barrier = Barrier(client, PATH)
         await barrier.create()
-        assert keeper.children("/a") == ["barrier"]
+        assert server.children("/a") == ["barrier"]
         assert await barrier.remove()
-        assert keeper.children("/a") == []
+        assert server.children("/a") == []
 
 
 @on_both_backends
 async def test_write_to_znode_does_not_open_barrier() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         barrier = Barrier(client, PATH)
         await barrier.create()
         with anyio.move_on_after(5.0):
@@ -85,23 +85,23 @@ async def test_write_to_znode_does_not_open_barrier() -> None:
 
 @on_both_backends
 async def test_waiting_client_notices_removal_after_reconnect() -> None:
-    keeper = Keeper()
-    async with client_of(keeper, name="a") as client, client_of(keeper, name="b") as other:
+    server = InlineServer()
+    async with client_of(server, name="a") as client, client_of(server, name="b") as other:
         await Barrier(client, PATH).create()
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(Barrier(client, PATH).wait)
             await anyio.sleep(1.0)
-            keeper.is_reachable = False
-            cut(keeper, client)
+            server.is_reachable = False
+            cut(server, client)
             await Barrier(other, PATH).remove()
             await anyio.sleep(3.0)
-            keeper.is_reachable = True
+            server.is_reachable = True
 
 
 @on_both_backends
 async def test_waiting_client_continues_in_next_session() -> None:
-    keeper = Keeper()
-    async with client_of(keeper, name="a") as client, client_of(keeper, name="b") as other:
+    server = InlineServer()
+    async with client_of(server, name="a") as client, client_of(server, name="b") as other:
         await Barrier(other, PATH).create()
         passed_at: list[float] = []
 
@@ -113,7 +113,7 @@ async def test_waiting_client_continues_in_next_session() -> None:
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(wait)
             await anyio.sleep(1.0)
-            keeper.expire(client.session_id)
+            server.expire(client.session_id)
             await anyio.sleep(20.0)
             await Barrier(other, PATH).remove()
 
@@ -123,17 +123,17 @@ async def test_waiting_client_continues_in_next_session() -> None:
 @on_both_backends
 async def test_unknown_outcome_is_not_definite() -> None:
     """The first attempt may have succeeded, although the second was never sent."""
-    keeper = Keeper()
-    async with client_of(keeper, retry_timeout=2.0) as client:
+    server = InlineServer()
+    async with client_of(server, retry_timeout=2.0) as client:
         await Barrier(client, PATH).create()
 
         def cut_for_good(opcode: OpCode, _: object) -> Action:
             if opcode != OpCode.DELETE:
                 return Action.SERVE
-            keeper.is_reachable = False
+            server.is_reachable = False
             return Action.CUT_AFTER
 
-        keeper.on_request = cut_for_good
+        server.on_request = cut_for_good
         with pytest.raises(ConnectionLost) as unknown:
             await Barrier(client, PATH).remove()
 

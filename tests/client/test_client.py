@@ -8,6 +8,7 @@ from coord_client.watches import WatchStream
 from coord_protocol.errors import (
     BadArguments,
     BadVersion,
+    Code,
     ConnectionLost,
     ExtensionUnavailable,
     NodeExists,
@@ -16,16 +17,17 @@ from coord_protocol.errors import (
     SessionExpired,
     WatchOverflow,
 )
-from coord_protocol.requests import OpCode
+from coord_protocol.jute import Record
+from coord_protocol.requests import OpCode, RemoveWatchesRequest, WatcherType
 from tests.client.backends import on_both_backends
-from tests.client.keeper import Action, Keeper, Znode
+from tests.client.inline_server import Action, InlineServer, Reply
 from tests.client.opening import client_of
 
 
 @on_both_backends
 async def test_client_creates_reads_writes_and_deletes_a_znode() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         assert await client.create("/a", b"1") == "/a"
         data, stat = await client.get("/a")
         assert (data, stat.version) == (b"1", 0)
@@ -37,8 +39,8 @@ async def test_client_creates_reads_writes_and_deletes_a_znode() -> None:
 
 @on_both_backends
 async def test_errors_contain_the_path() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         await client.create("/a")
         await client.create("/a/b")
         for error, refused in (
@@ -55,19 +57,19 @@ async def test_errors_contain_the_path() -> None:
 
 @on_both_backends
 async def test_invalid_path_is_refused_before_sending() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         for operation in (client.get("a"), client.create("/a/"), client.multi([Create("/a/")])):
             with pytest.raises(BadArguments):
                 await operation
 
-        assert keeper.seen == []
+        assert server.seen == []
 
 
 @on_both_backends
 async def test_sequential_znode_needs_no_name() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         await client.create("/q")
 
         assert await client.create("/q/", sequence=True) == "/q/0000000000"
@@ -80,19 +82,19 @@ async def test_sequential_znode_needs_no_name() -> None:
 
 @on_both_backends
 async def test_create_makes_missing_parents_on_request() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         assert await client.create("/a/b/c", b"x", make_parents=True) == "/a/b/c"
         await client.ensure_path("/a/b/c/d")
         await client.ensure_path("/")
 
-        assert sorted(keeper.znodes) == ["/", "/a", "/a/b", "/a/b/c", "/a/b/c/d"]
+        assert sorted(server.znodes) == ["/", "/a", "/a/b", "/a/b/c", "/a/b/c/d"]
 
 
 @on_both_backends
 async def test_chroot_is_hidden_from_the_caller() -> None:
-    keeper = Keeper()
-    async with client_of(keeper, hosts="a:1/deep/app") as client:
+    server = InlineServer()
+    async with client_of(server, hosts="a:1/deep/app") as client:
         await client.ensure_path("/a")
         assert await client.create("/a/b") == "/a/b"
         assert await client.get_children("/") == ["a"]
@@ -104,34 +106,34 @@ async def test_chroot_is_hidden_from_the_caller() -> None:
         with pytest.raises(NoNode, match=r"^/y: "):
             await client.transaction().set("/y", b"").commit()
 
-        assert "/deep/app/a/b" in keeper.znodes
+        assert "/deep/app/a/b" in server.znodes
 
 
 @on_both_backends
 async def test_get_children_optionally_includes_stat() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         for name in "ab":
             await client.create(f"/{name}")
 
-        assert sorted(await client.get_children("/")) == ["a", "b"]
+        assert sorted(await client.get_children("/")) == ["a", "b", "zookeeper"]
         children, stat = await client.get_children_and_stat("/")
-        assert stat.num_children == len(children) == 2
+        assert stat.num_children == len(children) == 3
 
 
 @on_both_backends
 async def test_client_reads_acls_and_identities() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         assert (await client.get_acl("/"))[0] == OPEN_ACL_UNSAFE
         assert await client.who_am_i() == [("ip", "127.0.0.1")]
 
 
 @on_both_backends
 async def test_null_data_reads_as_empty() -> None:
-    keeper = Keeper()
-    keeper.znodes["/null"] = Znode(None, 1)
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    server.create("/null", None)
+    async with client_of(server) as client:
         assert (await client.get("/null")).data == b""
 
 
@@ -140,8 +142,8 @@ async def test_null_data_reads_as_empty() -> None:
 
 @on_both_backends
 async def test_transaction_returns_one_result_per_operation() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         await client.create("/a")
 
         results = await client.transaction(Check("/a", 0)).set("/a", b"xy").create("/b", b"1").delete("/b").commit()
@@ -153,8 +155,8 @@ async def test_transaction_returns_one_result_per_operation() -> None:
 
 @on_both_backends
 async def test_failed_transaction_names_the_operation_and_changes_nothing() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         await client.create("/a")
 
         with pytest.raises(BadVersion, match="operation 2 of 3") as refused:
@@ -162,13 +164,13 @@ async def test_failed_transaction_names_the_operation_and_changes_nothing() -> N
 
         assert refused.value.op_index == 1
         assert refused.value.path == "/a"
-        assert "/b" not in keeper.znodes
+        assert "/b" not in server.znodes
 
 
 @on_both_backends
 async def test_empty_transaction_succeeds() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         assert await client.transaction().commit() == []
 
 
@@ -177,8 +179,8 @@ async def test_empty_transaction_succeeds() -> None:
 
 @on_both_backends
 async def test_watch_reports_all_changes_until_closed() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         async with client.watch("/a") as events:
             await client.create("/a")
             await client.set("/a", b"1")
@@ -194,13 +196,13 @@ async def test_watch_reports_all_changes_until_closed() -> None:
                 EventType.DELETED,
             ]
 
-        assert keeper.links[-1].watched == set()
+        assert (await client.status()).watches == 0
 
 
 @on_both_backends
 async def test_shared_watch_stays_until_last_reader_leaves() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client, client.watch("/a", recursive=True) as first:
+    server = InlineServer()
+    async with client_of(server) as client, client.watch("/a", recursive=True) as first:
         async with client.watch("/a", recursive=True) as second:
             await client.create("/a")
             assert (await anext(second)).path == "/a"
@@ -211,8 +213,8 @@ async def test_shared_watch_stays_until_last_reader_leaves() -> None:
 
 @on_both_backends
 async def test_slow_reader_gets_overflow_error() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         await client.create("/a")
         async with client.watch("/a", size=3) as events:
             for _ in range(5):
@@ -230,9 +232,9 @@ async def count(events: WatchStream) -> int:
 @on_both_backends
 async def test_watch_reports_gap_after_reconnect() -> None:
     """Changes during the interruption are not reported. The gap event tells the reader to read again."""
-    keeper = Keeper()
-    async with client_of(keeper) as client, client.watch("/a", recursive=True) as events:
-        keeper.cut_all()
+    server = InlineServer()
+    async with client_of(server) as client, client.watch("/a", recursive=True) as events:
+        server.cut_all()
         await client.sync()
         await client.create("/a")
 
@@ -243,9 +245,9 @@ async def test_watch_reports_gap_after_reconnect() -> None:
 
 @on_both_backends
 async def test_watch_ends_when_session_expires() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client, client.watch("/a") as events:
-        keeper.expire(client.session_id)
+    server = InlineServer()
+    async with client_of(server) as client, client.watch("/a") as events:
+        server.expire(client.session_id)
 
         with pytest.raises(SessionExpired):
             await anext(events)
@@ -253,29 +255,34 @@ async def test_watch_ends_when_session_expires() -> None:
 
 @on_both_backends
 async def test_closing_watch_without_connection_does_not_block() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         async with client.watch("/a"):
-            keeper.is_reachable = False
-            keeper.cut_all()
+            server.is_reachable = False
+            server.cut_all()
             await anyio.sleep(0.5)
             left_at = anyio.current_time()
         assert anyio.current_time() == left_at
-        keeper.is_reachable = True
+        server.is_reachable = True
         await client.sync()
 
-        assert keeper.count(OpCode.SET_WATCHES2) == 0
+        assert server.count(OpCode.SET_WATCHES2) == 0
 
 
 @on_both_backends
 async def test_watch_is_removed_on_zookeeper_without_persistent_type() -> None:
     """ZooKeeper 3.8 replies with MarshallingError. Then ANY removes the watch, unless it would remove others too."""
-    keeper = Keeper()
-    keeper.knows_persistent_types = False
-    async with client_of(keeper) as client:
+
+    def refuse_persistent_types(_: OpCode, record: Record | None) -> Action | Reply:
+        is_unknown = isinstance(record, RemoveWatchesRequest) and record.type != WatcherType.ANY
+        return Reply(Code.MARSHALLING_ERROR) if is_unknown else Action.SERVE
+
+    server = InlineServer()
+    server.on_request = refuse_persistent_types
+    async with client_of(server) as client:
         async with client.watch("/a"):
             pass
-        assert keeper.links[-1].watched == set()
+        assert (await client.status()).watches == 0
 
         async with client.watch("/a"):
             _, change = await client.exists_and_watch("/a")
@@ -288,9 +295,12 @@ async def test_watch_is_removed_on_zookeeper_without_persistent_type() -> None:
 
 @on_both_backends
 async def test_client_uses_offered_extensions() -> None:
-    keeper = Keeper()
-    async with client_of(keeper, name="worker 7") as client:
-        assert await client.status() == keeper.status
+    server = InlineServer()
+    async with client_of(server, name="worker 7") as client:
+        await client.sync()
+        zxid = server.zxid
+        status = await client.status()
+        assert (status.member, status.leader, status.applied_index) == (1, 1, zxid)
         (lease,) = await client.leases("session")
         assert (lease.lease_id, lease.name) == (client.session_id, "worker 7")
 
@@ -298,25 +308,25 @@ async def test_client_uses_offered_extensions() -> None:
 @on_both_backends
 async def test_extensions_raise_clear_error_on_zookeeper() -> None:
     """No request is sent, because ZooKeeper would close the connection."""
-    keeper = Keeper(extensions=False)
-    async with client_of(keeper) as client:
+    server = InlineServer(extensions=False)
+    async with client_of(server) as client:
         for operation in (client.status(), client.leases()):
             with pytest.raises(ExtensionUnavailable, match="plain ZooKeeper"):
                 await operation
 
-        assert keeper.seen == []
+        assert server.seen == []
 
 
 @on_both_backends
 async def test_unanswered_transaction_has_unknown_outcome() -> None:
-    keeper = Keeper()
-    keeper.on_request = lambda opcode, _: Action.CUT_AFTER if opcode == OpCode.MULTI else Action.SERVE
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    server.on_request = lambda opcode, _: Action.CUT_AFTER if opcode == OpCode.MULTI else Action.SERVE
+    async with client_of(server) as client:
         with pytest.raises(ConnectionLost) as lost:
             await client.transaction().create("/a").commit()
 
         assert not lost.value.definite
-        assert "/a" in keeper.znodes
+        assert "/a" in server.znodes
 
 
 @on_both_backends
@@ -326,7 +336,7 @@ async def test_concurrent_puts_create_once_and_then_set() -> None:
     async def put() -> None:
         versions.append((await client.put("/a/b", b"1", make_parents=True)).version)
 
-    async with client_of(Keeper()) as client, anyio.create_task_group() as tasks:
+    async with client_of(InlineServer()) as client, anyio.create_task_group() as tasks:
         for _ in range(3):
             tasks.start_soon(put)
 

@@ -9,7 +9,7 @@ import pytest
 from coord_client.recipes.config_cache import ConfigCache, ConfigState
 from coord_protocol.errors import BadVersion, NoNode
 from tests.client.backends import on_both_backends
-from tests.client.keeper import Keeper
+from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of, cut
 from tests.client.ways import World, in_every_way
 
@@ -138,15 +138,15 @@ async def test_slow_reader_gets_only_the_newest_state(world: World) -> None:
 
 @on_both_backends
 async def test_since_is_time_of_last_liveness_change() -> None:
-    keeper = Keeper()
-    async with client_of(keeper, name="config") as client, client_of(keeper) as other:
+    server = InlineServer()
+    async with client_of(server, name="config") as client, client_of(server) as other:
         await other.create(PATH, b"1", make_parents=True)
         async with ConfigCache(client, PATH, parse=int) as config, config.changes() as changes:
             entered_at = anyio.current_time()
             assert config.since == pytest.approx(entered_at)
             await anyio.sleep(5.0)
-            keeper.is_reachable = False
-            cut(keeper, client)
+            server.is_reachable = False
+            cut(server, client)
             await other.set(PATH, b"2")
             await anyio.sleep(100.0)
 
@@ -154,7 +154,7 @@ async def test_since_is_time_of_last_liveness_change() -> None:
             assert config.since == pytest.approx(entered_at + 5.0, abs=0.1)
             assert await anext(changes) == ConfigState(1, config.stat, None, is_live=False)
 
-            keeper.is_reachable = True
+            server.is_reachable = True
             while not (state := await anext(changes)).is_live:
                 continue
             assert state.value == config.value == 2
@@ -163,12 +163,12 @@ async def test_since_is_time_of_last_liveness_change() -> None:
 
 @on_both_backends
 async def test_cache_continues_after_session_expiry() -> None:
-    keeper = Keeper()
-    async with client_of(keeper, name="config") as client, client_of(keeper) as other:
+    server = InlineServer()
+    async with client_of(server, name="config") as client, client_of(server) as other:
         await other.create(PATH, b"1", make_parents=True)
         async with ConfigCache(client, PATH, parse=int) as config, config.changes() as changes:
             for number in range(2, 6):
-                keeper.expire(client.session_id)
+                server.expire(client.session_id)
                 await other.set(PATH, b"%d" % number)
                 await anyio.sleep(10.0)
                 assert (config.value, config.is_live) == (number, True)
@@ -177,8 +177,8 @@ async def test_cache_continues_after_session_expiry() -> None:
 
 @on_both_backends
 async def test_change_streams_end_when_cache_is_closed() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client, anyio.create_task_group() as tasks:
+    server = InlineServer()
+    async with client_of(server) as client, anyio.create_task_group() as tasks:
         config: ConfigCache[Any] = ConfigCache(client, PATH, parse=int, default=7)
 
         async def read() -> None:

@@ -8,55 +8,68 @@ import anyio
 import pytest
 
 from coord_client import connect
+from coord_client.dialing import ByteStream
 from coord_protocol.address import Address
 from coord_protocol.errors import LocalProtocolError, OperationTimeout
 from tests.client.backends import on_both_backends
-from tests.client.keeper import Keeper, Link
+from tests.client.inline_server import InlineServer
 from tests.client.opening import calm, client_of
 
 
 @on_both_backends
 async def test_each_address_of_a_name_is_tried_within_connect_timeout() -> None:
-    keeper = Keeper()
-    keeper.cut_off = {"10.0.0.1", "10.0.0.2", "name"}
+    server = InlineServer()
+    server.cut_off = {"10.0.0.1", "10.0.0.2", "name"}
 
     async def resolve(*_: object, **__: object) -> list[Any]:
         return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (f"10.0.0.{last}", 1)) for last in (1, 2, 3)]
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(anyio, "getaddrinfo", resolve)
-        patch.setattr(anyio, "connect_tcp", lambda host, port: keeper.dialler(host)(Address(host, port)))
+        patch.setattr(anyio, "connect_tcp", lambda host, port: server.dialler(host)(Address(host, port)))
         for seed in range(5):
             async with connect("name", connect_timeout=2, rng=random.Random(seed)) as client:
                 assert await client.exists("/")
 
 
-class Echo(Keeper):
-    """Another service: it sends back what it receives."""
+class Echo:
+    """A connection to another service, which sends back what it receives."""
 
-    def on_bytes(self, link: Link, data: bytes) -> None:
-        link.to_client += data
+    def __init__(self) -> None:
+        self._received = b""
+
+    async def send(self, item: bytes) -> None:
+        self._received += item
+
+    async def receive(self, max_bytes: int = 65536) -> bytes:
+        if not self._received:
+            await anyio.sleep_forever()
+        data, self._received = self._received, b""
+        return data
+
+    async def aclose(self) -> None:
+        pass
 
 
 @on_both_backends
 async def test_odd_entries_of_the_server_list_do_not_end_the_session() -> None:
-    keeper = Keeper()
+    server = InlineServer()
 
-    async def dial(address: Address) -> Link:
-        return await (Echo() if address.host.encode("idna") == b"echo" else keeper).dial(address)
+    async def dial(address: Address) -> ByteStream:
+        return Echo() if address.host.encode("idna") == b"echo" else await server.dial(address)
 
     host_provider = calm(Address("a", 1), Address("ü" * 63, 1), Address("echo", 1))
     async with connect("a", dial=dial, host_provider=host_provider) as client, client.lock("/lock"):
-        keeper.cut_all()
+        server.cut_all()
         await anyio.sleep(20)
 
 
 @on_both_backends
 async def test_connect_timeout_does_not_depend_on_other_timeouts() -> None:
-    keeper = Keeper()
-    keeper.is_reachable = False
+    server = InlineServer()
+    server.is_reachable = False
     with pytest.raises(OperationTimeout):
-        await connect("a", dial=keeper.dial, session_timeout=4, retry_timeout=0, connect_timeout=30).__aenter__()
+        await connect("a", dial=server.dial, session_timeout=4, retry_timeout=0, connect_timeout=30).__aenter__()
     assert anyio.current_time() == pytest.approx(30)
 
 
@@ -69,17 +82,17 @@ async def test_invalid_timeout_is_refused(option: str) -> None:
 
 @on_both_backends
 async def test_sequential_znode_without_a_name_stays_in_the_chroot() -> None:
-    keeper = Keeper()
-    async with client_of(keeper, hosts="a/app") as client:
+    server = InlineServer()
+    async with client_of(server, hosts="a/app") as client:
         assert await client.create("/", sequence=True, make_parents=True) == "/0000000000"
         assert await client.transaction().create("/", sequence=True).commit() == ["/0000000001"]
-    assert keeper.children("/") == ["app"]
+    assert server.children("/") == ["app"]
 
 
 @on_both_backends
 async def test_same_seed_gives_the_same_names() -> None:
     names = set()
     for _ in range(2):
-        async with connect("a", dial=Keeper().dial, rng=random.Random(7)) as client, client.lock("/a") as held:
+        async with connect("a", dial=InlineServer().dial, rng=random.Random(7)) as client, client.lock("/a") as held:
             names.add(held.znode)
     assert len(names) == 1

@@ -7,7 +7,7 @@ import coord
 from coord_client.recipes import Counter
 from coord_protocol.errors import LocalProtocolError, MarshallingError
 from tests.client.backends import on_both_backends
-from tests.client.keeper import Keeper
+from tests.client.inline_server import InlineServer
 from tests.client.lost_answers import at_every_write
 from tests.client.opening import client_of
 from tests.client.strangers import in_thread, kazoo_of
@@ -70,39 +70,39 @@ async def test_counter_works_with_kazoo(world: World) -> None:
 
 
 @at_every_write
-async def test_addition_counts_once_when_any_reply_is_lost(keeper: Keeper) -> None:
-    async with client_of(keeper) as client, client_of(keeper) as other:
+async def test_addition_counts_once_when_any_reply_is_lost(server: InlineServer) -> None:
+    async with client_of(server) as client, client_of(server) as other:
         one, two = Counter(client, PATH), Counter(other, PATH)
         assert [(await counter.add(1)).value for counter in (one, two, one, two)] == [1, 2, 3, 4]
 
-    assert keeper.znodes[PATH].data == b"4"
+    assert server.znodes[PATH].data == b"4"
 
 
 @at_every_write
-async def test_sum_is_exact_with_lost_replies_and_concurrent_clients(keeper: Keeper) -> None:
+async def test_sum_is_exact_with_lost_replies_and_concurrent_clients(server: InlineServer) -> None:
     """The client cannot conclude from an equal value that its write succeeded: others may have added and subtracted."""
 
     async def add(counter: Counter[int]) -> None:
         for amount in (1, -1, 1, -1, 3):
             await counter.add(amount)
 
-    async with client_of(keeper) as client, client_of(keeper) as other, anyio.create_task_group() as tasks:
+    async with client_of(server) as client, client_of(server) as other, anyio.create_task_group() as tasks:
         for each in (client, client, other):
             tasks.start_soon(add, Counter(each, PATH))
 
-    assert keeper.znodes[PATH].data == b"9"
+    assert server.znodes[PATH].data == b"9"
 
 
 @on_both_backends
 async def test_counter_refuses_and_keeps_non_numeric_data() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         for data in (b"\0\0\0\7", b"many", b"1.5"):
             await client.ensure_path(PATH)
             await client.set(PATH, data)
             with pytest.raises(MarshallingError, match="is not int"):
                 await Counter(client, PATH).add(1)
-            assert keeper.znodes[PATH].data == data
+            assert server.znodes[PATH].data == data
 
 
 async def test_counter_expires_after_its_last_addition() -> None:

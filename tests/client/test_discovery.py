@@ -8,13 +8,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coord_client import Client
+from coord_client import OPEN_ACL_UNSAFE, Client, Create, Delete, Set
 from coord_client.recipes.discovery import Service, ServiceRegistry, service_of
 from coord_protocol.errors import ConnectionLost, LocalProtocolError
 from coord_protocol.jute import Record
+from coord_protocol.multi import encode_multi_request
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
-from tests.client.keeper import Action, Keeper, Once
+from tests.client.inline_server import Action, InlineServer, Once
 from tests.client.opening import client_of, cut
 from tests.client.ways import World, in_every_way
 
@@ -191,10 +192,10 @@ async def test_register_refuses_non_dynamic_service(world: World) -> None:
 @on_both_backends
 async def test_service_registers_again_after_session_expiry() -> None:
     """The new registration has the latest metadata. Watching clients see it disappear and return."""
-    keeper = Keeper()
+    server = InlineServer()
     async with (
-        client_of(keeper, name="service") as client,
-        client_of(keeper) as other,
+        client_of(server, name="service") as client,
+        client_of(server) as other,
         ServiceRegistry(client, BASE).register(MAIL) as registration,
         ServiceRegistry(other, BASE).watch("mail") as changes,
     ):
@@ -203,7 +204,7 @@ async def test_service_registers_again_after_session_expiry() -> None:
         for _ in range(3):
             assert await anext(changes) == [registration.service]
             assert registration.is_registered
-            keeper.expire(client.session_id)
+            server.expire(client.session_id)
             assert await anext(changes) == []
         assert await anext(changes) == [registration.service]
         assert registration.service.metadata == {"zone": "c"}
@@ -211,28 +212,28 @@ async def test_service_registers_again_after_session_expiry() -> None:
 
 @on_both_backends
 async def test_watch_continues_after_gaps_and_session_expiry() -> None:
-    keeper = Keeper()
+    server = InlineServer()
     async with (
-        client_of(keeper, name="watcher") as client,
-        client_of(keeper) as other,
+        client_of(server, name="watcher") as client,
+        client_of(server) as other,
         ServiceRegistry(client, BASE).watch("mail") as changes,
     ):
         assert await anext(changes) == []
         async with ServiceRegistry(other, BASE).register(MAIL):
             assert await anext(changes) == [MAIL]
-            keeper.expire(client.session_id)
-            keeper.is_reachable = False
+            server.expire(client.session_id)
+            server.is_reachable = False
             await anyio.sleep(100.0)
-            keeper.is_reachable = True
+            server.is_reachable = True
             await anyio.sleep(10.0)
-            cut(keeper, client)
+            cut(server, client)
         assert await anext(changes) == []
 
 
 @on_both_backends
 async def test_service_registers_again_after_delete() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client, client_of(keeper) as other, ServiceRegistry(client, BASE).register(MAIL):
+    server = InlineServer()
+    async with client_of(server) as client, client_of(server) as other, ServiceRegistry(client, BASE).register(MAIL):
         await other.delete(f"{BASE}/mail/m1")
         await until_owned(other, client.session_id)
 
@@ -241,96 +242,100 @@ async def test_service_registers_again_after_delete() -> None:
 async def test_lost_reply_leaves_no_extra_registration() -> None:
     for opcode in (OpCode.CREATE2, OpCode.GET_DATA):
         for action in (Action.CUT_BEFORE, Action.CUT_AFTER):
-            keeper = Keeper()
-            async with client_of(keeper) as client:
+            server = InlineServer()
+            async with client_of(server) as client:
                 await client.ensure_path(f"{BASE}/mail")
-                keeper.on_request = Once(action, opcode)
+                server.on_request = Once(action, opcode)
                 async with ServiceRegistry(client, BASE).register(MAIL):
-                    assert keeper.znodes[f"{BASE}/mail/m1"].owner == client.session_id
-                assert f"{BASE}/mail/m1" not in keeper.znodes
+                    assert server.znodes[f"{BASE}/mail/m1"].owner == client.session_id
+                assert f"{BASE}/mail/m1" not in server.znodes
 
 
 @on_both_backends
 async def test_update_does_not_overwrite_new_owner_of_id() -> None:
     """The new znode has the same path and version as the old one, and the watch event has not arrived yet."""
-    keeper = Keeper()
-    async with client_of(keeper) as client, ServiceRegistry(client, BASE).register(MAIL) as registration:
+    server = InlineServer()
+    async with client_of(server) as client, ServiceRegistry(client, BASE).register(MAIL) as registration:
 
         def take_over_first(opcode: OpCode, record: Record | None) -> Action:
             if opcode == OpCode.MULTI:
-                keeper.on_request = serve
-                keeper.znodes[f"{BASE}/mail/m1"].owner = keeper.znodes[f"{BASE}/mail/m1"].czxid = 4711
-                keeper.znodes[f"{BASE}/mail/m1"].data = b"another's"
-                keeper.znodes[f"{BASE}/mail"].version += 1
+                server.on_request = serve
+                path = f"{BASE}/mail/m1"
+                eviction = [
+                    Delete(path).request(path),
+                    Create(path, b"another's", ephemeral=True).request(path, OPEN_ACL_UNSAFE),
+                    Set(f"{BASE}/mail", b"").request(f"{BASE}/mail"),
+                ]
+                server.request(OpCode.MULTI, encode_multi_request(eviction))
             return Action.SERVE
 
-        serve, keeper.on_request = keeper.on_request, take_over_first
+        serve, server.on_request = server.on_request, take_over_first
         await registration.update({"zone": "c"})
 
-        assert keeper.on_request is serve, "there was a moment between its look and its write"
-        assert keeper.znodes[f"{BASE}/mail/m1"].data == b"another's"
+        assert server.on_request is serve, "there was a moment between its look and its write"
+        assert server.znodes[f"{BASE}/mail/m1"].data == b"another's"
 
 
 @on_both_backends
 async def test_eviction_changes_parent_version() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client, client_of(keeper) as other, ServiceRegistry(other, BASE).register(MAIL):
-        before = keeper.znodes[f"{BASE}/mail"].version
+    server = InlineServer()
+    async with client_of(server) as client, client_of(server) as other, ServiceRegistry(other, BASE).register(MAIL):
+        before = server.znodes[f"{BASE}/mail"].version
         async with ServiceRegistry(client, BASE).register(MAIL):
-            assert keeper.znodes[f"{BASE}/mail/m1"].owner == client.session_id
-            assert keeper.znodes[f"{BASE}/mail"].version == before + 1
+            assert server.znodes[f"{BASE}/mail/m1"].owner == client.session_id
+            assert server.znodes[f"{BASE}/mail"].version == before + 1
 
 
 @on_both_backends
 async def test_next_registration_includes_update_with_lost_reply() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client, ServiceRegistry(client, BASE).register(MAIL) as registration:
-        keeper.on_request = Once(Action.CUT_BEFORE, OpCode.MULTI)
+    server = InlineServer()
+    async with client_of(server) as client, ServiceRegistry(client, BASE).register(MAIL) as registration:
+        server.on_request = Once(Action.CUT_BEFORE, OpCode.MULTI)
         with pytest.raises(ConnectionLost):
             await registration.update({"zone": "c"})
-        keeper.expire(client.session_id)
+        server.expire(client.session_id)
         await anyio.sleep(10.0)
-        assert keeper.znodes[f"{BASE}/mail/m1"].data == registration.service.to_json()
+        assert server.znodes[f"{BASE}/mail/m1"].data == registration.service.to_json()
         assert registration.service.metadata == {"zone": "c"}
 
 
 @on_both_backends
 async def test_registration_left_while_disconnected_is_deleted_after_reconnect() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         async with ServiceRegistry(client, BASE).register(MAIL):
-            keeper.is_reachable = False
-            cut(keeper, client)
+            server.is_reachable = False
+            cut(server, client)
             await anyio.sleep(0.1)
-        keeper.is_reachable = True
+        server.is_reachable = True
         await anyio.sleep(10.0)
-        assert f"{BASE}/mail/m1" not in keeper.znodes
+        assert f"{BASE}/mail/m1" not in server.znodes
 
 
 @on_both_backends
 async def test_register_without_server_fails_and_leaves_no_znode() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
-        keeper.is_reachable = False
-        cut(keeper, client)
+    server = InlineServer()
+    async with client_of(server) as client:
+        server.is_reachable = False
+        cut(server, client)
         await anyio.sleep(0.1)
         with pytest.raises(ConnectionLost):
             await ServiceRegistry(client, BASE).register(MAIL).__aenter__()
-        keeper.is_reachable = True
+        server.is_reachable = True
         await anyio.sleep(10.0)
-        assert f"{BASE}/mail/m1" not in keeper.znodes
+        assert f"{BASE}/mail/m1" not in server.znodes
 
 
 @on_both_backends
 async def test_registration_continues_after_long_outage() -> None:
     """The time without a server is longer than the timeout of any request."""
-    keeper = Keeper()
-    async with client_of(keeper) as client, ServiceRegistry(client, BASE).register(MAIL) as registration:
-        keeper.is_reachable = False
-        keeper.expire(client.session_id)
+    server = InlineServer()
+    async with client_of(server) as client, ServiceRegistry(client, BASE).register(MAIL) as registration:
+        server.is_reachable = False
+        server.expire(client.session_id)
         await anyio.sleep(100.0)
         with suppress(ConnectionLost):
             await registration.update({"zone": "c"})
-        keeper.is_reachable = True
+        server.is_reachable = True
         await anyio.sleep(30.0)
-        assert keeper.znodes[f"{BASE}/mail/m1"].data == registration.service.to_json()
+        assert server.znodes[f"{BASE}/mail/m1"].data == registration.service.to_json()

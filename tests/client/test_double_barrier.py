@@ -11,7 +11,7 @@ from coord_client.recipes import DoubleBarrier
 from coord_protocol.errors import LocalProtocolError, LockLost, LockTimeout
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
-from tests.client.keeper import Action, Keeper, Znode
+from tests.client.inline_server import Action, InlineServer
 from tests.client.lost_answers import at_every_write
 from tests.client.opening import client_of, cut
 from tests.client.strangers import in_thread, kazoo_of
@@ -107,39 +107,39 @@ async def test_barrier_works_with_kazoo(world: World) -> None:
 
 
 @at_every_write
-async def test_participants_stay_together_when_any_reply_is_lost(keeper: Keeper) -> None:
+async def test_participants_stay_together_when_any_reply_is_lost(server: InlineServer) -> None:
     diary = Diary()
-    async with client_of(keeper, name="a") as a, client_of(keeper, name="b") as b, client_of(keeper, name="c") as c:
+    async with client_of(server, name="a") as a, client_of(server, name="b") as b, client_of(server, name="c") as c:
         async with anyio.create_task_group() as tasks:
             for seconds, client in ((1.0, a), (2.0, b), (0.0, c)):
                 tasks.start_soon(diary.take_part, DoubleBarrier(client, PATH, 3), seconds)
         await anyio.sleep(5.0)
 
     assert diary.is_together(3)
-    assert keeper.children(PATH) == []
+    assert server.children(PATH) == []
 
 
 @on_both_backends
 async def test_each_waiting_participant_gets_one_event() -> None:
-    keeper = Keeper()
+    server = InlineServer()
     diary = Diary()
-    async with client_of(keeper) as client, anyio.create_task_group() as tasks:
+    async with client_of(server) as client, anyio.create_task_group() as tasks:
         for _ in range(9):
             tasks.start_soon(diary.take_part, DoubleBarrier(client, PATH, 10), 10.0)
             await anyio.sleep(0.1)
-        assert keeper.count(OpCode.EXISTS) == 9
+        assert server.count(OpCode.EXISTS) == 9
         tasks.start_soon(diary.take_part, DoubleBarrier(client, PATH, 10), 10.0)
         await anyio.sleep(1.0)
 
         # The last participant reads before and after it creates `ready`; the others read once after the start.
-        assert keeper.count(OpCode.EXISTS) == 9 + 9 + 2
+        assert server.count(OpCode.EXISTS) == 9 + 9 + 2
     assert diary.is_together(10)
 
 
 @on_both_backends
 async def test_participant_of_next_round_does_not_delay_last_round() -> None:
     """The last participant to leave enters again before the other has received the event that releases it."""
-    keeper = Keeper()
+    server = InlineServer()
 
     async def play(client: Client) -> None:
         for _ in range(2):
@@ -147,41 +147,41 @@ async def test_participant_of_next_round_does_not_delay_last_round() -> None:
                 await anyio.sleep(1.0)
 
     def delay_news_for_the_other(opcode: OpCode, _: object) -> Action:
-        participants = [name for name in keeper.children(PATH) if name != "ready"]
+        participants = [name for name in server.children(PATH) if name != "ready"]
         if opcode == OpCode.MULTI and len(participants) == 1:
-            owner = keeper.znodes[f"{PATH}/{participants[0]}"].owner
-            keeper.cut_off |= {link.label for link in keeper.links if link.session_id != owner}
-            keeper.on_request = lambda opcode, record: Action.SERVE
+            owner = server.znodes[f"{PATH}/{participants[0]}"].owner
+            server.cut_off |= {link.label for link in server.links if link.session_id != owner}
+            server.on_request = lambda opcode, record: Action.SERVE
         return Action.SERVE
 
-    async with client_of(keeper, name="a") as a, client_of(keeper, name="b") as b:
+    async with client_of(server, name="a") as a, client_of(server, name="b") as b:
         with anyio.fail_after(20.0):
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(play, a)
                 tasks.start_soon(play, b)
                 await anyio.sleep(0.5)
-                keeper.on_request = delay_news_for_the_other
+                server.on_request = delay_news_for_the_other
                 await anyio.sleep(1.0)
-                assert len(keeper.cut_off) == 1
-                assert len(keeper.children(PATH)) == 1
-                keeper.heal()
+                assert len(server.cut_off) == 1
+                assert len(server.children(PATH)) == 1
+                server.heal()
 
 
 @on_both_backends
 async def test_participants_do_not_wait_for_dead_one() -> None:
-    keeper = Keeper()
+    server = InlineServer()
     diary = Diary()
 
     async def take_part_and_die() -> None:
         async with DoubleBarrier(b, PATH, 3):
-            keeper.expire(b.session_id)
+            server.expire(b.session_id)
             await anyio.sleep_forever()
 
     async def die() -> None:
         with pytest.raises(LockLost, match="the session has expired"):
             await take_part_and_die()
 
-    async with client_of(keeper, name="a") as a, client_of(keeper, name="b") as b, anyio.create_task_group() as tasks:
+    async with client_of(server, name="a") as a, client_of(server, name="b") as b, anyio.create_task_group() as tasks:
         tasks.start_soon(die)
         tasks.start_soon(diary.take_part, DoubleBarrier(a, PATH, 3), 1.0)
         tasks.start_soon(diary.take_part, DoubleBarrier(a, PATH, 3), 2.0)
@@ -191,30 +191,30 @@ async def test_participants_do_not_wait_for_dead_one() -> None:
 
 @on_both_backends
 async def test_participant_that_dies_before_start_does_not_count() -> None:
-    keeper = Keeper()
-    async with client_of(keeper, name="a") as a, client_of(keeper, name="b") as b:
+    server = InlineServer()
+    async with client_of(server, name="a") as a, client_of(server, name="b") as b:
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(DoubleBarrier(b, PATH, 2).__aenter__)
             await anyio.sleep(1.0)
-            keeper.cut_off.add("b")
-            keeper.expire(b.session_id)
+            server.cut_off.add("b")
+            server.expire(b.session_id)
             with pytest.raises(LockTimeout, match="not 2 participants in 5 s"):
                 await DoubleBarrier(a, PATH, 2, timeout=5.0).__aenter__()
             tasks.cancel_scope.cancel()
 
-        assert keeper.children(PATH) == []
+        assert server.children(PATH) == []
 
 
 @on_both_backends
 async def test_waiting_participant_enters_again_in_next_session() -> None:
-    keeper = Keeper()
+    server = InlineServer()
     diary = Diary()
-    async with client_of(keeper, name="a") as a, client_of(keeper, name="b") as b, anyio.create_task_group() as tasks:
+    async with client_of(server, name="a") as a, client_of(server, name="b") as b, anyio.create_task_group() as tasks:
         tasks.start_soon(diary.take_part, DoubleBarrier(b, PATH, 2))
         await anyio.sleep(1.0)
-        keeper.expire(b.session_id)
+        server.expire(b.session_id)
         await anyio.sleep(5.0)
-        assert len(keeper.children(PATH)) == 1
+        assert len(server.children(PATH)) == 1
         tasks.start_soon(diary.take_part, DoubleBarrier(a, PATH, 2))
 
     assert diary.is_together(2)
@@ -223,25 +223,25 @@ async def test_waiting_participant_enters_again_in_next_session() -> None:
 @on_both_backends
 async def test_body_is_cancelled_before_others_can_leave() -> None:
     """Behind a partition, the participant stops by its own clock. The server's clock releases the others."""
-    keeper = Keeper()
+    server = InlineServer()
     log: list[str] = []
 
     async def take_part_cut_off(b: Client) -> None:
         async with DoubleBarrier(b, PATH, 2):
-            keeper.cut_off.add("b")
+            server.cut_off.add("b")
             try:
                 await anyio.sleep_forever()
             finally:
                 log.append("stopped")
 
     async def cut_off() -> None:
-        async with client_of(keeper, name="b", timeout=9.0) as b:
+        async with client_of(server, name="b", timeout=9.0) as b:
             with pytest.raises(LockLost, match="could not be confirmed in time"):
                 await take_part_cut_off(b)
 
     async with (
-        keeper.expiring_in_time(),
-        client_of(keeper, name="a", timeout=9.0) as a,
+        server.expiring_in_time(),
+        client_of(server, name="a", timeout=9.0) as a,
         anyio.create_task_group() as tasks,
     ):
         tasks.start_soon(cut_off)
@@ -254,9 +254,9 @@ async def test_body_is_cancelled_before_others_can_leave() -> None:
 
 @on_both_backends
 async def test_failed_body_leaves_without_waiting() -> None:
-    keeper = Keeper()
+    server = InlineServer()
     diary = Diary()
-    async with client_of(keeper, name="a") as a, client_of(keeper, name="b") as b, anyio.create_task_group() as tasks:
+    async with client_of(server, name="a") as a, client_of(server, name="b") as b, anyio.create_task_group() as tasks:
         tasks.start_soon(diary.take_part, DoubleBarrier(a, PATH, 2), 60.0)
         started = anyio.current_time()
         with pytest.raises(ZeroDivisionError):
@@ -269,16 +269,16 @@ async def test_failed_body_leaves_without_waiting() -> None:
 
 @on_both_backends
 async def test_waiting_participant_notices_start_after_reconnect() -> None:
-    keeper = Keeper()
+    server = InlineServer()
     diary = Diary()
-    async with client_of(keeper, name="a") as a, client_of(keeper, name="b") as b, anyio.create_task_group() as tasks:
+    async with client_of(server, name="a") as a, client_of(server, name="b") as b, anyio.create_task_group() as tasks:
         tasks.start_soon(diary.take_part, DoubleBarrier(a, PATH, 2))
         await anyio.sleep(1.0)
-        keeper.is_reachable = False
-        cut(keeper, a)
+        server.is_reachable = False
+        cut(server, a)
         tasks.start_soon(diary.take_part, DoubleBarrier(b, PATH, 2))
         await anyio.sleep(3.0)
-        keeper.is_reachable = True
+        server.is_reachable = True
 
     assert diary.is_together(2)
 
@@ -286,10 +286,11 @@ async def test_waiting_participant_notices_start_after_reconnect() -> None:
 @on_both_backends
 async def test_ready_znode_of_dead_round_does_not_start_next_one() -> None:
     """All participants died in their bodies, so `ready` was never deleted."""
-    keeper = Keeper()
-    keeper.znodes |= {"/a": Znode(b"", 0), PATH: Znode(b"", 0), f"{PATH}/ready": Znode(b"", 0)}
+    server = InlineServer()
+    for path in ("/a", PATH, f"{PATH}/ready"):
+        server.create(path)
     diary = Diary()
-    async with client_of(keeper, name="a") as a, client_of(keeper, name="b") as b, anyio.create_task_group() as tasks:
+    async with client_of(server, name="a") as a, client_of(server, name="b") as b, anyio.create_task_group() as tasks:
         tasks.start_soon(diary.take_part, DoubleBarrier(a, PATH, 2))
         await anyio.sleep(1.0)
         assert diary.lines == ["comes"]
@@ -300,8 +301,8 @@ async def test_ready_znode_of_dead_round_does_not_start_next_one() -> None:
 
 @on_both_backends
 async def test_barrier_is_reusable_but_not_reentrant() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         barrier = DoubleBarrier(client, PATH, 1)
         for _ in range(2):
             async with barrier:

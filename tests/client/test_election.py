@@ -11,7 +11,7 @@ from coord_client.recipes import Contender, Leadership
 from coord_protocol.errors import LockLost, LockTimeout, NoCandidate, NoNode
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
-from tests.client.keeper import Action, Keeper, Once
+from tests.client.inline_server import Action, InlineServer, Once
 from tests.client.opening import client_of
 
 PATH = "/workers/leader"
@@ -19,8 +19,8 @@ PATH = "/workers/leader"
 
 @on_both_backends
 async def test_all_clients_see_the_one_leader() -> None:
-    keeper = Keeper()
-    async with client_of(keeper, name="a") as a, client_of(keeper, name="b") as b:
+    server = InlineServer()
+    async with client_of(server, name="a") as a, client_of(server, name="b") as b:
         election = b.election(PATH)
         assert await election.leader() is None
         async with a.election(PATH) as leadership:
@@ -35,10 +35,10 @@ async def test_all_clients_see_the_one_leader() -> None:
 
 @on_both_backends
 async def test_resign_ends_leadership_without_error() -> None:
-    keeper = Keeper()
+    server = InlineServer()
     async with (
-        client_of(keeper, name="a") as a,
-        client_of(keeper, name="b") as b,
+        client_of(server, name="a") as a,
+        client_of(server, name="b") as b,
         anyio.create_task_group() as tasks,
     ):
         async with a.election(PATH) as first:
@@ -65,12 +65,12 @@ async def lead_once(client: Client) -> None:
 class Reigns:
     """Candidates that queue up in the given order, and each lead for a second."""
 
-    def __init__(self, keeper: Keeper) -> None:
-        self.keeper = keeper
+    def __init__(self, server: InlineServer) -> None:
+        self.server = server
         self.led: list[str] = []
 
     async def stand(self, name: str) -> None:
-        async with client_of(self.keeper, name=name) as client, client.election(PATH):
+        async with client_of(self.server, name=name) as client, client.election(PATH):
             self.led.append(name)
             await anyio.sleep(1.0)
 
@@ -85,7 +85,7 @@ class Reigns:
         """Lead, with the candidates queued behind us. Ends when all have led."""
         with anyio.fail_after(600):
             async with (
-                client_of(self.keeper, name="leader") as client,
+                client_of(self.server, name="leader") as client,
                 anyio.create_task_group() as tasks,
                 client.election(PATH) as leadership,
             ):
@@ -98,7 +98,7 @@ class Reigns:
 @on_both_backends
 async def test_leader_hands_over_to_named_candidate() -> None:
     """Skipped candidates join the end of the queue again; the others keep their order."""
-    reigns = Reigns(Keeper())
+    reigns = Reigns(InlineServer())
     async with reigns.behind_leader("a", "b", "c", "d") as (_, leadership):
         await leadership.hand_over("c")
         raise AssertionError("led on after handing over")
@@ -109,7 +109,7 @@ async def test_leader_hands_over_to_named_candidate() -> None:
 
 @on_both_backends
 async def test_successor_leads_only_after_the_body_has_ended() -> None:
-    reigns = Reigns(Keeper())
+    reigns = Reigns(InlineServer())
     async with reigns.behind_leader("a", "b") as (_, leadership):
         try:
             await leadership.hand_over("b")
@@ -123,7 +123,7 @@ async def test_successor_leads_only_after_the_body_has_ended() -> None:
 
 @on_both_backends
 async def test_leader_stays_when_successor_is_unknown() -> None:
-    reigns = Reigns(Keeper())
+    reigns = Reigns(InlineServer())
     async with reigns.behind_leader("a", "b") as (client, leadership):
         with pytest.raises(NoCandidate, match="no candidate 'x'; other candidates: 'a', 'b'"):
             await leadership.hand_over("x")
@@ -136,7 +136,7 @@ async def test_leader_stays_when_successor_is_unknown() -> None:
 
 @on_both_backends
 async def test_next_candidate_leads_when_successor_has_left() -> None:
-    reigns = Reigns(Keeper())
+    reigns = Reigns(InlineServer())
     async with reigns.behind_leader("a", "b", "c") as (client, leadership):
         try:
             await leadership.hand_over("b")
@@ -159,17 +159,17 @@ def test_hand_over_succeeds_when_another_candidate_leaves(leaves: str, next_lead
 
     @on_both_backends
     async def story() -> None:
-        keeper = Keeper()
-        reigns = Reigns(keeper)
+        server = InlineServer()
+        reigns = Reigns(server)
 
         def remove(opcode: OpCode, _: object) -> Action:
             if opcode == OpCode.MULTI and leaves in znodes:
-                keeper.remove(znodes.pop(leaves))
+                server.remove(znodes.pop(leaves))
             return Action.SERVE
 
         async with reigns.behind_leader("a", "b", "c", "d") as (client, leadership):
             znodes = {each.name: each.znode for each in await client.election(PATH).candidates()}
-            keeper.on_request = remove
+            server.on_request = remove
             await leadership.hand_over("c")
 
         assert reigns.led[0] == next_leader
@@ -183,14 +183,14 @@ def test_hand_over_succeeds_when_another_candidate_leaves(leaves: str, next_lead
 def test_hand_over_succeeds_when_its_reply_is_lost(action: Action) -> None:
     @on_both_backends
     async def story() -> None:
-        keeper = Keeper()
-        reigns = Reigns(keeper)
+        server = InlineServer()
+        reigns = Reigns(server)
         async with reigns.behind_leader("a", "b") as (_, leadership):
-            keeper.on_request = Once(action, OpCode.MULTI)
+            server.on_request = Once(action, OpCode.MULTI)
             await leadership.hand_over("b")
 
         assert reigns.led == ["b", "a"]
-        assert not [path for path, znode in keeper.znodes.items() if znode.owner]
+        assert not [path for path, znode in server.znodes.items() if znode.owner]
 
     for backend in ("trio", "asyncio"):
         story(backend)
@@ -201,8 +201,8 @@ def test_hand_over_succeeds_when_its_reply_is_lost(action: Action) -> None:
 
 @on_both_backends
 async def test_fence_refuses_writes_of_old_leader() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         await client.create("/plan")
         async with client.election(PATH) as leadership:
             await client.transaction(leadership.fence()).set("/plan", b"1").commit()
@@ -213,22 +213,22 @@ async def test_fence_refuses_writes_of_old_leader() -> None:
 
 @on_both_backends
 async def test_leadership_ends_when_session_expires() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         with pytest.raises(LockLost):
-            await lead_until_expired(keeper, client)
+            await lead_until_expired(server, client)
 
 
-async def lead_until_expired(keeper: Keeper, client: Client) -> None:
+async def lead_until_expired(server: InlineServer, client: Client) -> None:
     async with client.election(PATH):
-        keeper.expire(client.session_id)
+        server.expire(client.session_id)
         await anyio.sleep(600)
 
 
 @on_both_backends
 async def test_watch_leader_yields_each_leader_and_none() -> None:
     """Starts before the path exists. New candidates cause no events, because only the leader's znode is watched."""
-    keeper = Keeper()
+    server = InlineServer()
     seen: list[str | None] = []
 
     async def observe(client: Client) -> None:
@@ -237,9 +237,9 @@ async def test_watch_leader_yields_each_leader_and_none() -> None:
                 seen.append(leader.name if leader else None)
 
     async with (
-        client_of(keeper, name="a") as a,
-        client_of(keeper, name="b") as b,
-        client_of(keeper) as observer,
+        client_of(server, name="a") as a,
+        client_of(server, name="b") as b,
+        client_of(server) as observer,
         anyio.create_task_group() as tasks,
     ):
         tasks.start_soon(observe, observer)

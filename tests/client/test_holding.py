@@ -9,7 +9,7 @@ import pytest
 from coord_client.recipes import Held, Lock
 from coord_protocol.errors import LocalProtocolError, LockLost
 from tests.client.backends import on_both_backends
-from tests.client.keeper import Keeper
+from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of
 
 PATH = "/locks/x"
@@ -21,8 +21,8 @@ UNCONFIRMED = "the session could not be confirmed in time"
 
 @on_both_backends
 async def test_each_ping_extends_the_deadline() -> None:
-    keeper = Keeper()
-    async with client_of(keeper, timeout=TIMEOUT) as client:
+    server = InlineServer()
+    async with client_of(server, timeout=TIMEOUT) as client:
         async with client.lock(PATH) as held:
             first = held.deadline
             assert held.remaining() == pytest.approx(CERTAIN)
@@ -37,8 +37,8 @@ async def test_each_ping_extends_the_deadline() -> None:
 
 @on_both_backends
 async def test_released_lock_is_no_longer_valid() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         async with client.lock(PATH) as held:
             held.release()
             assert held.remaining() == 0.0
@@ -68,11 +68,11 @@ async def note_end(held: Held, notes: list[tuple[str, float]]) -> None:
 
 @on_both_backends
 async def test_task_outside_the_body_can_wait_for_loss() -> None:
-    keeper = Keeper()
+    server = InlineServer()
     notes: list[tuple[str, float]] = []
     async with (
-        client_of(keeper) as client,
-        client_of(keeper) as other,
+        client_of(server) as client,
+        client_of(server) as other,
         anyio.create_task_group() as tasks,
         losing(client.lock(PATH), "DELETED") as held,
     ):
@@ -86,14 +86,14 @@ async def test_task_outside_the_body_can_wait_for_loss() -> None:
 
 @on_both_backends
 async def test_lock_ends_at_deadline_without_replies() -> None:
-    keeper = Keeper()
+    server = InlineServer()
     notes: list[tuple[str, float]] = []
-    async with client_of(keeper, timeout=TIMEOUT) as client, anyio.create_task_group() as tasks:
+    async with client_of(server, timeout=TIMEOUT) as client, anyio.create_task_group() as tasks:
         async with losing(client.lock(PATH), UNCONFIRMED) as held:
             tasks.start_soon(note_end, held, notes)
             await anyio.sleep(TIMEOUT * 2)
-            keeper.is_silent = True
-        keeper.heal()
+            server.is_silent = True
+        server.heal()
 
     ((reason, time),) = notes
     assert reason == UNCONFIRMED
@@ -105,30 +105,30 @@ async def test_lock_ends_at_deadline_without_replies() -> None:
 
 @on_both_backends
 async def test_margin_cancels_body_before_lock_ends() -> None:
-    keeper = Keeper()
-    async with client_of(keeper, timeout=TIMEOUT) as client:
+    server = InlineServer()
+    async with client_of(server, timeout=TIMEOUT) as client:
         async with losing(client.lock(PATH, margin=3.0), UNCONFIRMED) as held:
-            keeper.is_silent = True
+            server.is_silent = True
             try:
                 await anyio.sleep(600)
             finally:
                 assert held.deadline - anyio.current_time() == pytest.approx(3.0)
-        keeper.heal()
+        server.heal()
 
 
 @on_both_backends
 async def test_late_ping_reply_does_not_revive_cancelled_body() -> None:
     """A ping reply that arrives while the body cleans up is too late: the caller must still get the error."""
-    keeper = Keeper()
+    server = InlineServer()
     async with (
-        client_of(keeper, timeout=TIMEOUT) as client,
+        client_of(server, timeout=TIMEOUT) as client,
         losing(client.lock(PATH, margin=4.0), UNCONFIRMED) as held,
     ):
-        keeper.is_silent = True
+        server.is_silent = True
         try:
             await anyio.sleep(600)
         finally:
-            keeper.heal()
+            server.heal()
             with anyio.CancelScope(shield=True):
                 await anyio.sleep(2.0)
             assert client.session_deadline > held.deadline
@@ -136,15 +136,15 @@ async def test_late_ping_reply_does_not_revive_cancelled_body() -> None:
 
 @on_both_backends
 async def test_healthy_session_allows_the_longest_margin() -> None:
-    keeper = Keeper()
-    async with client_of(keeper, timeout=TIMEOUT) as client, client.lock(PATH, margin=TIMEOUT / 2):
+    server = InlineServer()
+    async with client_of(server, timeout=TIMEOUT) as client, client.lock(PATH, margin=TIMEOUT / 2):
         await anyio.sleep(TIMEOUT * 5)
 
 
 @on_both_backends
 async def test_too_long_margin_is_refused() -> None:
-    keeper = Keeper()
-    async with client_of(keeper, timeout=TIMEOUT) as client:
+    server = InlineServer()
+    async with client_of(server, timeout=TIMEOUT) as client:
         with pytest.raises(LocalProtocolError, match=r"margin of 5 s: with this session it can be from 0 to 4\.5 s"):
             await Lock(client, PATH, margin=5.0).__aenter__()
-        assert keeper.children(PATH) == []
+        assert server.children(PATH) == []

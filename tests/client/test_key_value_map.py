@@ -15,7 +15,7 @@ from coord_protocol.jute import Record
 from coord_protocol.paths import is_valid_path
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
-from tests.client.keeper import Action, Keeper, Once
+from tests.client.inline_server import Action, InlineServer, Once
 from tests.client.opening import client_of, cut
 from tests.client.ways import World, in_every_way
 
@@ -229,17 +229,17 @@ async def test_write_outside_of_scope_is_refused(world: World) -> None:
 # Interruptions.
 
 
-def expire(keeper: Keeper, client: Client) -> None:
+def expire(server: InlineServer, client: Client) -> None:
     """Expire the client's session."""
-    keeper.expire(client.session_id)
+    server.expire(client.session_id)
 
 
 @on_both_backends
 async def test_map_is_correct_after_gap_and_session_expiry() -> None:
-    keeper = Keeper()
+    server = InlineServer()
     async with (
-        client_of(keeper, name="map") as client,
-        client_of(keeper) as other,
+        client_of(server, name="map") as client,
+        client_of(server) as other,
         KeyValueMap(client, PATH, codec=STR) as limits,
     ):
         await limits.update({"a": "1", "b": "1"})
@@ -247,7 +247,7 @@ async def test_map_is_correct_after_gap_and_session_expiry() -> None:
             async with limits.changes() as changes:
                 while (await anext(changes)).kind is not LIVE:
                     continue
-                interrupt(keeper, client)
+                interrupt(server, client)
                 await other.set(f"{PATH}/a", interrupt.__name__.encode())
                 await other.create(f"{PATH}/{interrupt.__name__}")
 
@@ -261,40 +261,40 @@ async def test_map_is_correct_after_gap_and_session_expiry() -> None:
 
 @on_both_backends
 async def test_write_is_visible_although_connection_breaks_after_reply() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client, KeyValueMap(client, PATH, codec=STR) as limits:
+    server = InlineServer()
+    async with client_of(server) as client, KeyValueMap(client, PATH, codec=STR) as limits:
         await limits.set("a", "1")
 
         def on_request(opcode: OpCode, record: Record | None) -> Action:
             if opcode != OpCode.GET_DATA:
                 return Action.SERVE
-            keeper.on_request = lambda opcode, record: Action.SERVE
+            server.on_request = lambda opcode, record: Action.SERVE
             return Action.CUT_BEFORE
 
-        keeper.on_request = on_request
+        server.on_request = on_request
         await limits.set("a", "2")
         assert limits["a"] == "2"
 
 
 @on_both_backends
 async def test_write_returns_although_no_server_is_left_to_read_from() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client, KeyValueMap(client, PATH, codec=STR) as limits:
+    server = InlineServer()
+    async with client_of(server) as client, KeyValueMap(client, PATH, codec=STR) as limits:
         await limits.set("a", "1")
 
         def on_request(opcode: OpCode, record: Record | None) -> Action:
             if opcode != OpCode.GET_DATA:
                 return Action.SERVE
-            keeper.is_reachable = False
+            server.is_reachable = False
             return Action.CUT_BEFORE
 
-        keeper.on_request = on_request
+        server.on_request = on_request
         await limits.set("a", "2")
         assert not limits.is_live
         assert limits["a"] == "1"
 
-        keeper.on_request = lambda opcode, record: Action.SERVE
-        keeper.is_reachable = True
+        server.on_request = lambda opcode, record: Action.SERVE
+        server.is_reachable = True
         async with limits.changes() as changes:
             while (await anext(changes)).kind is not LIVE:
                 continue
@@ -304,11 +304,11 @@ async def test_write_returns_although_no_server_is_left_to_read_from() -> None:
 @on_both_backends
 async def test_lost_reply_raises_connection_lost() -> None:
     """The write may have been applied or not. The map shows which, and repeating the write is harmless."""
-    keeper = Keeper()
-    async with client_of(keeper) as client, KeyValueMap(client, PATH, codec=STR) as limits:
+    server = InlineServer()
+    async with client_of(server) as client, KeyValueMap(client, PATH, codec=STR) as limits:
         await limits.set("a", "1")
         for number, action in enumerate((Action.CUT_BEFORE, Action.CUT_AFTER)):
-            keeper.on_request = Once(action, OpCode.SET_DATA)
+            server.on_request = Once(action, OpCode.SET_DATA)
             with pytest.raises(ConnectionLost):
                 await limits.set("a", f"again {number}")
             await limits.set("a", f"again {number}")
@@ -317,9 +317,9 @@ async def test_lost_reply_raises_connection_lost() -> None:
 
 @on_both_backends
 async def test_slow_reader_gets_overflow_error() -> None:
-    keeper = Keeper()
+    server = InlineServer()
     async with (
-        client_of(keeper) as client,
+        client_of(server) as client,
         KeyValueMap(client, PATH, codec=STR) as limits,
         limits.changes(size=2) as changes,
     ):

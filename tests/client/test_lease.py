@@ -3,8 +3,10 @@
 import anyio
 import pytest
 
+from coord.tree.leases import grace_ms
 from coord_client import Client, LeaseKey
 from coord_protocol.errors import (
+    Code,
     ConnectionLost,
     ExtensionError,
     ExtensionUnavailable,
@@ -16,15 +18,15 @@ from coord_protocol.errors import (
 from coord_protocol.extensions import LeaseKeepAliveRequest
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
-from tests.client.keeper import Action, Keeper, Once
+from tests.client.inline_server import Action, InlineServer, Once, Reply
 from tests.client.opening import client_of, cut
 
 
-def keep_alives(keeper: Keeper) -> list[list[int]]:
+def keep_alives(server: InlineServer) -> list[list[int]]:
     """Lease ids of each received keep-alive."""
     return [
         [one.lease_id for one in record.leases]
-        for _, record in keeper.seen
+        for _, record in server.seen
         if isinstance(record, LeaseKeepAliveRequest)
     ]
 
@@ -34,12 +36,13 @@ def keep_alives(keeper: Keeper) -> list[list[int]]:
 
 @on_both_backends
 async def test_lease_lasts_as_long_as_its_scope() -> None:
-    keeper = Keeper()
-    async with keeper.expiring_in_time(), client_of(keeper, name="worker 7") as client:
+    server = InlineServer()
+    async with server.expiring_in_time(), client_of(server, name="worker 7") as client:
         async with client.lease(9.0, meta=b"db7") as lease:
             await lease.create("/owner")
             await anyio.sleep(100.0)
 
+            await client.sync()  # the server logs a heartbeat for it, so `remaining_ms` is the same in both reads
             (info,) = await client.leases("lease")
             assert info == await client.lease_info(lease.id)
             assert (info.name, info.ttl_ms, info.znodes, info.meta) == ("worker 7", 9000, ["/owner"], b"db7")
@@ -52,24 +55,24 @@ async def test_lease_lasts_as_long_as_its_scope() -> None:
 
 @on_both_backends
 async def test_lease_is_revoked_when_body_fails() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         with pytest.raises(ZeroDivisionError):
             async with client.lease():
                 raise ZeroDivisionError
 
-        assert keeper.leases.table == {}
+        assert server.leases == {}
 
 
 @on_both_backends
 async def test_remaining_time_counts_from_sending_the_keep_alive() -> None:
     """The time of the reply does not count: the server may have renewed the lease right after the request was sent."""
-    keeper = Keeper()
-    async with client_of(keeper, timeout=60.0) as client:
+    server = InlineServer()
+    async with client_of(server, timeout=60.0) as client:
         sent_at = anyio.current_time()
-        keeper.is_silent = True
+        server.is_silent = True
         async with anyio.create_task_group() as tasks:
-            tasks.start_soon(heal_after, keeper, 2.0)
+            tasks.start_soon(heal_after, server, 2.0)
             async with client.lease(10.0) as lease:
                 assert anyio.current_time() - sent_at == pytest.approx(2.0)
                 assert lease.deadline == pytest.approx(sent_at + 9.5)
@@ -80,15 +83,15 @@ async def test_remaining_time_counts_from_sending_the_keep_alive() -> None:
                 assert lease.deadline == pytest.approx(sent_at + 10 / 3 + 9.5)
 
 
-async def heal_after(keeper: Keeper, seconds: float) -> None:
+async def heal_after(server: InlineServer, seconds: float) -> None:
     await anyio.sleep(seconds)
-    keeper.heal()
+    server.heal()
 
 
 @on_both_backends
 async def test_invalid_ttl_is_refused_by_server() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         with pytest.raises(ExtensionError):
             await client.lease(0.5).__aenter__()
         with pytest.raises(LocalProtocolError, match="not inf"):
@@ -97,8 +100,8 @@ async def test_invalid_ttl_is_refused_by_server() -> None:
 
 @on_both_backends
 async def test_lease_requests_are_not_sent_to_zookeeper() -> None:
-    keeper = Keeper(extensions=False)
-    async with client_of(keeper) as client:
+    server = InlineServer(extensions=False)
+    async with client_of(server) as client:
         with pytest.raises(ExtensionUnavailable, match="LEASE_GRANT"):
             await client.lease().__aenter__()
         with pytest.raises(ExtensionUnavailable, match="CREATE_WITH_LEASE"):
@@ -106,7 +109,7 @@ async def test_lease_requests_are_not_sent_to_zookeeper() -> None:
         with pytest.raises(ExtensionUnavailable, match="END_LEASE"):
             await client.end_lease(7)
 
-        assert keeper.count(OpCode.LEASE_GRANT) == 0
+        assert server.count(OpCode.LEASE_GRANT) == 0
 
 
 # Znodes of a lease.
@@ -114,8 +117,8 @@ async def test_lease_requests_are_not_sent_to_zookeeper() -> None:
 
 @on_both_backends
 async def test_znodes_of_a_lease_are_deleted_with_it() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client, client.lease() as lease:
+    server = InlineServer()
+    async with client_of(server) as client, client.lease() as lease:
         assert await lease.create("/a/b/c", b"1", make_parents=True) == "/a/b/c"
         assert await lease.create("/a/n-", sequence=True) == "/a/n-0000000001"
         path, stat = await lease.create("/a/d", include_stat=True)
@@ -130,9 +133,9 @@ async def test_znodes_of_a_lease_are_deleted_with_it() -> None:
 @on_both_backends
 async def test_create_with_lost_reply_has_unknown_outcome() -> None:
     """The owner of the znode tells whether it was created, as with `Client.create`."""
-    keeper = Keeper()
-    async with client_of(keeper) as client, client.lease() as lease:
-        keeper.on_request = Once(Action.CUT_AFTER, OpCode.CREATE_WITH_LEASE)
+    server = InlineServer()
+    async with client_of(server) as client, client.lease() as lease:
+        server.on_request = Once(Action.CUT_AFTER, OpCode.CREATE_WITH_LEASE)
 
         with pytest.raises(ConnectionLost) as lost:
             await lease.create("/owner")
@@ -145,8 +148,8 @@ async def test_create_with_lost_reply_has_unknown_outcome() -> None:
 
 @on_both_backends
 async def test_fence_refuses_writes_after_lease_has_ended() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         await client.create("/report")
         async with client.lease() as lease:
             fence = lease.fence(await lease.create("/turn-", sequence=True))
@@ -159,7 +162,7 @@ async def test_fence_refuses_writes_after_lease_has_ended() -> None:
             await client.transaction(fence).set("/report", b"stale").commit()
 
         assert refused.value.op_index == 0
-        assert keeper.znodes["/report"].data == b"1"
+        assert server.znodes["/report"].data == b"1"
 
 
 # Connection and session loss.
@@ -167,26 +170,26 @@ async def test_fence_refuses_writes_after_lease_has_ended() -> None:
 
 @on_both_backends
 async def test_lease_body_continues_through_reconnects() -> None:
-    keeper = Keeper()
-    async with keeper.expiring_in_time(), client_of(keeper) as client, client.lease(9.0) as lease:
+    server = InlineServer()
+    async with server.expiring_in_time(), client_of(server) as client, client.lease(9.0) as lease:
         await lease.create("/owner")
         for _ in range(10):
             await anyio.sleep(3.0)
-            keeper.is_reachable = False
-            keeper.cut_all()
+            server.is_reachable = False
+            server.cut_all()
             await anyio.sleep(3.0)
-            keeper.is_reachable = True
+            server.is_reachable = True
 
         assert await client.exists("/owner")
 
 
 @on_both_backends
 async def test_lease_survives_session_expiry() -> None:
-    keeper = Keeper()
-    async with keeper.expiring_in_time(), client_of(keeper) as client, client.lease(9.0) as lease:
+    server = InlineServer()
+    async with server.expiring_in_time(), client_of(server) as client, client.lease(9.0) as lease:
         await lease.create("/owner")
         session_id = client.session_id
-        keeper.expire(session_id)
+        server.expire(session_id)
         await anyio.sleep(60.0)
 
         assert client.session_id not in (0, session_id)
@@ -196,15 +199,15 @@ async def test_lease_survives_session_expiry() -> None:
 @on_both_backends
 async def test_client_leaves_silent_server_before_lease_expires() -> None:
     """The session lasts longer, so it would wait for this server for 40 seconds."""
-    keeper = Keeper()
-    async with keeper.expiring_in_time(), client_of(keeper, timeout=60.0) as client, client.lease(9.0):
+    server = InlineServer()
+    async with server.expiring_in_time(), client_of(server, timeout=60.0) as client, client.lease(9.0):
         for number in range(5):
             await anyio.sleep(3.5)
-            keeper.links[-1].label = f"silent {number}"
-            keeper.cut_off.add(keeper.links[-1].label)
+            server.links[-1].label = f"silent {number}"
+            server.cut_off.add(server.links[-1].label)
             await anyio.sleep(10.0)
 
-        assert [address.host for address in keeper.dialled] == ["a", "b", "a", "b", "a", "b"]
+        assert [address.host for address in server.dialled] == ["a", "b", "a", "b", "a", "b"]
 
 
 @pytest.mark.parametrize("action", [Action.CUT_BEFORE, Action.CUT_AFTER])
@@ -212,9 +215,9 @@ async def test_client_leaves_silent_server_before_lease_expires() -> None:
 def test_lease_requests_are_repeated_after_lost_replies(action: Action, opcode: OpCode) -> None:
     @on_both_backends
     async def story() -> None:
-        keeper = Keeper()
-        keeper.on_request = Once(action, opcode)
-        async with keeper.expiring_in_time(), client_of(keeper) as client:
+        server = InlineServer()
+        server.on_request = Once(action, opcode)
+        async with server.expiring_in_time(), client_of(server) as client:
             async with client.lease(9.0) as lease:
                 await lease.create("/owner")
                 await anyio.sleep(20.0)
@@ -229,30 +232,31 @@ def test_lease_requests_are_repeated_after_lost_replies(action: Action, opcode: 
 @on_both_backends
 async def test_refused_keep_alive_is_repeated_soon() -> None:
     """An overloaded server, for example, replies with an error."""
-    keeper = Keeper()
-    async with keeper.expiring_in_time(), client_of(keeper) as client, client.lease(9.0) as lease:
-        keeper.leases.refuses_keep_alives = True
+    throttled = Reply(Code.THROTTLED_OP)
+    server = InlineServer()
+    async with server.expiring_in_time(), client_of(server) as client, client.lease(9.0) as lease:
+        server.on_request = lambda opcode, _: throttled if opcode == OpCode.LEASE_KEEP_ALIVE else Action.SERVE
         await anyio.sleep(4.0)
-        keeper.leases.refuses_keep_alives = False
+        server.on_request = lambda *_: Action.SERVE
         await anyio.sleep(20.0)
 
         assert lease.remaining() > 0
-        assert 2 <= len(keep_alives(keeper)) < 20
+        assert 2 <= len(keep_alives(server)) < 20
 
 
 @on_both_backends
 async def test_lease_left_while_disconnected_is_revoked_after_reconnect() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         async with client.lease(60.0) as lease:
             await lease.create("/owner")
-            keeper.is_reachable = False
-            cut(keeper, client)
+            server.is_reachable = False
+            cut(server, client)
             await anyio.sleep(1.0)
             left_at = anyio.current_time()
         assert anyio.current_time() == left_at, "leaving must not wait for an unreachable server"
 
-        keeper.is_reachable = True
+        server.is_reachable = True
         await anyio.sleep(5.0)
 
         assert await client.exists("/owner") is None
@@ -263,14 +267,14 @@ async def test_lease_left_while_disconnected_is_revoked_after_reconnect() -> Non
 
 @on_both_backends
 async def test_another_client_can_attach_to_detached_lease() -> None:
-    keeper = Keeper()
-    async with keeper.expiring_in_time():
-        async with client_of(keeper) as client, client.lease(9.0, name="nightly") as lease:
+    server = InlineServer()
+    async with server.expiring_in_time():
+        async with client_of(server) as client, client.lease(9.0, name="nightly") as lease:
             await lease.create("/owner")
             stored = str(lease.detach())
         await anyio.sleep(5.0)
 
-        async with client_of(keeper) as client:
+        async with client_of(server) as client:
             async with client.resume_lease(LeaseKey.parse(stored)) as resumed:
                 assert (resumed.id, resumed.name, resumed.ttl) == (lease.id, "nightly", 9.0)
                 assert resumed.remaining() == pytest.approx(9.0 * 0.95)
@@ -282,13 +286,13 @@ async def test_another_client_can_attach_to_detached_lease() -> None:
 
 @on_both_backends
 async def test_detached_lease_expires() -> None:
-    keeper = Keeper()
-    async with keeper.expiring_in_time(), client_of(keeper) as client:
+    server = InlineServer()
+    async with server.expiring_in_time(), client_of(server) as client:
         async with client.lease(9.0) as lease:
             key = lease.detach()
         await anyio.sleep(8.9)
         assert await client.lease_info(lease.id)
-        await anyio.sleep(0.2)
+        await anyio.sleep(0.2 + grace_ms(9000) / 1000)
 
         with pytest.raises(NoLease, match="ended"):
             await client.resume_lease(key).__aenter__()
@@ -296,12 +300,13 @@ async def test_detached_lease_expires() -> None:
 
 @on_both_backends
 async def test_attach_with_wrong_secret_is_refused() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client, client.lease() as lease:
+    server = InlineServer()
+    async with client_of(server) as client, client.lease() as lease:
+        wrong = bytes(range(16))
         with pytest.raises(NoLease, match=f"{lease.id:#x} has ended, or") as refused:
-            await client.resume_lease(LeaseKey(lease.id, bytes(16))).__aenter__()
+            await client.resume_lease(LeaseKey(lease.id, wrong)).__aenter__()
 
-        assert bytes(16).hex() not in str(refused.value)
+        assert wrong.hex() not in str(refused.value)
 
 
 def test_lease_key_converts_to_text_and_hides_secret_in_repr() -> None:
@@ -321,15 +326,15 @@ def test_lease_key_converts_to_text_and_hides_secret_in_repr() -> None:
 @on_both_backends
 async def test_one_keep_alive_renews_all_leases_of_a_client() -> None:
     """Leases granted at different times are synchronized. Leases with another TTL are included when they are due."""
-    keeper = Keeper()
-    async with keeper.expiring_in_time(), client_of(keeper) as client, anyio.create_task_group() as tasks:
+    server = InlineServer()
+    async with server.expiring_in_time(), client_of(server) as client, anyio.create_task_group() as tasks:
         for number in range(20):
             tasks.start_soon(hold, client, 9.0)
             await anyio.sleep(0.05 * (number % 3))
         tasks.start_soon(hold, client, 90.0)
         await anyio.sleep(90.0)
 
-        rounds = [len(ids) for ids in keep_alives(keeper)]
+        rounds = [len(ids) for ids in keep_alives(server)]
         assert len(rounds) == pytest.approx(90.0 / 3, abs=1)
         assert rounds.count(20) > 20
         assert rounds.count(21) in (2, 3, 4, 5, 6)
@@ -344,8 +349,8 @@ async def hold(client: Client, ttl: float) -> None:
 
 @on_both_backends
 async def test_short_lease_is_renewed_before_long_one() -> None:
-    keeper = Keeper()
-    async with keeper.expiring_in_time(), client_of(keeper) as client, client.lease(600.0):
+    server = InlineServer()
+    async with server.expiring_in_time(), client_of(server) as client, client.lease(600.0):
         await anyio.sleep(1.0)
         async with client.lease(1.0):
             await anyio.sleep(5.0)
@@ -353,11 +358,11 @@ async def test_short_lease_is_renewed_before_long_one() -> None:
 
 @on_both_backends
 async def test_client_without_leases_sends_no_keep_alives() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         async with client.lease(9.0):
             await anyio.sleep(10.0)
-        before = len(keep_alives(keeper))
+        before = len(keep_alives(server))
         await anyio.sleep(60.0)
 
-        assert len(keep_alives(keeper)) == before
+        assert len(keep_alives(server)) == before

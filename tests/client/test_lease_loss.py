@@ -8,8 +8,10 @@ from pathlib import Path
 import anyio
 import pytest
 
+from coord.tree.leases import grace_ms
 from coord_client import Client, Lease
 from coord_protocol.errors import (
+    Code,
     ConnectionLost,
     LeaseLost,
     NodeExists,
@@ -17,9 +19,12 @@ from coord_protocol.errors import (
     NotOperator,
     SessionExpired,
 )
-from coord_protocol.status import OperatorSocketAddress
+from coord_protocol.extensions import StatusResponse
+from coord_protocol.requests import OpCode
+from coord_protocol.status import OperatorSocketAddress, encode_json
+from tests import statuses
 from tests.client.backends import backend_of, block, on_both_backends
-from tests.client.keeper import Keeper
+from tests.client.inline_server import TICK, Action, InlineServer, Reply
 from tests.client.opening import client_of
 from tests.client.trouble import OF_LEASES, trouble
 from tests.tiers import seeds
@@ -46,12 +51,12 @@ async def hold_until_lost(client: Client, lose: Callable[[Lease], Awaitable[None
 @on_both_backends
 async def test_body_is_cancelled_before_lease_can_expire() -> None:
     """The session lasts longer, but does not extend the lease."""
-    keeper = Keeper()
-    async with keeper.expiring_in_time(), client_of(keeper, timeout=60.0) as client:
+    server = InlineServer()
+    async with server.expiring_in_time(), client_of(server, timeout=60.0) as client:
 
         async def lose(lease: Lease) -> None:
             await anyio.sleep(2.5)
-            keeper.is_silent = True
+            server.is_silent = True
 
         started = anyio.current_time()
         cancelled_at = await hold_until_lost(client, lose)
@@ -62,24 +67,24 @@ async def test_body_is_cancelled_before_lease_can_expire() -> None:
 @on_both_backends
 async def test_next_holder_starts_after_first_body_has_ended() -> None:
     """The first client's keep-alives no longer arrive, so the server ends the lease by its own clock."""
-    keeper = Keeper()
+    server = InlineServer()
     ended_at = begun_at = 0.0
 
     async def isolated_holder() -> None:
         nonlocal ended_at
-        async with client_of(keeper, name="a", timeout=60.0) as client:
+        async with client_of(server, name="a", timeout=60.0) as client:
 
             async def lose(lease: Lease) -> None:
                 await lease.create("/owner")
                 await anyio.sleep(5.0)
-                keeper.cut_off.add("a")
+                server.cut_off.add("a")
 
             ended_at = await hold_until_lost(client, lose)
 
-    async with keeper.expiring_in_time(), anyio.create_task_group() as tasks:
+    async with server.expiring_in_time(), anyio.create_task_group() as tasks:
         tasks.start_soon(isolated_holder)
         await anyio.sleep(0.5)
-        async with client_of(keeper, name="b") as client, client.lease(60.0) as lease:
+        async with client_of(server, name="b") as client, client.lease(60.0) as lease:
             while True:
                 stat, change = await client.exists_and_watch("/owner")
                 if stat is not None:
@@ -91,9 +96,9 @@ async def test_next_holder_starts_after_first_body_has_ended() -> None:
                     continue
             begun_at = anyio.current_time()
             await anyio.sleep(5.0)
-        keeper.heal()
+        server.heal()
 
-    assert begun_at - ended_at == pytest.approx(9.0 * 0.05)
+    assert begun_at - ended_at == pytest.approx(9.0 * 0.05 + grace_ms(9000) / 1000, abs=5 * TICK)
 
 
 @pytest.mark.parametrize("seed", seeds(range(6), default=2))
@@ -103,12 +108,12 @@ def test_lease_never_has_two_holders_at_once(seed: int) -> None:
     @on_both_backends
     async def story() -> None:
         rng = random.Random(seed)
-        keeper = Keeper()
+        server = InlineServer()
         inside: set[str] = set()
         tokens: list[int] = []
 
         async def worker(name: str) -> None:
-            async with client_of(keeper, name=name, timeout=6.0, retry_timeout=3.0) as client:
+            async with client_of(server, name=name, timeout=6.0, retry_timeout=3.0) as client:
                 while True:
                     try:
                         async with client.lease(rng.choice([2.0, 4.0])) as lease:
@@ -123,10 +128,10 @@ def test_lease_never_has_two_holders_at_once(seed: int) -> None:
                     except (LeaseLost, NoLease, NodeExists, SessionExpired, ConnectionLost):
                         await anyio.sleep(rng.random())
 
-        async with keeper.expiring_in_time(), anyio.create_task_group() as tasks:
+        async with server.expiring_in_time(), anyio.create_task_group() as tasks:
             for name in "abcd":
                 tasks.start_soon(worker, name)
-            await trouble(keeper, rng, OF_LEASES)
+            await trouble(server, rng, OF_LEASES)
             before = len(tokens)
             await anyio.sleep(30)
             assert len(tokens) > before + 3, "the path is stuck: a client left a lease behind"
@@ -140,8 +145,8 @@ def test_lease_never_has_two_holders_at_once(seed: int) -> None:
 @on_both_backends
 async def test_blocking_body_raises_lease_loss_afterwards() -> None:
     """Code that blocks the event loop cannot be cancelled, but its caller must learn that it ran too long."""
-    keeper = Keeper()
-    async with client_of(keeper, timeout=60.0) as client:
+    server = InlineServer()
+    async with client_of(server, timeout=60.0) as client:
         with pytest.raises(LeaseLost, match="could not be confirmed in time"):
             async with client.lease(9.0):
                 block(9.0)
@@ -150,7 +155,7 @@ async def test_blocking_body_raises_lease_loss_afterwards() -> None:
 @on_both_backends
 async def test_uncancelled_code_can_check_or_wait_for_loss() -> None:
     """Threads and tasks outside the body are not cancelled."""
-    keeper = Keeper()
+    server = InlineServer()
     told: list[tuple[str, float]] = []
 
     async def watch_over(lease: Lease) -> None:
@@ -159,17 +164,17 @@ async def test_uncancelled_code_can_check_or_wait_for_loss() -> None:
         with pytest.raises(LeaseLost, match=told[-1][0]):
             lease.check()
 
-    async with client_of(keeper, timeout=60.0) as client, anyio.create_task_group() as tasks:
+    async with client_of(server, timeout=60.0) as client, anyio.create_task_group() as tasks:
 
         async def lose(lease: Lease) -> None:
             lease.check()
             assert lease.lost is None
             tasks.start_soon(watch_over, lease)
-            keeper.is_silent = True
+            server.is_silent = True
 
         started = anyio.current_time()
         await hold_until_lost(client, lose)
-        keeper.heal()
+        server.heal()
         async with client.lease(9.0) as left:
             tasks.start_soon(watch_over, left)
             await anyio.sleep(1.0)
@@ -181,15 +186,15 @@ async def test_uncancelled_code_can_check_or_wait_for_loss() -> None:
 @on_both_backends
 async def test_late_keep_alive_reply_does_not_hide_the_loss() -> None:
     """A keep-alive is answered while the cancelled body cleans up. The body must not appear to have succeeded."""
-    keeper = Keeper()
-    async with client_of(keeper, timeout=60.0) as client:
+    server = InlineServer()
+    async with client_of(server, timeout=60.0) as client:
 
         async def lose(_: Lease) -> None:
-            keeper.is_silent = True
+            server.is_silent = True
             try:
                 await anyio.sleep(600)
             finally:
-                keeper.heal()
+                server.heal()
                 with anyio.CancelScope(shield=True):
                     await anyio.sleep(1.0)
 
@@ -198,8 +203,8 @@ async def test_late_keep_alive_reply_does_not_hide_the_loss() -> None:
 
 @on_both_backends
 async def test_holder_notices_revocation_at_next_keep_alive() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client, client_of(keeper) as other:
+    server = InlineServer()
+    async with client_of(server) as client, client_of(server) as other:
 
         async def lose(lease: Lease) -> None:
             await other.revoke_lease(lease.key)
@@ -215,7 +220,7 @@ async def test_holder_notices_revocation_at_next_keep_alive() -> None:
 @on_both_backends
 async def test_lease_is_lost_when_client_is_closed() -> None:
     """The lease is not revoked, so it expires."""
-    keeper = Keeper()
+    server = InlineServer()
     ended: list[float] = []
 
     async def holder(client: Client) -> None:
@@ -224,22 +229,22 @@ async def test_lease_is_lost_when_client_is_closed() -> None:
 
         ended.append(await hold_until_lost(client, wait))
 
-    async with anyio.create_task_group() as tasks, client_of(keeper) as client:
+    async with anyio.create_task_group() as tasks, client_of(server) as client:
         started = anyio.current_time()
         tasks.start_soon(holder, client)
         await anyio.sleep(1.0)
 
     assert ended == [pytest.approx(started + 1.0)]
-    assert len(keeper.leases.table) == 1
+    assert len(server.leases) == 1
 
 
 @on_both_backends
 async def test_loss_of_one_lease_does_not_affect_others() -> None:
-    keeper = Keeper()
-    async with keeper.expiring_in_time(), client_of(keeper) as client, client.lease(9.0) as stays:
+    server = InlineServer()
+    async with server.expiring_in_time(), client_of(server) as client, client.lease(9.0) as stays:
 
         async def lose(lease: Lease) -> None:
-            keeper.leases.end(lease.id)
+            server.expire(lease.id)
 
         await hold_until_lost(client, lose)
         await anyio.sleep(20.0)
@@ -252,8 +257,8 @@ async def test_loss_of_one_lease_does_not_affect_others() -> None:
 
 @on_both_backends
 async def test_operator_ends_leases_and_sessions_of_other_clients() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as operator, client_of(keeper) as client:
+    server = InlineServer(has_operators=True)
+    async with client_of(server) as operator, client_of(server) as client:
         session_id = client.session_id
 
         async def lose(lease: Lease) -> None:
@@ -270,20 +275,19 @@ async def test_operator_ends_leases_and_sessions_of_other_clients() -> None:
 
 @on_both_backends
 async def test_client_without_operator_rights_is_refused() -> None:
-    keeper = Keeper()
-    keeper.leases.has_operators = False
-    async with client_of(keeper) as stranger, client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as stranger, client_of(server) as client:
         with pytest.raises(NotOperator):
             await stranger.end_lease(client.session_id)
 
 
 async def test_socket_of_another_server_grants_no_operator_rights(tmp_path: Path) -> None:
     """The socket may have the same path in another container, but the name to which the server bound it differs."""
-    keeper = Keeper()
-    keeper.leases.has_operators = False
+    server = InlineServer()
     path = str(tmp_path / "socket")
     socket = OperatorSocketAddress(path=path, name="/tmp/coord-1234/operators")
-    keeper.status = replace(keeper.status, operator_socket=socket)
-    async with await anyio.create_unix_listener(path), client_of(keeper) as client:
+    status = StatusResponse(encode_json(replace(statuses.LEADER, operator_socket=socket))).encode()
+    server.on_request = lambda opcode, _: Reply(Code.OK, status) if opcode == OpCode.STATUS else Action.SERVE
+    async with await anyio.create_unix_listener(path), client_of(server) as client:
         with pytest.raises(NotOperator):
             await client.end_lease(client.session_id)

@@ -11,21 +11,21 @@ from coord_client.recipes import Queue
 from coord_protocol.errors import ConnectionLost, RequestTooLarge
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
-from tests.client.keeper import Action, Keeper, Once
+from tests.client.inline_server import Action, InlineServer, Once
 from tests.client.opening import client_of
 
 
 @on_both_backends
 async def test_oversized_requests_are_not_sent() -> None:
-    keeper = Keeper()
+    server = InlineServer(extensions=False)  # like a ZooKeeper, it announces no limit
     large = "x" * 1000
-    async with connect("a", dial=keeper.dial, max_request_bytes=1000) as client:
+    async with connect("a", dial=server.dial, max_request_bytes=1000) as client:
         for call in (client.get(f"/{large}"), client.add_auth("digest", large), Queue(client, "/q").put(bytes(1000))):
             with pytest.raises(RequestTooLarge, match="limit is 1000"):
                 await call
         assert client.session.connections == 1
     with pytest.raises(RequestTooLarge):
-        await connect("a", dial=keeper.dial, max_request_bytes=1000, auth=[("digest", large)]).__aenter__()
+        await connect("a", dial=server.dial, max_request_bytes=1000, auth=[("digest", large)]).__aenter__()
 
 
 @pytest.mark.e2e
@@ -41,42 +41,42 @@ async def test_client_uses_the_limit_that_the_server_announces(limit: int) -> No
 
 @on_both_backends
 async def test_watches_are_set_again_within_the_limit() -> None:
-    keeper = Keeper()
-    async with connect("a", dial=keeper.dial, max_request_bytes=100) as client:
+    server = InlineServer(extensions=False)  # like a ZooKeeper, it announces no limit
+    async with connect("a", dial=server.dial, max_request_bytes=100) as client:
         changes = [(await client.exists_and_watch(f"/{number}"))[1] for number in range(30)]
         _, too_long = await client.exists_and_watch("/" + "x" * 80)
-        keeper.cut_all()
+        server.cut_all()
         with pytest.raises(RequestTooLarge):
             await too_long.wait()
         await client.create("/29")
 
         await changes[-1].wait()
-        assert max(8 + len(record.encode()) for _, record in keeper.seen if record) <= 100
+        assert max(8 + len(record.encode()) for _, record in server.seen if record) <= 100
 
 
 @on_both_backends
 async def test_request_that_breaks_each_connection_ends() -> None:
-    keeper = Keeper()
-    async with connect("a", dial=keeper.dial, rng=random.Random(1)) as client, anyio.create_task_group() as tasks:
+    server = InlineServer()
+    async with connect("a", dial=server.dial, rng=random.Random(1)) as client, anyio.create_task_group() as tasks:
         queue = Queue(client, "/q")
         await queue.put(b"")
         fatal = (OpCode.MULTI, OpCode.GET_DATA)
-        keeper.on_request = lambda opcode, _: Action.CUT_BEFORE if opcode in fatal else Action.SERVE
+        server.on_request = lambda opcode, _: Action.CUT_BEFORE if opcode in fatal else Action.SERVE
         for call, is_definite in ((client.get("/"), True), (queue.put(b""), False)):
             tasks.start_soon(client.exists, "/")
             with anyio.fail_after(60), pytest.raises(ConnectionLost, match="5 connections") as caught:
                 await call
             assert caught.value.definite is is_definite
 
-        keeper.on_request = lambda *_: Action.SERVE
+        server.on_request = lambda *_: Action.SERVE
         await anyio.sleep(5)
         await client.get("/")
 
 
 @on_both_backends
 async def test_losses_do_not_count_after_an_answer() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         for _ in range(10):
-            keeper.on_request = Once(Action.CUT_BEFORE, OpCode.GET_DATA)
+            server.on_request = Once(Action.CUT_BEFORE, OpCode.GET_DATA)
             await client.get("/")

@@ -12,17 +12,18 @@ from coord_protocol.errors import (
     LockTimeout,
     SessionExpired,
 )
-from coord_protocol.requests import OpCode
+from coord_protocol.jute import Record
+from coord_protocol.requests import GetDataRequest, OpCode
 from tests.client.backends import on_both_backends
-from tests.client.keeper import Action, Keeper, Once, Znode
+from tests.client.inline_server import Action, InlineServer, Once
 from tests.client.opening import client_of, cut
 
 PATH = "/locks/x"
 
 
-def contenders(keeper: Keeper) -> list[str]:
+def contenders(server: InlineServer) -> list[str]:
     """Names of the znodes in the queue."""
-    return keeper.children(PATH) if PATH in keeper.znodes else []
+    return server.children(PATH) if PATH in server.znodes else []
 
 
 async def hold(client: Client, log: list[str], seconds: float = 1.0) -> None:
@@ -38,8 +39,8 @@ async def hold(client: Client, log: list[str], seconds: float = 1.0) -> None:
 
 @on_both_backends
 async def test_holder_has_a_token_and_is_visible_to_others() -> None:
-    keeper = Keeper()
-    async with client_of(keeper, name="worker 7") as client, client_of(keeper) as other:
+    server = InlineServer()
+    async with client_of(server, name="worker 7") as client, client_of(server) as other:
         async with client.lock(PATH) as held:
             stat = await other.exists(held.znode)
             assert stat is not None
@@ -52,12 +53,12 @@ async def test_holder_has_a_token_and_is_visible_to_others() -> None:
 
 @on_both_backends
 async def test_contenders_get_the_lock_in_order_of_arrival() -> None:
-    keeper = Keeper()
+    server = InlineServer()
     log: list[str] = []
     async with (
-        client_of(keeper, name="a") as a,
-        client_of(keeper, name="b") as b,
-        client_of(keeper, name="c") as c,
+        client_of(server, name="a") as a,
+        client_of(server, name="b") as b,
+        client_of(server, name="c") as c,
         anyio.create_task_group() as tasks,
     ):
         for client in (b, c, a):
@@ -71,29 +72,29 @@ async def test_contenders_get_the_lock_in_order_of_arrival() -> None:
 @on_both_backends
 async def test_release_notifies_only_one_contender() -> None:
     """Each client watches only the one before it. Otherwise all clients would read the queue at each release."""
-    keeper = Keeper()
+    server = InlineServer()
     log: list[str] = []
-    async with client_of(keeper, name="a") as client, anyio.create_task_group() as tasks:
+    async with client_of(server, name="a") as client, anyio.create_task_group() as tasks:
         async with client.lock(PATH):
             for _ in range(20):
                 tasks.start_soon(hold, client, log)
             await anyio.sleep(1.0)
-            keeper.seen.clear()
+            server.seen.clear()
         await anyio.sleep(0.5)
 
         assert log == ["a begins"]
-        assert [opcode for opcode, _ in keeper.seen] == [OpCode.DELETE, OpCode.GET_CHILDREN2]
+        assert [opcode for opcode, _ in server.seen] == [OpCode.DELETE, OpCode.GET_CHILDREN2]
 
 
 @on_both_backends
 async def test_contender_that_stops_waiting_does_not_pass_the_lock_on() -> None:
     """The client directly before us may stop waiting while the holder continues."""
-    keeper = Keeper()
+    server = InlineServer()
     log: list[str] = []
     async with (
-        client_of(keeper, name="a") as a,
-        client_of(keeper, name="b") as b,
-        client_of(keeper, name="c") as c,
+        client_of(server, name="a") as a,
+        client_of(server, name="b") as b,
+        client_of(server, name="c") as c,
         anyio.create_task_group() as tasks,
         a.lock(PATH),
     ):
@@ -113,12 +114,12 @@ async def test_contender_that_stops_waiting_does_not_pass_the_lock_on() -> None:
 @on_both_backends
 async def test_contender_deleted_together_with_holder_does_not_get_the_lock() -> None:
     """One transaction deletes both. The client gets the event for the holder's znode before that for its own."""
-    keeper = Keeper()
+    server = InlineServer()
     log: list[str] = []
     async with (
-        client_of(keeper, name="a") as a,
-        client_of(keeper, name="b") as b,
-        client_of(keeper, name="c") as c,
+        client_of(server, name="a") as a,
+        client_of(server, name="b") as b,
+        client_of(server, name="c") as c,
         anyio.create_task_group() as tasks,
     ):
 
@@ -139,9 +140,9 @@ async def test_contender_deleted_together_with_holder_does_not_get_the_lock() ->
 
 @on_both_backends
 async def test_tokens_of_a_lock_increase() -> None:
-    keeper = Keeper()
+    server = InlineServer()
     tokens = []
-    async with client_of(keeper) as client:
+    async with client_of(server) as client:
         for _ in range(4):
             async with client.lock(PATH) as held:
                 tokens.append(held.token)
@@ -151,38 +152,38 @@ async def test_tokens_of_a_lock_increase() -> None:
 
 @on_both_backends
 async def test_lock_is_reusable_but_not_reentrant() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         lock = client.lock(PATH)
         for _ in range(2):
             async with lock:
                 with pytest.raises(LocalProtocolError, match="in use"):
                     await lock.__aenter__()
 
-        assert contenders(keeper) == []
+        assert contenders(server) == []
 
 
 @on_both_backends
 async def test_release_ends_body_without_error() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         async with client.lock(PATH) as held:
             held.release()
             await anyio.sleep(1.0)
             raise AssertionError("the body went on")
 
-        assert contenders(keeper) == []
+        assert contenders(server) == []
 
 
 @on_both_backends
 async def test_body_error_is_raised_and_lock_is_released() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         with pytest.raises(ZeroDivisionError):
             async with client.lock(PATH):
                 raise ZeroDivisionError
 
-        assert contenders(keeper) == []
+        assert contenders(server) == []
 
 
 # Other clients in the same queue.
@@ -191,12 +192,12 @@ async def test_body_error_is_raised_and_lock_is_released() -> None:
 @on_both_backends
 async def test_layout_is_that_of_kazoo() -> None:
     """`<32 hex digits>__lock__<10 digits>`, with the name as data."""
-    keeper = Keeper()
-    async with client_of(keeper, name="worker 7") as client, client.lock(PATH):
-        (name,) = contenders(keeper)
+    server = InlineServer()
+    async with client_of(server, name="worker 7") as client, client.lock(PATH):
+        (name,) = contenders(server)
         assert int(name[:32], 16)
         assert name[32:] == "__lock__0000000000"
-        assert keeper.znodes[f"{PATH}/{name}"].data == b"worker 7"
+        assert server.znodes[f"{PATH}/{name}"].data == b"worker 7"
 
 
 @pytest.mark.parametrize(
@@ -212,13 +213,10 @@ def test_lock_waits_for_contenders_of_other_libraries(stranger: str, patterns: t
     """Always for kazoo's names. For Curator's only on request, as with kazoo's `extra_lock_patterns`."""
 
     async def story() -> None:
-        keeper = Keeper()
-        keeper.znodes |= {
-            "/locks": Znode(b"", 1),
-            PATH: Znode(b"", 1, creates=1),
-            f"{PATH}/{stranger}": Znode(b"", 1),
-        }
-        async with client_of(keeper) as client:
+        server = InlineServer()
+        for path in ("/locks", PATH, f"{PATH}/{stranger}"):
+            server.create(path)
+        async with client_of(server) as client:
             lock = client.lock(PATH, timeout=0, extra_patterns=patterns)
             if waits:
                 with pytest.raises(LockTimeout):
@@ -236,8 +234,8 @@ def test_lock_waits_for_contenders_of_other_libraries(stranger: str, patterns: t
 
 @on_both_backends
 async def test_timeout_removes_contender() -> None:
-    keeper = Keeper()
-    async with client_of(keeper, name="a") as a, client_of(keeper, name="b") as b, a.lock(PATH):
+    server = InlineServer()
+    async with client_of(server, name="a") as a, client_of(server, name="b") as b, a.lock(PATH):
         started = anyio.current_time()
 
         with pytest.raises(LockTimeout, match="not won in 5 s"):
@@ -245,45 +243,45 @@ async def test_timeout_removes_contender() -> None:
                 raise AssertionError("two holders")
 
         assert anyio.current_time() - started == pytest.approx(5.0)
-        assert len(contenders(keeper)) == 1
+        assert len(contenders(server)) == 1
 
 
 @on_both_backends
 async def test_timeout_zero_does_not_wait() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         async with client.lock(PATH, timeout=0):
             with pytest.raises(LockTimeout):
                 await client.lock(PATH, timeout=0).__aenter__()
 
-        assert contenders(keeper) == []
+        assert contenders(server) == []
 
 
 @on_both_backends
 async def test_cancelled_contender_leaves_the_queue() -> None:
-    keeper = Keeper()
+    server = InlineServer()
     log: list[str] = []
-    async with client_of(keeper, name="a") as client, client.lock(PATH):
+    async with client_of(server, name="a") as client, client.lock(PATH):
         with anyio.move_on_after(1.0):
             await hold(client, log)
 
-        assert len(contenders(keeper)) == 1
+        assert len(contenders(server)) == 1
         assert log == []
 
 
 @on_both_backends
 async def test_deleted_contender_joins_the_queue_again() -> None:
-    keeper = Keeper()
+    server = InlineServer()
     log: list[str] = []
-    async with client_of(keeper, name="a") as client, anyio.create_task_group() as tasks:
+    async with client_of(server, name="a") as client, anyio.create_task_group() as tasks:
         async with client.lock(PATH):
             tasks.start_soon(hold, client, log)
             await anyio.sleep(1.0)
-            removed = contenders(keeper)[1]
+            removed = contenders(server)[1]
             await client.delete(f"{PATH}/{removed}")
             await anyio.sleep(0.1)
-            assert len(contenders(keeper)) == 2, "at once, not when the holder is gone"
-            assert removed not in contenders(keeper)
+            assert len(contenders(server)) == 2, "at once, not when the holder is gone"
+            assert removed not in contenders(server)
         await anyio.sleep(0.5)
 
         assert log == ["a begins"]
@@ -291,8 +289,8 @@ async def test_deleted_contender_joins_the_queue_again() -> None:
 
 @on_both_backends
 async def test_write_to_waiting_contender_keeps_its_place_and_fence() -> None:
-    keeper = Keeper()
-    async with client_of(keeper, name="a") as client, anyio.create_task_group() as tasks:
+    server = InlineServer()
+    async with client_of(server, name="a") as client, anyio.create_task_group() as tasks:
 
         async def write_fenced() -> None:
             async with client.lock(PATH, name="b") as held:
@@ -301,47 +299,50 @@ async def test_write_to_waiting_contender_keeps_its_place_and_fence() -> None:
         async with client.lock(PATH):
             tasks.start_soon(write_fenced)
             await anyio.sleep(1.0)
-            before = contenders(keeper)
+            before = contenders(server)
             await client.set(f"{PATH}/{before[1]}", b"b, so they say")
             await anyio.sleep(1.0)
-            assert contenders(keeper) == before
+            assert contenders(server) == before
 
-    assert "/written" in keeper.znodes
+    assert "/written" in server.znodes
 
 
 @on_both_backends
 async def test_contender_ignores_predecessor_deleted_before_watch() -> None:
-    keeper = Keeper()
+    server = InlineServer()
     log: list[str] = []
-    async with client_of(keeper, name="a") as client:
-        async with client.lock(PATH) as held:
+    predecessor = f"{PATH}/{32 * '0'}__lock__0000000000"
+    for path in ("/locks", PATH, predecessor):
+        server.create(path)
 
-            def remove_holder(opcode: OpCode, _: object) -> Action:
-                if opcode == OpCode.GET_DATA and held.znode in keeper.znodes:
-                    del keeper.znodes[held.znode]
-                return Action.SERVE
+    def remove_predecessor(_: OpCode, record: Record | None) -> Action:
+        if isinstance(record, GetDataRequest) and record.path == predecessor:
+            server.remove(predecessor)
+        return Action.SERVE
 
-            keeper.on_request = remove_holder
-            await hold(client, log)
+    server.on_request = remove_predecessor
+    async with client_of(server, name="a") as client:
+        await hold(client, log)
 
+        assert predecessor not in server.znodes
         assert log == ["a begins", "a ends"]
 
 
 @on_both_backends
 async def test_contender_keeps_its_place_after_reconnect() -> None:
-    keeper = Keeper()
+    server = InlineServer()
     log: list[str] = []
     async with (
-        client_of(keeper, name="a") as a,
-        client_of(keeper, name="b") as b,
-        client_of(keeper, name="c") as c,
+        client_of(server, name="a") as a,
+        client_of(server, name="b") as b,
+        client_of(server, name="c") as c,
         anyio.create_task_group() as tasks,
         a.lock(PATH),
     ):
         for client in (b, c):
             tasks.start_soon(hold, client, log)
             await anyio.sleep(0.1)
-        cut(keeper, b)
+        cut(server, b)
         await anyio.sleep(1.0)
 
     assert log == ["b begins", "b ends", "c begins", "c ends"]
@@ -349,14 +350,14 @@ async def test_contender_keeps_its_place_after_reconnect() -> None:
 
 @on_both_backends
 async def test_waiting_ends_when_session_expires() -> None:
-    keeper = Keeper()
-    async with client_of(keeper, name="a") as a, client_of(keeper, name="b") as b, a.lock(PATH):
+    server = InlineServer()
+    async with client_of(server, name="a") as a, client_of(server, name="b") as b, a.lock(PATH):
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(expect_expiry, b)
             await anyio.sleep(0.1)
-            keeper.expire(b.session_id)
+            server.expire(b.session_id)
 
-        assert len(contenders(keeper)) == 1
+        assert len(contenders(server)) == 1
 
 
 async def expect_expiry(client: Client) -> None:
@@ -372,14 +373,14 @@ def test_lost_create_reply_leaves_no_orphan(action: Action) -> None:
     """The client searches for its unique prefix before it creates another znode."""
 
     async def story() -> None:
-        keeper = Keeper()
-        async with client_of(keeper) as client:
+        server = InlineServer()
+        async with client_of(server) as client:
             await client.ensure_path(PATH)
-            keeper.on_request = Once(action, OpCode.CREATE2)
+            server.on_request = Once(action, OpCode.CREATE2)
             async with client.lock(PATH) as held:
-                assert contenders(keeper) == [held.znode.rpartition("/")[2]]
+                assert contenders(server) == [held.znode.rpartition("/")[2]]
 
-            assert contenders(keeper) == []
+            assert contenders(server) == []
 
     for backend in ("trio", "asyncio"):
         anyio.run(story, backend=backend)
@@ -388,13 +389,13 @@ def test_lost_create_reply_leaves_no_orphan(action: Action) -> None:
 @on_both_backends
 async def test_search_for_znode_follows_a_sync() -> None:
     """The new server may not have applied yet what the old server forwarded to the leader."""
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         await client.ensure_path(PATH)
-        keeper.on_request = Once(Action.CUT_AFTER, OpCode.CREATE2)
-        keeper.seen.clear()
+        server.on_request = Once(Action.CUT_AFTER, OpCode.CREATE2)
+        server.seen.clear()
         async with client.lock(PATH):
-            assert [opcode for opcode, _ in keeper.seen[:3]] == [
+            assert [opcode for opcode, _ in server.seen[:3]] == [
                 OpCode.CREATE2,
                 OpCode.SYNC,
                 OpCode.GET_CHILDREN2,
@@ -403,99 +404,99 @@ async def test_search_for_znode_follows_a_sync() -> None:
 
 @on_both_backends
 async def test_contender_cancelled_while_disconnected_is_deleted_after_reconnect() -> None:
-    keeper = Keeper()
+    server = InlineServer()
     log: list[str] = []
-    async with client_of(keeper, name="a") as a, client_of(keeper, name="b") as b, a.lock(PATH):
+    async with client_of(server, name="a") as a, client_of(server, name="b") as b, a.lock(PATH):
         with anyio.move_on_after(2.0):
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(hold, b, log)
                 await anyio.sleep(1.0)
-                keeper.is_reachable = False
-                cut(keeper, b)
-        assert len(contenders(keeper)) == 2
+                server.is_reachable = False
+                cut(server, b)
+        assert len(contenders(server)) == 2
 
-        keeper.is_reachable = True
+        server.is_reachable = True
         await anyio.sleep(5.0)
 
-        assert len(contenders(keeper)) == 1
+        assert len(contenders(server)) == 1
         assert log == []
 
 
 @on_both_backends
 async def test_contender_cancelled_before_create_reply_is_deleted() -> None:
     """The client knows neither the znode's full name nor whether it exists, so it searches for the prefix."""
-    keeper = Keeper()
-    async with client_of(keeper, name="a") as a, client_of(keeper, name="b") as b, a.lock(PATH):
+    server = InlineServer()
+    async with client_of(server, name="a") as a, client_of(server, name="b") as b, a.lock(PATH):
 
         def cut_for_good(opcode: OpCode, _: object) -> Action:
             if opcode != OpCode.CREATE2:
                 return Action.SERVE
-            keeper.is_reachable = False
+            server.is_reachable = False
             return Action.CUT_AFTER
 
-        keeper.on_request = cut_for_good
+        server.on_request = cut_for_good
         with anyio.move_on_after(2.0):
             await hold(b, [])
-        assert len(contenders(keeper)) == 2
+        assert len(contenders(server)) == 2
 
-        keeper.is_reachable = True
+        server.is_reachable = True
         await anyio.sleep(5.0)
 
-        assert len(contenders(keeper)) == 1
+        assert len(contenders(server)) == 1
 
 
 @on_both_backends
 async def test_create_in_progress_is_undone_after_cancellation() -> None:
-    keeper = Keeper()
-    async with client_of(keeper, name="a") as client:
+    server = InlineServer()
+    async with client_of(server, name="a") as client:
         await client.ensure_path(PATH)
-        keeper.on_request = Once(Action.HOLD, OpCode.CREATE2)
+        server.on_request = Once(Action.HOLD, OpCode.CREATE2)
         async with anyio.create_task_group() as tasks:
             with anyio.move_on_after(2.0):
                 await hold(client, [])
             tasks.cancel_scope.cancel()
-        keeper.links[-1].release()
+        server.links[-1].release()
         await anyio.sleep(1.0)
 
-        assert contenders(keeper) == []
+        assert contenders(server) == []
 
 
 @on_both_backends
 async def test_release_while_disconnected_takes_effect_after_reconnect() -> None:
-    keeper = Keeper()
-    async with client_of(keeper, name="a") as client:
+    server = InlineServer()
+    async with client_of(server, name="a") as client:
         async with client.lock(PATH):
-            keeper.is_reachable = False
-            keeper.cut_all()
+            server.is_reachable = False
+            server.cut_all()
             await anyio.sleep(0.1)
-        assert len(contenders(keeper)) == 1
+        assert len(contenders(server)) == 1
 
-        keeper.is_reachable = True
+        server.is_reachable = True
         await anyio.sleep(5.0)
 
-        assert contenders(keeper) == []
+        assert contenders(server) == []
 
 
 @on_both_backends
 async def test_lost_release_reply_is_harmless() -> None:
-    keeper = Keeper()
-    keeper.on_request = Once(Action.CUT_AFTER, OpCode.DELETE)
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    server.on_request = Once(Action.CUT_AFTER, OpCode.DELETE)
+    async with client_of(server) as client:
         async with client.lock(PATH):
             pass
         await anyio.sleep(1.0)
 
-        assert contenders(keeper) == []
+        assert contenders(server) == []
         async with client.lock(PATH, timeout=0):
             pass
 
 
 @on_both_backends
 async def test_lock_without_server_raises_connection_lost() -> None:
-    keeper = Keeper()
-    async with client_of(keeper, retry_timeout=2.0) as client:
-        keeper.is_reachable = False
-        keeper.cut_all()
+    server = InlineServer()
+    async with client_of(server, retry_timeout=2.0) as client:
+        server.is_reachable = False
+        server.cut_all()
         await anyio.sleep(0.1)
 
         with pytest.raises(ConnectionLost):

@@ -21,7 +21,7 @@ from coord_protocol.errors import (
 )
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
-from tests.client.keeper import Action, Keeper, Once
+from tests.client.inline_server import Action, InlineServer, Once
 from tests.client.opening import client_of, cut
 
 PATH = "/locks/x"
@@ -69,7 +69,7 @@ CASES: dict[str, Case] = {
     "leadership": Case(leadership, leadership),
 }
 
-Story = Callable[[Keeper, Case], Awaitable[None]]
+Story = Callable[[InlineServer, Case], Awaitable[None]]
 
 
 def for_every_lock(story: Story) -> Callable[..., None]:
@@ -80,7 +80,7 @@ def for_every_lock(story: Story) -> Callable[..., None]:
         @on_both_backends
         async def once() -> None:
             with anyio.fail_after(3600):
-                await story(Keeper(), CASES[name])
+                await story(InlineServer(), CASES[name])
 
         for backend in ("trio", "asyncio"):
             once(backend)
@@ -90,9 +90,9 @@ def for_every_lock(story: Story) -> Callable[..., None]:
     return run
 
 
-def left_behind(keeper: Keeper) -> list[str]:
+def left_behind(server: InlineServer) -> list[str]:
     """Paths of all ephemeral znodes that still exist."""
-    return [path for path, znode in keeper.znodes.items() if znode.owner]
+    return [path for path, znode in server.znodes.items() if znode.owner]
 
 
 async def hold(log: list[str], lock: AbstractAsyncContextManager[Held], name: str) -> None:
@@ -106,11 +106,11 @@ async def hold(log: list[str], lock: AbstractAsyncContextManager[Held], name: st
 
 
 @for_every_lock
-async def test_lock_passes_to_the_next_client(keeper: Keeper, case: Case) -> None:
+async def test_lock_passes_to_the_next_client(server: InlineServer, case: Case) -> None:
     log: list[str] = []
     async with (
-        client_of(keeper, name="a") as a,
-        client_of(keeper, name="b") as b,
+        client_of(server, name="a") as a,
+        client_of(server, name="b") as b,
         anyio.create_task_group() as tasks,
     ):
         tasks.start_soon(hold, log, case.other(a), "a")
@@ -118,12 +118,12 @@ async def test_lock_passes_to_the_next_client(keeper: Keeper, case: Case) -> Non
         tasks.start_soon(hold, log, case.lock(b), "b")
 
     assert log == ["a begins", "a ends", "b begins", "b ends"]
-    assert left_behind(keeper) == []
+    assert left_behind(server) == []
 
 
 @for_every_lock
-async def test_holder_has_the_common_attributes(keeper: Keeper, case: Case) -> None:
-    async with client_of(keeper, name="worker 7") as client:
+async def test_holder_has_the_common_attributes(server: InlineServer, case: Case) -> None:
+    async with client_of(server, name="worker 7") as client:
         async with case.lock(client) as held:
             assert (held.path, held.name) == (PATH, "worker 7")
             stat = await client.exists(held.znode)
@@ -135,9 +135,9 @@ async def test_holder_has_the_common_attributes(keeper: Keeper, case: Case) -> N
 
 
 @for_every_lock
-async def test_tokens_increase(keeper: Keeper, case: Case) -> None:
+async def test_tokens_increase(server: InlineServer, case: Case) -> None:
     tokens = []
-    async with client_of(keeper) as client:
+    async with client_of(server) as client:
         for each in (case.lock, case.other, case.lock):
             async with each(client) as held:
                 tokens.append(held.token)
@@ -149,44 +149,44 @@ async def test_tokens_increase(keeper: Keeper, case: Case) -> None:
 
 
 @for_every_lock
-async def test_timeout_leaves_no_znode(keeper: Keeper, case: Case) -> None:
-    async with client_of(keeper) as a, client_of(keeper) as b, case.other(a) as held:
+async def test_timeout_leaves_no_znode(server: InlineServer, case: Case) -> None:
+    async with client_of(server) as a, client_of(server) as b, case.other(a) as held:
         for seconds in (0, 5):
             started = anyio.current_time()
             with pytest.raises(LockTimeout, match=f"in {seconds} s"):
                 await case.lock(b, timeout=seconds).__aenter__()
             assert anyio.current_time() - started == pytest.approx(seconds)
-        assert left_behind(keeper) == [held.znode]
+        assert left_behind(server) == [held.znode]
 
 
 @for_every_lock
-async def test_cancelled_contender_leaves_no_znode(keeper: Keeper, case: Case) -> None:
-    async with client_of(keeper) as a, client_of(keeper) as b, case.other(a) as held:
+async def test_cancelled_contender_leaves_no_znode(server: InlineServer, case: Case) -> None:
+    async with client_of(server) as a, client_of(server) as b, case.other(a) as held:
         with anyio.move_on_after(1.0):
             await hold([], case.lock(b), "b")
-        assert left_behind(keeper) == [held.znode]
+        assert left_behind(server) == [held.znode]
 
 
 @for_every_lock
-async def test_waiting_continues_after_reconnect(keeper: Keeper, case: Case) -> None:
+async def test_waiting_continues_after_reconnect(server: InlineServer, case: Case) -> None:
     log: list[str] = []
-    async with client_of(keeper) as a, client_of(keeper) as b, anyio.create_task_group() as tasks:
+    async with client_of(server) as a, client_of(server) as b, anyio.create_task_group() as tasks:
         tasks.start_soon(hold, log, case.other(a), "a")
         await anyio.sleep(0.1)
         tasks.start_soon(hold, log, case.lock(b), "b")
         await anyio.sleep(0.1)
-        keeper.is_reachable = False
-        cut(keeper, b)
+        server.is_reachable = False
+        cut(server, b)
         await anyio.sleep(2.0)
         assert log == ["a begins", "a ends"]
-        keeper.is_reachable = True
+        server.is_reachable = True
 
     assert log == ["a begins", "a ends", "b begins", "b ends"]
 
 
 @for_every_lock
-async def test_waiting_ends_when_session_expires(keeper: Keeper, case: Case) -> None:
-    async with client_of(keeper) as a, client_of(keeper) as b, case.other(a) as held:
+async def test_waiting_ends_when_session_expires(server: InlineServer, case: Case) -> None:
+    async with client_of(server) as a, client_of(server) as b, case.other(a) as held:
 
         async def wait() -> None:
             with pytest.raises(SessionExpired):
@@ -195,20 +195,20 @@ async def test_waiting_ends_when_session_expires(keeper: Keeper, case: Case) -> 
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(wait)
             await anyio.sleep(1.0)
-            keeper.expire(b.session_id)
-        assert left_behind(keeper) == [held.znode]
+            server.expire(b.session_id)
+        assert left_behind(server) == [held.znode]
 
 
 # Loss of the lock.
 
 
 @for_every_lock
-async def test_body_is_cancelled_when_session_is_lost(keeper: Keeper, case: Case) -> None:
-    async with client_of(keeper) as client:
+async def test_body_is_cancelled_when_session_is_lost(server: InlineServer, case: Case) -> None:
+    async with client_of(server) as client:
 
         async def hold_until_lost() -> None:
             async with case.lock(client):
-                keeper.expire(client.session_id)
+                server.expire(client.session_id)
                 await anyio.sleep(600)
 
         with pytest.raises(LockLost, match="the session has expired"):
@@ -218,8 +218,8 @@ async def test_body_is_cancelled_when_session_is_lost(keeper: Keeper, case: Case
 
 
 @for_every_lock
-async def test_body_is_cancelled_when_znode_is_deleted(keeper: Keeper, case: Case) -> None:
-    async with client_of(keeper) as client, client_of(keeper) as other:
+async def test_body_is_cancelled_when_znode_is_deleted(server: InlineServer, case: Case) -> None:
+    async with client_of(server) as client, client_of(server) as other:
 
         async def hold_until_lost() -> None:
             async with case.lock(client) as held:
@@ -234,49 +234,49 @@ async def test_body_is_cancelled_when_znode_is_deleted(keeper: Keeper, case: Cas
 
 
 @for_every_lock
-async def test_lost_reply_leaves_no_orphan(keeper: Keeper, case: Case) -> None:
+async def test_lost_reply_leaves_no_orphan(server: InlineServer, case: Case) -> None:
     """Runs once for each request of the client."""
     for opcode in (OpCode.CREATE2, OpCode.MULTI, OpCode.GET_DATA, OpCode.GET_CHILDREN2, OpCode.DELETE):
         for action in (Action.CUT_BEFORE, Action.CUT_AFTER):
-            async with client_of(keeper) as client:
+            async with client_of(server) as client:
                 async with case.lock(client) as held:
-                    assert left_behind(keeper) == [held.znode]
-                keeper.on_request = Once(action, opcode)
+                    assert left_behind(server) == [held.znode]
+                server.on_request = Once(action, opcode)
                 async with case.lock(client) as held:
-                    assert left_behind(keeper) == [held.znode]
+                    assert left_behind(server) == [held.znode]
                 await anyio.sleep(5.0)
-                assert left_behind(keeper) == []
+                assert left_behind(server) == []
 
 
 @for_every_lock
-async def test_contender_cancelled_before_reply_leaves_no_orphan(keeper: Keeper, case: Case) -> None:
+async def test_contender_cancelled_before_reply_leaves_no_orphan(server: InlineServer, case: Case) -> None:
     """The server applies the request, while the client is disconnected for some time."""
     for opcode in (OpCode.CREATE2, OpCode.MULTI):
-        async with client_of(keeper, timeout=60.0) as client:
+        async with client_of(server, timeout=60.0) as client:
             async with case.lock(client):
                 pass
 
             def cut_for_good(seen: OpCode, _: object, opcode: OpCode = opcode) -> Action:
                 if seen != opcode:
                     return Action.SERVE
-                keeper.is_reachable = False
+                server.is_reachable = False
                 return Action.CUT_AFTER
 
-            keeper.on_request = cut_for_good
+            server.on_request = cut_for_good
             with anyio.move_on_after(2.0):
                 await hold([], case.lock(client), "a")
-            keeper.on_request = lambda *_: Action.SERVE
-            keeper.is_reachable = True
+            server.on_request = lambda *_: Action.SERVE
+            server.is_reachable = True
             await anyio.sleep(10.0)
 
-            assert left_behind(keeper) == []
+            assert left_behind(server) == []
 
 
 @for_every_lock
-async def test_connection_lost_is_raised_without_server(keeper: Keeper, case: Case) -> None:
-    async with client_of(keeper, retry_timeout=2.0) as client:
-        keeper.is_reachable = False
-        keeper.cut_all()
+async def test_connection_lost_is_raised_without_server(server: InlineServer, case: Case) -> None:
+    async with client_of(server, retry_timeout=2.0) as client:
+        server.is_reachable = False
+        server.cut_all()
         await anyio.sleep(0.1)
         with pytest.raises(ConnectionLost):
             await case.lock(client).__aenter__()
@@ -289,7 +289,7 @@ async def test_connection_lost_is_raised_without_server(keeper: Keeper, case: Ca
 def test_object_is_not_reentrant(recipe: Callable[..., Any]) -> None:
     @on_both_backends
     async def story() -> None:
-        async with client_of(Keeper()) as client:
+        async with client_of(InlineServer()) as client:
             lock = recipe(client, PATH)
             for _ in range(2):
                 async with lock:
@@ -302,7 +302,7 @@ def test_object_is_not_reentrant(recipe: Callable[..., Any]) -> None:
 
 @on_both_backends
 async def test_read_lock_cannot_be_upgraded() -> None:
-    async with client_of(Keeper()) as client:
+    async with client_of(InlineServer()) as client:
         files = ReadWriteLock(client, PATH)
         async with files.read():
             for scope in (files.read(), files.write()):

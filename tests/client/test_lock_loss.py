@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable
 import anyio
 import pytest
 
+from coord.tree.leases import grace_ms
 from coord_client import Client
 from coord_client.recipes import Held, Lock
 from coord_protocol.errors import (
@@ -16,7 +17,7 @@ from coord_protocol.errors import (
     SessionExpired,
 )
 from tests.client.backends import backend_of, block, on_both_backends
-from tests.client.keeper import Keeper
+from tests.client.inline_server import TICK, InlineServer
 from tests.client.opening import client_of, cut
 from tests.client.trouble import trouble
 from tests.tiers import seeds
@@ -34,21 +35,21 @@ async def hold_until_lost(client: Client, lose: Callable[[Held], Awaitable[None]
 @on_both_backends
 async def test_body_is_cancelled_before_session_can_expire() -> None:
     """Behind a partition, the holder stops by its own clock. The next holder starts only after that."""
-    keeper = Keeper()
+    server = InlineServer()
     log: list[tuple[str, float]] = []
-    async with keeper.expiring_in_time(), client_of(keeper, name="b", timeout=9.0) as b:
+    async with server.expiring_in_time(), client_of(server, name="b", timeout=9.0) as b:
 
         async def work(a: Client) -> None:
             async with a.lock(PATH):
                 try:
                     await anyio.sleep(2.5)
-                    keeper.cut_off.add("a")
+                    server.cut_off.add("a")
                     await anyio.sleep(600)
                 finally:
                     log.append(("a ends", anyio.current_time()))
 
         async def isolated_holder() -> None:
-            async with client_of(keeper, name="a", timeout=9.0) as a:
+            async with client_of(server, name="a", timeout=9.0) as a:
                 with pytest.raises(LockLost, match="could not be confirmed in time"):
                     await work(a)
 
@@ -59,14 +60,14 @@ async def test_body_is_cancelled_before_session_can_expire() -> None:
                 log.append(("b begins", anyio.current_time()))
 
     assert [what for what, _ in log] == ["a ends", "b begins"]
-    assert log[1][1] - log[0][1] == pytest.approx(9.0 * 0.05)
+    assert log[1][1] - log[0][1] == pytest.approx(9.0 * 0.05 + grace_ms(9000) / 1000, abs=5 * TICK)
 
 
 @on_both_backends
 async def test_blocking_body_raises_lock_lost_afterwards() -> None:
     """Code that blocks the event loop cannot be cancelled, but its caller must learn that it ran too long."""
-    keeper = Keeper()
-    async with client_of(keeper, timeout=9.0) as client:
+    server = InlineServer()
+    async with client_of(server, timeout=9.0) as client:
         with pytest.raises(LockLost):
             async with client.lock(PATH):
                 block(9.0)
@@ -74,22 +75,22 @@ async def test_blocking_body_raises_lock_lost_afterwards() -> None:
 
 @on_both_backends
 async def test_body_continues_after_short_reconnect() -> None:
-    keeper = Keeper()
-    async with keeper.expiring_in_time(), client_of(keeper, timeout=9.0) as client, client.lock(PATH) as held:
+    server = InlineServer()
+    async with server.expiring_in_time(), client_of(server, timeout=9.0) as client, client.lock(PATH) as held:
         for _ in range(10):
             await anyio.sleep(3.0)
-            keeper.is_reachable = False
-            keeper.cut_all()
+            server.is_reachable = False
+            server.cut_all()
             await anyio.sleep(3.0)
-            keeper.is_reachable = True
+            server.is_reachable = True
 
         assert (await client.get(held.znode)).stat.czxid == held.token
 
 
 @on_both_backends
 async def test_holder_is_cancelled_when_znode_is_deleted() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client, client_of(keeper) as other:
+    server = InlineServer()
+    async with client_of(server) as client, client_of(server) as other:
 
         async def lose(held: Held) -> None:
             await other.delete(held.znode)
@@ -100,14 +101,14 @@ async def test_holder_is_cancelled_when_znode_is_deleted() -> None:
 
 @on_both_backends
 async def test_holder_notices_delete_after_reconnect() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client, client_of(keeper) as other:
+    server = InlineServer()
+    async with client_of(server) as client, client_of(server) as other:
 
         async def lose(held: Held) -> None:
-            keeper.is_reachable = False
-            cut(keeper, client)
+            server.is_reachable = False
+            cut(server, client)
             await other.delete(held.znode)
-            keeper.is_reachable = True
+            server.is_reachable = True
 
         with pytest.raises(LockLost, match="DELETED"):
             await hold_until_lost(client, lose)
@@ -115,12 +116,12 @@ async def test_holder_notices_delete_after_reconnect() -> None:
 
 @on_both_backends
 async def test_holder_is_cancelled_at_once_when_session_expires() -> None:
-    keeper = Keeper()
-    async with client_of(keeper, timeout=60.0) as client:
+    server = InlineServer()
+    async with client_of(server, timeout=60.0) as client:
         started = anyio.current_time()
 
         async def lose(_: Held) -> None:
-            keeper.expire(client.session_id)
+            server.expire(client.session_id)
 
         with pytest.raises(LockLost, match="session has expired"):
             await hold_until_lost(client, lose)
@@ -130,8 +131,8 @@ async def test_holder_is_cancelled_at_once_when_session_expires() -> None:
 
 @on_both_backends
 async def test_fence_refuses_writes_of_old_holder() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client, client_of(keeper) as other:
+    server = InlineServer()
+    async with client_of(server) as client, client_of(server) as other:
         await client.create("/report")
         helds: list[Held] = []
 
@@ -146,18 +147,18 @@ async def test_fence_refuses_writes_of_old_holder() -> None:
             await client.transaction(helds[0].fence()).set("/report", b"stale").commit()
 
         assert refused.value.op_index == 0
-        assert keeper.znodes["/report"].data == b"1"
+        assert server.znodes["/report"].data == b"1"
 
 
 @on_both_backends
 async def test_cancelled_body_can_clean_up_and_raise() -> None:
     """An exception that the cancelled body raises reaches the caller."""
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
 
         async def lose(_: Held) -> None:
             try:
-                keeper.expire(client.session_id)
+                server.expire(client.session_id)
                 await anyio.sleep(600)
             finally:
                 raise ZeroDivisionError
@@ -168,7 +169,7 @@ async def test_cancelled_body_can_clean_up_and_raise() -> None:
 
 @on_both_backends
 async def test_lock_is_lost_when_client_is_closed() -> None:
-    keeper = Keeper()
+    server = InlineServer()
     ended: list[str] = []
 
     async def holder(lock: Lock) -> None:
@@ -178,7 +179,7 @@ async def test_lock_is_lost_when_client_is_closed() -> None:
         except LockLost:
             ended.append("lost")
 
-    async with anyio.create_task_group() as tasks, client_of(keeper) as client:
+    async with anyio.create_task_group() as tasks, client_of(server) as client:
         tasks.start_soon(holder, client.lock(PATH))
         await anyio.sleep(1.0)
 
@@ -192,12 +193,12 @@ def test_lock_never_has_two_holders_at_once(seed: int) -> None:
     @on_both_backends
     async def story() -> None:
         rng = random.Random(seed)
-        keeper = Keeper()
+        server = InlineServer()
         inside: set[str] = set()
         tokens: list[int] = []
 
         async def worker(name: str) -> None:
-            async with client_of(keeper, name=name, timeout=6.0, retry_timeout=3.0) as client:
+            async with client_of(server, name=name, timeout=6.0, retry_timeout=3.0) as client:
                 while True:
                     try:
                         async with client.lock(PATH, timeout=rng.choice([None, 2.0, 8.0])) as held:
@@ -211,10 +212,10 @@ def test_lock_never_has_two_holders_at_once(seed: int) -> None:
                     except (LockLost, LockTimeout, SessionExpired, ConnectionLost):
                         await anyio.sleep(rng.random())
 
-        async with keeper.expiring_in_time(), anyio.create_task_group() as tasks:
+        async with server.expiring_in_time(), anyio.create_task_group() as tasks:
             for name in "abcd":
                 tasks.start_soon(worker, name)
-            await trouble(keeper, rng)
+            await trouble(server, rng)
             before = len(tokens)
             await anyio.sleep(30)
             assert len(tokens) > before + 3, "the lock is stuck: a client left an orphaned znode"

@@ -8,6 +8,7 @@ from contextlib import suppress
 import anyio
 import pytest
 
+from coord.tree.leases import grace_ms
 from coord_client import Client, Create, Set
 from coord_client.recipes import Item, LockingQueue
 from coord_protocol.errors import (
@@ -20,7 +21,7 @@ from coord_protocol.errors import (
 )
 from coord_protocol.requests import OpCode
 from tests.client.backends import backend_of, on_both_backends
-from tests.client.keeper import Action, Keeper, Once
+from tests.client.inline_server import TICK, Action, InlineServer, Once
 from tests.client.lost_answers import at_every_write
 from tests.client.opening import client_of, cut
 from tests.client.strangers import in_thread, kazoo_of
@@ -31,9 +32,9 @@ PATH = "/a/jobs"
 ENTRIES, TAKEN, WAITING = f"{PATH}/entries", f"{PATH}/taken", f"{PATH}/waiting"
 
 
-def is_empty(keeper: Keeper) -> bool:
+def is_empty(server: InlineServer) -> bool:
     """Whether no items and no claims of consumers are left."""
-    return not keeper.children(ENTRIES) and not keeper.children(TAKEN) and not keeper.children(WAITING)
+    return not server.children(ENTRIES) and not server.children(TAKEN) and not server.children(WAITING)
 
 
 # Real servers.
@@ -199,28 +200,28 @@ async def wait_for_items(client: Client, got: list[bytes]) -> None:
 
 @on_both_backends
 async def test_put_notifies_only_one_consumer() -> None:
-    keeper = Keeper()
+    server = InlineServer()
     got: list[bytes] = []
-    async with client_of(keeper) as client, anyio.create_task_group() as tasks:
+    async with client_of(server) as client, anyio.create_task_group() as tasks:
         await client.ensure_path(f"{PATH}/entries")
         await client.ensure_path(f"{PATH}/taken")
         for _ in range(10):
             tasks.start_soon(wait_for_items, client, got)
         await anyio.sleep(1.0)
-        before = keeper.count(OpCode.GET_CHILDREN2)
+        before = server.count(OpCode.GET_CHILDREN2)
         await LockingQueue(client, PATH).put(b"1")
         await anyio.sleep(0.5)
 
         # The consumer that takes the item lists entries and taken. The next one reads the queue of consumers and lists
         # both, too.
-        assert keeper.count(OpCode.GET_CHILDREN2) - before <= 2 + 1 + 2
+        assert server.count(OpCode.GET_CHILDREN2) - before <= 2 + 1 + 2
         assert got == [b"1"]
         tasks.cancel_scope.cancel()
 
 
 @on_both_backends
 async def test_waiting_consumers_get_items_in_order_of_arrival() -> None:
-    keeper = Keeper()
+    server = InlineServer()
     served: list[str] = []
 
     async def take(name: str) -> None:
@@ -228,7 +229,7 @@ async def test_waiting_consumers_get_items_in_order_of_arrival() -> None:
             served.append(name)
             await anyio.sleep(1.0)
 
-    async with client_of(keeper) as client, anyio.create_task_group() as tasks:
+    async with client_of(server) as client, anyio.create_task_group() as tasks:
         for name in "bca":
             tasks.start_soon(take, name)
             await anyio.sleep(0.1)
@@ -240,47 +241,47 @@ async def test_waiting_consumers_get_items_in_order_of_arrival() -> None:
 
 @on_both_backends
 async def test_waiting_continues_after_reconnect_and_session_expiry() -> None:
-    keeper = Keeper()
+    server = InlineServer()
     got: list[bytes] = []
     async with (
-        client_of(keeper, name="a") as client,
-        client_of(keeper, name="b") as other,
+        client_of(server, name="a") as client,
+        client_of(server, name="b") as other,
         anyio.create_task_group() as tasks,
     ):
         tasks.start_soon(wait_for_items, client, got)
         tasks.start_soon(wait_for_items, client, got)
         await anyio.sleep(1.0)
-        cut(keeper, client)
+        cut(server, client)
         await LockingQueue(other, PATH).put(b"1")
         await anyio.sleep(5.0)
-        keeper.expire(client.session_id)
+        server.expire(client.session_id)
         await LockingQueue(other, PATH).put(b"2")
         await anyio.sleep(5.0)
         tasks.cancel_scope.cancel()
 
     assert got == [b"1", b"2"]
-    assert is_empty(keeper)
+    assert is_empty(server)
 
 
 @on_both_backends
 async def test_timeout_leaves_no_znode() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         started = anyio.current_time()
         with pytest.raises(LockTimeout, match="no item in 5 s"):
             await LockingQueue(client, PATH).take(timeout=5.0).__aenter__()
 
         assert anyio.current_time() - started == pytest.approx(5.0)
-        assert is_empty(keeper)
+        assert is_empty(server)
 
 
 # Lost replies.
 
 
 @at_every_write
-async def test_item_is_processed_once_when_any_reply_is_lost(keeper: Keeper) -> None:
+async def test_item_is_processed_once_when_any_reply_is_lost(server: InlineServer) -> None:
     done: list[bytes] = []
-    async with client_of(keeper) as client, client_of(keeper) as other:
+    async with client_of(server) as client, client_of(server) as other:
         await LockingQueue(client, PATH).put_all([b"1", b"2"])
         await LockingQueue(client, PATH).put(b"3")
         for each in (client, other, client):
@@ -289,12 +290,12 @@ async def test_item_is_processed_once_when_any_reply_is_lost(keeper: Keeper) -> 
         await anyio.sleep(5.0)
 
         assert done == [b"1", b"2", b"3"]
-        assert is_empty(keeper)
+        assert is_empty(server)
 
 
 @pytest.mark.ci
 @at_every_write
-async def test_waiting_consumer_processes_item_once_when_any_reply_is_lost(keeper: Keeper) -> None:
+async def test_waiting_consumer_processes_item_once_when_any_reply_is_lost(server: InlineServer) -> None:
     done: list[bytes] = []
 
     async def work(client: Client) -> None:
@@ -303,7 +304,7 @@ async def test_waiting_consumer_processes_item_once_when_any_reply_is_lost(keepe
                 done.append(item.value)
         tasks.cancel_scope.cancel()
 
-    async with client_of(keeper) as client, client_of(keeper) as other:
+    async with client_of(server) as client, client_of(server) as other:
         async with anyio.create_task_group() as tasks:
             for each in (client, other):
                 tasks.start_soon(work, each)
@@ -313,11 +314,11 @@ async def test_waiting_consumer_processes_item_once_when_any_reply_is_lost(keepe
         await anyio.sleep(5.0)
 
         assert sorted(done) == [b"1", b"2", b"3", b"4"]
-        assert is_empty(keeper)
+        assert is_empty(server)
 
 
 @at_every_write
-async def test_consumers_of_one_session_distinguish_their_claims(keeper: Keeper) -> None:
+async def test_consumers_of_one_session_distinguish_their_claims(server: InlineServer) -> None:
     """One broken connection loses the replies to both, and the znodes of both belong to one session."""
     got: list[bytes] = []
 
@@ -326,7 +327,7 @@ async def test_consumers_of_one_session_distinguish_their_claims(keeper: Keeper)
             got.append(item.value)
             await anyio.sleep(1.0)
 
-    async with client_of(keeper) as client:
+    async with client_of(server) as client:
         await LockingQueue(client, PATH).put_all([b"1", b"2", b"3"])
         async with anyio.create_task_group() as tasks:
             for _ in range(3):
@@ -336,45 +337,45 @@ async def test_consumers_of_one_session_distinguish_their_claims(keeper: Keeper)
 
 
 @at_every_write
-async def test_writes_in_consume_happen_once_when_any_reply_is_lost(keeper: Keeper) -> None:
-    async with client_of(keeper) as client:
+async def test_writes_in_consume_happen_once_when_any_reply_is_lost(server: InlineServer) -> None:
+    async with client_of(server) as client:
         await LockingQueue(client, PATH).put(b"1")
         async with LockingQueue(client, PATH).take() as item:
             await item.consume(Create("/result-", item.value, sequence=True))
             await anyio.sleep(1.0)
 
-        assert [name for name in keeper.children("/") if name.startswith("result")] == ["result-0000000002"]
-        assert is_empty(keeper)
+        assert [name for name in server.children("/") if name.startswith("result")] == ["result-0000000002"]
+        assert is_empty(server)
 
 
 @at_every_write
-async def test_item_is_returned_when_any_reply_is_lost(keeper: Keeper) -> None:
-    async with client_of(keeper) as client:
+async def test_item_is_returned_when_any_reply_is_lost(server: InlineServer) -> None:
+    async with client_of(server) as client:
         await LockingQueue(client, PATH).put(b"1")
         async with LockingQueue(client, PATH).take() as item:
             item.give_back()
             await anyio.sleep_forever()
         await anyio.sleep(5.0)
 
-        assert len(keeper.children(ENTRIES)) == 1
-        assert keeper.children(TAKEN) == []
+        assert len(server.children(ENTRIES)) == 1
+        assert server.children(TAKEN) == []
 
 
 @on_both_backends
 async def test_consumer_cancelled_before_reply_returns_the_item() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         queue = LockingQueue(client, PATH)
         await queue.put(b"1")
-        keeper.on_request = Once(Action.HOLD, OpCode.MULTI)
+        server.on_request = Once(Action.HOLD, OpCode.MULTI)
         with anyio.move_on_after(2.0):
             await queue.take().__aenter__()
-        assert len(keeper.children(TAKEN)) == 1
+        assert len(server.children(TAKEN)) == 1
 
-        keeper.links[-1].release()
+        server.links[-1].release()
         await anyio.sleep(5.0)
 
-        assert keeper.children(TAKEN) == []
+        assert server.children(TAKEN) == []
 
 
 # Loss of an item.
@@ -391,24 +392,24 @@ async def hold_until_lost(client: Client, lose: Callable[[Item], Awaitable[None]
 @on_both_backends
 async def test_body_is_cancelled_before_another_consumer_gets_the_item() -> None:
     """Behind a partition, the holder stops by its own clock. The next holder starts only after that."""
-    keeper = Keeper()
+    server = InlineServer()
     log: list[tuple[str, float]] = []
 
     async def be_cut_off(_: Item) -> None:
-        keeper.cut_off.add("a")
+        server.cut_off.add("a")
         try:
             await anyio.sleep_forever()
         finally:
             log.append(("stopped", anyio.current_time()))
 
     async def isolated() -> None:
-        async with client_of(keeper, name="a", timeout=9.0) as a:
+        async with client_of(server, name="a", timeout=9.0) as a:
             with pytest.raises(LockLost, match="could not be confirmed in time"):
                 await hold_until_lost(a, be_cut_off)
 
     async with (
-        keeper.expiring_in_time(),
-        client_of(keeper, name="b", timeout=9.0) as b,
+        server.expiring_in_time(),
+        client_of(server, name="b", timeout=9.0) as b,
         anyio.create_task_group() as tasks,
     ):
         tasks.start_soon(isolated)
@@ -417,16 +418,16 @@ async def test_body_is_cancelled_before_another_consumer_gets_the_item() -> None
             log.append((item.value.decode(), anyio.current_time()))
 
     assert [what for what, _ in log] == ["stopped", "1"]
-    assert log[1][1] - log[0][1] == pytest.approx(9.0 * 0.05)
+    assert log[1][1] - log[0][1] == pytest.approx(9.0 * 0.05 + grace_ms(9000) / 1000, abs=5 * TICK)
 
 
 @on_both_backends
 async def test_session_expiry_cancels_holder_and_keeps_the_item() -> None:
-    keeper = Keeper()
-    async with client_of(keeper, timeout=60.0) as client:
+    server = InlineServer()
+    async with client_of(server, timeout=60.0) as client:
 
         async def lose(_: Item) -> None:
-            keeper.expire(client.session_id)
+            server.expire(client.session_id)
 
         with pytest.raises(LockLost, match="session has expired") as lost:
             await hold_until_lost(client, lose)
@@ -438,8 +439,8 @@ async def test_session_expiry_cancels_holder_and_keeps_the_item() -> None:
 
 @on_both_backends
 async def test_holder_is_cancelled_when_its_claim_is_deleted() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client, client_of(keeper) as other:
+    server = InlineServer()
+    async with client_of(server) as client, client_of(server) as other:
 
         async def lose(item: Item) -> None:
             await other.delete(f"{TAKEN}/{item.name}")
@@ -451,13 +452,13 @@ async def test_holder_is_cancelled_when_its_claim_is_deleted() -> None:
 @on_both_backends
 async def test_old_holder_cannot_consume_the_item() -> None:
     """The znodes of both holders have the same name; only the session distinguishes them."""
-    keeper = Keeper()
-    async with client_of(keeper, name="a") as client, client_of(keeper, name="b") as other:
+    server = InlineServer()
+    async with client_of(server, name="a") as client, client_of(server, name="b") as other:
         items: list[Item] = []
 
         async def lose(item: Item) -> None:
             items.append(item)
-            keeper.expire(client.session_id)
+            server.expire(client.session_id)
 
         with pytest.raises(LockLost):
             await hold_until_lost(client, lose)
@@ -472,19 +473,19 @@ async def test_old_holder_cannot_consume_the_item() -> None:
 
 @on_both_backends
 async def test_consume_reports_unknown_outcome() -> None:
-    keeper = Keeper()
+    server = InlineServer()
 
     async def consume(client: Client) -> None:
         async with LockingQueue(client, PATH).take():
-            keeper.on_request = expire
+            server.on_request = expire
 
-    async with client_of(keeper) as client:
+    async with client_of(server) as client:
 
         def expire(opcode: OpCode, _: object) -> Action:
             if opcode != OpCode.MULTI:
                 return Action.SERVE
-            keeper.on_request = lambda opcode, record: Action.SERVE
-            keeper.sessions[client.session_id].password = b"another"  # so that the client cannot resume the session
+            server.on_request = lambda opcode, record: Action.SERVE
+            server.unresumable.add(client.session_id)
             return Action.CUT_AFTER
 
         await LockingQueue(client, PATH).put(b"1")
@@ -501,13 +502,13 @@ def test_no_item_is_lost_or_held_twice_under_faults(seed: int) -> None:
     @on_both_backends
     async def story() -> None:
         rng = random.Random(seed)
-        keeper = Keeper()
+        server = InlineServer()
         held: set[bytes] = set()
         acknowledged: list[bytes] = []
         done: Counter[bytes] = Counter()
 
         async def produce(name: str) -> None:
-            async with client_of(keeper, name=name, timeout=6.0, retry_timeout=3.0) as client:
+            async with client_of(server, name=name, timeout=6.0, retry_timeout=3.0) as client:
                 for number in range(10):
                     value = f"{name}{number}".encode()
                     try:
@@ -518,7 +519,7 @@ def test_no_item_is_lost_or_held_twice_under_faults(seed: int) -> None:
                     await anyio.sleep(rng.random() * 4)
 
         async def consume(name: str) -> None:
-            async with client_of(keeper, name=name, timeout=6.0, retry_timeout=3.0) as client:
+            async with client_of(server, name=name, timeout=6.0, retry_timeout=3.0) as client:
                 while True:
                     try:
                         async with LockingQueue(client, PATH).take(timeout=rng.choice([None, 5.0])) as item:
@@ -537,19 +538,19 @@ def test_no_item_is_lost_or_held_twice_under_faults(seed: int) -> None:
                 await anyio.sleep(rng.random() * 3)
                 match rng.randrange(4):
                     case 0:
-                        keeper.cut_off.add(rng.choice("abcpq"))
+                        server.cut_off.add(rng.choice("abcpq"))
                     case 1:
-                        keeper.heal()
+                        server.heal()
                     case 2:
-                        keeper.on_request = Once(
+                        server.on_request = Once(
                             rng.choice([Action.CUT_BEFORE, Action.CUT_AFTER]),
                             rng.choice([OpCode.MULTI, OpCode.MULTI, OpCode.DELETE, OpCode.CREATE2, OpCode.PING]),
                         )
                     case 3:
-                        keeper.cut_all()
-            keeper.heal()
+                        server.cut_all()
+            server.heal()
 
-        async with keeper.expiring_in_time(), anyio.create_task_group() as consumers:
+        async with server.expiring_in_time(), anyio.create_task_group() as consumers:
             for name in "abc":
                 consumers.start_soon(consume, name)
             async with anyio.create_task_group() as tasks:
@@ -557,7 +558,7 @@ def test_no_item_is_lost_or_held_twice_under_faults(seed: int) -> None:
                     tasks.start_soon(produce, name)
                 tasks.start_soon(trouble)
             await anyio.sleep(60.0)
-            assert is_empty_but_for_waiting(keeper)
+            assert is_empty_but_for_waiting(server)
             consumers.cancel_scope.cancel()
 
         assert len(acknowledged) > 5
@@ -566,6 +567,6 @@ def test_no_item_is_lost_or_held_twice_under_faults(seed: int) -> None:
     story(backend_of(seed))
 
 
-def is_empty_but_for_waiting(keeper: Keeper) -> bool:
+def is_empty_but_for_waiting(server: InlineServer) -> bool:
     """Whether all items are processed."""
-    return not keeper.children(ENTRIES) and not keeper.children(TAKEN)
+    return not server.children(ENTRIES) and not server.children(TAKEN)

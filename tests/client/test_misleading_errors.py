@@ -8,12 +8,14 @@ import anyio
 import pytest
 
 from coord.storage import errors as storage_errors
+from coord_client import OPEN_ACL_UNSAFE
 from coord_client.recipes import ConfigCache, KeyValueMap, ServiceRegistry, TreeCache
 from coord_client.recipes.key_value_map import JSON
 from coord_protocol import errors
 from coord_protocol.errors import MarshallingError, NoAuth
+from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
-from tests.client.keeper import Keeper
+from tests.client.inline_server import UNREADABLE, Action, InlineServer
 from tests.client.opening import client_of
 
 
@@ -31,15 +33,23 @@ def test_each_error_survives_pickle_and_copy() -> None:
 
 @on_both_backends
 async def test_caches_report_a_missing_permission_until_it_returns() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         await client.create("/app/key", b"1", make_parents=True)
         async with (
             TreeCache(client, "/app") as tree,
             ConfigCache(client, "/app/key", default=b"default") as config,
             KeyValueMap(client, "/app") as entries,
         ):
-            keeper.hidden.add("/app/key")
+
+            def hide_before_read(opcode: OpCode, _: object) -> Action:
+                """The server sends no events for an unreadable znode, so the ACL changes after the event."""
+                if opcode == OpCode.GET_DATA:
+                    server.on_request = serve
+                    server.set_acl("/app/key", UNREADABLE)
+                return Action.SERVE
+
+            serve, server.on_request = server.on_request, hide_before_read
             await client.set("/app/key", b"2")
             await anyio.sleep(1)
             assert (config.value, tree.unreadable, list(entries.refused)) == (b"1", ["/app/key"], ["key"])
@@ -53,14 +63,14 @@ async def test_caches_report_a_missing_permission_until_it_returns() -> None:
                 with pytest.raises(NoAuth):
                     await anext(lists)
 
-            keeper.hidden.clear()
+            server.set_acl("/app/key", OPEN_ACL_UNSAFE)
             await anyio.sleep(10)
             assert (config.value, tree.unreadable, entries["key"]) == (b"2", [], b"2")
 
 
 @on_both_backends
 async def test_invalid_data_is_reported() -> None:
-    async with client_of(Keeper()) as client:
+    async with client_of(InlineServer()) as client:
         await client.create("/app/key", b"{", make_parents=True)
         assert await ServiceRegistry(client, "/").refused("app") == {"key": b"{"}
         async with KeyValueMap(client, "/app", codec=JSON) as entries:

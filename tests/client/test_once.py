@@ -11,7 +11,7 @@ import trio
 import coord
 from coord.sim.timing.clock import MachineClock
 from coord_client import Client, ConnectionLost, LocalProtocolError, LockLost, MarshallingError, SessionExpired
-from tests.client.keeper import Keeper
+from tests.client.inline_server import InlineServer
 from tests.client.lost_answers import at_every_write
 from tests.client.opening import client_of
 from tests.client.ways import World, in_every_way
@@ -100,10 +100,10 @@ async def test_run_ends_when_its_lock_is_lost(world: World) -> None:
 
 
 @at_every_write
-async def test_job_runs_once_when_any_reply_is_lost(keeper: Keeper) -> None:
-    async with client_of(keeper) as first, client_of(keeper) as second:
+async def test_job_runs_once_when_any_reply_is_lost(server: InlineServer) -> None:
+    async with client_of(server) as first, client_of(server) as second:
         assert [await gets_run(client) for client in (first, second, first)] == [True, False, False]
-        assert keeper.children(f"{PATH}/lock") == []
+        assert server.children(f"{PATH}/lock") == []
 
 
 @pytest.mark.parametrize("spread", [1, 0.49 * INTERVAL])
@@ -194,7 +194,7 @@ async def test_runs_keep_their_distance_under_faults(seed: int, monkeypatch: pyt
 
 
 async def test_foreign_data_and_invalid_intervals_are_refused() -> None:
-    async with client_of(Keeper()) as client:
+    async with client_of(InlineServer()) as client:
         for interval in (0, -1, float("nan"), float("inf")):
             with pytest.raises(LocalProtocolError, match="the interval is from"):
                 await gets_run(client, interval)

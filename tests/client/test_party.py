@@ -7,7 +7,7 @@ from coord_client.recipes import Member, Party
 from coord_protocol.errors import BadArguments
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
-from tests.client.keeper import Keeper
+from tests.client.inline_server import InlineServer
 from tests.client.lost_answers import at_every_write
 from tests.client.opening import client_of, cut
 from tests.client.strangers import in_thread, kazoo_of
@@ -68,19 +68,19 @@ async def test_party_works_with_kazoo(world: World) -> None:
 
 
 @at_every_write
-async def test_member_exists_once_when_any_reply_is_lost(keeper: Keeper) -> None:
-    async with client_of(keeper, name="w") as client:
+async def test_member_exists_once_when_any_reply_is_lost(server: InlineServer) -> None:
+    async with client_of(server, name="w") as client:
         for shallow in (False, True):
             async with Party(client, PATH, shallow=shallow).join():
-                assert len(keeper.children(PATH)) == 1
+                assert len(server.children(PATH)) == 1
             await anyio.sleep(5.0)
-            assert keeper.children(PATH) == []
+            assert server.children(PATH) == []
 
 
 @on_both_backends
 async def test_member_joins_again_in_next_session() -> None:
     """The znode has the same name again. Watching clients see the member disappear and return; its body continues."""
-    keeper = Keeper()
+    server = InlineServer()
     seen: list[list[str]] = []
 
     async def watch() -> None:
@@ -88,85 +88,85 @@ async def test_member_joins_again_in_next_session() -> None:
             async for members in views:
                 seen.append(names(members))
 
-    async with client_of(keeper, name="a") as client, client_of(keeper, name="b") as other:
+    async with client_of(server, name="a") as client, client_of(server, name="b") as other:
         async with anyio.create_task_group() as tasks, Party(client, PATH).join() as member:
             tasks.start_soon(watch)
             await anyio.sleep(1.0)
             for _ in range(2):
-                keeper.expire(client.session_id)
+                server.expire(client.session_id)
                 await anyio.sleep(5.0)
                 assert await Party(client, PATH).members() == {member}
             tasks.cancel_scope.cancel()
-        assert keeper.children(PATH) == []
+        assert server.children(PATH) == []
 
     assert seen == [["a"], [], ["a"], [], ["a"]]
 
 
 @on_both_backends
 async def test_member_that_leaves_during_session_loss_does_not_return() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         async with Party(client, PATH).join():
-            keeper.is_reachable = False
-            keeper.expire(client.session_id)
+            server.is_reachable = False
+            server.expire(client.session_id)
             await anyio.sleep(1.0)
-        keeper.is_reachable = True
+        server.is_reachable = True
         await anyio.sleep(5.0)
 
-        assert keeper.children(PATH) == []
+        assert server.children(PATH) == []
 
 
 @on_both_backends
 async def test_member_that_leaves_while_disconnected_is_removed_after_reconnect() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         async with Party(client, PATH).join():
-            keeper.is_reachable = False
-            cut(keeper, client)
+            server.is_reachable = False
+            cut(server, client)
             await anyio.sleep(1.0)
-        assert len(keeper.children(PATH)) == 1
+        assert len(server.children(PATH)) == 1
 
-        keeper.is_reachable = True
+        server.is_reachable = True
         await anyio.sleep(5.0)
 
-        assert keeper.children(PATH) == []
+        assert server.children(PATH) == []
 
 
 @on_both_backends
 async def test_watch_members_continues_after_reconnect_and_session_expiry() -> None:
-    keeper = Keeper()
+    server = InlineServer()
     async with (
-        client_of(keeper, name="a") as client,
-        client_of(keeper, name="b") as other,
+        client_of(server, name="a") as client,
+        client_of(server, name="b") as other,
         Party(client, PATH).watch_members() as views,
     ):
         assert await anext(views) == frozenset()
-        cut(keeper, client)
+        cut(server, client)
         async with Party(other, PATH).join() as member:
             assert await anext(views) == {member}
-            keeper.expire(client.session_id)
+            server.expire(client.session_id)
         assert await anext(views) == frozenset()
 
 
 @on_both_backends
 async def test_watch_members_reads_each_member_once() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client, client_of(keeper, name="b") as other:
+    server = InlineServer()
+    async with client_of(server) as client, client_of(server, name="b") as other:
         party = Party(other, PATH)
         async with party.join(), party.join(), Party(client, PATH).watch_members() as views:
             await anext(views)
-            before = keeper.count(OpCode.GET_DATA)
+            before = server.count(OpCode.GET_DATA)
             async with party.join():
                 assert len(await anext(views)) == 3
 
             # One read by the new member, of its own znode, and one by the watching client.
-            assert keeper.count(OpCode.GET_DATA) - before == 2
+            assert server.count(OpCode.GET_DATA) - before == 2
 
 
 @on_both_backends
 async def test_shallow_party_refuses_name_invalid_in_path() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         with pytest.raises(BadArguments):
             await Party(client, PATH, name="a/b", shallow=True).join().__aenter__()
         async with Party(client, PATH, name="a/b").join() as member:

@@ -7,7 +7,7 @@ from coord_client.recipes import Queue
 from coord_protocol.errors import BadArguments, SessionExpired
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
-from tests.client.keeper import Action, Keeper
+from tests.client.inline_server import Action, InlineServer
 from tests.client.lost_answers import at_every_write
 from tests.client.opening import client_of, cut
 from tests.client.strangers import in_thread, kazoo_of
@@ -86,8 +86,8 @@ async def test_queue_works_with_kazoo(world: World) -> None:
 
 
 @at_every_write
-async def test_item_is_delivered_once_when_any_reply_is_lost(keeper: Keeper) -> None:
-    async with client_of(keeper) as client, client_of(keeper) as other:
+async def test_item_is_delivered_once_when_any_reply_is_lost(server: InlineServer) -> None:
+    async with client_of(server) as client, client_of(server) as other:
         for value in (b"1", b"2", b"3"):
             await Queue(client, PATH).put(value)
         got = [await Queue(each, PATH).get(timeout=0) for each in (client, other, client, other)]
@@ -96,7 +96,7 @@ async def test_item_is_delivered_once_when_any_reply_is_lost(keeper: Keeper) -> 
 
 
 @at_every_write
-async def test_item_is_delivered_once_when_taken_before_put_is_repeated(keeper: Keeper) -> None:
+async def test_item_is_delivered_once_when_taken_before_put_is_repeated(server: InlineServer) -> None:
     """The item is already taken when the producer reconnects. Without a receipt, a retry would add it twice."""
     got: list[bytes | None] = []
 
@@ -104,7 +104,7 @@ async def test_item_is_delivered_once_when_taken_before_put_is_repeated(keeper: 
         while True:
             got.append(await Queue(other, PATH).get())
 
-    async with client_of(keeper) as client, client_of(keeper) as other, anyio.create_task_group() as tasks:
+    async with client_of(server) as client, client_of(server) as other, anyio.create_task_group() as tasks:
         tasks.start_soon(consume)
         await Queue(client, PATH).put(b"1")
         await Queue(client, PATH).put(b"2")
@@ -116,7 +116,7 @@ async def test_item_is_delivered_once_when_taken_before_put_is_repeated(keeper: 
 
 @on_both_backends
 async def test_waiting_consumer_continues_after_reconnect_and_session_expiry() -> None:
-    keeper = Keeper()
+    server = InlineServer()
     got: list[bytes | None] = []
 
     async def consume() -> None:
@@ -124,17 +124,17 @@ async def test_waiting_consumer_continues_after_reconnect_and_session_expiry() -
             got.append(await Queue(client, PATH).get())
 
     async with (
-        client_of(keeper, name="a") as client,
-        client_of(keeper, name="b") as other,
+        client_of(server, name="a") as client,
+        client_of(server, name="b") as other,
         anyio.create_task_group() as tasks,
     ):
         tasks.start_soon(consume)
         await anyio.sleep(1.0)
-        cut(keeper, client)
+        cut(server, client)
         await Queue(other, PATH).put(b"1")
         await anyio.sleep(5.0)
         assert got == [b"1"]
-        keeper.expire(client.session_id)
+        server.expire(client.session_id)
         await Queue(other, PATH).put(b"2")
 
     assert got == [b"1", b"2"]
@@ -142,8 +142,8 @@ async def test_waiting_consumer_continues_after_reconnect_and_session_expiry() -
 
 @on_both_backends
 async def test_timeout_loses_no_item() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         started = anyio.current_time()
         assert await Queue(client, PATH).get(timeout=5.0) is None
         assert anyio.current_time() - started == pytest.approx(5.0)
@@ -154,18 +154,18 @@ async def test_timeout_loses_no_item() -> None:
 
 @on_both_backends
 async def test_put_has_unknown_outcome_when_session_expires_before_reply() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         await Queue(client, PATH).put(b"1")
 
         def expire(opcode: OpCode, _: object) -> Action:
             if opcode != OpCode.MULTI:
                 return Action.SERVE
-            keeper.on_request = lambda opcode, record: Action.SERVE
-            keeper.sessions[client.session_id].password = b"another"  # so that the client cannot resume the session
+            server.on_request = lambda opcode, record: Action.SERVE
+            server.unresumable.add(client.session_id)
             return Action.CUT_AFTER
 
-        keeper.on_request = expire
+        server.on_request = expire
         with pytest.raises(SessionExpired) as unknown:
             await Queue(client, PATH).put(b"2")
 

@@ -12,7 +12,7 @@ from coord_client.recipes.queueing import Layout
 from coord_protocol.errors import ConnectionLost, LockLost, LockTimeout, SessionExpired
 from coord_protocol.requests import OpCode
 from tests.client.backends import backend_of, on_both_backends
-from tests.client.keeper import Keeper
+from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of
 from tests.client.trouble import trouble
 from tests.tiers import seeds
@@ -58,8 +58,8 @@ def test_lock_is_granted_in_queue_order(come: str, expected: str) -> None:
 
     @on_both_backends
     async def story() -> None:
-        keeper = Keeper()
-        async with client_of(keeper) as client:
+        server = InlineServer()
+        async with client_of(server) as client:
             scene = Scene(client)
             await scene.come(*come.split())
         assert phases(scene.log) == phases(expected.split())
@@ -81,8 +81,8 @@ def phases(log: list[str]) -> list[set[str]]:
 @on_both_backends
 async def test_writer_waits_for_all_readers() -> None:
     """The writer watches the last reader before it, which may release first."""
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         first, second = ReadWriteLock(client, PATH), ReadWriteLock(client, PATH)
         async with first.read():
             async with second.read():
@@ -98,23 +98,23 @@ async def test_writer_waits_for_all_readers() -> None:
 @on_both_backends
 async def test_each_reader_reads_the_queue_once_after_the_writer() -> None:
     """Readers wait only for the writer, not for each other."""
-    keeper = Keeper()
-    async with client_of(keeper) as client, anyio.create_task_group() as tasks:
+    server = InlineServer()
+    async with client_of(server) as client, anyio.create_task_group() as tasks:
         scene = Scene(client)
         async with ReadWriteLock(client, PATH).write():
             tasks.start_soon(scene.come, "r1", "r2", "r3")
             await anyio.sleep(0.5)
-            keeper.seen.clear()
+            server.seen.clear()
         await anyio.sleep(0.5)
 
         assert sorted(scene.log) == ["+r1", "+r2", "+r3"]
-        assert [opcode for opcode, _ in keeper.seen] == [OpCode.DELETE, *3 * [OpCode.GET_CHILDREN2]]
+        assert [opcode for opcode, _ in server.seen] == [OpCode.DELETE, *3 * [OpCode.GET_CHILDREN2]]
 
 
 @on_both_backends
 async def test_contenders_shows_readers_and_waiting_writers() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client, anyio.create_task_group() as tasks:
+    server = InlineServer()
+    async with client_of(server) as client, anyio.create_task_group() as tasks:
         files = ReadWriteLock(client, PATH)
         assert await files.holders() == []
         tasks.start_soon(Scene(client).come, "r1", "r2", "w1", "r3")
@@ -144,8 +144,8 @@ async def test_contenders_shows_readers_and_waiting_writers() -> None:
 def test_layouts_are_those_of_kazoo_and_curator(layout: Layout, reader: str, writer: str) -> None:
     @on_both_backends
     async def story() -> None:
-        keeper = Keeper()
-        async with client_of(keeper) as client, anyio.create_task_group() as tasks:
+        server = InlineServer()
+        async with client_of(server) as client, anyio.create_task_group() as tasks:
 
             async def write() -> None:
                 async with ReadWriteLock(client, PATH, layout=layout).write():
@@ -154,7 +154,7 @@ def test_layouts_are_those_of_kazoo_and_curator(layout: Layout, reader: str, wri
             async with ReadWriteLock(client, PATH, layout=layout).read():
                 tasks.start_soon(write)
                 await anyio.sleep(0.5)
-                assert re.fullmatch(f"{reader} {writer}", " ".join(keeper.children(PATH)))
+                assert re.fullmatch(f"{reader} {writer}", " ".join(server.children(PATH)))
 
     for backend in ("trio", "asyncio"):
         story(backend)
@@ -167,12 +167,12 @@ def test_writer_never_overlaps_with_another_holder(seed: int) -> None:
     @on_both_backends
     async def story() -> None:
         rng = random.Random(seed)
-        keeper = Keeper()
+        server = InlineServer()
         inside: list[str] = []
         counts = {"read": 0, "write": 0, "shared": 0}
 
         async def worker(name: str) -> None:
-            async with client_of(keeper, name=name, timeout=6.0, retry_timeout=3.0) as client:
+            async with client_of(server, name=name, timeout=6.0, retry_timeout=3.0) as client:
                 files = ReadWriteLock(client, PATH, timeout=8.0)
                 while True:
                     kind = rng.choice(["read", "read", "write"])
@@ -189,10 +189,10 @@ def test_writer_never_overlaps_with_another_holder(seed: int) -> None:
                     except (LockLost, LockTimeout, SessionExpired, ConnectionLost):
                         await anyio.sleep(rng.random())
 
-        async with keeper.expiring_in_time(), anyio.create_task_group() as tasks:
+        async with server.expiring_in_time(), anyio.create_task_group() as tasks:
             for name in "abcd":
                 tasks.start_soon(worker, name)
-            await trouble(keeper, rng)
+            await trouble(server, rng)
             before = counts["write"]
             await anyio.sleep(60)
             assert counts["write"] > before + 3, "the lock is stuck: a client left an orphaned znode"

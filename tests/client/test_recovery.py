@@ -8,7 +8,7 @@ from coord_client import recipes
 from coord_protocol.errors import LockTimeout
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
-from tests.client.keeper import Action, Keeper
+from tests.client.inline_server import Action, InlineServer
 from tests.client.lost_answers import AtWrite, at_every_write
 from tests.client.opening import client_of
 from tests.client.test_default_acl import USES
@@ -16,38 +16,38 @@ from tests.client.test_default_acl import USES
 SCOPES = ("DoubleBarrier", "Election", "Lock", "Party", "ReadWriteLock", "Semaphore", "ServiceRegistry")
 
 
-def fail_at(keeper: Keeper, fatal: OpCode, action: Action) -> None:
+def fail_at(server: InlineServer, fatal: OpCode, action: Action) -> None:
     """Break the connection at the next request of this kind, and accept no new one."""
 
     def script(opcode: OpCode, _: object) -> Action:
         if opcode != fatal:
             return Action.SERVE
-        keeper.on_request = lambda *_: Action.SERVE
-        keeper.is_reachable = False
+        server.on_request = lambda *_: Action.SERVE
+        server.is_reachable = False
         return action
 
-    keeper.on_request = script
+    server.on_request = script
 
 
 @on_both_backends
 async def test_member_joins_again_after_an_interrupted_session_start() -> None:
     for action in (Action.CUT_BEFORE, Action.CUT_AFTER):
-        keeper = Keeper()
-        async with client_of(keeper, retry_timeout=1) as client:
+        server = InlineServer()
+        async with client_of(server, retry_timeout=1) as client:
             async with recipes.Party(client, "/party").join():
-                fail_at(keeper, OpCode.CREATE2, action)
-                keeper.expire(client.session_id)
+                fail_at(server, OpCode.CREATE2, action)
+                server.expire(client.session_id)
                 await anyio.sleep(3)
-                keeper.is_reachable = True
+                server.is_reachable = True
                 await anyio.sleep(5)
-                assert len(keeper.children("/party")) == 1
-            assert keeper.children("/party") == []
+                assert len(server.children("/party")) == 1
+            assert server.children("/party") == []
 
 
 @on_both_backends
 async def test_waits_continue_after_expiry_and_a_long_outage() -> None:
-    keeper = Keeper()
-    async with client_of(keeper, retry_timeout=1) as client, client_of(keeper) as other:
+    server = InlineServer()
+    async with client_of(server, retry_timeout=1) as client, client_of(server) as other:
 
         async def watch_leader() -> None:
             async with client.election("/leader").watch_leader() as leaders:
@@ -72,10 +72,10 @@ async def test_waits_continue_after_expiry_and_a_long_outage() -> None:
                 for wait in (watch_leader, watch_members, take, meet, barrier.wait, queue.get):
                     tasks.start_soon(wait)
                 await anyio.sleep(1)
-                fail_at(keeper, OpCode.EXISTS, Action.CUT_BEFORE)
-                keeper.expire(client.session_id)
+                fail_at(server, OpCode.EXISTS, Action.CUT_BEFORE)
+                server.expire(client.session_id)
                 await anyio.sleep(8)
-                keeper.is_reachable = True
+                server.is_reachable = True
                 await meet()
                 await barrier.remove()
                 await queue.put(b"")
@@ -86,14 +86,14 @@ async def test_waits_continue_after_expiry_and_a_long_outage() -> None:
 
 @on_both_backends
 async def test_repeated_delete_spares_the_next_holder_of_an_item() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client, client_of(keeper) as other:
+    server = InlineServer()
+    async with client_of(server) as client, client_of(server) as other:
         await recipes.LockingQueue(client, "/jobs").put(b"")
         async with recipes.LockingQueue(client, "/jobs").take() as item:
-            fail_at(keeper, OpCode.DELETE, Action.CUT_AFTER)
+            fail_at(server, OpCode.DELETE, Action.CUT_AFTER)
             item.give_back()
         async with recipes.LockingQueue(other, "/jobs").take():
-            keeper.is_reachable = True
+            server.is_reachable = True
             await anyio.sleep(5)
 
 
@@ -101,21 +101,21 @@ async def test_repeated_delete_spares_the_next_holder_of_an_item() -> None:
 async def test_recipes_leave_nothing_wherever_they_are_cancelled() -> None:
     for name in SCOPES:
         for position in range(10):
-            keeper = Keeper()
-            keeper.on_request = AtWrite(Action.HOLD, position)
-            async with client_of(keeper) as client:
+            server = InlineServer()
+            server.on_request = AtWrite(Action.HOLD, position)
+            async with client_of(server) as client:
                 with anyio.move_on_after(1):
                     async with USES[name](recipes, client, "/a/b"):
                         await anyio.sleep_forever()
-                keeper.links[0].release()
+                server.links[0].release()
                 await anyio.sleep(10)
-                keeper.prune()
-                assert list(keeper.znodes) == ["/"], (name, position)
+                await server.prune()
+                assert list(server.znodes) == ["/"], (name, position)
 
 
 @at_every_write
-async def test_only_data_and_chroot_remain_after_the_session(keeper: Keeper) -> None:
-    async with client_of(keeper, hosts="a/app") as client:
+async def test_only_data_and_chroot_remain_after_the_session(server: InlineServer) -> None:
+    async with client_of(server, hosts="a/app") as client:
         await recipes.Barrier(client, "/a/barrier").create()
         await recipes.Barrier(client, "/a/barrier").remove()
         await recipes.Counter(client, "/count").add(1)
@@ -123,18 +123,18 @@ async def test_only_data_and_chroot_remain_after_the_session(keeper: Keeper) -> 
         with suppress(LockTimeout):
             await recipes.LockingQueue(client, "/jobs").take(timeout=1).__aenter__()
         await anyio.sleep(1)
-    keeper.prune()
-    assert list(keeper.znodes) == ["/", "/app", "/app/count"]
+    await server.prune()
+    assert list(server.znodes) == ["/", "/app", "/app/count"]
 
 
 @on_both_backends
 async def test_tokens_increase_after_the_path_was_deleted() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         lock = client.lock("/lock")
         async with lock as first:
             pass
-        keeper.prune()
+        await server.prune()
         assert await client.exists("/lock") is None
         async with lock as second:
             assert second.token > first.token

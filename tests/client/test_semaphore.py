@@ -17,7 +17,7 @@ from coord_protocol.errors import (
 )
 from coord_protocol.requests import OpCode
 from tests.client.backends import backend_of, on_both_backends
-from tests.client.keeper import Action, Keeper, Once
+from tests.client.inline_server import Action, InlineServer, Once
 from tests.client.opening import client_of
 from tests.client.trouble import trouble
 from tests.tiers import seeds
@@ -35,9 +35,9 @@ async def hold(client: Client, name: str, log: list[str], seconds: float = 1.0) 
 
 @on_both_backends
 async def test_number_of_holders_is_limited_and_others_wait() -> None:
-    keeper = Keeper()
+    server = InlineServer()
     log: list[str] = []
-    async with client_of(keeper) as client, anyio.create_task_group() as tasks:
+    async with client_of(server) as client, anyio.create_task_group() as tasks:
         for name in "abcd":
             tasks.start_soon(hold, client, name, log)
             await anyio.sleep(0.1)
@@ -51,16 +51,16 @@ async def test_number_of_holders_is_limited_and_others_wait() -> None:
 @on_both_backends
 async def test_new_client_does_not_overtake_waiting_one() -> None:
     """A permit is free, but the first client of the queue has not been notified yet. A new client waits behind it."""
-    keeper = Keeper()
+    server = InlineServer()
     log: list[str] = []
-    async with client_of(keeper) as a, client_of(keeper, name="b") as b, anyio.create_task_group() as tasks:
+    async with client_of(server) as a, client_of(server, name="b") as b, anyio.create_task_group() as tasks:
         async with Semaphore(a, PATH, 2), Semaphore(a, PATH, 2):
             tasks.start_soon(hold, b, "b", log)
             await anyio.sleep(0.5)
-            keeper.cut_off.add("b")
+            server.cut_off.add("b")
         with pytest.raises(LockTimeout):
             await Semaphore(a, PATH, 2, timeout=0).__aenter__()
-        keeper.heal()
+        server.heal()
 
     assert log == ["+b", "-b"]
 
@@ -68,29 +68,29 @@ async def test_new_client_does_not_overtake_waiting_one() -> None:
 @on_both_backends
 async def test_layout_is_that_of_kazoo() -> None:
     """One child (32 hex digits) per permit in use, with the holder's name. The path stores the number of permits."""
-    keeper = Keeper()
-    async with client_of(keeper, name="worker 7") as client, Semaphore(client, PATH, 3) as permit:
-        (name,) = keeper.children(PATH)
+    server = InlineServer()
+    async with client_of(server, name="worker 7") as client, Semaphore(client, PATH, 3) as permit:
+        (name,) = server.children(PATH)
         assert permit.znode == f"{PATH}/{name}"
         assert len(name) == 32
         assert int(name, 16)
-        assert keeper.znodes[permit.znode].data == b"worker 7"
-        assert keeper.znodes[PATH].data == b"3"
-        assert keeper.children(QUEUE) == [], "who has a permit does not wait for one"
+        assert server.znodes[permit.znode].data == b"worker 7"
+        assert server.znodes[PATH].data == b"3"
+        assert server.children(QUEUE) == [], "who has a permit does not wait for one"
 
 
 @on_both_backends
 async def test_only_first_of_queue_watches_permits() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client, anyio.create_task_group() as tasks:
+    server = InlineServer()
+    async with client_of(server) as client, anyio.create_task_group() as tasks:
         async with Semaphore(client, PATH, 1):
             for _ in range(10):
                 tasks.start_soon(once, client)
             await anyio.sleep(0.5)
-            keeper.seen.clear()
+            server.seen.clear()
         await anyio.sleep(0.5)
 
-        seen = [opcode for opcode, _ in keeper.seen]
+        seen = [opcode for opcode, _ in server.seen]
         assert seen.count(OpCode.MULTI) == 1
         assert seen.count(OpCode.GET_CHILDREN2) == 3, "the first looks for a permit; the next for its turn and for one"
         tasks.cancel_scope.cancel()
@@ -106,12 +106,12 @@ async def once(client: Client) -> None:
 
 @on_both_backends
 async def test_different_number_of_permits_is_refused() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         async with Semaphore(client, PATH, 3):
             with pytest.raises(PermitsDiffer, match="it has 3 permits, not 4"):
                 await Semaphore(client, PATH, 4).__aenter__()
-        assert keeper.children(PATH) == keeper.children(QUEUE) == []
+        assert server.children(PATH) == server.children(QUEUE) == []
 
         await client.delete(PATH)
         async with Semaphore(client, PATH, 4):
@@ -124,11 +124,11 @@ def test_znode_without_a_number_is_accepted(data: bytes, after: bytes) -> None:
 
     @on_both_backends
     async def story() -> None:
-        keeper = Keeper()
-        async with client_of(keeper) as client:
+        server = InlineServer()
+        async with client_of(server) as client:
             await client.create(PATH, data)
             async with Semaphore(client, PATH, 3):
-                assert keeper.znodes[PATH].data == after
+                assert server.znodes[PATH].data == after
 
     for backend in ("trio", "asyncio"):
         story(backend)
@@ -139,13 +139,13 @@ def test_znode_without_a_number_is_accepted(data: bytes, after: bytes) -> None:
 def test_lost_reply_to_writing_the_number_is_harmless(opcode: OpCode, action: Action) -> None:
     @on_both_backends
     async def story() -> None:
-        keeper = Keeper()
-        async with client_of(keeper) as client:
+        server = InlineServer()
+        async with client_of(server) as client:
             if opcode == OpCode.SET_DATA:
                 await client.create(PATH)
-            keeper.on_request = Once(action, opcode)
+            server.on_request = Once(action, opcode)
             async with Semaphore(client, PATH, 3):
-                assert keeper.znodes[PATH].data == b"3"
+                assert server.znodes[PATH].data == b"3"
 
     for backend in ("trio", "asyncio"):
         story(backend)
@@ -154,7 +154,7 @@ def test_lost_reply_to_writing_the_number_is_harmless(opcode: OpCode, action: Ac
 def test_semaphore_needs_at_least_one_permit() -> None:
     @on_both_backends
     async def story() -> None:
-        async with client_of(Keeper()) as client:
+        async with client_of(InlineServer()) as client:
             with pytest.raises(LocalProtocolError, match="0 permits"):
                 Semaphore(client, PATH, 0)
 
@@ -167,41 +167,41 @@ def test_semaphore_needs_at_least_one_permit() -> None:
 @on_both_backends
 async def test_client_that_lost_its_place_gets_no_permit() -> None:
     """The client saw a free permit and was delayed. Another client is first when its transaction arrives."""
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         await client.ensure_path(QUEUE)
         await client.ensure_path(PATH)
 
         def remove_place(opcode: OpCode, _: object) -> Action:
             if opcode == OpCode.MULTI:
-                keeper.on_request = lambda *_: Action.SERVE
-                (place,) = keeper.children(QUEUE)
-                keeper.remove(f"{QUEUE}/{place}")
+                server.on_request = lambda *_: Action.SERVE
+                (place,) = server.children(QUEUE)
+                server.remove(f"{QUEUE}/{place}")
             return Action.SERVE
 
-        keeper.on_request = remove_place
+        server.on_request = remove_place
         async with Semaphore(client, PATH, 1):
-            assert keeper.count(OpCode.MULTI) == 2
-            assert len(keeper.children(PATH)) == 1
-            assert keeper.children(QUEUE) == []
+            assert server.count(OpCode.MULTI) == 2
+            assert len(server.children(PATH)) == 1
+            assert server.children(QUEUE) == []
 
 
 @on_both_backends
 async def test_deleted_first_of_queue_joins_again() -> None:
-    keeper = Keeper()
+    server = InlineServer()
     log: list[str] = []
     async with (
-        client_of(keeper) as client,
+        client_of(server) as client,
         anyio.create_task_group() as tasks,
         Semaphore(client, PATH, 2),
         Semaphore(client, PATH, 2),
     ):
         tasks.start_soon(hold, client, "a", log)
         await anyio.sleep(0.5)
-        (place,) = keeper.children(QUEUE)
+        (place,) = server.children(QUEUE)
         await client.delete(f"{QUEUE}/{place}")
         await anyio.sleep(0.5)
-        assert len(keeper.children(QUEUE)) == 1
+        assert len(server.children(QUEUE)) == 1
         assert log == []
 
     assert log == ["+a", "-a"]
@@ -210,9 +210,9 @@ async def test_deleted_first_of_queue_joins_again() -> None:
 @on_both_backends
 async def test_waiting_client_handles_deletion_of_the_path() -> None:
     """All permits are free then, and their number is stored again."""
-    keeper = Keeper()
+    server = InlineServer()
     log: list[str] = []
-    async with client_of(keeper) as client, anyio.create_task_group() as tasks:
+    async with client_of(server) as client, anyio.create_task_group() as tasks:
         await client.create(PATH, b"2")
         for stranger in ("x", "y"):
             await client.create(f"{PATH}/{stranger}")
@@ -222,7 +222,7 @@ async def test_waiting_client_handles_deletion_of_the_path() -> None:
         await client.transaction().delete(f"{PATH}/x").delete(f"{PATH}/y").delete(PATH).commit()
 
     assert log == ["+a", "-a"]
-    assert keeper.znodes[PATH].data == b"2"
+    assert server.znodes[PATH].data == b"2"
 
 
 @pytest.mark.parametrize("seed", seeds(range(6), default=2))
@@ -232,12 +232,12 @@ def test_holders_never_exceed_permits_under_faults(seed: int) -> None:
     @on_both_backends
     async def story() -> None:
         rng = random.Random(seed)
-        keeper = Keeper()
+        server = InlineServer()
         inside: list[str] = []
         at_once: list[int] = []
 
         async def worker(name: str) -> None:
-            async with client_of(keeper, name=name, timeout=6.0, retry_timeout=3.0) as client:
+            async with client_of(server, name=name, timeout=6.0, retry_timeout=3.0) as client:
                 while True:
                     try:
                         async with Semaphore(client, PATH, 2, timeout=rng.choice([None, 2.0, 8.0])):
@@ -250,10 +250,10 @@ def test_holders_never_exceed_permits_under_faults(seed: int) -> None:
                     except (LockLost, LockTimeout, SessionExpired, ConnectionLost):
                         await anyio.sleep(rng.random())
 
-        async with keeper.expiring_in_time(), anyio.create_task_group() as tasks:
+        async with server.expiring_in_time(), anyio.create_task_group() as tasks:
             for name in "abcd":
                 tasks.start_soon(worker, name)
-            await trouble(keeper, rng)
+            await trouble(server, rng)
             before = len(at_once)
             await anyio.sleep(30)
             assert len(at_once) > before + 6, "the semaphore is stuck: a client left an orphaned znode"

@@ -1,9 +1,10 @@
-"""Tests of a session when connections are lost and restored, with a scripted server and virtual time."""
+"""Tests of a session when connections are lost and restored, with scripted faults and virtual time."""
 
 import anyio
 import anyio.lowlevel
 import pytest
 
+from coord.tree.leases import grace_ms
 from coord_client import SessionState, connect
 from coord_client.validity import ValidityScope
 from coord_protocol.address import Address
@@ -17,61 +18,61 @@ from coord_protocol.errors import (
 )
 from coord_protocol.requests import OpCode, SetWatches2
 from tests.client.backends import on_both_backends
-from tests.client.keeper import Action, Keeper, Once
+from tests.client.inline_server import Action, InlineServer, Once
 from tests.client.opening import calm, client_of
 
 
 @on_both_backends
 async def test_client_uses_first_server_that_accepts_it() -> None:
-    keeper = Keeper()
+    server = InlineServer()
     refusals = iter([False, True])
 
     async def dial(address: Address) -> object:
-        keeper.is_reachable = next(refusals)
-        return await keeper.dial(address)
+        server.is_reachable = next(refusals)
+        return await server.dial(address)
 
     async with connect("a,b", dial=dial, host_provider=calm(Address("a", 1), Address("b", 2))) as client:  # type: ignore[arg-type]
         assert client.state is SessionState.CONNECTED
-        assert client.session_id in keeper.sessions
+        assert client.session_id in server.sessions
 
-    assert [address.host for address in keeper.dialled] == ["a", "b"]
+    assert [address.host for address in server.dialled] == ["a", "b"]
 
 
 @on_both_backends
 async def test_connect_without_server_fails_and_lists_the_attempts() -> None:
-    keeper = Keeper()
-    keeper.is_reachable = False
+    server = InlineServer()
+    server.is_reachable = False
     started = anyio.current_time()
 
     with pytest.raises(OperationTimeout, match="b:2 refuses"):
         async with connect(
-            "a:1,b:2", connect_timeout=7.0, dial=keeper.dial, host_provider=calm(Address("a", 1), Address("b", 2))
+            "a:1,b:2", connect_timeout=7.0, dial=server.dial, host_provider=calm(Address("a", 1), Address("b", 2))
         ):
             pass
 
     assert anyio.current_time() - started == pytest.approx(7.0)
-    assert len(keeper.dialled) < 30
+    assert len(server.dialled) < 30
 
 
 @on_both_backends
 async def test_client_leaves_unresponsive_server_for_the_next() -> None:
-    keeper = Keeper()
-    keeper.is_silent = True
+    server = InlineServer()
+    server.is_silent = True
 
     with pytest.raises(OperationTimeout, match="no answer in"):
-        async with client_of(keeper, timeout=6.0):
+        async with client_of(server, timeout=6.0):
             pass
 
-    assert {address.host for address in keeper.dialled} == {"a", "b"}
+    assert {address.host for address in server.dialled} == {"a", "b"}
 
 
 @on_both_backends
 async def test_read_is_repeated_after_connection_loss() -> None:
-    keeper = Keeper()
-    keeper.on_request = Once(Action.CUT_AFTER, OpCode.GET_DATA)
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    server.on_request = Once(Action.CUT_AFTER, OpCode.GET_DATA)
+    async with client_of(server) as client:
         assert (await client.get("/")).data == b""
-        assert keeper.count(OpCode.GET_DATA) == 2
+        assert server.count(OpCode.GET_DATA) == 2
 
 
 @pytest.mark.parametrize("action", [Action.CUT_BEFORE, Action.CUT_AFTER])
@@ -79,15 +80,15 @@ def test_write_is_not_repeated_after_connection_loss(action: Action) -> None:
     """The write may have been applied, so the caller must decide whether to repeat it."""
 
     async def story() -> None:
-        keeper = Keeper()
-        keeper.on_request = Once(action, OpCode.CREATE2)
-        async with client_of(keeper) as client:
+        server = InlineServer()
+        server.on_request = Once(action, OpCode.CREATE2)
+        async with client_of(server) as client:
             with pytest.raises(ConnectionLost) as lost:
                 await client.create("/a")
 
             assert not lost.value.definite
             assert (await client.exists("/a") is not None) == (action is Action.CUT_AFTER)
-            assert keeper.count(OpCode.CREATE2) == 1
+            assert server.count(OpCode.CREATE2) == 1
 
     for backend in ("trio", "asyncio"):
         anyio.run(story, backend=backend)
@@ -95,28 +96,28 @@ def test_write_is_not_repeated_after_connection_loss(action: Action) -> None:
 
 @on_both_backends
 async def test_unsent_write_waits_for_next_connection() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
-        keeper.is_reachable = False
-        keeper.cut_all()
+    server = InlineServer()
+    async with client_of(server) as client:
+        server.is_reachable = False
+        server.cut_all()
         await anyio.sleep(1.0)
         assert client.state is SessionState.SUSPENDED
 
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(client.create, "/a")
             await anyio.sleep(1.0)
-            keeper.is_reachable = True
+            server.is_reachable = True
 
-        assert "/a" in keeper.znodes
-        assert keeper.count(OpCode.CREATE2) == 1
+        assert "/a" in server.znodes
+        assert server.count(OpCode.CREATE2) == 1
 
 
 @on_both_backends
 async def test_request_waits_for_connection_up_to_retry_timeout() -> None:
-    keeper = Keeper()
-    async with client_of(keeper, retry_timeout=3.0) as client:
-        keeper.is_reachable = False
-        keeper.cut_all()
+    server = InlineServer()
+    async with client_of(server, retry_timeout=3.0) as client:
+        server.is_reachable = False
+        server.cut_all()
         await anyio.sleep(1.0)
         started = anyio.current_time()
 
@@ -130,23 +131,23 @@ async def test_request_waits_for_connection_up_to_retry_timeout() -> None:
 @on_both_backends
 async def test_read_that_breaks_every_connection_fails() -> None:
     """Its reply may be too large, for example. It must not be repeated forever."""
-    keeper = Keeper()
-    keeper.on_request = lambda opcode, _: Action.CUT_BEFORE if opcode == OpCode.GET_DATA else Action.SERVE
-    async with client_of(keeper, retry_timeout=3.0) as client:
+    server = InlineServer()
+    server.on_request = lambda opcode, _: Action.CUT_BEFORE if opcode == OpCode.GET_DATA else Action.SERVE
+    async with client_of(server, retry_timeout=3.0) as client:
         with pytest.raises(ConnectionLost):
             await client.get("/")
 
-        assert keeper.count(OpCode.GET_DATA) < 40
+        assert server.count(OpCode.GET_DATA) < 40
 
 
 @on_both_backends
 async def test_client_resumes_its_session() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         session_id = client.session_id
         await client.create("/mine", ephemeral=True)
         with client.states() as states:
-            keeper.cut_all()
+            server.cut_all()
             await client.sync()
 
             assert [await anext(states) for _ in range(3)] == [
@@ -156,28 +157,28 @@ async def test_client_resumes_its_session() -> None:
             ]
 
         assert client.session_id == session_id
-        assert "/mine" in keeper.znodes
-    assert "/mine" not in keeper.znodes
+        assert "/mine" in server.znodes
+    assert "/mine" not in server.znodes
 
 
 @on_both_backends
 async def test_expired_session_is_reported_and_replaced() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         before = client.session_id
         await client.create("/mine", ephemeral=True)
         _, change = await client.get_and_watch("/mine")
         with client.states() as states:
-            keeper.is_reachable = False
-            keeper.cut_all()
-            keeper.expire(before)
+            server.is_reachable = False
+            server.cut_all()
+            server.expire(before)
             await anyio.sleep(0.5)
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(expect_expiry, client.get, "/")
                 tasks.start_soon(expect_expiry, client.create, "/b")
                 tasks.start_soon(expect_expiry, change.wait)
                 await anyio.sleep(0.5)
-                keeper.is_reachable = True
+                server.is_reachable = True
 
             assert [await anext(states) for _ in range(4)] == [
                 SessionState.CONNECTED,
@@ -188,7 +189,7 @@ async def test_expired_session_is_reported_and_replaced() -> None:
 
         assert client.session_id not in (0, before)
         assert await client.exists("/mine") is None
-        assert "/b" not in keeper.znodes
+        assert "/b" not in server.znodes
 
 
 async def expect_expiry(operation, *arguments) -> None:  # type: ignore[no-untyped-def]
@@ -198,8 +199,8 @@ async def expect_expiry(operation, *arguments) -> None:  # type: ignore[no-untyp
 
 @on_both_backends
 async def test_validity_scope_of_older_session_ends_at_once() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         validity = ValidityScope(client.session_deadline)
         with client.session.lifetime.guarding(validity, client.session_id):
             assert validity.lost is None
@@ -210,86 +211,87 @@ async def test_validity_scope_of_older_session_ends_at_once() -> None:
 @on_both_backends
 async def test_new_session_starts_without_old_zxid() -> None:
     """A server that was restored from a backup would refuse the old zxid forever (python-zk/kazoo#42)."""
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         before = client.session_id
         await client.create("/a")
-        keeper.expire(before)
+        seen = server.zxid
+        server.expire(before)
         await anyio.sleep(1.0)
 
         await client.sync()
-        handshakes = [(each.session_id, each.last_zxid_seen) for each in keeper.handshakes]
-        assert handshakes == [(0, 0), (before, 2), (0, 0)]
+        handshakes = [(each.session_id, each.last_zxid_seen) for each in server.handshakes]
+        assert handshakes == [(0, 0), (before, seen), (0, 0)]
 
 
 @on_both_backends
 async def test_credentials_and_name_are_sent_first_on_each_connection() -> None:
-    keeper = Keeper()
+    server = InlineServer()
     async with connect(
         "a",
         name="worker 7",
         auth=[("digest", "bob:pw")],
-        dial=keeper.dial,
+        dial=server.dial,
         host_provider=calm(Address("a", 1)),
     ) as client:
         await client.add_auth("digest", b"eve:pw")
         _, change = await client.exists_and_watch("/a")
-        keeper.seen.clear()
-        keeper.cut_all()
+        server.seen.clear()
+        server.cut_all()
         await client.sync()
 
-        assert [opcode for opcode, _ in keeper.seen] == [
+        assert [opcode for opcode, _ in server.seen] == [
             OpCode.AUTH,
             OpCode.AUTH,
             OpCode.SET_WATCHES2,
             OpCode.NAME_SESSION,
             OpCode.SYNC,
         ]
-        assert [session.name for session in keeper.sessions.values()] == ["worker 7"]
+        assert [session.name for session in server.sessions.values()] == ["worker 7"]
         change.cancel()
 
 
 @on_both_backends
 async def test_refused_credentials_close_the_client() -> None:
-    keeper = Keeper()
+    server = InlineServer()
 
     with pytest.raises(AuthFailed, match="nonsense"):
-        async with connect("a", auth=[("nonsense", "x")], dial=keeper.dial, host_provider=calm(Address("a", 1))):
+        async with connect("a", auth=[("nonsense", "x")], dial=server.dial, host_provider=calm(Address("a", 1))):
             raise AssertionError("connected without its credentials")
 
 
 @on_both_backends
 async def test_added_credentials_are_kept_only_if_accepted() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         with pytest.raises(AuthFailed):
             await client.add_auth("nonsense", "x")
-        keeper.seen.clear()
+        server.seen.clear()
 
         await client.sync()
 
-        assert keeper.count(OpCode.AUTH) == 0
+        assert server.count(OpCode.AUTH) == 0
 
 
 @on_both_backends
 async def test_client_name_is_not_sent_to_zookeeper() -> None:
     """ZooKeeper would close the connection because of the unknown opcode."""
-    keeper = Keeper(extensions=False)
-    async with client_of(keeper, name="worker 7") as client:
+    server = InlineServer(extensions=False)
+    async with client_of(server, name="worker 7") as client:
         await client.sync()
 
-        assert keeper.count(OpCode.NAME_SESSION) == 0
+        assert server.count(OpCode.NAME_SESSION) == 0
 
 
 @on_both_backends
 async def test_pings_keep_idle_session_alive() -> None:
-    keeper = Keeper()
-    async with keeper.expiring_in_time(), client_of(keeper, timeout=9.0) as client:
+    server = InlineServer()
+    async with server.expiring_in_time(), client_of(server, timeout=9.0) as client:
         session_id = client.session_id
         await anyio.sleep(600)
 
         assert client.session_id == session_id
-        assert 190 < keeper.count(OpCode.PING) < 210
+        assert 190 < server.count(OpCode.PING) < 210
         assert client.session_deadline - anyio.current_time() > 9.0 * (1 - 0.05) - 3.1
 
 
@@ -297,23 +299,25 @@ async def test_pings_keep_idle_session_alive() -> None:
 async def test_session_deadline_is_before_session_expiry() -> None:
     """Whenever the server stops replying, the client's deadline is before the earliest possible expiry."""
     for silent_after in (0.0, 0.9, 2.99, 3.01, 5.7, 8.9):
-        keeper = Keeper()
-        async with client_of(keeper, timeout=9.0) as client:
+        server = InlineServer()
+        async with server.expiring_in_time(), client_of(server, timeout=9.0) as client:
             await anyio.sleep(silent_after)
-            keeper.is_silent = True
-            session = keeper.sessions[client.session_id]
-            await anyio.sleep(20)
+            server.is_silent = True
+            while client.session_id in server.sessions:
+                alive_at = anyio.current_time()
+                await anyio.sleep(0.05)
+            await anyio.sleep(10)
 
             assert client.state is SessionState.SUSPENDED
-            assert client.session_deadline < session.heard_at + session.timeout
-            keeper.heal()
+            assert client.session_deadline < alive_at - grace_ms(9000) / 1000, "the client must not need the grace"
+            server.heal()
 
 
 @on_both_backends
 async def test_read_replies_do_not_extend_session_deadline() -> None:
     """A follower that lost its leader may still reply to reads, while the leader expires the session."""
-    keeper = Keeper()
-    async with client_of(keeper, timeout=9.0) as client:
+    server = InlineServer()
+    async with client_of(server, timeout=9.0) as client:
         deadline = client.session_deadline
         for _ in range(20):
             await anyio.sleep(0.1)
@@ -324,65 +328,65 @@ async def test_read_replies_do_not_extend_session_deadline() -> None:
 
 @on_both_backends
 async def test_silence_suspends_session_before_it_can_expire() -> None:
-    keeper = Keeper()
-    async with client_of(keeper, timeout=9.0) as client:
+    server = InlineServer()
+    async with client_of(server, timeout=9.0) as client:
         with client.states() as states:
             await anext(states)
-            keeper.is_silent = True
+            server.is_silent = True
             fell_silent_at = anyio.current_time()
 
             assert await anext(states) is SessionState.SUSPENDED
             assert anyio.current_time() - fell_silent_at == pytest.approx(6.0)
-            keeper.heal()
+            server.heal()
 
 
 @on_both_backends
 async def test_concurrent_requests_share_one_send_and_one_receive() -> None:
     """The cost is per event loop turn, not per request."""
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         await client.get("/")
-        sends_before = keeper.sends
+        sends_before = server.sends
 
         async with anyio.create_task_group() as tasks:
             for _ in range(64):
                 tasks.start_soon(client.get, "/")
 
-        assert keeper.sends - sends_before <= 2
-        assert keeper.count(OpCode.GET_DATA) == 65
+        assert server.sends - sends_before <= 2
+        assert server.count(OpCode.GET_DATA) == 65
 
 
 @on_both_backends
 async def test_client_pauses_when_server_closes_connections_at_once() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
-        keeper.on_request = lambda opcode, record: Action.CUT_BEFORE
+    server = InlineServer()
+    async with client_of(server) as client:
+        server.on_request = lambda opcode, record: Action.CUT_BEFORE
         with anyio.move_on_after(10.0):
             while True:
                 with pytest.raises(ConnectionLost):
                     await client.create("/a")
 
-        assert len(keeper.dialled) < 40
-        keeper.on_request = lambda opcode, record: Action.SERVE
+        assert len(server.dialled) < 40
+        server.on_request = lambda opcode, record: Action.SERVE
 
 
 @on_both_backends
 async def test_closing_client_ends_session_on_server() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         await client.create("/mine", ephemeral=True)
 
-    assert keeper.sessions == {}
-    assert "/mine" not in keeper.znodes
+    assert server.sessions == {}
+    assert "/mine" not in server.znodes
     with pytest.raises(ClientClosed):
         await client.get("/")
 
 
 @on_both_backends
 async def test_closing_client_does_not_block_on_silent_server() -> None:
-    keeper = Keeper()
-    async with client_of(keeper):
-        keeper.is_silent = True
+    server = InlineServer()
+    async with client_of(server):
+        server.is_silent = True
         started = anyio.current_time()
 
     assert anyio.current_time() - started < 3.0
@@ -390,11 +394,11 @@ async def test_closing_client_does_not_block_on_silent_server() -> None:
 
 @on_both_backends
 async def test_closing_client_ends_operations_of_other_tasks() -> None:
-    keeper = Keeper()
-    async with anyio.create_task_group() as tasks, client_of(keeper) as client:
+    server = InlineServer()
+    async with anyio.create_task_group() as tasks, client_of(server) as client:
         _, change = await client.exists_and_watch("/never")
         tasks.start_soon(expect_closed, change.wait)
-        keeper.is_silent = True
+        server.is_silent = True
         tasks.start_soon(expect_closed, client.get, "/")
         await anyio.sleep(0.1)
 
@@ -407,42 +411,42 @@ async def expect_closed(operation, *arguments) -> None:  # type: ignore[no-untyp
 @on_both_backends
 async def test_body_error_is_raised_unwrapped() -> None:
     """The error is not in an exception group: the client's internal tasks are not visible to the caller."""
-    keeper = Keeper()
+    server = InlineServer()
 
     with pytest.raises(NoNode):
-        async with client_of(keeper) as client:
+        async with client_of(server) as client:
             await client.get("/missing")
 
 
 @on_both_backends
 async def test_cancelled_request_does_not_affect_others() -> None:
-    keeper = Keeper()
-    keeper.on_request = Once(Action.HOLD, OpCode.GET_DATA)
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    server.on_request = Once(Action.HOLD, OpCode.GET_DATA)
+    async with client_of(server) as client:
         await client.create("/a", b"1")
         with anyio.move_on_after(1.0) as scope:
             await client.get("/")
         assert scope.cancelled_caught
-        keeper.links[-1].release()
+        server.links[-1].release()
 
         assert (await client.get("/a")).data == b"1"
 
 
 @on_both_backends
 async def test_one_shot_watches_miss_nothing_during_reconnect() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client, client_of(keeper) as other:
+    server = InlineServer()
+    async with client_of(server) as client, client_of(server) as other:
         await client.create("/a")
         _, data = await client.get_and_watch("/a")
         _, created = await client.exists_and_watch("/b")
         _, children = await client.get_children_and_watch("/")
         _, untouched = await client.get_and_watch("/")
-        keeper.is_reachable = False
-        next(link for link in keeper.links if link.session_id == client.session_id).cut()
+        server.is_reachable = False
+        next(link for link in server.links if link.session_id == client.session_id).cut()
         await anyio.sleep(0.1)
         await other.set("/a", b"2")
         await other.create("/b")
-        keeper.is_reachable = True
+        server.is_reachable = True
 
         assert (await data.wait()).path == "/a"
         assert (await created.wait()).path == "/b"
@@ -456,15 +460,15 @@ async def test_one_shot_watches_miss_nothing_during_reconnect() -> None:
 
 @on_both_backends
 async def test_watches_are_registered_at_new_server_with_last_zxid() -> None:
-    keeper = Keeper()
-    async with client_of(keeper) as client:
+    server = InlineServer()
+    async with client_of(server) as client:
         await client.create("/a")
-        seen = keeper.zxid
+        seen = server.zxid
         _, change = await client.get_and_watch("/a")
-        keeper.cut_all()
+        server.cut_all()
         await client.sync()
 
-        (rearm,) = [record for opcode, record in keeper.seen if opcode == OpCode.SET_WATCHES2]
+        (rearm,) = [record for opcode, record in server.seen if opcode == OpCode.SET_WATCHES2]
         assert rearm == SetWatches2(seen, ["/a"], [], [], [], [])
         change.cancel()
 
@@ -472,14 +476,14 @@ async def test_watches_are_registered_at_new_server_with_last_zxid() -> None:
 @on_both_backends
 async def test_cancelled_client_ends_its_session() -> None:
     """Otherwise other clients would wait for its locks until the session expires."""
-    keeper = Keeper()
+    server = InlineServer()
 
     with anyio.CancelScope() as scope:
-        async with client_of(keeper) as client:
+        async with client_of(server) as client:
             await client.create("/lock", ephemeral=True)
             scope.cancel()
             await anyio.sleep_forever()
 
-    assert keeper.sessions == {}
-    async with client_of(keeper) as client:
+    assert server.sessions == {}
+    async with client_of(server) as client:
         assert await client.exists("/lock") is None

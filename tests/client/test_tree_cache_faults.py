@@ -7,16 +7,16 @@ from contextlib import asynccontextmanager
 import anyio
 import pytest
 
-from coord_client import Client
+from coord_client import OPEN_ACL_UNSAFE, Client
 from coord_client.recipes.subtree import ChangeKind, TreeChange
 from coord_client.recipes.tree_cache import READS_AT_ONCE, TreeCache
 from coord_client.session_state import SessionState
 from coord_protocol.errors import ConnectionLost, LocalProtocolError, NodeExists, NoNode, NotEmpty, WatchOverflow
 from coord_protocol.jute import Record
 from coord_protocol.paths import parent_of
-from coord_protocol.requests import GetDataRequest, OpCode
+from coord_protocol.requests import ANY_VERSION, GetDataRequest, OpCode, SetDataRequest
 from tests.client.backends import backend_of, on_both_backends
-from tests.client.keeper import Action, Keeper, Once
+from tests.client.inline_server import UNREADABLE, Action, InlineServer, Once
 from tests.client.opening import client_of, cut
 from tests.client.ways import World, in_every_way
 from tests.tiers import seeds
@@ -33,11 +33,11 @@ async def until_live(cache: TreeCache) -> None:
                 return
 
 
-def truth(keeper: Keeper, root: str) -> dict[str, bytes | None]:
+def truth(server: InlineServer, root: str) -> dict[str, bytes | None]:
     """Znodes on the server at and below `root`."""
     return {
         path: znode.data
-        for path, znode in keeper.znodes.items()
+        for path, znode in server.znodes.items()
         if path == root or path.startswith(root.rstrip("/") + "/")
     }
 
@@ -48,23 +48,23 @@ def shown(cache: TreeCache) -> dict[str, bytes | None]:
 
 
 @asynccontextmanager
-async def scene() -> AsyncIterator[tuple[Keeper, Client, Client]]:
-    """A keeper with /app/a, the client of the cache, and another client."""
-    keeper = Keeper()
-    async with client_of(keeper, name="cache") as client, client_of(keeper, name="other") as other:
+async def scene() -> AsyncIterator[tuple[InlineServer, Client, Client]]:
+    """A server with /app/a, the client of the cache, and another client."""
+    server = InlineServer()
+    async with client_of(server, name="cache") as client, client_of(server, name="other") as other:
         await other.create("/app/a", b"1", make_parents=True)
-        yield keeper, client, other
+        yield server, client, other
 
 
 @on_both_backends
 async def test_cache_reads_missed_changes_after_reconnect() -> None:
-    async with scene() as (keeper, client, other):
+    async with scene() as (server, client, other):
         await other.create("/app/gone/with", b"", make_parents=True)
         async with TreeCache(client, "/app") as cache, cache.changes() as changes:
             while (await anext(changes)).kind is not LIVE:
                 continue
             lost_at = anyio.current_time()
-            cut(keeper, client)
+            cut(server, client)
             await other.set("/app/a", b"2")
             await other.create("/app/new/child", b"", make_parents=True)
             await other.delete("/app/gone/with")
@@ -85,26 +85,26 @@ async def test_cache_reads_missed_changes_after_reconnect() -> None:
                 (REMOVED, "/app/gone"),
                 (REMOVED, "/app/gone/with"),
             }
-            assert shown(cache) == truth(keeper, "/app")
+            assert shown(cache) == truth(server, "/app")
 
 
 @on_both_backends
 async def test_cache_continues_after_session_expiry() -> None:
     """The cache keeps its content. It calls `sync` first, because the new session's server may lag behind."""
-    async with scene() as (keeper, client, other), TreeCache(client, "/app") as cache:
-        keeper.is_reachable = False
-        keeper.expire(client.session_id)
+    async with scene() as (server, client, other), TreeCache(client, "/app") as cache:
+        server.is_reachable = False
+        server.expire(client.session_id)
         await other.set("/app/a", b"2")
         await anyio.sleep(300.0)
 
         assert shown(cache) == {"/app": b"", "/app/a": b"1"}
         assert not cache.is_live
-        keeper.seen.clear()
-        keeper.is_reachable = True
+        server.seen.clear()
+        server.is_reachable = True
         await until_live(cache)
 
         assert shown(cache) == {"/app": b"", "/app/a": b"2"}
-        reads = [opcode for opcode, _ in keeper.seen if opcode in {OpCode.SYNC, OpCode.GET_DATA}]
+        reads = [opcode for opcode, _ in server.seen if opcode in {OpCode.SYNC, OpCode.GET_DATA}]
         assert reads[0] == OpCode.SYNC
         await other.set("/app/a", b"3")
         await cache.refresh("/app/a")
@@ -115,77 +115,77 @@ async def test_cache_continues_after_session_expiry() -> None:
 async def test_load_continues_after_connection_loss_at_any_request() -> None:
     for opcode in (OpCode.ADD_WATCH, OpCode.SYNC, OpCode.GET_DATA, OpCode.GET_CHILDREN2):
         for action in (Action.CUT_BEFORE, Action.CUT_AFTER):
-            async with scene() as (keeper, client, _):
-                keeper.on_request = Once(action, opcode)
+            async with scene() as (server, client, _):
+                server.on_request = Once(action, opcode)
                 async with TreeCache(client, "/app") as cache:
                     assert cache.is_live
-                    assert shown(cache) == truth(keeper, "/app")
+                    assert shown(cache) == truth(server, "/app")
 
 
 @on_both_backends
 async def test_load_continues_after_session_expiry() -> None:
-    async with scene() as (keeper, client, _):
+    async with scene() as (server, client, _):
 
         def on_request(opcode: OpCode, record: Record | None) -> Action:
             if opcode == OpCode.GET_CHILDREN2:
-                keeper.on_request = lambda opcode, record: Action.SERVE
-                keeper.expire(client.session_id)
+                server.on_request = lambda opcode, record: Action.SERVE
+                server.expire(client.session_id)
                 return Action.CUT_BEFORE
             return Action.SERVE
 
-        keeper.on_request = on_request
+        server.on_request = on_request
         async with TreeCache(client, "/app") as cache:
-            assert shown(cache) == truth(keeper, "/app")
+            assert shown(cache) == truth(server, "/app")
 
 
 @on_both_backends
 async def test_entry_without_server_fails_cleanly() -> None:
-    async with scene() as (keeper, client, _):
-        keeper.is_reachable = False
-        keeper.cut_all()
+    async with scene() as (server, client, _):
+        server.is_reachable = False
+        server.cut_all()
         await anyio.sleep(0.1)
         cache = TreeCache(client, "/app")
 
         with pytest.raises(ConnectionLost):
             await cache.__aenter__()
 
-        keeper.is_reachable = True
+        server.is_reachable = True
         async with cache:
-            assert shown(cache) == truth(keeper, "/app")
+            assert shown(cache) == truth(server, "/app")
 
 
 @on_both_backends
 async def test_entry_fails_when_server_dies_during_load() -> None:
-    async with scene() as (keeper, client, _):
+    async with scene() as (server, client, _):
 
         def on_request(opcode: OpCode, record: Record | None) -> Action:
             if opcode == OpCode.GET_DATA:
-                keeper.is_reachable = False
+                server.is_reachable = False
                 return Action.CUT_BEFORE
             return Action.SERVE
 
-        keeper.on_request = on_request
+        server.on_request = on_request
         with pytest.raises(ConnectionLost):
             await TreeCache(client, "/app").__aenter__()
 
 
 @on_both_backends
 async def test_refresh_without_server_raises_and_cache_continues() -> None:
-    async with scene() as (keeper, client, other), TreeCache(client, "/app") as cache:
-        keeper.is_reachable = False
-        cut(keeper, client)
+    async with scene() as (server, client, other), TreeCache(client, "/app") as cache:
+        server.is_reachable = False
+        cut(server, client)
         with pytest.raises(ConnectionLost):
             await cache.refresh("/app/a")
         await other.set("/app/a", b"2")
-        keeper.is_reachable = True
+        server.is_reachable = True
         await until_live(cache)
-        assert shown(cache) == truth(keeper, "/app")
+        assert shown(cache) == truth(server, "/app")
 
 
 @on_both_backends
 async def test_refresh_continues_after_session_expiry() -> None:
-    async with scene() as (keeper, client, other), TreeCache(client, "/app") as cache:
-        keeper.expire(client.session_id)
+    async with scene() as (server, client, other), TreeCache(client, "/app") as cache:
+        server.expire(client.session_id)
         await other.set("/app/a", b"2")
         await cache.refresh("/app/a")
         assert shown(cache)["/app/a"] == b"2"
@@ -193,7 +193,7 @@ async def test_refresh_continues_after_session_expiry() -> None:
 
 @on_both_backends
 async def test_waiting_refresh_raises_when_cache_is_closed() -> None:
-    async with scene() as (keeper, client, _), anyio.create_task_group() as tasks:
+    async with scene() as (server, client, _), anyio.create_task_group() as tasks:
         cache = TreeCache(client, "/app")
         await cache.__aenter__()
 
@@ -206,7 +206,7 @@ async def test_waiting_refresh_raises_when_cache_is_closed() -> None:
                 kinds = [change.kind async for change in changes]
             assert kinds == [ADDED, ADDED, LIVE, STALE]
 
-        keeper.is_silent = True
+        server.is_silent = True
         tasks.start_soon(refresh)
         tasks.start_soon(read)
         await anyio.sleep(1.0)
@@ -217,19 +217,19 @@ async def test_waiting_refresh_raises_when_cache_is_closed() -> None:
 @on_both_backends
 async def test_watch_overflow_causes_new_load() -> None:
     """This happens when the event loop is blocked while other clients write."""
-    async with scene() as (keeper, client, other), TreeCache(client, "/app") as cache:
-        loads = keeper.count(OpCode.ADD_WATCH)
-        for link in keeper.links:
+    async with scene() as (server, client, other), TreeCache(client, "/app") as cache:
+        loads = server.count(OpCode.ADD_WATCH)
+        for link in server.links:
             if link.session_id == client.session_id:
                 link.held = []
         for number in range(1100):
             await other.create(f"/app/a/{number}", b"")
-        for link in keeper.links:
+        for link in server.links:
             link.release()
-        while keeper.count(OpCode.ADD_WATCH) == loads:
+        while server.count(OpCode.ADD_WATCH) == loads:
             await anyio.lowlevel.checkpoint()
         await until_live(cache)
-        assert shown(cache) == truth(keeper, "/app")
+        assert shown(cache) == truth(server, "/app")
 
 
 @on_both_backends
@@ -250,7 +250,7 @@ async def test_slow_reader_gets_overflow_error_and_can_start_again() -> None:
 @on_both_backends
 async def test_reads_are_pipelined_with_a_limit() -> None:
     """Reading a whole level at once would keep thousands of requests in memory, on both sides."""
-    async with scene() as (keeper, client, other):
+    async with scene() as (server, client, other):
         for number in range(READS_AT_ONCE * 3):
             await other.create(f"/app/{number}", b"")
         most = 0
@@ -258,7 +258,7 @@ async def test_reads_are_pipelined_with_a_limit() -> None:
         def on_request(opcode: OpCode, record: Record | None) -> Action:
             nonlocal most
             if isinstance(record, GetDataRequest) and record.path != "/app":
-                link = next(link for link in keeper.links if link.session_id == client.session_id)
+                link = next(link for link in server.links if link.session_id == client.session_id)
                 if link.held is None:
                     tasks.start_soon(release)
                 most = max(most, len(link.held or ()) + 1)
@@ -267,10 +267,10 @@ async def test_reads_are_pipelined_with_a_limit() -> None:
 
         async def release() -> None:
             await anyio.sleep(0.01)
-            for link in keeper.links:
+            for link in server.links:
                 link.release()
 
-        keeper.on_request = on_request
+        server.on_request = on_request
         async with anyio.create_task_group() as tasks, TreeCache(client, "/app") as cache:
             assert len(cache) == READS_AT_ONCE * 3 + 2
         assert most == READS_AT_ONCE
@@ -278,9 +278,9 @@ async def test_reads_are_pipelined_with_a_limit() -> None:
 
 @on_both_backends
 async def test_cache_leaves_out_unreadable_znodes_and_descendants() -> None:
-    async with scene() as (keeper, client, other):
+    async with scene() as (server, client, other):
         await other.create("/app/secret/child", b"", make_parents=True)
-        keeper.hidden.add("/app/secret")
+        server.set_acl("/app/secret", UNREADABLE)
         async with TreeCache(client, "/app") as cache:
             assert list(cache) == ["/app", "/app/a"]
             await other.create("/app/secret/other", b"")
@@ -291,24 +291,23 @@ async def test_cache_leaves_out_unreadable_znodes_and_descendants() -> None:
 @on_both_backends
 async def test_cache_shows_znode_and_descendants_that_become_readable() -> None:
     """No event reports the existing descendants, so the cache reads the children of every znode that is new to it."""
-    async with scene() as (keeper, client, other):
-        keeper.hidden.add("/app/secret")
-        async with TreeCache(client, "/app") as cache:
-            await other.create("/app/secret/child/deep", b"", make_parents=True)
-            await cache.refresh("/app/secret/child/deep")
-            keeper.hidden.clear()
-            async with cache.changes() as changes:
-                await cache.refresh("/app/secret")
-                async for change in changes:
-                    if change.path == "/app/secret/child/deep":
-                        break
-            assert shown(cache) == truth(keeper, "/app")
+    async with scene() as (server, client, other), TreeCache(client, "/app") as cache:
+        await other.create("/app/secret", acl=UNREADABLE)
+        await other.create("/app/secret/child/deep", b"", make_parents=True)
+        await cache.refresh("/app/secret/child/deep")
+        server.set_acl("/app/secret", OPEN_ACL_UNSAFE)
+        async with cache.changes() as changes:
+            await cache.refresh("/app/secret")
+            async for change in changes:
+                if change.path == "/app/secret/child/deep":
+                    break
+        assert shown(cache) == truth(server, "/app")
 
 
 @on_both_backends
 async def test_interrupted_load_does_not_make_cache_live() -> None:
     """The znodes that were read before the interruption are out of date when the rest is read after the reconnect."""
-    async with scene() as (keeper, client, other):
+    async with scene() as (server, client, other):
         await other.create("/app/b", b"1")
         read: list[str] = []
 
@@ -316,15 +315,14 @@ async def test_interrupted_load_does_not_make_cache_live() -> None:
             if isinstance(record, GetDataRequest) and record.path != "/app":
                 read.append(record.path)
                 if len(read) == 2:
-                    keeper.zxid += 1
-                    changed = keeper.znodes[read[0]]
-                    changed.data, changed.mzxid = b"2", keeper.zxid
+                    cut(server, client)  # first, so that the cache gets no event for the change
+                    server.request(OpCode.SET_DATA, SetDataRequest(read[0], b"2", ANY_VERSION))
                     return Action.CUT_BEFORE
             return Action.SERVE
 
-        keeper.on_request = on_request
+        server.on_request = on_request
         async with TreeCache(client, "/app") as cache:
-            assert shown(cache) == truth(keeper, "/app")
+            assert shown(cache) == truth(server, "/app")
 
 
 # Random tests.
@@ -381,8 +379,8 @@ def test_cache_is_correct_after_random_writes_and_interruptions(seed: int) -> No
     @on_both_backends
     async def run() -> None:
         rng = random.Random(seed)
-        keeper = Keeper()
-        async with client_of(keeper, name="cache") as client, client_of(keeper, name="other") as other:
+        server = InlineServer()
+        async with client_of(server, name="cache") as client, client_of(server, name="other") as other:
             gardener = Gardener(other, rng)
             cache = TreeCache(client, "/app", on_change=History().check)
             async with cache:
@@ -391,15 +389,15 @@ def test_cache_is_correct_after_random_writes_and_interruptions(seed: int) -> No
                         await gardener.write()
                         match rng.randrange(12):
                             case 0:
-                                cut(keeper, client)
-                            case 1 if client.session_id in keeper.sessions:
-                                keeper.expire(client.session_id)
+                                cut(server, client)
+                            case 1 if client.session_id in server.sessions:
+                                server.expire(client.session_id)
                             case 2:
                                 await anyio.sleep(rng.random())
                     await anyio.sleep(20.0)
                     assert client.state is SessionState.CONNECTED
                     assert cache.is_live
-                    assert shown(cache) == truth(keeper, "/app")
+                    assert shown(cache) == truth(server, "/app")
 
     run(backend_of(seed))
 

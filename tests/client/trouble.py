@@ -7,23 +7,23 @@ from typing import Final
 import anyio
 
 from coord_protocol.requests import OpCode
-from tests.client.keeper import Action, Keeper, Once
+from tests.client.inline_server import Action, InlineServer, Once
 
 OF_LOCKS: Final = (OpCode.CREATE2, OpCode.MULTI, OpCode.DELETE, OpCode.GET_CHILDREN2, OpCode.PING)
 OF_LEASES: Final = (OpCode.LEASE_KEEP_ALIVE, OpCode.CREATE_WITH_LEASE, OpCode.LEASE_REVOKE)
 
 
-async def trouble(keeper: Keeper, rng: random.Random, requests: Sequence[OpCode] = OF_LOCKS) -> None:
+async def trouble(server: InlineServer, rng: random.Random, requests: Sequence[OpCode] = OF_LOCKS) -> None:
     """Cause partitions of clients "a" to "d", broken connections and lost replies to `requests` for two minutes."""
     for _ in range(60):
         await anyio.sleep(rng.random() * 4)
         match rng.randrange(4):
             case 0:
-                keeper.cut_off.add(rng.choice("abcd"))
+                server.cut_off.add(rng.choice("abcd"))
             case 1:
-                keeper.heal()
+                server.heal()
             case 2:
-                keeper.on_request = Once(rng.choice([Action.CUT_BEFORE, Action.CUT_AFTER]), rng.choice(requests))
+                server.on_request = Once(rng.choice([Action.CUT_BEFORE, Action.CUT_AFTER]), rng.choice(requests))
             case 3:
-                keeper.cut_all()
-    keeper.heal()
+                server.cut_all()
+    server.heal()
