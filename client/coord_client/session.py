@@ -371,6 +371,10 @@ class Session:
         )
         transport = Transport(address, stream, Connection(hello, anyio.current_time()), self._on_events)
         await transport.shake_hands()
+        # An accepted connection is returned even if the bytes behind the handshake have closed it already: callers may
+        # use it, so `run` must end it like any other connection.
+        if transport is not self.transport:
+            raise ConnectionLost(transport.connection.closed_because)
         return transport
 
     # Events of a connection.

@@ -11,7 +11,6 @@ from coord_client.connection import Connection, ConnectionEvent, Phase, Request
 from coord_client.dialing import ByteStream, close_now
 from coord_client.signals import new_event
 from coord_protocol.address import Address
-from coord_protocol.errors import ConnectionLost
 
 RECEIVE_BYTES: Final = 1 << 16
 _STREAM_ERRORS: Final = (OSError, anyio.BrokenResourceError, anyio.ClosedResourceError)
@@ -49,14 +48,9 @@ class Transport:
         self._serving.cancel()
 
     async def shake_hands(self) -> None:
-        """Send the handshake and wait for the answer.
-
-        Raises `ConnectionLost` if the answer is invalid or the session has expired, and the errors of the stream.
-        """
+        """Send the handshake, and wait until it is answered or the connection is closed. Raises the stream's errors."""
         await self.stream.send(self.connection.take_bytes())
         await self._receive_during(Phase.HANDSHAKE)
-        if self.connection.phase is Phase.CLOSED:
-            raise ConnectionLost(self.connection.closed_because)
 
     async def serve(self) -> None:
         """Run the reader, the writer and the timer until the connection is closed."""

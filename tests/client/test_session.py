@@ -18,7 +18,7 @@ from coord_protocol.errors import (
 )
 from coord_protocol.requests import OpCode, SetWatches2
 from tests.client.backends import on_both_backends
-from tests.client.inline_server import Action, InlineServer, Once
+from tests.client.inline_server import Action, InlineServer, Link, Once
 from tests.client.opening import calm, client_of
 
 
@@ -64,6 +64,31 @@ async def test_client_leaves_unresponsive_server_for_the_next() -> None:
             pass
 
     assert {address.host for address in server.dialled} == {"a", "b"}
+
+
+@on_both_backends
+async def test_invalid_bytes_behind_the_handshake_end_the_connection() -> None:
+    """They arrive together with the answer to the handshake. Requests must not wait on that connection for ever."""
+    server = InlineServer()
+
+    async def dial(address: Address) -> Link:
+        link = await server.dial(address)
+        if len(server.links) == 1:
+            link.held = []
+            tasks.start_soon(append_invalid_bytes, link)
+        return link
+
+    async def append_invalid_bytes(link: Link) -> None:
+        await anyio.sleep(0.1)
+        link.answer(b"odd")
+        link.release()
+        server.is_reachable = False
+        await anyio.sleep(1.0)
+        server.is_reachable = True
+
+    async with anyio.create_task_group() as tasks, connect("a", dial=dial) as client:
+        with anyio.fail_after(60.0):
+            assert await client.exists("/")
 
 
 @on_both_backends
