@@ -118,7 +118,7 @@ async def test_restored_cluster_has_backup_state_and_higher_numbers(tmp_path: Pa
                 config = (await restored.get("/zookeeper/config")).data.decode()
             refused = await trio.to_thread.run_sync(lambda: Shell(new.servers).ask("backup", str(backup)))
             assert refused.code == 1
-            assert "give it another directory" in refused.stderr
+            assert "name another directory" in refused.stderr
         await old.kill(1)
         manifest = read_manifest(StoppedFiles(str(backup)))
         log = recover(StoppedFiles(str(tmp_path / "old" / "member-1")), MemberId(1)).history

@@ -56,7 +56,7 @@ def snapshot_has_no_clock(patch: pytest.MonkeyPatch) -> None:
 # -- validity
 
 
-@bug(scenarios.RESTARTS_FROM_SNAPSHOTS, Stop("AssertionError", "what is cut is contained in every kept snapshot"))
+@bug(scenarios.RESTARTS_FROM_SNAPSHOTS, Stop("AssertionError", "every kept snapshot contains the entries that are cut"))
 def log_is_cut_before_the_snapshot_is_durable(patch: pytest.MonkeyPatch) -> None:
     """As in ZOOKEEPER-2325: data is missing after a crash."""
     write_next_piece = SnapshotWriter._write_next_piece
