@@ -53,7 +53,7 @@ def leader_believes_acknowledgements_from_before_the_loss(patch: pytest.MonkeyPa
 
     def recover(self: Leader, raft: Raft, member: MemberId, recovery: Recovery, now: float) -> None:
         self.progress[member].recovery = recovery
-        self._look_at_members(raft, now)
+        self._update_peers(raft, now)
 
     patch.setattr(Leader, "_recover", recover)
 

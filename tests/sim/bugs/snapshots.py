@@ -195,9 +195,9 @@ def snapshot_contains_later_changes(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.DAMAGED_SNAPSHOTS, "equal state at equal index", Stop("DamagedState", "is not what a server writes"))
 def damaged_snapshot_is_loaded(patch: pytest.MonkeyPatch) -> None:
     """As in ZOOKEEPER-1644: recovery does not check the newest snapshot, and the member cannot start."""
-    sound = snapshot_files.intact_head
+    intact_head = snapshot_files.intact_head
     patch.setattr(
-        snapshot_files, "intact_head", lambda files, name, *, reads_all=True: sound(files, name, reads_all=False)
+        snapshot_files, "intact_head", lambda files, name, *, reads_all=True: intact_head(files, name, reads_all=False)
     )
 
 
