@@ -9,11 +9,11 @@ from trio.testing import wait_all_tasks_blocked
 
 from coord.local.network import Network, open_network
 from coord.raft.types import Index, MemberId
-from coord.transport.handshake import SPOKEN, LinkHello
+from coord.transport.handshake import SUPPORTED_VERSIONS, LinkHello
 from coord_protocol.address import Address
 
 TEST_TIMEOUT = 10.0  # seconds; reached only by a failing test
-HELLO = LinkHello(SPOKEN, 0, MemberId(1), MemberId(2), 1, 5, Index(0)).encode()
+HELLO = LinkHello(SUPPORTED_VERSIONS, 0, MemberId(1), MemberId(2), 1, 5, Index(0)).encode()
 SILENCE = 0.05  # seconds; data that is not held back arrives much faster
 
 
