@@ -23,7 +23,7 @@ Version numbers, and when to increase them:
                 new level; below that level, leaders continue to write the old format.
     files       `coord.storage.records.FORMAT`: layout of a data directory. Only its own server reads it: a new release
                 reads the old format and writes the new one. The old release then refuses the directory.
-    peers       `coord.transport.handshake.SPOKEN`: protocol between members. Each link uses the newest version that
+    peers       `coord.transport.handshake`: protocol between members. Each link uses the newest version that
                 both ends know.
 
 A new field at the end of a command's body needs no new version number if old releases may ignore it: decoders ignore
