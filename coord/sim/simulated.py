@@ -11,33 +11,32 @@ import trio
 
 from coord.raft.types import MemberId
 from coord.sim.cluster import SimulatedCluster
-from coord.sim.network.hosts import Host, with_parents
+from coord.sim.hosts import Host, with_parents
+from coord.sim.profile import ClusterProfile
 from coord.sim.servers.server import Server
 from coord.sim.timing.clock import Timeline
 from coord.sim.timing.scheduler import Scheduler, virtual_time
 from coord.sim.trace import Trace
 from coord_client import Client
-from tests.sim.checks.exclusivity import LeaseBook
-from tests.sim.checks.invariants import Invariants
-from tests.sim.generator.swarm import healthy_profile
 
 Target: TypeAlias = int | str | Client
 """A server by its number, or a client by its name or its object."""
 
 MAX_SERVERS: Final = 9
 TIME_LIMIT: Final = 3600.0
+"""Default for the virtual seconds after which a simulation fails."""
 
 
 @asynccontextmanager
 async def simulated(
     seed: int = 0, servers: int = 3, *, time_limit: float = TIME_LIMIT
 ) -> AsyncIterator["SimulatedWorld"]:
-    """Run a cluster of `servers` in virtual time. The scope begins when it has a leader.
+    """Run a cluster of `servers` in virtual time. The scope begins when the cluster has a leader.
 
     Within the scope, trio's clock is virtual for all tasks, and counts from the start of the servers.
-    `seed` determines the order of tasks and
-    all delays, so the same seed gives the same run. Raises `AssertionError` if the scope lasts longer than `time_limit`
-    virtual seconds.
+    `seed` determines the order of tasks and all delays, so the same seed gives the same run.
+
+    Raises `AssertionError` if the scope lasts longer than `time_limit` virtual seconds.
     """
     if not trio.lowlevel.in_trio_task():
         raise RuntimeError("coord.simulated() needs trio: use `trio.run` or pytest-trio; on asyncio, coord.embedded()")
@@ -45,7 +44,8 @@ async def simulated(
         raise ValueError(f"servers={servers}: a simulated cluster has 1 to {MAX_SERVERS}")
     try:
         async with virtual_time(Timeline(), seed, time_limit) as scheduler:
-            world = SimulatedWorld(seed, servers, scheduler)
+            profile = ClusterProfile(seed=seed, members=servers)
+            world = SimulatedWorld(SimulatedCluster(profile, scheduler.timeline, Random(seed), Trace()), scheduler)
             await world.wait_for_leader()
             yield world
     except Exception as error:
@@ -59,17 +59,19 @@ class SimulatedWorld:
     Methods raise `ValueError` for a server or a client that does not exist.
     """
 
-    def __init__(self, seed: int, servers: int, scheduler: Scheduler) -> None:
-        self.seed = seed
-        self.random = Random(f"test {seed}")
+    def __init__(self, cluster: SimulatedCluster, scheduler: Scheduler) -> None:
+        """Start the servers of `cluster`. Tests get their world from `coord.simulated()`."""
+        self.seed = cluster.profile.seed
+        self.random = Random(f"test {self.seed}")
         """Random numbers for the test. Other sources make a run unrepeatable."""
+        self.servers: tuple[int, ...] = cluster.initial_members
+        """Numbers of the servers."""
+        self._cluster = cluster
+        self._links, self._streams = cluster.environment.links, cluster.environment.streams
         self._scheduler = scheduler
-        profile, timeline = healthy_profile(seed, servers), scheduler.timeline
-        invariants = Invariants(LeaseBook(is_promised=False), timeline, profile.rates[1])
-        self._cluster = SimulatedCluster(profile, timeline, Random(seed), Trace(), invariants)
-        self.servers: tuple[int, ...] = self._cluster.initial_members
         self._hosts: dict[str | Client, Host] = {}
-        self._cluster.start(())
+        """Machine of each client, both by the client's name and by its object."""
+        cluster.start()
 
     @property
     def leader(self) -> int | None:
@@ -86,8 +88,8 @@ class SimulatedWorld:
     async def connect(self, name: str | None = None, *, servers: Collection[int] = (), **options: Any) -> Client:
         """Return a connected client, which is closed at the end of the simulation.
 
-        `name`: unique; "client 1" and so on by default. `servers`: the only ones that it uses. `options` and errors are
-        those of `coord_client.connect`.
+        `name` must be unique; the default is "client 1", "client 2" and so on. The client connects only to `servers`,
+        or to all servers by default. `options` are passed to `coord_client.connect`, whose errors this method raises.
         """
         if self._scheduler.nursery.cancel_scope.cancel_called:
             await trio.lowlevel.checkpoint_if_cancelled()
@@ -97,7 +99,7 @@ class SimulatedWorld:
         if name in self._hosts:
             raise ValueError(f"there is a client named {name!r} already: choose another name")
         members = [self._server(server).member for server in sorted(servers or self.servers)]
-        host = self._hosts[name] = Host(number, self._cluster, self._scheduler)
+        host = self._hosts[name] = self._cluster.add_host(number, self._scheduler)
 
         async def keep_open(task_status: trio.TaskStatus[Client]) -> None:
             async with host.connect(members, name=name, **options) as client:
@@ -117,7 +119,7 @@ class SimulatedWorld:
     # -- network
 
     def partition(self, *sides: Collection[Target]) -> None:
-        """Block all traffic between different sides. Servers and clients on no side still reach all others.
+        """Block all traffic between different sides. A server or client on no side still reaches all sides.
 
         Data is not lost: it arrives after `heal`, as with TCP.
         """
@@ -128,13 +130,13 @@ class SimulatedWorld:
         if any(one is other for one, other in pairs):
             raise ValueError(f"a server or client is on two sides of {sides}: put it on one")
         cluster = self._cluster
-        for server in cluster.servers.values():  # not in the order of the sets, which differs between runs
+        for server in cluster.servers.values():  # not `pairs`: the order of a set differs between runs
             for host in cluster.hosts.values():
                 if (host, server) in pairs:
-                    cluster.streams.cut(host.number, server.member)
+                    self._streams.cut(host.number, server.member)
             for peer in cluster.servers.values():
                 if (peer, server) in pairs:
-                    cluster.links.cut(peer.member, server.member, holds=True)
+                    self._links.cut(peer.member, server.member, holds=True)
 
     def delay(self, target: Target, seconds: float) -> None:
         """Delay everything that a server or client sends or receives from now on. 0 ends the delay."""
@@ -142,20 +144,20 @@ class SimulatedWorld:
             raise ValueError(f"a delay of {seconds} s: it is 0 or more, and finite; `partition` blocks all traffic")
         found = self._find(target)
         if isinstance(found, Host):
-            self._cluster.streams.client_delays[found.number] = seconds
+            self._streams.client_delays[found.number] = seconds
         else:
-            self._cluster.streams.server_delays[found.member] = self._cluster.links.delays[found.member] = seconds
+            self._streams.server_delays[found.member] = self._links.delays[found.member] = seconds
 
     def drop(self, target: Target) -> None:
         """Break the connections of a server or client once. Requests and replies on their way are lost."""
         found = self._find(target)
         if isinstance(found, Host):
-            self._cluster.streams.break_connections(found.number, tells_client=True, tells_server=True)
+            self._streams.break_connections(found.number, tells_client=True, tells_server=True)
             return
-        self._cluster.streams.break_connections_to(found.member)
+        self._streams.break_connections_to(found.member)
         for peer in self._cluster.initial_members:
             if peer != found.member:
-                self._cluster.links.break_connection(found.member, peer)
+                self._links.break_connection(found.member, peer)
 
     # -- processes
 
@@ -167,7 +169,7 @@ class SimulatedWorld:
         return leader
 
     def kill(self, server: int) -> None:
-        """Cut the power of a server. Its disk loses what was not synced."""
+        """Cut the power of a server. Its disk may lose data that was not synced."""
         self._server(server).kill(loses_power=True)
 
     def start(self, server: int) -> None:
@@ -175,10 +177,11 @@ class SimulatedWorld:
         self._server(server).start()
 
     def pause(self, target: Target) -> None:
-        """Stop a server or client, as SIGSTOP or a long garbage collection does. Its clock goes on.
+        """Stop a server or client, as SIGSTOP or a long garbage collection does. Its clock keeps running.
 
-        The tasks that have sent a request through the client stop too, and so do their children, until their nursery is
-        cancelled. The task that calls this method, and its parents, go on.
+        The tasks that have sent a request through a paused client stop too, and so do their children. A stopped task
+        continues if its nursery is cancelled. The task that calls this method does not stop, and neither do its
+        parents.
         """
         found = self._find(target)
         if isinstance(found, Host):
@@ -215,7 +218,7 @@ class SimulatedWorld:
 
 
 def _record_callers(client: Client, host: Host) -> None:
-    """Add each task that sends a request to the tasks of the client's machine."""
+    """Make each task that sends a request through `client` a task of `host`, so that a pause of the client stops it."""
     call = client.session.call
 
     def recording(*arguments: Any, **options: Any) -> Any:

@@ -8,38 +8,37 @@ _HEAD = Struct("<dqq")
 
 
 class Trace:
-    """Running digest of all events, in order. If `write` is given, it is called with a line of text for each event.
+    """Running digest of all events of a run, in order.
 
-    Two runs of a seed are identical if and only if their digests are equal. The digest does not depend on the process's
-    hash seed.
+    Two runs are identical if their digests are equal. The digest does not depend on Python's hash seed.
     """
 
-    __slots__ = ("_hash", "count", "marks", "write")
-
     def __init__(self, write: Callable[[str], None] | None = None) -> None:
-        self._hash = blake2b(digest_size=8)
+        """`write` is called with a line of text for each event."""
         self.count = 0
+        """Number of events so far."""
         self.marks: dict[str, int] = {}
-        """How often each rare situation was reached. A run that reaches none has tested little."""
-        self.write = write
-        """Called with each line; None if no output is wanted. Callers should format expensive text only if it is set.
-        """
+        """How often each rare situation was reached. A run that reaches none of them has tested little."""
+        self._hash = blake2b(digest_size=8)
+        self._write = write
 
-    def note(self, now: float, what: str, first: int = 0, second: int = 0, data: bytes = b"") -> None:
+    def record(self, now: float, kind: str, first: int = 0, second: int = 0, data: bytes = b"") -> None:
+        """Add a frequent event, such as the arrival of `data`. `first` and `second` identify it, as two member ids
+        do."""
         self.count += 1
-        self._hash.update(what.encode() + _HEAD.pack(now, first, second) + data)
-        if self.write is not None:
-            self.write(f"{now:11.6f}  {what:<12} {first} {second} {len(data)} B")
+        self._hash.update(kind.encode() + _HEAD.pack(now, first, second) + data)
+        if self._write is not None:
+            self._write(f"{now:11.6f}  {kind:<12} {first} {second} {len(data)} B")
 
-    def tell(self, now: float, line: str) -> None:
-        """Add a readable line, which is part of the digest as well. For rare events that are worth reading."""
+    def log(self, now: float, line: str) -> None:
+        """Add a rare event that is worth reading, such as a fault. The line is part of the digest."""
         self.count += 1
         self._hash.update(line.encode())
-        if self.write is not None:
-            self.write(f"{now:11.6f}  {line}")
+        if self._write is not None:
+            self._write(f"{now:11.6f}  {line}")
 
     def mark(self, situation: str) -> None:
-        """Count a rare situation."""
+        """Count a rare situation in `marks`. This does not change the digest."""
         self.marks[situation] = self.marks.get(situation, 0) + 1
 
     @property

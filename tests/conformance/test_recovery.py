@@ -2,6 +2,7 @@
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from random import Random
 from typing import Final
 
 import pytest
@@ -11,9 +12,14 @@ from coord.raft.types import MemberId
 from coord.sim.servers.server import Server
 from coord.sim.simulated import SimulatedWorld
 from coord.sim.timing.clock import Timeline
-from coord.sim.timing.scheduler import virtual_time
+from coord.sim.timing.scheduler import Scheduler, virtual_time
+from coord.sim.trace import Trace
 from tests.conformance.exemptions import Exemption
 from tests.conformance.kinds import Kind
+from tests.sim.checks.exclusivity import LeaseBook
+from tests.sim.checks.invariants import Invariants
+from tests.sim.cluster import CheckedCluster
+from tests.sim.generator.swarm import Profile
 
 TIME_LIMIT: Final = 60.0
 RECOVERY_TIME: Final = 3.0
@@ -26,12 +32,18 @@ class Cluster(SimulatedWorld):
     kind: Kind
     writes = 0
 
+    def __init__(self, scheduler: Scheduler) -> None:
+        timeline = scheduler.timeline
+        invariants = Invariants(LeaseBook(is_promised=False), timeline, fastest=1.0)
+        self.checked = CheckedCluster(Profile(seed=0, members=3), timeline, Random(0), Trace(), invariants)
+        super().__init__(self.checked.simulated, scheduler)
+
     @property
     def znode(self) -> str:
         return f"{self.kind.root}/a"
 
     def machine(self, member: int) -> Server:
-        return self._cluster.servers[MemberId(member)]
+        return self.checked.servers[MemberId(member)]
 
     async def follower(self) -> int:
         leader = await self.wait_for_leader()
@@ -61,7 +73,7 @@ class Cluster(SimulatedWorld):
 @asynccontextmanager
 async def cluster_with(kind: Kind) -> AsyncIterator[Cluster]:
     async with virtual_time(Timeline(), 0, TIME_LIMIT) as scheduler:
-        cluster = Cluster(0, 3, scheduler)
+        cluster = Cluster(scheduler)
         await cluster.wait_for_leader()
         await cluster.prepare(kind)
         yield cluster
@@ -83,12 +95,14 @@ async def test_member_that_lost_data_restores_it_from_the_others(kind: Kind, dis
     async with cluster_with(kind) as cluster:
         member = await cluster.wait_for_leader()
         machine = cluster.machine(member)
-        old_copy = machine.back_up()
+        old_copy = cluster.checked.back_up(machine)
         machine.start()
         await cluster.write(member)
         await trio.sleep(0.5)
 
-        machine.change_disk(machine.initial_members, is_lost=True, backup=None if disk == "empty" else old_copy)
+        cluster.checked.change_disk(
+            machine, machine.initial_members, is_lost=True, backup=None if disk == "empty" else old_copy
+        )
 
         assert await cluster.shown() == {kind.shown(2)}
         await cluster.write(member)
@@ -104,7 +118,7 @@ async def test_acknowledged_write_survives_the_immediate_loss_of_one_disk(kind: 
         await cluster.write(member, read_only=True)
 
         machine = cluster.machine(member)
-        machine.change_disk(machine.initial_members, is_lost=True)
+        cluster.checked.change_disk(machine, machine.initial_members, is_lost=True)
 
         assert await cluster.shown() == {kind.shown(1 if Exemption.UNMERGED_DISK.covers(kind) else 2)}
 
@@ -112,7 +126,7 @@ async def test_acknowledged_write_survives_the_immediate_loss_of_one_disk(kind: 
 @pytest.mark.ci
 async def test_member_whose_disk_takes_no_write_stops_no_other_member(kind: Kind) -> None:
     async with cluster_with(kind) as cluster:
-        cluster.machine(await cluster.follower()).fill_disk()
+        cluster.machine(await cluster.follower()).disk_faults.is_full = True
 
         for _ in range(3):
             with trio.fail_after(RECOVERY_TIME):

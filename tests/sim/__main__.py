@@ -98,7 +98,7 @@ class _Report:
         self._simulated = 0.0
         self._figures: Counter[str] = Counter()
         self._reached: Counter[str] = Counter()
-        self._started = self._told_at = time.monotonic()
+        self._started = self._printed_at = time.monotonic()
 
     def add(self, outcome: RunResult, faults: frozenset[int] | None) -> None:
         seed = outcome.seed
@@ -119,8 +119,8 @@ class _Report:
                 f"seed {seed}: all well. {profile.members} members, {profile.clients} clients ({workloads}),"
                 f" {len(outcome.faults)} faults; trace {outcome.digest}"
             )
-        elif time.monotonic() >= self._told_at + PROGRESS_EVERY:
-            self._told_at = time.monotonic()
+        elif time.monotonic() >= self._printed_at + PROGRESS_EVERY:
+            self._printed_at = time.monotonic()
             click.echo(f"{seed - self._first + 1} of {self._total} seeds, {len(self.failed)} failed, {self._speed()}")
 
     def add_smaller(self, outcome: RunResult, kept: frozenset[int]) -> None:

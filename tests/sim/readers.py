@@ -4,7 +4,7 @@ This module replaces `coord.server.readers`: the fork, the sockets, the shared m
 """
 
 from collections.abc import Callable
-from typing import Any, NoReturn, assert_never
+from typing import Any, NoReturn, TypeAlias, assert_never
 
 import msgspec
 
@@ -16,15 +16,16 @@ from coord.readers.messages import ToMember, ToReader
 from coord.readers.reader import Reader
 from coord.replica.events import Event
 from coord.replica.inputs import Woken
+from coord.sim.environment import Environment
 from coord.sim.network.streams import Wire
-from coord.sim.servers.turns import TurnLoop
-from coord.sim.servers.writer import Killed
+from coord.sim.observer import TurnObserver
+from coord.sim.servers.server import Server
+from coord.sim.servers.turns import Killed, TurnLoop
 from coord.sim.timing.clock import RandomStopwatch
-from coord.sim.verdict import Violation
+from coord.sim.violation import Violation
 from coord.tree.machine import Machine
 from coord.tree.snapshots import Loader, freeze
 from coord_protocol.frames import FrameSplitter
-from tests.sim.checks.readers import check_sessions
 from tests.sim.faults.kinds import CrashReader, HangReader, LagReader, ReaderFault
 
 MAX_START_DELAY = 0.2
@@ -33,7 +34,7 @@ MAX_START_DELAY = 0.2
 MAX_KILL_DELAY = 0.02
 """Seconds that a reader still runs after its member has closed the link."""
 
-SPLIT_CHANCE = 0.2
+SPLIT_PROBABILITY = 0.2
 """Probability that data on a link arrives in two parts."""
 
 _PIECE_LIMIT = 1 << 20  # znodes and bytes in a piece of the copied state
@@ -42,25 +43,50 @@ _decode_to_member = msgspec.msgpack.Decoder(ToMember).decode
 _decode_to_reader = msgspec.msgpack.Decoder(ToReader).decode
 
 
-class Readers:
-    """Supervisor of the readers of one member process."""
+ObserveReader: TypeAlias = Callable[[Machine, Reader], TurnObserver]
+"""Returns the observer for a new reader, which was forked from this state of the main process."""
 
-    def __init__(self, process: TurnLoop, replica: ReplicaWithReaders) -> None:
+
+def supervisor_of(server: Server) -> "ReaderSupervisor | None":
+    """Return the supervisor of a server's readers; None if the server is down, or has no readers."""
+    readers = None if server.process is None else server.process.readers
+    return readers if isinstance(readers, ReaderSupervisor) else None
+
+
+def readers_of(server: Server) -> list["ReaderProcess"]:
+    """Return the reader processes of a server that run or hang."""
+    supervisor = supervisor_of(server)
+    return [] if supervisor is None else supervisor.running
+
+
+class ReaderSupervisor:
+    """Supervisor of the readers of one main process. Implements `coord.sim.servers.process.Readers`."""
+
+    def __init__(self, process: TurnLoop, replica: ReplicaWithReaders, observe: ObserveReader) -> None:
         self.process = process
         self.replica = replica
+        self.observe = observe
         self.published = 0
         """Content of the shared memory."""
         self.started: list[ReaderProcess] = []
         """Readers that the supervisor has not killed yet."""
-        self._world = process.server.world
+        self.environment = process.environment
         replica.publish = self._publish
-        for _ in range(self._world.machinery.readers):
-            self._world.timeline.after(0.0, self._start)
+        for _ in range(self.environment.hardware.readers):
+            self.environment.timeline.after(0.0, self._start)
+
+    @property
+    def running(self) -> list["ReaderProcess"]:
+        """Readers that run or hang."""
+        return [reader for reader in self.started if not reader.has_ended]
 
     def end(self) -> None:
-        """Kill all readers, because the member has ended."""
         for reader in self.started:
             reader.end()
+
+    def heal(self) -> None:
+        for reader in self.running:
+            reader.heal()
 
     def receive(self) -> None:
         """Read the links, at the beginning of the member's turn."""
@@ -73,13 +99,13 @@ class Readers:
                 if reader.to_member.has_ended:
                     link.close("it crashed")
 
-    def pass_on(self, wire: Wire) -> bool:
-        """Choose a random process for a new client. Return False if it is the member."""
-        readers = [reader for reader in self.started if reader.link.takes_clients and not reader.is_over]
-        reader = self._world.rng.choice([None, *readers, *readers])
+    def hand_off(self, wire: Wire) -> bool:
+        """Choose a random process for a new client. Return False if it is the main process."""
+        readers = [reader for reader in self.started if reader.link.takes_clients and not reader.has_ended]
+        reader = self.environment.rng.choice([None, *readers, *readers])
         if reader is None or wire.is_operator or self.process.is_frozen:
             return False
-        self._world.trace.mark("client of a reader")
+        self.environment.trace.mark("client of a reader")
         wire.listener = reader
         reader.opened(wire)
         reader.link.has_clients = True
@@ -95,10 +121,10 @@ class Readers:
         self.published = index
 
     def _start_later(self) -> None:
-        self._world.timeline.after(self._world.rng.uniform(0, MAX_START_DELAY), self._start)
+        self.environment.timeline.after(self.environment.rng.uniform(0, MAX_START_DELAY), self._start)
 
     def _start(self) -> None:
-        if self.process.is_over:
+        if self.process.has_ended:
             return
         if self.replica.can_attach and not self.process.is_frozen:
             self.started.append(ReaderProcess(self))
@@ -107,53 +133,50 @@ class Readers:
 
 
 class ReaderProcess(TurnLoop):
-    def __init__(self, readers: Readers) -> None:
-        super().__init__(readers.process.server)
-        server, replica = self.server, readers.replica
+    def __init__(self, readers: ReaderSupervisor) -> None:
+        main, replica, environment = readers.process, readers.replica, readers.environment
         self._readers = readers
-        self._world = world = server.world
         self._was_delayed = False
         """Whether a fault explains that the member replaces this reader."""
         self._hangs_for_ever = False
-        self.to_member = _Pipe(readers.process, _decode_to_member)
-        self._to_reader = _Pipe(self, _decode_to_reader)
+        self.to_member = _Pipe(main, environment, _decode_to_member)
+        self._to_reader = _Pipe(self, environment, _decode_to_reader)
         self.link = ReaderLink(self._to_reader.send, self._on_link_closed)
         machine = fork_machine(replica.machine)
         self.core = Reader(
             replica.attach(self.link),
             machine,
-            server.clock.now(),
+            main.clock.now(),
             lambda: readers.published,
-            world.rng.randbytes,
+            environment.rng.randbytes,
             self._on_event,
-            RandomStopwatch(world.rng.getrandbits(32)),
+            RandomStopwatch(environment.rng.getrandbits(32)),
         )
-        self.connections, self.machine, self.chain_reads = self.core.connections, machine, self.core.chain_reads
-        world.trace.tell(world.timeline.now, f"server {self.member} forks a reader at {machine.applied_index}")
-        world.observer.on_reader(server, replica.machine, machine)
+        environment.log(f"server {main.member} forks a reader at {machine.applied_index}")
+        super().__init__(main.member, environment, main.clock, readers.observe(replica.machine, self.core))
 
     def end(self) -> None:
-        if self.is_over:
+        if self.has_ended:
             return
-        self.is_over = True
+        self.has_ended = True
         self.to_member.close()
-        if self._readers.process.is_over:
-            self._world.streams.disconnect(self)
+        if self._readers.process.has_ended:
+            self.environment.streams.disconnect(self)
         else:
-            self._world.streams.disconnect(self, reset_chance=1.0)  # the machine still runs
+            self.environment.streams.disconnect(self, reset_probability=1.0)  # the machine still runs
 
     def _on_link_closed(self, reason: str) -> None:
-        world = self._world
+        environment = self.environment
         if self.link.lag_ticks >= MAX_LAG_TICKS and not self._was_delayed:
             raise Violation("a healthy reader is not replaced", f"a reader of member {self.member}: {reason}")
-        world.trace.tell(world.timeline.now, f"a reader of server {self.member} is replaced: {reason}")
-        world.trace.mark(f"reader replaced: {reason}")
-        world.timeline.after(world.rng.uniform(0, MAX_KILL_DELAY), self._readers.replace, self)
+        environment.log(f"a reader of server {self.member} is replaced: {reason}")
+        environment.trace.mark(f"reader replaced: {reason}")
+        environment.timeline.after(environment.rng.uniform(0, MAX_KILL_DELAY), self._readers.replace, self)
 
     def _on_event(self, event: Event) -> None:
         if isinstance(event, RequestFailed):
             raise event.error
-        self._world.trace.mark(type(event).__name__)
+        self.environment.trace.mark(type(event).__name__)
 
     # -- the turn
 
@@ -161,7 +184,7 @@ class ReaderProcess(TurnLoop):
         core = self.core
         core.inbox += self._to_reader.take()
         try:
-            replies = core.turn(self._take_inputs(), self.server.clock.now())
+            replies = core.turn(self._take_inputs(), self.clock.now())
             if core.outbox:
                 self._send(b"".join(core.outbox))
                 core.outbox.clear()
@@ -169,19 +192,18 @@ class ReaderProcess(TurnLoop):
         except Killed:
             self.end()
         else:
-            check_sessions(self.member, core)
             self._end_turn(core.next_deadline(), not core.is_congested)
 
     def _send(self, frames: bytes) -> None:
-        self.reach("send")
+        self.kill_point("send")
         if self.kill_at == "send half":
-            frames = frames[: self._world.rng.randrange(len(frames))]
+            frames = frames[: self.environment.rng.randrange(len(frames))]
         self.to_member.send(frames)
-        self.reach("send half")
+        self.kill_point("send half")
 
     # -- faults
 
-    def strike(self, fault: ReaderFault) -> None:
+    def inject(self, fault: ReaderFault) -> None:
         match fault:
             case CrashReader():
                 self.kill_at = fault.point
@@ -212,21 +234,21 @@ class ReaderProcess(TurnLoop):
 class _Pipe:
     """One direction of a link. Bytes arrive in order, delayed, and split at any position."""
 
-    def __init__(self, receiver: TurnLoop, decode: Callable[[bytes], Any]) -> None:
+    def __init__(self, receiver: TurnLoop, environment: Environment, decode: Callable[[bytes], Any]) -> None:
         self.lag = 0.0
         """Additional delay in seconds."""
         self.has_ended = False
         """Whether the end of the stream has arrived."""
         self._receiver = receiver
-        self._world = receiver.server.world
+        self.environment = environment
         self._decode = decode
         self._splitter = FrameSplitter(MAX_LAG_BYTES)
         self._frames: list[bytes] = []
         self._last_arrival = 0.0
 
     def send(self, data: bytes) -> None:
-        if len(data) > 1 and self._world.rng.random() < SPLIT_CHANCE:
-            cut = self._world.rng.randrange(1, len(data))
+        if len(data) > 1 and self.environment.rng.random() < SPLIT_PROBABILITY:
+            cut = self.environment.rng.randrange(1, len(data))
             self._depart(data[:cut])
             data = data[cut:]
         self._depart(data)
@@ -240,16 +262,16 @@ class _Pipe:
         return list(map(self._decode, frames))
 
     def _depart(self, data: bytes | None) -> None:
-        world = self._world
-        delay = self.lag + world.machinery.reader_delay * 2 * world.rng.random()
-        self._last_arrival = max(self._last_arrival, world.timeline.now + delay)
-        world.timeline.at(self._last_arrival, self._arrive, data)
+        environment = self.environment
+        delay = self.lag + environment.hardware.reader_delay * 2 * environment.rng.random()
+        self._last_arrival = max(self._last_arrival, environment.timeline.now + delay)
+        environment.timeline.at(self._last_arrival, self._arrive, data)
 
     def _arrive(self, data: bytes | None) -> None:
         if data is None:
             self.has_ended = True
         else:
-            self._world.trace.note(self._world.timeline.now, "reader link", self._receiver.member, 0, data)
+            self.environment.trace.record(self.environment.timeline.now, "reader link", self._receiver.member, 0, data)
             self._frames += self._splitter.feed(data)
         self._receiver.deliver(Woken())
 

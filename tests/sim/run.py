@@ -16,19 +16,20 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field, replace
 from math import inf
 from random import Random
+from typing import NamedTuple
 
 import trio
 
 from coord.backends.crdt import exchange
 from coord.frontend.command_queue import CommandQueue
 from coord.raft.types import Integrity, MemberId
-from coord.sim.cluster import SimulatedCluster
-from coord.sim.network.hosts import Host
-from coord.sim.servers.turns import TurnLoop
+from coord.sim.hosts import Host
+from coord.sim.profile import LEASE_DRIFT
+from coord.sim.servers.server import Server
 from coord.sim.timing.clock import Timeline
 from coord.sim.timing.scheduler import Scheduler, virtual_time
 from coord.sim.trace import Trace
-from coord.sim.verdict import Crash, Violation
+from coord.sim.violation import Violation
 from coord.tree.commands import CannotApply
 from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
 from coord_protocol.requests import OpCode
@@ -36,17 +37,21 @@ from tests.sim.checks.chain import has_lease
 from tests.sim.checks.exclusivity import Exclusivity, LeaseBook
 from tests.sim.checks.invariants import Invariants
 from tests.sim.checks.readers import REPLACED_WITHIN, leftovers_of
+from tests.sim.checks.views import ProcessView, processes_of
+from tests.sim.cluster import CheckedCluster
 from tests.sim.consistency.replay import Replay
+from tests.sim.faults.injector import FaultInjector
 from tests.sim.faults.kinds import Fault
 from tests.sim.faults.moves import Move
-from tests.sim.faults.restore import LIVES_ON, Beginning, Restore, faults_after_restore
+from tests.sim.faults.operator import Operator
+from tests.sim.faults.restore import RESTORED_DURATION, Beginning, Restore, faults_after_restore
 from tests.sim.generator.limits import REQUEST_BYTES, applied, value_of
-from tests.sim.generator.swarm import LEASE_DRIFT, MIXED_WORKLOADS, NEVER, Profile, draw, draw_for_recipes
+from tests.sim.generator.swarm import MIXED_WORKLOADS, NEVER, Profile, draw, draw_for_recipes
 from tests.sim.programs import following, locks, once
 from tests.sim.programs.program import Difference, Program
 from tests.sim.programs.stale_reads import stale_reads
 from tests.sim.programs.tally import carry_over, judge, rounds, tally, texts
-from tests.sim.readers import ReaderProcess
+from tests.sim.readers import ReaderProcess, readers_of
 from tests.sim.workloads.backlogs import bulk, elements, policies
 from tests.sim.workloads.basic import audit, ephemeral, pair, probe, queue, watch
 from tests.sim.workloads.chains import carry_registers_over, chain_end, chain_spread, chain_switch
@@ -98,7 +103,7 @@ SERVE_WITHOUT_LINK = 0.5
 MEASURE_EVERY = 1.0
 """Seconds between two checks of memory and disk space."""
 
-PATIENT_TIMEOUT = 5.0
+LONG_SESSION_TIMEOUT = 5.0
 """Session timeout of the workload `elements`, whose clients stay with a server that has lost its leader for a while."""
 
 FINISH_WITHIN = 30.0
@@ -120,7 +125,28 @@ CHANGED_WITHIN = 5.0
 LEVEL_RISES_WITHIN = 0.2
 """Seconds after the first session in which a new, healthy cluster usually activates its feature level."""
 
-LOOK_EVERY = 0.1
+POLL_INTERVAL = 0.1
+
+
+class Crash(NamedTuple):
+    """An exception that is not a `Violation`."""
+
+    error: str
+    """Name of the exception's class."""
+
+    module: str
+    function: str
+    """Module and function that have raised the exception."""
+
+    text: str
+
+    @classmethod
+    def of(cls, error: BaseException) -> "Crash":
+        frame, _ = list(traceback.walk_tb(error.__traceback__))[-1]
+        return cls(type(error).__name__, frame.f_globals["__name__"], frame.f_code.co_name, str(error))
+
+    def __str__(self) -> str:
+        return f"{self.error} in {self.function}: {self.text}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -161,7 +187,9 @@ class Simulation:
     timeline: Timeline = field(default_factory=Timeline)
     world: World = field(init=False)
     invariants: Invariants = field(init=False)
-    cluster: SimulatedCluster = field(init=False)
+    cluster: CheckedCluster = field(init=False)
+    operator: Operator = field(init=False)
+    injector: FaultInjector = field(init=False)
     scheduler: Scheduler = field(init=False)
     working: dict[int, str] = field(default_factory=dict)
     """Workloads that have not ended, by the number of their client."""
@@ -183,7 +211,13 @@ class Simulation:
         profile = self.profile
         book = LeaseBook(profile.keeps_drift)
         self.invariants = Invariants(book, self.timeline, profile.rates[1], self.beginning.log_id)
+        self.cluster = CheckedCluster(
+            profile, self.timeline, self.rng, self.trace, self.invariants, self.beginning.disks
+        )
+        self.operator = Operator(self.cluster)
+        self.injector = FaultInjector(self.cluster, self.operator)
         self.world = World(
+            self.cluster,
             self.rng,
             Exclusivity(profile.keeps_drift),
             book,
@@ -193,21 +227,20 @@ class Simulation:
             request_bytes=value_of(profile.limits, REQUEST_BYTES),
             has_chain=profile.has_chain,
         )
-        disks = self.beginning.disks
-        self.cluster = SimulatedCluster(profile, self.timeline, self.rng, self.trace, self.invariants, disks)
 
     async def play(self) -> None:
         """Execute all phases. Raises `Violation`."""
         async with virtual_time(self.timeline, self.profile.seed) as self.scheduler:
-            self.cluster.start(self.faults)
+            self.cluster.simulated.start()
+            self.injector.schedule(self.faults)
             self.timeline.after(MEASURE_EVERY, self._measure)
             for number, name in enumerate(self.profile.workloads, 1):
                 self._begin(number, name, WORKLOADS.get(name))
             if self._has_moves:
-                self._begin(self.profile.clients + 1, "operator", self.cluster.operator.work).is_operator = True
+                self._begin(self.profile.clients + 1, "operator", self.operator.work).is_operator = True
             await trio.sleep_until(self.profile.duration)
             if self.profile.is_lost:
-                self._begin_anew()
+                self._restore()
                 return
             await self._heal()
             if not self.beginning.disks:
@@ -220,15 +253,15 @@ class Simulation:
             self.invariants.check_space(server)
         self.timeline.after(MEASURE_EVERY, self._measure)
 
-    def _begin_anew(self) -> None:
+    def _restore(self) -> None:
         """Create a new cluster from some of the disks. The clients of the old cluster are gone."""
-        beginning = Restore(self.cluster, self.invariants).carry_out()
+        beginning = Restore(self.cluster, self.invariants).execute()
         if not beginning.disks:
             return
         profile = replace(
             self.profile,
             members=len(beginning.disks),
-            duration=self.timeline.now + LIVES_ON,
+            duration=self.timeline.now + RESTORED_DURATION,
             # Other workloads need the old cluster's history. Texts stay unique: their writers have lower numbers now.
             workloads=MIXED_WORKLOADS if self.profile.is_mixed else ("lock", "lock", "lease"),
             early=(),
@@ -243,10 +276,10 @@ class Simulation:
 
     def _begin(self, number: int, name: str, workload: Workload | None = None) -> Host:
         """Start a client with one of `PROGRAMS`, or with this workload."""
-        profile, host = self.profile, Host(number, self.cluster, self.scheduler)
-        is_loyal = name == "probe" or (name != "operator" and self.rng.random() < 0.2)
+        profile, host = self.profile, self.cluster.simulated.add_host(number, self.scheduler, self.cluster.member_at)
+        has_one_server = name == "probe" or (name != "operator" and self.rng.random() < 0.2)
         count = profile.members + (2 if self._has_moves else 0)
-        members = [number % profile.members + 1] if is_loyal else range(1, count + 1)
+        members = [number % profile.members + 1] if has_one_server else range(1, count + 1)
         self.working[number] = name
         self.scheduler.start_soon(self._run_client, host, members, name, workload)
         return host
@@ -254,7 +287,7 @@ class Simulation:
     async def _run_client(self, host: Host, members: Sequence[int], name: str, workload: Workload | None) -> None:
         """Run a workload. Its session remains after that."""
         host.tasks.add(trio.lowlevel.current_task())
-        timeout = PATIENT_TIMEOUT if name == "elements" else self.rng.uniform(*self.profile.session_timeout)
+        timeout = LONG_SESSION_TIMEOUT if name == "elements" else self.rng.uniform(*self.profile.session_timeout)
         await trio.sleep(self.rng.uniform(0, 0.3))
         if workload is not None:
             checked = CheckedSession(host, members, timeout, self.world)
@@ -277,7 +310,7 @@ class Simulation:
             if self.invariants.level < LATEST_FEATURE_LEVEL:
                 await trio.sleep(LEVEL_RISES_WITHIN)
                 self.parents_may_stay |= self.invariants.level < LATEST_FEATURE_LEVEL
-            await self.scheduler.attempt(PROGRAMS[name], program)  # an error must not close the session first
+            await self.scheduler.run_guarded(PROGRAMS[name], program)  # an error must not close the session first
             del self.working[host.number]
             await trio.sleep_forever()
 
@@ -286,19 +319,19 @@ class Simulation:
         return any(isinstance(fault, Move) for fault in self.faults)
 
     def _switch_off_clients(self) -> None:
-        for host in self.cluster.hosts.values():
+        for host in self.cluster.simulated.hosts.values():
             host.is_off = True
 
     async def _heal(self) -> None:
-        self.cluster.heal()
+        self.injector.heal()
         self.healed_at = self.timeline.now
-        if self.cluster.final_cut:
+        if self.injector.final_cut:
             await self._serve_without_link()
         replaced_at = self.timeline.now + REPLACED_WITHIN / self.profile.rates[0]
         await self._wait(
             "a leader is elected",
             LEADER_WITHIN * self.profile.election_timeout,
-            lambda: self.cluster.leader() is not None,
+            lambda: self.cluster.simulated.leader() is not None,
             lambda: "no leader",
         )
         self.world.is_stopping = True
@@ -325,19 +358,20 @@ class Simulation:
         self.trace.mark("link stays cut")
         await trio.sleep(SERVE_WITHOUT_LINK)
         while self._check_answers() <= self.healed_at + SERVE_WITHOUT_LINK:
-            await trio.sleep(LOOK_EVERY)
-        self.cluster.mend_final_cut()
+            await trio.sleep(POLL_INTERVAL)
+        self.injector.heal_final_cut()
 
     def _check_answers(self) -> float:
         """Check that no request waits too long after healing. Return when the oldest request that waits has arrived."""
-        wires = self.cluster.streams.open_wires()
-        waiting = [(*wire.requests.oldest, wire.member, wire.client) for wire in wires if wire.requests.oldest]
+        wires = self.cluster.environment.streams.open_wires()
+        requests = self.invariants.requests
+        waiting = [(*oldest, wire.member, wire.client) for wire in wires if (oldest := requests[wire.id].oldest)]
         if not waiting:
             return inf
         arrived_at, opcode, member, client = min(waiting)
         waited = self.timeline.now - max(arrived_at, self.healed_at)
         if waited > max(ANSWER_WITHIN, LEADER_WITHIN * self.profile.election_timeout):
-            link = f", while the link {self.cluster.final_cut[0]} is cut" if self.cluster.final_cut else ""
+            link = f", while the link {self.injector.final_cut[0]} is cut" if self.injector.final_cut else ""
             raise Violation(
                 "every request is answered or its connection closed",
                 f"client {client} has waited at member {member} for {OpCode(opcode).name} for {waited:.1f} s{link}",
@@ -379,16 +413,18 @@ class Simulation:
         # A member whose last slow write is still in progress may hold commands of clients that have left long ago.
         # Later commands do not count: with keep-alives, the queues may never be empty at the same time.
         last = {queue: queue.applied + len(queue.slots) for queue in self._command_queues()}
-        await self._wait("every command is applied", SETTLE_WITHIN, lambda: self._has_applied(last), self._unrest)
+        await self._wait(
+            "every command is applied", SETTLE_WITHIN, lambda: self._has_applied(last), self._describe_members
+        )
         if self.profile.has_chain:
             await self._end_chain()
         self._switch_off_clients()
-        longest = max((server.longest_lease() for server in self.cluster.present()), default=0.0)
-        patience = longest / self.profile.rates[0] + END_AFTER if self.profile.keeps_drift else END_ANYHOW_WITHIN
+        longest = max((_longest_lease(server) for server in self.cluster.present()), default=0.0)
+        timeout = longest / self.profile.rates[0] + END_AFTER if self.profile.keeps_drift else END_ANYHOW_WITHIN
         await self._wait(
-            "sessions and leases expire in time", patience, lambda: not self.invariants.living, self._unrest
+            "sessions and leases expire in time", timeout, lambda: not self.invariants.living, self._describe_members
         )
-        await self._wait("all members reach the same state", SETTLE_WITHIN, self._is_at_rest, self._unrest)
+        await self._wait("all members reach the same state", SETTLE_WITHIN, self._is_at_rest, self._describe_members)
         remains = [path for path in self.invariants.znodes if path.startswith(TEMPORARY) and path not in QUEUES]
         # A new cluster has what the clients of the old one were working on.
         if remains and not self.beginning.disks and not self.parents_may_stay:
@@ -427,11 +463,11 @@ class Simulation:
         self._begin(self.profile.clients + 3, "chain_end", chain_end)
         await self._wait("every wait ends", FINISH_WITHIN, lambda: not self.working, lambda: "a chain policy remains")
 
-    def _processes(self) -> list[TurnLoop]:
-        return [*(server.process for server in self.cluster.present() if server.process), *self._readers()]
+    def _processes(self) -> list[ProcessView]:
+        return [process for server in self.cluster.present() for process in processes_of(server)]
 
     def _readers(self) -> list[ReaderProcess]:
-        return [reader for server in self.cluster.present() for reader in server.readers]
+        return [reader for server in self.cluster.present() for reader in readers_of(server)]
 
     def _reader_leftovers(self) -> str:
         return "; ".join(found for server in self.cluster.present() for found in leftovers_of(server))
@@ -479,7 +515,7 @@ class Simulation:
             and len({machine.applied_index for machine in machines}) == 1
         )
 
-    def _unrest(self) -> str:
+    def _describe_members(self) -> str:
         states = []
         for server in self.cluster.present():
             if server.process is None:
@@ -497,7 +533,14 @@ class Simulation:
             self._check_answers()
             if self.timeline.now >= until:
                 raise Violation(rule, f"{seconds:.1f} s after healing: {explain()}")
-            await trio.sleep(LOOK_EVERY)
+            await trio.sleep(POLL_INTERVAL)
+
+
+def _longest_lease(server: Server) -> float:
+    """Return the longest timeout of all sessions and leases that the server knows, in seconds."""
+    if server.process is None:
+        return 0.0
+    return max((lease.ttl_ms for lease in server.process.replica.machine.leases.table.values()), default=0) / 1000
 
 
 def run_seed(
@@ -543,7 +586,7 @@ def _play(simulation: Simulation) -> RunResult:
             failure = f"{crash}\n{traceback.format_exc()}"
     end = (simulation.restored or simulation).timeline.now
     if failure is not None:
-        trace.tell(end, f"FAILED: {failure}")
+        trace.log(end, f"FAILED: {failure}")
     figures = _figures(simulation)
     return RunResult(profile.seed, profile, faults, failure, rule, crash, trace.digest, end, figures, trace.marks)
 
@@ -560,7 +603,7 @@ def _figures(simulation: Simulation) -> dict[str, int]:
         "keys undecided": simulation.undecided,
         "answers explained": simulation.replayed,
         "digests compared": simulation.invariants.checked_digests,
-        "boots": sum(server.boots for server in simulation.cluster.servers.values()),
+        "boots": simulation.invariants.boots.total(),
         "faults": len(simulation.faults),
         "events": simulation.trace.count,
     }

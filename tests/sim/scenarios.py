@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from typing import Any, TypeAlias
 
 from coord.sim.network.links import NetworkProfile
-from coord.sim.servers.server import Machinery
+from coord.sim.profile import Hardware
 from tests.sim.checks.readers import REPLACED_WITHIN
 from tests.sim.faults.kinds import (
     LEADER,
@@ -31,14 +31,15 @@ from tests.sim.faults.kinds import (
     Upgrade,
 )
 from tests.sim.faults.moves import Add, Mistype, Remove, ReplaceAll, Return, Wipe
-from tests.sim.generator.swarm import Profile, healthy_profile
+from tests.sim.generator.swarm import Profile
 from tests.sim.run import RunResult, run
 
 TRIES = 100
 """Number of seeds to try. They miss a situation that every fifth seed reaches with a probability of 2e-10."""
 
-_SMALL = replace(
-    healthy_profile(seed=0, members=3),
+_SMALL = Profile(
+    seed=0,
+    members=3,
     heartbeat=0.1,
     election_timeout=0.4,
     session_timeout=(1.0, 1.4),
@@ -89,7 +90,7 @@ def cut(at: float, member: int, lasts: float) -> Isolate:
 
 def kill(at: float, member: int, lasts: float) -> Kill:
     """Return a power failure of one member."""
-    return Kill(at, member, lasts, loses_power=True, point=None, doom=None)
+    return Kill(at, member, lasts, loses_power=True, point=None, start_fails_after=None)
 
 
 def breaks(clients: int, moments: Sequence[float]) -> list[Fault]:
@@ -99,14 +100,14 @@ def breaks(clients: int, moments: Sequence[float]) -> list[Fault]:
 
 Fields: TypeAlias = dict[str, Any]
 
-SNAPSHOTS: Fields = {"snapshot_log_bytes": 300, "retained_log_bytes": 0, "machinery": Machinery(segment_bytes=2048)}
+SNAPSHOTS: Fields = {"snapshot_log_bytes": 300, "retained_log_bytes": 0, "hardware": Hardware(segment_bytes=2048)}
 FAST_ELECTIONS: Fields = {"heartbeat": 0.05, "election_timeout": 0.2}
 SMALL_APPENDS: Fields = {"append_bytes": 200, "appends_in_flight": 1}
 LONG_SESSIONS: Fields = {"session_timeout": (3.0, 3.0)}
 
 SLOW_NETWORK = NetworkProfile(delay=0.002, slowest=0.02)
 PACKETS = NetworkProfile(delay=0.002, slowest=0.01, loss=0.05, duplicate=0.3, overtake=0.5)
-SLOW_DISKS = Machinery(disk=0.02)
+SLOW_DISKS = Hardware(disk=0.02)
 
 # -- one server
 
@@ -119,7 +120,7 @@ PIPELINES = scenario("delegated delegated", 1.0, members=1, think=0.04)
 IDLE_SESSIONS = scenario("register register", 3.0, members=1, think=1.0)
 BUSY_SESSIONS = scenario("watch watch", 5.0, members=1, think=0.2, **FAST_ELECTIONS)
 LONG_LOG = scenario("pair pair", 3.0, members=1, think=0.01, **SNAPSHOTS).but(
-    machinery=Machinery(turn=0.005, segment_bytes=2048)  # a server that cannot compact its log never sleeps
+    hardware=Hardware(turn=0.005, segment_bytes=2048)  # a server that cannot compact its log never sleeps
 )
 RECONNECTS = scenario(
     "watch " * 3,
@@ -179,14 +180,14 @@ CACHE_MISSES_CHANGES = scenario(
 
 HEALTHY = scenario("queue queue probe probe probe", 1.5, network=SLOW_NETWORK)
 FIVE_MEMBERS = scenario("probe " * 3, 1.5, members=5, network=SLOW_NETWORK)
-UNEVEN_DISKS = scenario("queue", 1.5, machinery=SLOW_DISKS)
+UNEVEN_DISKS = scenario("queue", 1.5, hardware=SLOW_DISKS)
 DISTANT_REGISTERS = scenario("register " * 4, 1.5, network=SLOW_NETWORK, think=0.02)
 REORDERED = scenario("queue queue", 1.5, network=PACKETS, think=0.04)
 LOST_COMMANDS = scenario("pair " * 3, 1.5, network=replace(PACKETS, loss=0.1), think=0.04)
 CHANGED_FRAMES = scenario("queue", 1.5, FlipByte(1.0, 1, 2), FlipByte(1.0, 2, 3), FlipByte(1.0, 3, 1))
 POWER_FAILURE = scenario("probe " * 3, 2.5, KillAll(1.2, 0.1))
 LEADER_DIES = scenario(
-    "queue queue", 1.5, Freeze(1.0, LEADER, 0.3), kill(1.2, LEADER, 0.1), think=0.04, machinery=Machinery(turn=0.01)
+    "queue queue", 1.5, Freeze(1.0, LEADER, 0.3), kill(1.2, LEADER, 0.1), think=0.04, hardware=Hardware(turn=0.01)
 )
 LEADER_WITH_LEASE_IS_CUT = scenario(
     "probe probe probe register", 2.5, cut(1.0, LEADER, 1.5), lease_reads=True, **LONG_SESSIONS
@@ -230,7 +231,7 @@ SPLIT_VOTES = scenario(
     *[cut(at, LEADER, 0.3) for at in times(0.6, 0.4, 10)],
     members=5,
     network=replace(PACKETS, spike=0.1),
-    machinery=SLOW_DISKS,
+    hardware=SLOW_DISKS,
     **FAST_ELECTIONS,
 )
 ISOLATED_MEMBER = scenario("watch " * 6, 3.5, Isolate(1.0, 1, 2.5, deaf=True, mute=True, holds=True), think=0.4)
@@ -291,23 +292,23 @@ LOST_CLUSTER = scenario("queue", 2.0, cut(1.2, 1, 9.0), is_lost=True, snapshot_l
 
 # -- reader processes
 
-_TWO_READERS = Machinery(readers=2, reader_delay=0.005)
+_TWO_READERS = Hardware(readers=2, reader_delay=0.005)
 
-READERS = scenario("delegated " * 3, 1.5, members=1, think=0.04, machinery=_TWO_READERS)
+READERS = scenario("delegated " * 3, 1.5, members=1, think=0.04, hardware=_TWO_READERS)
 READERS_OF_A_COUNTER = READERS.but(workloads=("tally", "delegated", "delegated"))
-AUDITED_READERS = READERS.but(audit=True, machinery=Machinery(readers=2, reader_delay=0.001, disk=0.01))
-READERS_OF_FOLLOWERS = HEALTHY.but(machinery=_TWO_READERS)
-LAGGING_WITH_READERS = LAGGING.but(machinery=_TWO_READERS)
+AUDITED_READERS = READERS.but(audit=True, hardware=Hardware(readers=2, reader_delay=0.001, disk=0.01))
+READERS_OF_FOLLOWERS = HEALTHY.but(hardware=_TWO_READERS)
+LAGGING_WITH_READERS = LAGGING.but(hardware=_TWO_READERS)
 READER_CRASHES = scenario(
     "queue queue",
     2.0,
     CrashReader(1.0, 1, "wake"),
     CrashReader(1.5, 1, "wake"),
     members=1,
-    machinery=Machinery(readers=1, reader_delay=0.001),
+    hardware=Hardware(readers=1, reader_delay=0.001),
 )
 READER_HANGS = scenario(
-    "register", 1.0, HangReader(0.8, 1, REPLACED_WITHIN, is_final=True), members=1, machinery=_TWO_READERS
+    "register", 1.0, HangReader(0.8, 1, REPLACED_WITHIN, is_final=True), members=1, hardware=_TWO_READERS
 )
 
 # -- chain subtrees
@@ -320,7 +321,7 @@ def chain(duration: float, *faults: Fault) -> Scenario:
 
 CHAIN = scenario("register " * 6, 2.0, has_chain=True, think=0.02, network=SLOW_NETWORK, client_delay=0.0002)
 CHAIN_LOSES_MEMBER = chain(2.0, cut(1.0, 2, 9.0))
-CHAIN_LOSES_READERS = CHAIN_LOSES_MEMBER.but(machinery=Machinery(readers=1, reader_delay=0.001))
+CHAIN_LOSES_READERS = CHAIN_LOSES_MEMBER.but(hardware=Hardware(readers=1, reader_delay=0.001))
 CHAIN_INSTALLS_AT_READERS = scenario(
     "register " * 6 + "pair",
     4.0,
@@ -329,8 +330,8 @@ CHAIN_INSTALLS_AT_READERS = scenario(
     think=0.02,
     **LONG_SESSIONS,
     **SNAPSHOTS,
-).but(machinery=Machinery(segment_bytes=2048, readers=1, reader_delay=0.001))
-CHAIN_AT_READERS = chain(1.5).but(members=1, machinery=_TWO_READERS)
+).but(hardware=Hardware(segment_bytes=2048, readers=1, reader_delay=0.001))
+CHAIN_AT_READERS = chain(1.5).but(members=1, hardware=_TWO_READERS)
 CHAIN_GRANTS_LATE = chain(
     3.0, *[Isolate(at, 2, 0.7, deaf=True, mute=False, holds=True) for at in times(1.0, 1.0, 2)]
 ).but(network=SLOW_NETWORK, think=0.02)
@@ -359,7 +360,7 @@ TORN_ADDITIONS = scenario(
     *[Kill(at, 1, 0.1, True, "writing", None) for at in times(0.8, 0.3, 4)],
     members=1,
     think=0.02,
-    machinery=SLOW_DISKS,
+    hardware=SLOW_DISKS,
     snapshot_log_bytes=300,
 )
 LOST_PROPOSALS = scenario(

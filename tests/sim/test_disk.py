@@ -6,8 +6,9 @@ from random import Random
 
 import pytest
 
-from coord.sim.servers.disk import SECTOR, DiskImage, PowerLost, VirtualFiles
+from coord.sim.servers.disk import DiskImage, PowerLost, VirtualFiles
 from coord.storage.errors import DirectoryInUse
+from coord.storage.records import SECTOR_BYTES
 
 SEEDS = range(200)
 
@@ -44,16 +45,21 @@ def test_power_loss_keeps_any_subset_of_unsynced_sectors() -> None:
     """A sector may also be written in part. Bytes that were never written do not appear."""
 
     def prepare(files: VirtualFiles) -> None:
-        synced_file(files, content=bytes(4 * SECTOR))
-        files.write("a", 100, b"n" * 3 * SECTOR)
+        synced_file(files, content=bytes(4 * SECTOR_BYTES))
+        files.write("a", 100, b"n" * 3 * SECTOR_BYTES)
 
     found = [contents(after_power_loss(seed, prepare)) for seed in SEEDS]
 
     assert all(set(content) <= {0, ord("n")} for content in found)
-    assert all(content[:100] == bytes(100) and content[100 + 3 * SECTOR :] == bytes(SECTOR - 100) for content in found)
-    shapes = {tuple(content[at] != 0 for at in range(100, 100 + 3 * SECTOR, SECTOR)) for content in found}
+    assert all(
+        content[:100] == bytes(100) and content[100 + 3 * SECTOR_BYTES :] == bytes(SECTOR_BYTES - 100)
+        for content in found
+    )
+    shapes = {tuple(content[at] != 0 for at in range(100, 100 + 3 * SECTOR_BYTES, SECTOR_BYTES)) for content in found}
     assert len(shapes) == 8, "every subset of the three full sectors should turn up"
-    assert any(0 < content[:SECTOR].count(b"n") < SECTOR - 100 for content in found), "no sector was ever torn"
+    assert any(0 < content[:SECTOR_BYTES].count(b"n") < SECTOR_BYTES - 100 for content in found), (
+        "no sector was ever torn"
+    )
 
 
 def test_unsynced_file_can_have_any_size() -> None:
@@ -131,10 +137,10 @@ def test_killed_process_keeps_page_cache() -> None:
     files.write("a", 0, b"new")
     files.settle()
 
-    files.die()
+    files.crash()
 
     assert contents(VirtualFiles(image, "/data")) == b"new"
-    assert contents(VirtualFiles(image.copy_safe(), "/data")) == b"old"
+    assert contents(VirtualFiles(image.durable_copy(), "/data")) == b"old"
 
 
 def test_crash_happens_between_two_calls() -> None:
@@ -148,7 +154,7 @@ def test_crash_happens_between_two_calls() -> None:
         for position in range(4):
             files.write("a", position, b"x")
             files.sync("a")
-        files.die()
+        files.crash()
         image.lose_power()
         found.add(contents(VirtualFiles(image, "/data")))
 
@@ -179,7 +185,7 @@ def test_crash_stops_all_directories_at_one_point_until_separated() -> None:
         for position in range(3):
             files.create(f"{position}", 0)
             sub.create(f"{position}", 0)
-        files.die()
+        files.crash()
         left = VirtualFiles(image, "/data")
         return len(left.names()), len(left.subdirectory("sub").names())
 
@@ -203,7 +209,7 @@ def test_settling_subdirectory_does_not_settle_parent() -> None:
 
 def test_power_can_fail_during_start() -> None:
     files = VirtualFiles(DiskImage(Random(0)), "/data")
-    files.trouble.calls_until_power_loss = 2
+    files.faults.calls_until_power_loss = 2
     files.create("a", 10)
     files.write("a", 0, b"x")
 
@@ -225,7 +231,7 @@ def test_directory_can_be_locked_once() -> None:
 def test_full_disk_and_failed_sync_raise_errors() -> None:
     files = VirtualFiles(DiskImage(Random(0)), "/data")
     synced_file(files)
-    files.trouble.is_full = files.trouble.fails_next_sync = True
+    files.faults.is_full = files.faults.fails_next_sync = True
 
     with pytest.raises(OSError) as full:  # noqa: PT011  (the number is what matters)
         files.create("b", 1)
@@ -244,7 +250,7 @@ def test_data_of_failed_sync_is_never_written() -> None:
     def write_and_fail(files: VirtualFiles) -> None:
         synced_file(files)
         files.write("a", 0, b"new")
-        files.trouble.fails_next_sync = True
+        files.faults.fails_next_sync = True
         with pytest.raises(OSError, match="Input/output error"):
             files.sync("a")
         files.sync("a")

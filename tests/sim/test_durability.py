@@ -5,7 +5,7 @@ import pytest
 from coord.raft import Persist
 from coord.raft.stored import Stored
 from coord.raft.types import BEGINNING, EntryBatch, HardState, Index, LogId, MemberId, Term
-from coord.sim.verdict import Violation
+from coord.sim.violation import Violation
 from tests.sim.checks.durability import Durable, check_safe
 
 STATE = HardState(Term(1), None)

@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 import pytest
 
-from coord.sim.verdict import Violation
+from coord.sim.violation import Violation
 from tests.sim.checks.exclusivity import Belief, Claim, Exclusivity, LeaseBook
 
 
@@ -83,7 +83,7 @@ def test_session_must_not_expire_soon_after_a_reply() -> None:
     """ZooKeeper clients treat every reply as a sign that the session is alive. A session closed by its client may end
     at any time.
     """
-    book = LeaseBook(is_promised=True, told_at={1: 4.6, 2: 4.6, 3: 4.4})
+    book = LeaseBook(is_promised=True, answered_at={1: 4.6, 2: 4.6, 3: 4.4})
     book.granted(1, belief("a", never, is_given_up=always))
     book.on_end(1, ttl=1.0, now=5.0)
     book.on_end(3, ttl=1.0, now=5.0)

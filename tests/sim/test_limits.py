@@ -10,7 +10,7 @@ import pytest
 
 import coord
 from coord.backends.crdt import deltas, exchange
-from tests.sim.generator.limits import PRODUCTION, SCALED, SIMULATED, SMALLEST, applied, holders_of
+from tests.sim.generator.limits import HARNESS, PRODUCTION, SCALED, SIMULATED, SMALLEST, applied, holders_of
 from tests.sim.generator.swarm import draw
 from tests.sim.run import run_seed
 
@@ -110,8 +110,8 @@ def sources() -> dict[str, ast.Module]:
     """Syntax trees of the simulated modules, by their names."""
     paths = [
         path
-        for path in sorted(ROOT.glob("coord/**/*.py"))
-        if ".".join(path.relative_to(ROOT).with_suffix("").parts[:2]) in SIMULATED
+        for path in sorted([*ROOT.glob("coord/**/*.py"), *ROOT.glob("tests/sim/**/*.py")])
+        if ".".join(path.relative_to(ROOT).with_suffix("").parts).startswith(SIMULATED + HARNESS)
     ]
     names = [".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__") for path in paths]
     return {name: ast.parse(path.read_bytes()) for name, path in zip(names, paths, strict=True)}
@@ -131,7 +131,7 @@ def test_each_limit_of_the_server_is_drawn(sources: dict[str, ast.Module]) -> No
         f"{module.removeprefix('coord.')}.{name}"
         for module, tree in sources.items()
         for name in integers_of(module, tree)
-        if not module.startswith("coord.sim") and LIMIT_WORDS & set(name.split("_"))
+        if not module.startswith(("coord.sim", "tests.")) and LIMIT_WORDS & set(name.split("_"))
     }
 
     assert constants - PRODUCTION.keys() == {name for names in NOT_DRAWN.values() for name in names}

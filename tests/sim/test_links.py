@@ -26,7 +26,7 @@ class Recorder:
     """Member that only records its frames and events."""
 
     def __init__(self, member: MemberId, membership: Membership = INITIAL_MEMBERS, directory: int = 0) -> None:
-        self.standpoint = HandshakeState(
+        self.handshake_state = HandshakeState(
             member, 1, directory or 100 + member, 0, membership, lambda member: KnownData(0, 0)
         )
         self.frames: list[bytes] = []
@@ -34,26 +34,26 @@ class Recorder:
         self.greeted: list[int] = []
         self.was_told_of_loss = False
 
-    def lost_data(self) -> None:
+    def on_data_lost(self) -> None:
         self.was_told_of_loss = True
 
-    def frame(self, sender: MemberId, frame: bytes) -> None:
+    def on_frame(self, sender: MemberId, frame: bytes) -> None:
         self.frames.append(frame)
 
-    def linked(self, member: MemberId) -> None:
+    def on_linked(self, member: MemberId) -> None:
         self.greeted.append(member)
 
-    def peer_up(self, member: MemberId) -> None:
+    def on_peer_up(self, member: MemberId) -> None:
         self.hints.append(("up", member))
 
-    def peer_lost(self, member: MemberId) -> None:
+    def on_peer_lost(self, member: MemberId) -> None:
         self.hints.append(("lost", member))
 
 
 class Network:
-    def __init__(self, network: NetworkProfile, seed: int = 0) -> None:
+    def __init__(self, profile: NetworkProfile, seed: int = 0) -> None:
         self.timeline = Timeline()
-        self.links = SimulatedLinks(self.timeline, Random(seed), Trace(), network)
+        self.links = SimulatedLinks(self.timeline, Random(seed), Trace(), profile)
         self.members = {member: Recorder(member) for member in (ONE, TWO, THREE)}
         for member, recorder in self.members.items():
             self.links.plug(member, recorder)
@@ -156,8 +156,8 @@ def test_frames_of_stopped_member_arrive_before_peer_lost() -> None:
     network = Network(NetworkProfile(delay=0.01, slowest=0.01))
     order: list[str] = []
     recorder = network.members[TWO]
-    recorder.frame = lambda sender, frame: order.append("frame")  # type: ignore[method-assign]
-    recorder.peer_lost = lambda member: order.append("lost")  # type: ignore[method-assign]
+    recorder.on_frame = lambda sender, frame: order.append("frame")  # type: ignore[method-assign]
+    recorder.on_peer_lost = lambda member: order.append("lost")  # type: ignore[method-assign]
 
     network.send(3)
     network.links.unplug(ONE)
@@ -219,9 +219,9 @@ def test_member_that_lost_its_directory_is_told_and_not_linked() -> None:
     assert links_of(network, TWO) == {ONE, THREE}
 
 
-@pytest.mark.parametrize("network", [NetworkProfile(), NetworkProfile(overtake=0.5)], ids=["stream", "packets"])
-def test_new_member_is_linked_when_members_learn_of_it(network: NetworkProfile) -> None:
-    network = Network(network)
+@pytest.mark.parametrize("profile", [NetworkProfile(), NetworkProfile(overtake=0.5)], ids=["stream", "packets"])
+def test_new_member_is_linked_when_members_learn_of_it(profile: NetworkProfile) -> None:
+    network = Network(profile)
     four = MemberId(4)
     network.members[four] = Recorder(four, Membership(Index(0), NO_MEMBERS))
     network.links.plug(four, network.members[four])
@@ -231,7 +231,7 @@ def test_new_member_is_linked_when_members_learn_of_it(network: NetworkProfile) 
     assert not links_of(network, four)
     assert not network.members[ONE].frames
 
-    network.members[ONE].standpoint = replace_membership(network, ONE, membership(7, ONE, TWO, THREE, four))
+    network.members[ONE].handshake_state = replace_membership(network, ONE, membership(7, ONE, TWO, THREE, four))
     network.links.members_changed(ONE)
     network.wait()
     network.links.send(four, ONE, b"heard")
@@ -241,13 +241,13 @@ def test_new_member_is_linked_when_members_learn_of_it(network: NetworkProfile) 
 
 
 def replace_membership(network: Network, member: MemberId, now: Membership) -> HandshakeState:
-    old = network.members[member].standpoint
+    old = network.members[member].handshake_state
     return HandshakeState(member, old.incarnation, old.directory, old.cluster, now, old.known_of)
 
 
 def test_links_to_removed_members_end_after_a_delay() -> None:
     network = Network(NetworkProfile())
-    network.members[ONE].standpoint = replace_membership(network, ONE, membership(7, ONE, THREE))
+    network.members[ONE].handshake_state = replace_membership(network, ONE, membership(7, ONE, THREE))
     network.links.members_changed(ONE)
     network.wait(FAREWELL_SECONDS / 2)
     log_tail = network.send(1)
@@ -264,7 +264,7 @@ def test_packets_of_replaced_directory_never_arrive() -> None:
     network = Network(NetworkProfile(delay=3.0, slowest=3.0, overtake=0.1))
     network.links.send(TWO, ONE, b"of its former life")
     for member in (ONE, THREE):
-        network.members[member].standpoint = replace_membership(
+        network.members[member].handshake_state = replace_membership(
             network, member, membership(9, ONE, TWO, THREE, directories=200)
         )
     # Only the membership that the new TWO knows matters here; ONE and THREE keep theirs.

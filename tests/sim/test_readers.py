@@ -23,7 +23,7 @@ def test_seeds_with_readers_include_all_other_kinds() -> None:
     profiles = [profile for profile, _ in runs]
 
     assert len(runs) == 200
-    assert {profile.machinery.readers for profile in profiles} == {1, 2, 3}
+    assert {profile.hardware.readers for profile in profiles} == {1, 2, 3}
     assert {profile.seed % 4 for profile in profiles} > {CRDT, CHAIN}
     for kind in ("audit", "is_mixed", "is_lost", "early", "lease_reads"):
         assert {bool(getattr(profile, kind)) for profile in profiles} == {False, True}, kind

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 import trio
 
-from coord.sim.servers.server import Machinery
+from coord.sim.profile import Hardware
 from tests.sim import scenarios
 from tests.sim.faults.kinds import CutFollowers, RollBack, SlowDisk, Upgrade
 from tests.sim.generator.limits import scaled
@@ -55,9 +55,9 @@ def test_chain_breaks_no_rule(situation: str) -> None:
 def test_disk_continues_with_queued_writes_after_slow_phase() -> None:
     """The simulated disk once stopped, and its member with it, if the start of a snapshot was queued."""
     faults = [SlowDisk(at, 1, 0.1, 0.2) for at in times(0.5, 0.4, 8)]
-    inline = Machinery(disk_is_inline=True)
+    inline = Hardware(disk_is_inline=True)
 
-    scenario("pair pair", 4.0, *faults, members=1, machinery=inline, snapshot_log_bytes=300).reach("SnapshotTaken")
+    scenario("pair pair", 4.0, *faults, members=1, hardware=inline, snapshot_log_bytes=300).reach("SnapshotTaken")
 
 
 def test_clients_get_time_to_clean_up(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -42,9 +42,9 @@ class Recorder:
 class Connection:
     """A listening server, and a client that has connected to it."""
 
-    def __init__(self, cut_chance: float = 0.0, is_listening: bool = True) -> None:
+    def __init__(self, split_probability: float = 0.0, is_listening: bool = True) -> None:
         self.timeline = Timeline()
-        self.streams = Streams(self.timeline, Random(0), delay=0.01, cut_chance=cut_chance)
+        self.streams = Streams(self.timeline, Random(0), delay=0.01, split_probability=split_probability)
         self.server = Recorder()
         self.client = Recorder()
         if is_listening:
@@ -57,7 +57,7 @@ class Connection:
 
 
 def test_bytes_arrive_in_order_and_split_anywhere() -> None:
-    connection = Connection(cut_chance=0.7)
+    connection = Connection(split_probability=0.7)
     text = bytes(range(200))
 
     for start in range(0, 200, 50):
@@ -102,7 +102,7 @@ def test_connecting_through_a_cut_gets_no_answer() -> None:
 
 
 def test_end_of_stream_arrives_after_all_data() -> None:
-    connection = Connection(cut_chance=0.5)
+    connection = Connection(split_probability=0.5)
 
     connection.streams.send_down(connection.wire, b"last words")
     connection.streams.close_server_end(connection.wire)

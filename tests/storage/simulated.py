@@ -1,246 +1,139 @@
-"""A directory in memory that loses data in a crash, within the limits that `coord/storage/files.py` defines."""
+"""Access to a simulated disk (`coord.sim.servers.disk`) that counts each call, and can crash or fail at a chosen
+one."""
 
-import random
-from collections.abc import Callable
-from dataclasses import dataclass, field
+from copy import deepcopy
+from random import Random
 
-from coord.storage.records import SECTOR_BYTES
+from coord.sim.servers.disk import DiskImage, PowerLost, Survives
 
-
-class Crashed(BaseException):
-    """The power failed. Not an Exception, so that no code handles it."""
-
-
-@dataclass(slots=True)
-class Content:
-    """Content of one file, independent of its name."""
-
-    now: bytearray
-    durable: bytearray = field(default_factory=bytearray)
-    pending: list[tuple[int, bytes]] = field(default_factory=list)
-    """Writes since the last sync."""
-
-
-Names = dict[str, Content | None]
-"""An atomic change of names. None means that the name is removed."""
-
-
-def _apply(change: Names, names: dict[str, Content]) -> None:
-    for name, content in change.items():
-        if content is None:
-            names.pop(name, None)
-        else:
-            names[name] = content
-
-
-Choose = Callable[[], bool]
-"""Function that decides whether an unsynced change survives the crash."""
+_UNUSED_RNG = Random(0)
+"""A disk draws no random number if the test decides what survives a power failure."""
 
 
 class SimulatedFiles:
-    """Simulated directory. Crashes before operation number `crash_at` (from 0). Raises `errors` by method name."""
+    """Directory on a `DiskImage`. Each call reaches the disk at once."""
 
-    def __init__(self, names: dict[str, Content] | None = None) -> None:
+    def __init__(self, image: DiskImage | None = None, root: "SimulatedFiles | None" = None) -> None:
+        """`root`: top directory of a subdirectory. Its `operations`, `crash_at` and `errors` apply to both."""
         self.directory = "/simulated"
         self.operations = 0
+        """Number of calls so far."""
         self.crash_at: int | None = None
+        """Number of the call, from 0, that raises `PowerLost` instead of being executed."""
         self.errors: dict[str, OSError] = {}
-        self._names = dict(names or {})
-        self._durable_names = dict(self._names)
-        self._pending_names: list[Names] = []
-        """Changes since the last `sync_directory`."""
+        """Error that each call of a method raises, by the method's name."""
+        self._image = image or DiskImage(_UNUSED_RNG)
+        self._root = root or self
 
     def lock(self) -> int:
-        self._step("lock")
-        return 1
+        assert self._root is self, "only the top directory is locked"
+        return self._step("lock").id
 
     def names(self) -> list[str]:
-        self._step("names")
-        return sorted(name for name in self._names if "/" not in name)
+        return sorted(self._step("names").names)
 
     def size(self, name: str) -> int:
-        self._step("size")
-        return len(self._names[name].now)
+        return len(self._step("size").names[name].cached)
 
     def read(self, name: str, offset: int, length: int) -> bytes:
-        self._step("read")
-        return bytes(self._names[name].now[offset : offset + length])
+        return bytes(self._step("read").names[name].cached[offset : offset + length])
 
     def create(self, name: str, size: int) -> None:
-        self._step("create")
-        self._set_names({name: Content(bytearray(size))})
+        self._step("create").create(name, size)
 
     def grow(self, name: str, size: int) -> None:
-        self._step("grow")
-        now = self._names[name].now
-        now.extend(bytes(size - len(now)))
+        self._step("grow").grow(name, size)
 
-    def subdirectory(self, name: str) -> "SimulatedSubdirectory":
-        return SimulatedSubdirectory(self, name)
+    def subdirectory(self, name: str) -> "SimulatedFiles":
+        files = SimulatedFiles(self._image.subdirectory(name), self._root)
+        files.directory = f"{self.directory}/{name}"
+        return files
 
     def write(self, name: str, offset: int, data: bytes) -> None:
-        self._step("write")
-        content = self._names[name]
-        assert offset + len(data) <= len(content.now), "writing makes no file longer"
-        content.now[offset : offset + len(data)] = data
-        content.pending.append((offset, data))
+        image = self._step("write")
+        assert offset + len(data) <= len(image.names[name].cached), "`write` must not make a file longer"
+        image.write(name, offset, bytes(data))
 
     def start_sync(self, name: str) -> None:
         self._step("start_sync")
 
     def sync(self, name: str) -> None:
-        content = self._names[name]
         try:
-            self._step("sync")
-        except OSError:  # like Linux: the pages stay readable, are marked as clean, and are never written
-            content.pending.clear()
+            self._step("sync").sync(name)
+        except OSError:
+            self._image.fail_sync(name)
             raise
-        content.durable = content.durable.ljust(len(content.now), b"\0")
-        for offset, data in content.pending:
-            content.durable[offset : offset + len(data)] = data
-        content.pending.clear()
 
     def rename(self, old: str, new: str) -> None:
-        self._step("rename")
-        self._set_names({new: self._names[old], old: None})
+        self._step("rename").rename(old, new)
 
     def remove(self, name: str) -> None:
-        self._step("remove")
-        self._set_names({name: None})
+        self._step("remove").remove(name)
 
     def free_bytes(self) -> int:
         return 1 << 62
 
     def sync_directory(self) -> None:
-        self._sync_names(lambda name: "/" not in name)
-
-    def sync_names_below(self, prefix: str) -> None:
-        """Sync the names of a subdirectory."""
-        self._sync_names(lambda name: name.startswith(prefix))
-
-    def _sync_names(self, are_in: Callable[[str], bool]) -> None:
-        self._step("sync_directory")
-        later = []
-        for change in self._pending_names:
-            if all(map(are_in, change)):
-                _apply(change, self._durable_names)
-            else:
-                later.append(change)
-        self._pending_names = later
+        self._step("sync_directory").sync_directory()
 
     def close(self) -> None:
         pass
 
-    def after_crash(self, survives: Choose) -> "SimulatedFiles":
-        """Return the files after a power failure. `survives` decides about each unsynced change."""
-        names = dict(self._durable_names)
-        for change in self._pending_names:
-            if survives():
-                _apply(change, names)
-        return SimulatedFiles({name: self._torn(content, survives) for name, content in names.items()})
+    def _step(self, method: str) -> DiskImage:
+        """Count a call, raise the error that the test has chosen for it, or return the disk."""
+        root = self._root
+        if root.operations == root.crash_at:
+            raise PowerLost
+        root.operations += 1
+        if method in root.errors:
+            raise root.errors[method]
+        return self._image
+
+    # -- for the test
 
     def after_kill(self) -> "SimulatedFiles":
         """Return the files after the process was killed: all writes are visible, but not more durable than before."""
-        copy = SimulatedFiles(self._names)
-        copy._durable_names = dict(self._durable_names)
-        copy._pending_names = list(self._pending_names)
-        return copy
+        return SimulatedFiles(deepcopy(self._image, {id(_UNUSED_RNG): _UNUSED_RNG}))
 
-    def content(self, name: str) -> bytearray:
-        """Return the content of a file, so that a test can damage it."""
-        return self._names[name].now
-
-    def forget_writes(self, name: str) -> None:
-        """Drop the unsynced writes, like a failed sync: they can be read, but no later sync writes them."""
-        self._names[name].pending.clear()
+    def after_crash(self, survives: Survives) -> "SimulatedFiles":
+        """Return the files after a power failure. `survives` decides about each unsynced change."""
+        files = self.after_kill()
+        files._image.lose_power(survives)
+        return files
 
     def copy(self) -> "SimulatedFiles":
         """Return a copy in which everything is synced."""
-        return SimulatedFiles({name: _on_disk(content.now) for name, content in self._names.items()})
+        return SimulatedFiles(_synced_copy(self._image))
 
-    def _step(self, method: str) -> None:
-        if self.operations == self.crash_at:
-            raise Crashed
-        self.operations += 1
-        if method in self.errors:
-            raise self.errors[method]
+    def content(self, path: str) -> bytearray:
+        """Return the content of a file, so that a test can damage it."""
+        image, name = self._locate(path)
+        return image.names[name].cached
 
-    def _set_names(self, change: Names) -> None:
-        self._pending_names.append(change)
-        _apply(change, self._names)
+    def pending_writes(self, path: str) -> list[tuple[int, bytes]]:
+        """Return the writes to a file since its last sync, as (offset, bytes)."""
+        image, name = self._locate(path)
+        return image.names[name].pending
 
-    def _torn(self, content: Content, survives: Choose) -> Content:
-        known, size = len(content.durable), len(content.now)
-        if known < size and not survives():
-            size = known
-        after = bytearray(size)
-        after[: len(content.durable)] = content.durable
-        for offset, data in content.pending:
-            for start in range(0, len(data), SECTOR_BYTES):
-                part = data[start : start + SECTOR_BYTES]
-                if offset + start + len(part) <= size and survives():
-                    after[offset + start : offset + start + len(part)] = part
-        return _on_disk(after)
+    def forget_writes(self, path: str) -> None:
+        """Drop the unsynced writes, like a failed sync: they can be read, but no later sync writes them."""
+        image, name = self._locate(path)
+        image.fail_sync(name)
+
+    def _locate(self, path: str) -> tuple[DiskImage, str]:
+        directory, _, name = path.rpartition("/")
+        return self._image.subdirectory(directory) if directory else self._image, name
 
 
-class SimulatedSubdirectory:
-    """A subdirectory. Its files are stored in the parent directory with a prefix."""
-
-    def __init__(self, above: SimulatedFiles, name: str) -> None:
-        self.directory = f"{above.directory}/{name}"
-        self._above = above
-        self._prefix = f"{name}/"
-
-    def lock(self) -> int:
-        raise AssertionError("the directory above is locked")
-
-    def names(self) -> list[str]:
-        self._above._step("names")
-        length = len(self._prefix)
-        return sorted(name[length:] for name in self._above._names if name.startswith(self._prefix))
-
-    def size(self, name: str) -> int:
-        return self._above.size(self._prefix + name)
-
-    def read(self, name: str, offset: int, length: int) -> bytes:
-        return self._above.read(self._prefix + name, offset, length)
-
-    def create(self, name: str, size: int) -> None:
-        self._above.create(self._prefix + name, size)
-
-    def grow(self, name: str, size: int) -> None:
-        self._above.grow(self._prefix + name, size)
-
-    def subdirectory(self, name: str) -> "SimulatedSubdirectory":
-        return SimulatedSubdirectory(self._above, self._prefix + name)
-
-    def write(self, name: str, offset: int, data: bytes) -> None:
-        self._above.write(self._prefix + name, offset, data)
-
-    def start_sync(self, name: str) -> None:
-        self._above.start_sync(self._prefix + name)
-
-    def sync(self, name: str) -> None:
-        self._above.sync(self._prefix + name)
-
-    def rename(self, old: str, new: str) -> None:
-        self._above.rename(self._prefix + old, self._prefix + new)
-
-    def remove(self, name: str) -> None:
-        self._above.remove(self._prefix + name)
-
-    def free_bytes(self) -> int:
-        return self._above.free_bytes()
-
-    def sync_directory(self) -> None:
-        self._above.sync_names_below(self._prefix)
-
-    def close(self) -> None:
-        pass
-
-
-def _on_disk(data: bytes | bytearray) -> Content:
-    return Content(bytearray(data), bytearray(data))
+def _synced_copy(image: DiskImage) -> DiskImage:
+    copy = DiskImage(image.rng)
+    for name, inode in image.names.items():
+        copy.create(name, len(inode.cached))
+        copy.write(name, 0, bytes(inode.cached))
+        copy.sync(name)
+    copy.sync_directory()
+    copy.subdirectories = {name: _synced_copy(below) for name, below in image.subdirectories.items()}
+    return copy
 
 
 def everything() -> bool:
@@ -253,7 +146,7 @@ def nothing() -> bool:
     return False
 
 
-def some(seed: int) -> Choose:
+def some(seed: int) -> Survives:
     """Decide randomly for each sector and each name."""
-    dice = random.Random(seed)
-    return lambda: dice.random() < 0.5
+    rng = Random(seed)
+    return lambda: rng.random() < 0.5

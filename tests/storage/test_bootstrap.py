@@ -3,12 +3,13 @@
 import pytest
 
 from coord.raft.types import Index, LogId, MemberId, Term
+from coord.sim.servers.disk import PowerLost
 from coord.storage import StorageError
 from coord.storage.bootstrap import bootstrap_directory
 from coord.storage.history import LogSummary
 from coord.storage.identity import IDENTITY_NAME, Identity
 from tests.storage.building import open_store
-from tests.storage.simulated import Crashed, SimulatedFiles, everything, nothing, some
+from tests.storage.simulated import SimulatedFiles, everything, nothing, some
 
 SEGMENT_BYTES = 2048
 PLACE = LogId(Index(1 << 50), Term(7))
@@ -53,7 +54,7 @@ def test_incomplete_directory_is_refused(choice: str | int) -> None:
         files.crash_at = operation
         try:
             make(files)
-        except Crashed:
+        except PowerLost:
             found.append(after(files.after_crash(survives)))
         else:
             break

@@ -8,9 +8,10 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 from coord.raft.ready import Persist
 from coord.raft.stored import Stored
 from coord.raft.types import EntryBatch, HardState, Index, MemberId, Term
+from coord.sim.servers.disk import PowerLost
 from coord.storage.store import Store
 from tests.storage.building import ME
-from tests.storage.simulated import Crashed, SimulatedFiles, nothing, some
+from tests.storage.simulated import SimulatedFiles, nothing, some
 
 pytestmark = pytest.mark.ci
 
@@ -95,7 +96,7 @@ class LogModel(RuleBasedStateMachine):
         self.files.crash_at = self.files.operations + operations
         try:
             self.store.write(persists)
-        except Crashed:
+        except PowerLost:
             pass
         else:
             self.expect(content)

@@ -7,11 +7,12 @@ from zlib import crc32
 import pytest
 
 from coord.raft.types import EntryBatch, HardState, MemberId, Term
+from coord.sim.servers.disk import PowerLost
 from coord.storage.errors import CorruptLog, ForeignDirectory, NewerFormat
 from coord.storage.records import SECTOR_BYTES
 from coord.storage.recovery import recover
 from tests.storage.building import ME, append, found_in, open_wal, run, runs, truncate, vote, write_log
-from tests.storage.simulated import Crashed, SimulatedFiles, everything, some
+from tests.storage.simulated import SimulatedFiles, everything, some
 
 FIRST = "0000000001.wal"
 SECOND = "0000000002.wal"
@@ -149,7 +150,7 @@ def test_torn_batch_is_removed_permanently() -> None:
     wal = open_wal(files)
     wal.write([append(run(1))])
     files.crash_at = files.operations + 1  # after the write, before the sync
-    with pytest.raises(Crashed):
+    with pytest.raises(PowerLost):
         wal.write([append(run(2, b"t" * 5000))])
     for seed in range(50):
         torn = files.after_crash(some(seed))
@@ -169,7 +170,7 @@ def test_torn_first_batch_of_segment_is_cut_off() -> None:
     wal = open_wal(files, segment_bytes=4096)
     wal.write([append(run(1, b"a" * 3000))])
     files.crash_at = files.operations + 2  # the segment is created and written, but nothing is synced
-    with pytest.raises(Crashed):
+    with pytest.raises(PowerLost):
         wal.write([append(run(2, b"b" * 3000))])
 
     outcomes = set()
@@ -288,7 +289,7 @@ def test_remains_of_torn_batch_do_not_affect_next_one() -> None:
     files = SimulatedFiles()
     wal = open_wal(files)
     files.crash_at = files.operations + 1
-    with pytest.raises(Crashed):
+    with pytest.raises(PowerLost):
         wal.write([append(run(1, b"t" * 8000))])
     torn = files.after_crash(everything)
     torn.content(FIRST)[512:2048] = bytes(1536)
@@ -317,7 +318,7 @@ def test_copy_of_log_in_client_data_is_ignored(segment_bytes: int, name: str, he
         copy = bytes(other.content(SECOND)[:4096])
     is_clean = len(files.content(FIRST).rstrip(b"\0"))
     files.crash_at = files.operations + (1 if name == FIRST else 2)
-    with pytest.raises(Crashed):
+    with pytest.raises(PowerLost):
         wal.write([append(run(4, b"x" * (SECTOR_BYTES - head_bytes) + copy + b"x" * 900))])
     torn = files.after_crash(everything)
     start = -(-is_clean // SECTOR_BYTES) * SECTOR_BYTES if name == FIRST else 0
@@ -353,7 +354,7 @@ def test_truncation_in_torn_batch_has_no_effect() -> None:
     wal = open_wal(files)
     wal.write([append(run(1), run(2))])
     files.crash_at = files.operations + 1
-    with pytest.raises(Crashed):
+    with pytest.raises(PowerLost):
         wal.write([truncate(1, run(1, b"y" * 2000, term=2))])
 
     torn = files.after_crash(some(3))

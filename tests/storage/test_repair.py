@@ -6,11 +6,12 @@ import pytest
 
 from coord.raft.ready import Persist
 from coord.raft.types import Integrity, Term
+from coord.sim.servers.disk import PowerLost
 from coord.storage import DamagedDirectory, Store
 from coord.storage.identity import IDENTITY_NAME
 from tests.storage.building import ME, SEGMENT_BYTES, append, open_store, run, vote
 from tests.storage.lives import snapshot_path
-from tests.storage.simulated import Crashed, SimulatedFiles, nothing, some
+from tests.storage.simulated import SimulatedFiles, nothing, some
 from tests.storage.test_snapshot_refusals import NEW, log_begins_at_the_newest, two_snapshots
 
 FIRST, SECOND = "0000000001.wal", "0000000002.wal"
@@ -134,7 +135,7 @@ def test_crash_during_repair_loses_nothing_more(survives: Callable[[], bool]) ->
         crashed.crash_at = step
         try:
             repaired(crashed)
-        except Crashed:
+        except PowerLost:
             after = crashed.after_crash(survives)
             store = repaired(after)
             assert (store.stored.integrity, store.stored.batches) == (Integrity.LOST, kept), step

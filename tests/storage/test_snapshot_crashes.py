@@ -4,6 +4,7 @@ from dataclasses import dataclass, field, replace
 
 import pytest
 
+from coord.sim.servers.disk import PowerLost
 from coord.storage import Store
 from tests.storage.building import append, vote
 from tests.storage.lives import (
@@ -21,7 +22,7 @@ from tests.storage.lives import (
     snapshot_path,
     state,
 )
-from tests.storage.simulated import Crashed, SimulatedFiles, everything, nothing, some
+from tests.storage.simulated import SimulatedFiles, everything, nothing, some
 from tests.tiers import seeds
 
 pytestmark = pytest.mark.ci
@@ -106,7 +107,7 @@ def crashes() -> list[tuple[SimulatedFiles, Promises]]:
         files.crash_at = operation
         try:
             live(files, promises)
-        except Crashed:
+        except PowerLost:
             found.append((files, promises))
         else:
             assert operation > 200, "the life is long enough to be worth it"
@@ -138,7 +139,7 @@ def test_no_data_is_lost_after_crash_during_recovery(
             again.crash_at = operation + seed % 2
             try:
                 live_store(again)
-            except Crashed:
+            except PowerLost:
                 pass
             else:
                 break

@@ -19,12 +19,13 @@ from coord.replica.snapshots.disk_work import (
     WritePiece,
     WriteReceived,
 )
+from coord.sim.servers.disk import PowerLost
 from coord.storage import CorruptLog, CorruptSnapshot, Store
 from coord.storage.files import Files
 from coord.storage.snapshot_format import END, END_DATA, encode_piece
 from tests.storage.building import append, open_store, run, truncate, vote
 from tests.storage.lives import entries, fetch, file_of, live_store, restart
-from tests.storage.simulated import Crashed, SimulatedFiles, everything, nothing, some
+from tests.storage.simulated import SimulatedFiles, everything, nothing, some
 
 CLUSTER = 0xC0FFEE
 SEGMENT_BYTES = 1024
@@ -160,7 +161,7 @@ def test_no_snapshot_is_lost_after_power_failure(after: Callable[[], bool]) -> N
                 keeps_from = snapshot(store, place(index)).keeps_from
                 saved = place(index)
                 store.cut_log(keeps_from.index)
-        except Crashed:
+        except PowerLost:
             pass
         else:
             assert at > 30, "there was something to crash in"

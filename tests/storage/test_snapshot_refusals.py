@@ -123,7 +123,7 @@ def test_unfinished_snapshot_is_deleted_at_start() -> None:
 
     live_store(files)
 
-    assert [name for name in files._names if name.endswith("tmp")] == []
+    assert [name for name in (*files.names(), *files.subdirectory("snapshots").names()) if name.endswith("tmp")] == []
 
 
 # Snapshots from another member

@@ -8,6 +8,7 @@ import pytest
 
 from coord.raft.stored import Stored
 from coord.raft.types import EntryBatch, HardState, Index, LogId, MemberId, Term
+from coord.sim.servers.disk import PowerLost
 from coord.storage import (
     CorruptIdentity,
     CorruptLog,
@@ -21,7 +22,7 @@ from coord.storage import (
 )
 from coord.storage.skipped import write_skipped
 from tests.storage.building import ME, append, open_store, run, stored, truncate, vote
-from tests.storage.simulated import Crashed, SimulatedFiles, everything, nothing, some
+from tests.storage.simulated import SimulatedFiles, everything, nothing, some
 
 IDENTITY = "identity.json"
 CLUSTER = 0xC0FFEE
@@ -227,7 +228,7 @@ def crashes() -> Iterator[tuple[int, SimulatedFiles, Promises]]:
         files.crash_at = operation
         try:
             live(files, promises)
-        except Crashed:
+        except PowerLost:
             yield operation, files, promises
         else:
             assert operation > 80, "the life is long enough to be worth it"
@@ -254,7 +255,7 @@ def test_no_data_is_lost_after_crash_during_recovery() -> None:
             again.crash_at = operation
             try:
                 open_store(again, segment_bytes=2048)
-            except Crashed:
+            except PowerLost:
                 pass
             else:
                 break

@@ -7,10 +7,11 @@ import pytest
 from coord.raft.configuration import Configuration, encode_configuration
 from coord.raft.ready import Persist
 from coord.raft.types import EntryBatch, HardState, Index, MemberId, Term
+from coord.sim.servers.disk import PowerLost
 from coord.storage.records import segment_name
 from coord.storage.wal import MIN_ZEROS_BYTES, ZERO_AHEAD_BYTES
 from tests.storage.building import append, found_in, open_wal, run, runs, truncate, vote, write_log
-from tests.storage.simulated import Crashed, SimulatedFiles, nothing
+from tests.storage.simulated import SimulatedFiles, nothing
 
 
 def test_log_returns_written_entries() -> None:
@@ -183,7 +184,7 @@ def test_new_segment_of_killed_process_is_durable() -> None:
     wal = open_wal(files, segment_bytes=4096)
     wal.write([append(run(1, b"x" * 3000))])
     files.crash_at = files.operations + 2  # created and written, but not synced
-    with pytest.raises(Crashed):
+    with pytest.raises(PowerLost):
         wal.write([append(run(2, b"x" * 3000))])
     files = files.after_kill()
     open_wal(files, segment_bytes=4096)
@@ -199,7 +200,7 @@ def test_zeros_are_written_ahead_in_pieces_that_suit_the_batch(size: int) -> Non
 
     wal.start_write(append(run(2, bytes(size))))
 
-    writes = [(offset, len(data)) for offset, data in files._names[segment_name(1)].pending]
+    writes = [(offset, len(data)) for offset, data in files.pending_writes(segment_name(1))]
     batch, *zeros = [length for _, length in writes]
     assert all(sum(one) == following for one, (following, _) in pairwise(writes))
     assert sum(zeros) == ZERO_AHEAD_BYTES

@@ -6,9 +6,11 @@ from coord.raft.types import MemberId
 from coord.transport.handshake import HandshakeState, LostData, Refusal, WeLostData, check_acceptor, check_dialler
 
 
-def greet(dialler: HandshakeState, acceptor: HandshakeState) -> None:
-    """Run the whole handshake. Raises `Refusal`: `WeLostData` if the dialler has lost data, `LostData` if the acceptor
-    has."""
+def _shake_hands(dialler: HandshakeState, acceptor: HandshakeState) -> None:
+    """Run the checks of both sides of a handshake. Raises `Refusal` if a side refuses the link.
+
+    The refusal is `WeLostData` if the dialler has lost data, and `LostData` if the acceptor has lost data.
+    """
     try:
         check_dialler(dialler.hello_to(acceptor.member), acceptor)
     except LostData as loss:
@@ -16,23 +18,25 @@ def greet(dialler: HandshakeState, acceptor: HandshakeState) -> None:
     check_acceptor(acceptor.hello_to(dialler.member), dialler, acceptor.member)
 
 
-def knows(one: HandshakeState, other: HandshakeState) -> bool:
+def _would_dial(one: HandshakeState, other: HandshakeState) -> bool:
     """Return whether `one` would dial `other`.
 
-    It does if both are members in its configuration, or if it has no configuration yet: it then wants to join, and was
-    given an address.
+    `one` dials if its configuration contains both members. It also dials if it has no configuration yet: it then wants
+    to join, and was given an address.
     """
     members = one.membership.configuration.members
     return not members or (one.member in members and other.member in members)
 
 
-def agree(one: HandshakeState, other: HandshakeState, on_loss: Callable[[MemberId], None]) -> bool:
-    """Return whether a link can be established, whichever of the two dials. `on_loss` is called with a member that has
-    lost data without knowing it."""
+def can_link(one: HandshakeState, other: HandshakeState, on_loss: Callable[[MemberId], None]) -> bool:
+    """Return whether a link can be established, whichever of the two members dials.
+
+    `on_loss` is called with each member that has lost data without knowing it.
+    """
     for dialler, acceptor in ((one, other), (other, one)):
-        if knows(dialler, acceptor):
+        if _would_dial(dialler, acceptor):
             try:
-                greet(dialler, acceptor)
+                _shake_hands(dialler, acceptor)
             except WeLostData:
                 on_loss(dialler.member)
                 continue

@@ -1,8 +1,8 @@
-"""Simulated client connections: two byte streams each, which can be split at any byte, delayed, broken or half-open.
+"""Simulated connections of clients. Their data can be split at any byte, delayed or lost, and they can be half-open.
 
 A connection behaves as TCP does. If the network is cut, bytes are delayed until it heals, so a server may receive
-requests of a client that has reconnected elsewhere long ago. A broken connection loses the bytes in transit. Both ends,
-one end or neither is told; an end that is not told treats the connection as open.
+requests of a client that has reconnected elsewhere long ago. A broken connection loses the bytes in transit. A break is
+reported to both ends, to one end, or to neither end. An end that is not told treats the connection as open.
 """
 
 from collections import deque
@@ -14,9 +14,9 @@ from typing import Protocol
 from coord.frontend.inputs import ConnectionId
 from coord.raft.types import MemberId
 from coord.sim.timing.clock import Timeline
-from tests.sim.checks.answers import OpenRequests
 
 ClientNumber = int
+"""Number of a client's machine (`coord.sim.hosts.Host.number`)."""
 
 
 class ClientEnd(Protocol):
@@ -37,11 +37,12 @@ class Listener(Protocol):
 
 @dataclass(slots=True)
 class Flow:
-    """One direction of a connection. An item is bytes, or None for the end of the stream. Each arrival takes the oldest
-    item."""
+    """One direction of a connection."""
 
     items: deque[bytes | None] = field(default_factory=deque)
+    """Items in transit: bytes, or None for the end of the stream. Each scheduled arrival delivers the oldest item."""
     last_arrival: float = 0.0
+    """Latest time for which an arrival is scheduled."""
     stalled: int = 0
     """Number of items whose arrival was blocked by a cut."""
 
@@ -56,57 +57,67 @@ class Wire:
     """The client's address, as the server sees it."""
     member: MemberId
     client_end: ClientEnd | None
+    """The client's end; None when the client has closed the connection, or was told of its end."""
     is_operator: bool = False
-    """The connection uses the server's operator socket."""
+    """Whether the connection uses the server's operator socket."""
     listener: Listener | None = None
+    """Process at the server's end; None before the server has accepted the connection, and after its end is closed."""
     is_broken: bool = False
-    requests: OpenRequests = field(default_factory=OpenRequests)
+    """Whether the connection delivers no more data. Its ends may not know that yet."""
     up: Flow = field(default_factory=Flow)
+    """Direction from the client to the server."""
     down: Flow = field(default_factory=Flow)
+    """Direction from the server to the client."""
 
 
 class Streams:
-    def __init__(self, timeline: Timeline, rng: Random, delay: float, cut_chance: float) -> None:
+    """All connections between clients and servers."""
+
+    def __init__(self, timeline: Timeline, rng: Random, delay: float, split_probability: float) -> None:
+        """For the parameters, see `client_delay` and `split_probability` of `coord.sim.profile.ClusterProfile`."""
         self._timeline = timeline
         self._rng = rng
         self._delay = delay
-        self._cut_chance = cut_chance
+        self._split_probability = split_probability
         self._listeners: dict[MemberId, Listener] = {}
         self._cuts: dict[tuple[ClientNumber, MemberId], int] = {}
+        """Number of faults that block the traffic between a client and a server."""
         self._wires: dict[ConnectionId, Wire] = {}
         self._last_id = 0
         self.client_delays: dict[ClientNumber, float] = {}
+        """Additional seconds for all bytes from and to a client."""
         self.server_delays: dict[MemberId, float] = {}
-        """Additional seconds for all bytes from and to a client or server."""
+        """Additional seconds for all bytes from and to a server."""
 
     # Starting and stopping servers.
 
     def listen(self, member: MemberId, listener: Listener) -> None:
+        """Pass new connections to `member` to `listener`."""
         self._listeners[member] = listener
 
     def hang_up(self, member: MemberId) -> None:
         """Disconnect a server that has stopped. Most of its clients receive a reset."""
         self.disconnect(self._listeners.pop(member))
 
-    def disconnect(self, listener: Listener, reset_chance: float = 0.8) -> None:
-        """Break the connections of a process that has ended."""
+    def disconnect(self, listener: Listener, reset_probability: float = 0.8) -> None:
+        """Break the connections of a process that has ended. Each client is told with `reset_probability`."""
         for wire in list(self._wires.values()):
             if wire.listener is listener:
                 wire.listener = None
                 wire.is_broken = True
-                if self._rng.random() < reset_chance:
-                    self._timeline.after(self._rng.uniform(0.0005, 0.05), self._tell_client, wire)
+                if self._rng.random() < reset_probability:
+                    self._timeline.after(self._rng.uniform(0.0005, 0.05), self._report_closed_to_client, wire)
 
     # Clients.
 
     def dial(
         self, client: ClientNumber, address: str, end: ClientEnd, member: MemberId, is_operator: bool = False
     ) -> Wire:
-        """Open a connection. `on_open` or `on_closed` is called later, or neither if the network is cut."""
+        """Open a connection. `end.on_open` or `end.on_closed` is called later, unless the network is cut."""
         self._last_id += 1
         wire = Wire(ConnectionId(self._last_id), client, address, member, end, is_operator)
         self._wires[wire.id] = wire
-        self._timeline.after(self._some_delay(), self._accept, wire)
+        self._timeline.after(self._draw_delay(), self._accept, wire)
         return wire
 
     def _accept(self, wire: Wire) -> None:
@@ -116,13 +127,14 @@ class Streams:
         listener = self._listeners.get(wire.member)
         if listener is None:
             wire.is_broken = True
-            self._timeline.after(self._some_delay(), self._tell_client, wire)
+            self._timeline.after(self._draw_delay(), self._report_closed_to_client, wire)
             return
         wire.listener = listener
         listener.opened(wire)
-        self._timeline.after(self._some_delay(), self._tell_open, wire)
+        self._timeline.after(self._draw_delay(), self._report_open, wire)
 
     def send_up(self, wire: Wire, data: bytes) -> None:
+        """Send bytes from the client to the server."""
         for piece in self._pieces(data):
             self._depart(wire, wire.up, piece)
 
@@ -134,6 +146,7 @@ class Streams:
     # Servers.
 
     def send_down(self, wire: Wire, data: bytes) -> None:
+        """Send bytes from the server to the client."""
         for piece in self._pieces(data):
             self._depart(wire, wire.down, piece)
 
@@ -150,10 +163,11 @@ class Streams:
     # Faults.
 
     def cut(self, client: ClientNumber, member: MemberId) -> None:
+        """Block the traffic between a client and a server in both directions, until `heal`."""
         self._cuts[client, member] = self._cuts.get((client, member), 0) + 1
 
     def heal(self, client: ClientNumber, member: MemberId) -> None:
-        """Remove one cut. Does nothing if there is none."""
+        """Remove one cut between a client and a server. Does nothing if there is no such cut."""
         cuts = self._cuts.get((client, member), 0)
         if cuts:
             self._cuts[client, member] = cuts - 1
@@ -167,8 +181,8 @@ class Streams:
         self._release()
         for wire in list(self._wires.values()):
             if wire.is_broken:
-                self._tell_client(wire)
-                self._tell_server(wire)
+                self._report_closed_to_client(wire)
+                self._report_closed_to_server(wire)
 
     def _release(self) -> None:
         """Deliver the items that were blocked by a cut, unless another cut still blocks them."""
@@ -179,11 +193,13 @@ class Streams:
                     self._schedule(wire, flow)
 
     def break_connections(self, client: ClientNumber, tells_client: bool, tells_server: bool) -> None:
+        """Break all connections of a client. The two flags choose the ends that learn of the break."""
         for wire in list(self._wires.values()):
             if wire.client == client:
                 self._break(wire, tells_client, tells_server)
 
     def break_connections_to(self, member: MemberId) -> None:
+        """Break all connections of clients to a server, and tell both ends."""
         for wire in list(self._wires.values()):
             if wire.member == member:
                 self._break(wire, tells_client=True, tells_server=True)
@@ -193,14 +209,14 @@ class Streams:
             return
         wire.is_broken = True
         if tells_client:
-            self._timeline.after(self._some_delay(), self._tell_client, wire)
+            self._timeline.after(self._draw_delay(), self._report_closed_to_client, wire)
         if tells_server:
-            self._timeline.after(self._some_delay(), self._tell_server, wire)
+            self._timeline.after(self._draw_delay(), self._report_closed_to_server, wire)
 
     # Bytes.
 
     def _pieces(self, data: bytes) -> Iterator[bytes]:
-        while len(data) > 1 and self._rng.random() < self._cut_chance:
+        while len(data) > 1 and self._rng.random() < self._split_probability:
             cut = self._rng.randrange(1, len(data))
             yield data[:cut]
             data = data[cut:]
@@ -211,7 +227,7 @@ class Streams:
         self._schedule(wire, flow)
 
     def _schedule(self, wire: Wire, flow: Flow) -> None:
-        delay = self._some_delay() + self.client_delays.get(wire.client, 0) + self.server_delays.get(wire.member, 0)
+        delay = self._draw_delay() + self.client_delays.get(wire.client, 0) + self.server_delays.get(wire.member, 0)
         flow.last_arrival = max(self._timeline.now + delay, flow.last_arrival)
         self._timeline.at(flow.last_arrival, self._arrive, wire, flow)
 
@@ -220,7 +236,7 @@ class Streams:
             flow.stalled += 1
         elif wire.is_broken:
             if flow is wire.up:  # the server's kernel does not know the connection and answers with a reset
-                self._tell_client(wire)
+                self._report_closed_to_client(wire)
         elif flow is wire.up:
             self._arrive_up(wire, flow.items.popleft())
         else:
@@ -230,7 +246,7 @@ class Streams:
         if wire.listener is None:
             return
         if item is None:
-            self._tell_server(wire)
+            self._report_closed_to_server(wire)
         else:
             wire.listener.received(wire, item)
 
@@ -238,23 +254,23 @@ class Streams:
         if wire.client_end is None:
             return
         if item is None:
-            self._tell_client(wire)
+            self._report_closed_to_client(wire)
         else:
             wire.client_end.on_data(wire, item)
 
     # Ends.
 
-    def _tell_open(self, wire: Wire) -> None:
+    def _report_open(self, wire: Wire) -> None:
         if wire.client_end is not None and not wire.is_broken:
             wire.client_end.on_open(wire)
 
-    def _tell_client(self, wire: Wire) -> None:
+    def _report_closed_to_client(self, wire: Wire) -> None:
         end, wire.client_end = wire.client_end, None
         self._drop_if_done(wire)
         if end is not None:
             end.on_closed(wire)
 
-    def _tell_server(self, wire: Wire) -> None:
+    def _report_closed_to_server(self, wire: Wire) -> None:
         listener, wire.listener = wire.listener, None
         self._drop_if_done(wire)
         if listener is not None:
@@ -267,5 +283,5 @@ class Streams:
     def _is_cut(self, wire: Wire) -> bool:
         return self._cuts.get((wire.client, wire.member), 0) > 0
 
-    def _some_delay(self) -> float:
+    def _draw_delay(self) -> float:
         return self._delay * (0.5 + self._rng.random())

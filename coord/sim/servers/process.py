@@ -1,12 +1,12 @@
-"""One server process. It can be started, stopped, frozen, or killed in the middle of a turn.
+"""Main process of a simulated server. It can be frozen, or killed in the middle of a turn.
 
-It runs the production code: `Store.open` on its disk, a `Replica`, and the coroutine `drive`. Only the three objects
-that wait are virtual. `Hub.gather` suspends the coroutine until a given local time. `TurnLoop` resumes it.
+The process runs the production code: a `Replica`, and the coroutine `drive`. Only the driver's hub, disk and clock are
+virtual. `Process.gather` suspends the coroutine until a given local time, and `TurnLoop` decides when to resume it.
 """
 
 from collections.abc import Callable, Coroutine, Generator, Sequence
 from types import coroutine
-from typing import TYPE_CHECKING, NoReturn
+from typing import Final, NoReturn, Protocol, TypeAlias
 
 from coord.config import ReplicaConfig
 from coord.frontend.events import RequestFailed
@@ -14,191 +14,226 @@ from coord.raft.ready import IntegrityChanged
 from coord.raft.types import Integrity, MemberId
 from coord.readers.member import ReplicaWithReaders
 from coord.replica.events import ClusterKnown, Event, MembersKnown, PeerRefused
-from coord.replica.inputs import DataLost, FromPeer, HandOver, Input, PeerLost, PeerUp
-from coord.replica.messages import PeerMessage
+from coord.replica.inputs import DataLost, FromPeer, Input, PeerLost, PeerUp
 from coord.replica.replica import Replica
 from coord.replica.restart import AddedAgain
 from coord.replica.stored_starts import StoredStarts
 from coord.server.driver import drive
 from coord.server.handshake_state import handshake_state_of
+from coord.sim.environment import Environment
 from coord.sim.network.streams import Wire
+from coord.sim.observer import Messages, ProcessObserver
 from coord.sim.servers.disk import VirtualFiles
-from coord.sim.servers.turns import TurnLoop
-from coord.sim.servers.writer import Killed, VirtualDisk
-from coord.sim.timing.clock import RandomStopwatch
-from coord.sim.verdict import Violation
+from coord.sim.servers.disk_threads import VirtualDisk
+from coord.sim.servers.turns import Killed, TurnLoop
+from coord.sim.timing.clock import MachineClock, RandomStopwatch
+from coord.sim.violation import Violation
 from coord.storage.errors import DiskFailed
 from coord.storage.store import Store
 from coord.transport.codec import decode_frame, encode_frame
 from coord.transport.handshake import HandshakeState
 from coord_protocol.frames import LENGTH
-from tests.sim.checks.bounds import TurnMeter, check_message
-from tests.sim.readers import Readers
 
-if TYPE_CHECKING:
-    from coord.sim.servers.server import Server
+RESTART_DELAY: Final = 0.1
+"""Seconds until a server that has requested a restart is started again."""
+
+
+class Readers(Protocol):
+    """Supervisor of the reader processes of one main process. `coord.simulated()` has no readers."""
+
+    def receive(self) -> None:
+        """Pass the readers' messages to the replica. Called at the beginning of each turn of the main process."""
+
+    def hand_off(self, wire: Wire) -> bool:
+        """Offer a new client to the readers. Return whether a reader has taken it."""
+
+    def heal(self) -> None:
+        """End the faults of the readers."""
+
+    def end(self) -> None:
+        """Kill all readers, because the main process has ended."""
+
+
+StartReaders: TypeAlias = Callable[[TurnLoop, ReplicaWithReaders], Readers]
+"""Returns the supervisor for the readers of a new main process, which has this replica."""
 
 
 @coroutine
 def _suspend(until: float, take_clients: bool) -> Generator[tuple[float, bool], None, None]:
+    """Suspend the driver. `Process._turn` receives the arguments as the result of `send`."""
     yield until, take_clients
 
 
-SUPERVISED_PAUSE = 0.1
-"""Seconds until a server that has requested a restart is started again."""
-
-
 class Process(TurnLoop):
-    """Running server: the driver, its replica, and the virtual hub and disk that the driver waits for."""
+    """Running server: the driver and its replica.
 
-    def __init__(self, server: "Server", store: Store, files: VirtualFiles, config: ReplicaConfig) -> None:
-        super().__init__(server)
-        world = server.world
-        self.store = store
-        self.slept = 0.0
-        """Total seconds for which the process was frozen. Each freeze counts less the delay that the lease clock
-        includes anyway (`max_clock_step`)."""
+    It is the `Hub` of the driver, the `Port` of the links to other members, and the `Listener` of client connections.
+    """
 
+    def __init__(
+        self,
+        environment: Environment,
+        clock: MachineClock,
+        config: ReplicaConfig,
+        store: Store,
+        files: VirtualFiles,
+        *,
+        kill: Callable[[bool], None],
+        start_again: Callable[[], None],
+        observer: ProcessObserver | None,
+        start_readers: StartReaders | None,
+    ) -> None:
+        """Run the first turn, and connect to the network. `kill` and `start_again`: `Server.kill` and
+        `Server.start`."""
+        super().__init__(config.raft.member, environment, clock, observer)
+        self.frozen_seconds = 0.0
+        """Total seconds of freezes that the lease clock must not count. The lease clock does count the first
+        `max_clock_step` seconds of each freeze."""
         self.kill_loses_power = False
+        """Whether the machine also loses power when the process is killed at `kill_at`."""
         self._frozen_at = 0.0
-        rng = world.rng
-        stopwatch = RandomStopwatch(rng.getrandbits(32))
-        self.meter = TurnMeter(config, stopwatch)
+        self._kill = kill
+        self._start_again = start_again
+        self._observer: ProcessObserver | None = observer
         self._stored_starts = StoredStarts(store.stored.batches)
-        self.replica = (ReplicaWithReaders if world.machinery.readers else Replica)(
+        rng = environment.rng
+        stopwatch = RandomStopwatch(rng.getrandbits(32))
+        self.replica = (ReplicaWithReaders if environment.hardware.readers else Replica)(
             config,
             store.stored,
             store.incarnation,
-            server.clock.now(),
+            clock.now(),
             rng.random,
             rng.randbytes,
             self._on_event,
             state=store.read_state(),
             stopwatch=stopwatch,
         )
-        self.connections, self.machine = self.replica.connections, self.replica.machine
-        self.chain_reads = self.replica.chain.reads
-        self.readers = Readers(self, self.replica) if isinstance(self.replica, ReplicaWithReaders) else None
-        world.observer.on_replica(server, self.replica, self.meter)
-        self.disk = VirtualDisk(self, store, files)
-        self._driver: Coroutine[tuple[float, bool], None, NoReturn] = drive(self.replica, self, self.disk, server.clock)
+        self.readers: Readers | None = None
+        if isinstance(self.replica, ReplicaWithReaders):
+            assert start_readers is not None, "a cluster whose hardware has readers needs `start_readers`"
+            self.readers = start_readers(self, self.replica)
+        if observer is not None:
+            observer.on_replica(self.replica, stopwatch)
+        self.disk = VirtualDisk(self, store, files, self._run_guarded, observer)
+        self._driver: Coroutine[tuple[float, bool], None, NoReturn] = drive(self.replica, self, self.disk, clock)
         self._run()
-        world.links.plug(self.member, self)
-        world.streams.listen(self.member, self)
+        environment.links.plug(self.member, self)
+        environment.streams.listen(self.member, self)
 
     def end(self) -> None:
-        """End the process. The data that it has sent and written remains."""
-        self.is_over = True
+        """End the process and its readers, and disconnect them. Frames that are in transit to other members arrive."""
+        self.has_ended = True
         self._driver.close()
-        world = self.server.world
-        world.links.unplug(self.member)
-        world.streams.hang_up(self.member)
+        self.environment.links.unplug(self.member)
+        self.environment.streams.hang_up(self.member)
         if self.readers is not None:
             self.readers.end()
 
-    # -- the scheduler
-
     def freeze(self) -> None:
+        """Run no more turns until `thaw`, as after SIGSTOP. Inputs queue up."""
         self.is_frozen = True
         self._frozen_at = self._timeline.now
 
     def thaw(self) -> None:
-        """Continue a frozen process. Does nothing if it is not frozen, or has ended."""
-        if not self.is_frozen or self.is_over:
+        """Continue a frozen process. Does nothing if the process is not frozen, or has ended."""
+        if not self.is_frozen or self.has_ended:
             return
         self.is_frozen = False
-        rate = self.server.clock.rate
-        self.slept += max(0.0, self._timeline.now - self._frozen_at - self.replica.config.max_clock_step / rate)
+        counted = self.replica.config.max_clock_step / self.clock.rate
+        self.frozen_seconds += max(0.0, self._timeline.now - self._frozen_at - counted)
         self.reschedule()
 
+    def heal(self) -> None:
+        """Cancel a pending kill, and let the process and its readers continue."""
+        self.kill_at = None
+        self.thaw()
+        if self.readers is not None:
+            self.readers.heal()
+
     def _run(self) -> None:
-        self.attempt(self._turn)
+        self._run_guarded(self._turn)
 
     def _turn(self) -> None:
         self._end_turn(*self._driver.send(None))
-        self.server.world.observer.on_turn(self.server)
 
-    def attempt(self, something: Callable[[], None]) -> None:
-        """Call `something`, and end the process if it is killed, if its disk fails, or if it requests a restart.
+    def _run_guarded(self, step: Callable[[], None]) -> None:
+        """Call `step`, and end the process if a fault kills it, if its disk fails, or if it requests a restart.
 
         After a disk failure, the server loses power as well in half of the cases.
         """
         try:
-            something()
+            step()
         except Killed:
-            self.server.kill(self.kill_loses_power)
+            self._kill(self.kill_loses_power)
         except DiskFailed as error:
-            world = self.server.world
-            world.trace.tell(self._timeline.now, f"server {self.member} ends: {error}")
-            self.server.kill(loses_power=world.rng.random() < 0.5)
+            self.environment.log(f"server {self.member} ends: {error}")
+            self._kill(self.environment.rng.random() < 0.5)
         except AddedAgain:
-            self.server.world.trace.mark("added again")
-            self.server.kill(loses_power=False)
-            self._timeline.after(SUPERVISED_PAUSE, self.server.start)
+            self.environment.trace.mark("added again")
+            self._kill(False)
+            self._timeline.after(RESTART_DELAY, self._start_again)
 
     def _on_event(self, event: Event) -> None:
+        """React to an event of the replica. An event that shows a defect of the server ends the simulation."""
         if isinstance(event, ClusterKnown):
             self.disk.adopt_cluster(event.cluster_id)
         elif isinstance(event, MembersKnown):
-            self.server.world.links.members_changed(self.member)
+            self.environment.links.members_changed(self.member)
         elif isinstance(event, RequestFailed):
             raise event.error
         elif isinstance(event, PeerRefused):
             text = f"member {self.member} refused member {event.sender}: {event.reason}"
             raise Violation("members send only valid messages", text)
         elif isinstance(event, IntegrityChanged):
-            self.server.world.trace.mark("data restored" if event.integrity is Integrity.INTACT else "data lost")
+            self.environment.trace.mark("data restored" if event.integrity is Integrity.INTACT else "data lost")
         else:
-            self.server.world.trace.mark(type(event).__name__)
+            self.environment.trace.mark(type(event).__name__)
 
-    # -- Hub
+    # -- Hub: called by the driver
 
     async def gather(self, until: float, take_clients: bool) -> Sequence[Input]:
         await _suspend(until, take_clients)
-        self.meter.begin()
+        if self._observer is not None:
+            self._observer.on_turn_begin()
         if self.readers is not None:
             self.readers.receive()
         return self._take_inputs()
 
-    def send(self, messages: Sequence[tuple[MemberId, Sequence[PeerMessage]]]) -> None:
-        self.reach("send")
-        if not messages:
-            return
-        world = self.server.world
-        world.observer.on_messages(self.server, messages)
-        for position, (receiver, content) in enumerate(messages):
+    def send(self, messages: Messages) -> None:
+        self.kill_point("send")
+        frames = [encode_frame(content) for _, content in messages]
+        if self._observer is not None:
+            self._observer.on_messages(messages, frames)
+        for position, (receiver, _) in enumerate(messages):
             if position:
-                self.reach("send half")
-            frame = encode_frame(content)
-            check_message(self.member, content, frame)
-            world.links.send(self.member, receiver, frame)
+                self.kill_point("send half")
+            self.environment.links.send(self.member, receiver, frames[position])
 
-    # -- Port: events from other members
+    # -- Port: called by the links to other members
 
     @property
-    def standpoint(self) -> HandshakeState:
-        return handshake_state_of(self.replica, self.store, self._stored_starts)
+    def handshake_state(self) -> HandshakeState:
+        return handshake_state_of(self.replica, self.disk.store, self._stored_starts)
 
-    def linked(self, member: MemberId) -> None:
-        self.server.world.observer.on_link(self.server, member)
+    def on_linked(self, member: MemberId) -> None:
+        if self._observer is not None:
+            self._observer.on_link(member)
 
-    def lost_data(self) -> None:
+    def on_data_lost(self) -> None:
         self.deliver(DataLost())
 
-    def frame(self, sender: MemberId, frame: bytes) -> None:
+    def on_frame(self, sender: MemberId, frame: bytes) -> None:
         self.deliver(FromPeer(sender, decode_frame(frame[LENGTH.size :])))
 
-    def peer_up(self, member: MemberId) -> None:
+    def on_peer_up(self, member: MemberId) -> None:
         self.deliver(PeerUp(member))
 
-    def peer_lost(self, member: MemberId) -> None:
+    def on_peer_lost(self, member: MemberId) -> None:
         self.deliver(PeerLost(member))
 
-    # -- Listener: events from clients
+    # -- Listener: called by the connections of clients
 
     def opened(self, wire: Wire) -> None:
-        if self.readers is None or not self.readers.pass_on(wire):
+        if self.readers is None or not self.readers.hand_off(wire):
             super().opened(wire)
-
-    def hand_over(self) -> None:
-        self.deliver(HandOver())

@@ -1,158 +1,171 @@
-"""Common part of the processes of members and readers: the times of their turns, and their clients' connections.
+"""Common part of a server's main process and its readers: the times of their turns, and their clients' connections.
 
-A turn runs when an input has arrived or a deadline has come, but not while the process is frozen or still busy with its
-last turn.
+A turn runs when an input has arrived or the process's deadline has come. It does not run while the process is frozen,
+or still busy with its previous turn.
 """
 
 from abc import ABC, abstractmethod
 from math import inf
-from typing import TYPE_CHECKING
 
-from coord.backends.chain.reads import ChainReads
-from coord.frontend.connections import Connections
 from coord.frontend.inputs import Closed, ConnectionId, Opened, Received, Replies
+from coord.raft.types import MemberId
 from coord.replica.inputs import Input
+from coord.sim.environment import Environment
 from coord.sim.network.streams import Wire
-from coord.sim.servers.writer import Killed
-from coord.tree.machine import Machine
-from tests.sim.checks.bounds import check_replies
+from coord.sim.observer import TurnObserver
+from coord.sim.timing.clock import MachineClock
 
-if TYPE_CHECKING:
-    from coord.sim.servers.server import Server
+
+class Killed(BaseException):
+    """A fault kills the process in the middle of a turn. Not an `Exception`, so that no handler in the server catches
+    it."""
 
 
 class TurnLoop(ABC):
-    connections: Connections
-    machine: Machine
-    chain_reads: ChainReads
-    """These three are set by the subclass."""
+    """Process that runs in turns and serves clients. A subclass defines the work of a turn."""
 
-    def __init__(self, server: "Server") -> None:
-        self.server = server
-        self.member = server.member
+    def __init__(
+        self, member: MemberId, environment: Environment, clock: MachineClock, observer: TurnObserver | None
+    ) -> None:
+        self.member = member
+        self.environment = environment
+        self.clock = clock
         self.is_frozen = False
-        self.is_over = False
+        self.has_ended = False
         self.kill_at: str | None = None
-        """Point of the next turn at which the process is killed; see `reach`."""
+        """Name of the `kill_point` at which the process is to be killed, or None."""
 
-        self._timeline = server.world.timeline
         self.wires: dict[ConnectionId, Wire] = {}
-        self._inbox: list[Input] = []
-        self._client_inbox: list[Input] = []
-        """Data received from clients. It stays here while the process is congested."""
+        """Open connections of clients."""
 
-        self._until = 0.0
+        self._observer = observer
+        self._timeline = environment.timeline
+        self._inbox: list[Input] = []
+        """Inputs for the next turn, except those in `_client_inbox`."""
+
+        self._client_inbox: list[Input] = []
+        """Data from clients, and the ends of their connections. They stay here while `_takes_clients` is false."""
+
         self._takes_clients = True
+        """Whether the process reads from its clients. It stops doing so while it is congested."""
+
+        self._deadline = 0.0
+        """Time by the machine's clock at which the process wants a turn even without an input."""
+
         self._is_turn_due = False
-        """A turn is scheduled for the time when the process is no longer busy."""
+        """Whether a turn is scheduled because an input has arrived."""
 
         self._alarm = inf
-        """Time of the next check whether the deadline has been reached. Never later than the deadline."""
+        """True time of the next check whether `_deadline` has come; infinite if no check is scheduled."""
 
-        self._busy_until = server.world.timeline.now
+        self._busy_until = environment.timeline.now
+        """True time at which the work of the previous turn ends."""
 
     @abstractmethod
     def _run(self) -> None:
         """Run a turn, from `_take_inputs` to `_end_turn`."""
 
     def _take_inputs(self) -> list[Input]:
-        self.reach("wake")
+        self.kill_point("wake")
         batch, self._inbox = self._inbox, []
         if self._takes_clients:
             batch += self._client_inbox
             self._client_inbox = []
         return batch
 
-    def _end_turn(self, until: float, takes_clients: bool) -> None:
-        """Schedule the next turn, at the latest for the local time `until`."""
-        world = self.server.world
-        world.observer.chain.on_turn(self)
-        self._until, self._takes_clients = until, takes_clients
-        self._busy_until = self._timeline.now + world.machinery.turn * 2 * world.rng.random()
+    def _end_turn(self, deadline: float, takes_clients: bool) -> None:
+        """Draw the duration of the turn, and schedule the next turn. `deadline` is a time by the machine's clock."""
+        if self._observer is not None:
+            self._observer.on_turn_end()
+        self._deadline, self._takes_clients = deadline, takes_clients
+        self._busy_until = self._timeline.now + self.environment.hardware.turn * 2 * self.environment.rng.random()
         self.reschedule()
 
-    def reach(self, point: str) -> None:
-        """Mark that the turn has reached `point`. If a fault has selected this point, the process is killed here."""
-        if self.kill_at == point:
+    def kill_point(self, name: str) -> None:
+        """Raise `Killed` if a fault has chosen the point of a turn with this name (`kill_at`)."""
+        if self.kill_at == name:
             raise Killed
 
     def reply(self, replies: Replies) -> None:
-        self.reach("reply")
-        world = self.server.world
-        check_replies(self.member, replies)
-        world.observer.on_replies(self, replies)
+        """Send the output of a turn to the clients, and close the connections that the turn has ended."""
+        self.kill_point("reply")
+        streams = self.environment.streams
+        if self._observer is not None:
+            self._observer.on_replies(replies)
         for position, (connection, data) in enumerate(replies.chunks):
             if position:
-                self.reach("reply half")
+                self.kill_point("reply half")
             wire = self.wires.get(connection)
             if wire is not None and data:
-                world.observer.chain.on_output(self, connection, wire.requests.on_sent(data))
-                world.streams.send_down(wire, data)
-        for connection in replies.full:
+                if self._observer is not None:
+                    self._observer.on_sent(connection, data)
+                streams.send_down(wire, data)
+        for connection in replies.full:  # a simulated connection has no send buffer that could stay full
             if connection in self.wires:
                 self.deliver_from_client(Received(connection, b""))
         for connection in replies.closing:
             wire = self.wires.pop(connection, None)
             if wire is not None:
-                world.streams.close_server_end(wire)
+                streams.close_server_end(wire)
 
-    # -- the scheduler
+    # -- scheduling of turns
 
     def deliver(self, item: Input) -> None:
+        """Pass an input to the next turn."""
         self._inbox.append(item)
-        self._see_to_work()
+        self._schedule_turn()
 
     def deliver_from_client(self, item: Input) -> None:
+        """Pass an input to the next turn in which the process reads from its clients."""
         self._client_inbox.append(item)
         if self._takes_clients:
-            self._see_to_work()
+            self._schedule_turn()
 
     def reschedule(self) -> None:
         """Schedule the next turn. Called after a turn, a freeze, or a change of the clock's rate."""
         if self._inbox or (self._client_inbox and self._takes_clients):
-            self._see_to_work()
+            self._schedule_turn()
         else:
-            self._see_to_deadline()
+            self._set_alarm()
 
-    def _see_to_work(self) -> None:
+    def _schedule_turn(self) -> None:
         if not self._is_turn_due and not self.is_frozen:
             self._is_turn_due = True
-            self._timeline.at(self._busy_until, self._on_work)
+            self._timeline.at(self._busy_until, self._on_turn_due)
 
-    def _on_work(self) -> None:
+    def _on_turn_due(self) -> None:
         self._is_turn_due = False
-        if not self.is_frozen and not self.is_over:
+        if not self.is_frozen and not self.has_ended:
             self._run()
 
-    def _see_to_deadline(self) -> None:
-        at = max(self.server.clock.true_time_of(self._until), self._busy_until)
-        # An alarm that is set for an earlier time finds that it is too early, and sets the next one.
+    def _set_alarm(self) -> None:
+        at = max(self.clock.true_time_of(self._deadline), self._busy_until)
+        # If an earlier alarm is pending, `_on_alarm` finds that the deadline has not come, and sets another alarm.
         if at < self._alarm:
             self._alarm = at
             self._timeline.at(at, self._on_alarm, at)
 
     def _on_alarm(self, alarm: float) -> None:
-        if alarm != self._alarm or self.is_over:
+        if alarm != self._alarm or self.has_ended:
             return
         self._alarm = inf
         if self._is_turn_due or self.is_frozen:
             return
-        if self.server.clock.true_time_of(self._until) <= self._timeline.now:
+        if self.clock.true_time_of(self._deadline) <= self._timeline.now:
             self._run()
         else:
-            self._see_to_deadline()
+            self._set_alarm()
 
-    # -- Listener: events from clients
+    # -- Listener: called by the connections of clients
 
     def opened(self, wire: Wire) -> None:
         self.wires[wire.id] = wire
         self.deliver(Opened(wire.id, wire.address, is_operator=wire.is_operator))
 
     def received(self, wire: Wire, data: bytes) -> None:
-        world = self.server.world
-        world.trace.note(world.timeline.now, "to server", self.member, wire.id, data)
-        world.observer.on_requests(self, wire.id, data)
-        world.observer.chain.on_requests(self, wire.id, wire.requests.on_received(data, world.timeline.now))
+        self.environment.trace.record(self._timeline.now, "to server", self.member, wire.id, data)
+        if self._observer is not None:
+            self._observer.on_received(wire.id, data)
         self.deliver_from_client(Received(wire.id, data))
 
     def closed(self, wire: Wire) -> None:

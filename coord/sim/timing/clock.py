@@ -1,6 +1,6 @@
 """Virtual time: one heap of scheduled actions, and the clocks of the simulated machines.
 
-There is one true time, `Timeline.now`, that no simulated machine can see. Each machine has a `MachineClock`, which runs
+There is one true time, `Timeline.now`, that no simulated server can see. Each server has a `MachineClock`, which runs
 slightly faster or slower than true time, and a wall clock that a fault may set. Nothing sleeps: the timeline jumps to
 the next action, so an idle cluster only costs its heartbeats.
 """
@@ -13,8 +13,6 @@ from typing import Any
 
 class Timeline:
     """Schedule of actions. Actions due at the same time run in the order in which they were scheduled."""
-
-    __slots__ = ("_heap", "_sequence", "now")
 
     def __init__(self, now: float = 0.0) -> None:
         self.now = now
@@ -29,14 +27,17 @@ class Timeline:
         Actions cannot be cancelled: an action must check whether it still applies.
         """
         self._sequence += 1
-        heappush(self._heap, (time if time > self.now else self.now, self._sequence, action, arguments))
+        heappush(self._heap, (max(time, self.now), self._sequence, action, arguments))
 
     def after(self, delay: float, action: Callable[..., None], *arguments: Any) -> None:
+        """Call `action` in `delay` seconds."""
         self.at(self.now + delay, action, *arguments)
 
     def run(self, until: float, woken: Sized = ()) -> None:
-        """Run all actions that are due up to and including `until`, and leave `now` at `until`. Stop earlier, after an
-        action that has added to `woken`."""
+        """Run all actions that are due up to and including `until`, and set `now` to `until`.
+
+        `woken` holds the tasks that can run. If it is not empty after an action, return at the time of that action.
+        """
         heap = self._heap
         while heap and heap[0][0] <= until:
             self.now, _, action, arguments = heappop(heap)
@@ -47,9 +48,10 @@ class Timeline:
 
 
 class RandomStopwatch:
-    """Stopwatch for `coord.frontend.budget` that ends turns at random points, from the first request on."""
+    """Stopwatch for `coord.frontend.budget` that advances by a random time with each reading.
 
-    __slots__ = ("_now", "_rng")
+    The time budget of a turn is therefore spent at a random point, which may be the turn's first request.
+    """
 
     def __init__(self, seed: int) -> None:
         self._rng = Random(seed)
@@ -72,14 +74,14 @@ class MachineClock:
     Implements the driver's `Clock`. The monotonic clock never jumps, not even when its rate changes.
     """
 
-    __slots__ = ("_origin", "_since", "_timeline", "_wall_offset_ms", "rate")
-
     def __init__(self, timeline: Timeline, rate: float = 1.0, origin: float = 0.0, wall_ms: int = 0) -> None:
+        """`origin`: present reading of the monotonic clock. `wall_ms`: reading of the wall clock at true time 0."""
         self._timeline = timeline
         self._since = timeline.now
         self._origin = origin
         self._wall_offset_ms = wall_ms
         self.rate = rate
+        """Seconds by which the monotonic clock advances in one second of true time."""
 
     def now(self) -> float:
         return self._origin + (self._timeline.now - self._since) * self.rate

@@ -1,11 +1,11 @@
 """Virtual time and a reproducible order for the tasks of a trio run.
 
-Tasks take no time. When all of them wait, trio asks its clock how long to sleep. This clock does not sleep: it runs the
-timeline, and with it the servers and the network, until a task can continue.
+Tasks take no time. When all of them wait, trio asks its clock how long to sleep. `Scheduler`, which is that clock,
+does not sleep: it runs the timeline, and with it the servers and the network, until a task can continue.
 
 Trio orders runnable tasks at random, and has no public way to change that, or to change the clock of a run. So this
 module uses private attributes: `Task._counter`, and `clock`, `runq`, `waiting_for_idle` of `GLOBAL_RUN_CONTEXT.runner`.
-Trio's own switch for hypothesis is not used, because all threads share it, and it cannot pause a task.
+Trio's own switch for hypothesis is not used, because it applies to all threads, and cannot pause a task.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
@@ -20,10 +20,10 @@ from trio._core._run import GLOBAL_RUN_CONTEXT
 from trio.lowlevel import Task
 
 from coord.sim.timing.clock import Timeline
-from coord.sim.verdict import Violation
+from coord.sim.violation import Violation
 
 MAX_ROUNDS: Final = 200_000
-"""Number of times that tasks may run without a moment in which all of them wait: a few seconds of real time."""
+"""Number of rounds without a moment in which all tasks wait, after which a simulation fails: some real seconds."""
 
 LONGEST_STEP: Final = 1.0
 """Virtual seconds after which trio gets control even if no task can continue, so that Ctrl-C works."""
@@ -35,18 +35,19 @@ Pause = Callable[[Task], bool]
 class RunQueue:
     """Replacement for trio's queue of runnable tasks. Trio gets one task at a time, so its own shuffling has no effect.
 
-    Tasks run in rounds, as in trio: each runnable one runs once before any runs again.
+    Tasks run in rounds, as in trio: each runnable task runs once before any task runs again.
     """
 
     def __init__(self, rng: Random, on_round: Callable[[], None]) -> None:
         self._rng = rng
         self._on_round = on_round
         self._round: list[Task] = []
+        """Tasks of the present round that have not run yet."""
         self.woken: list[Task] = []
         """Tasks of the next round."""
-        self.append = self.woken.append
         self._pauses: list[Pause] = []
         self._paused: list[Task] = []
+        """Runnable tasks that one of `_pauses` has held back."""
 
     def __len__(self) -> int:
         return len(self._round) + len(self.woken)
@@ -55,7 +56,8 @@ class RunQueue:
         """Remove and yield the task that runs next, if there is one."""
         if not self._round and self.woken:
             self._on_round()
-            self._round = sorted(self.woken, key=attrgetter("_counter"))  # they are woken in the order of sets
+            # Sorted by creation first, because trio wakes tasks in the order of sets, which differs between runs.
+            self._round = sorted(self.woken, key=attrgetter("_counter"))
             self.woken.clear()
             self._rng.shuffle(self._round)
         if self._round:
@@ -65,23 +67,29 @@ class RunQueue:
             else:
                 yield task
 
+    def append(self, task: Task) -> None:
+        """Add a task that trio has woken to the next round."""
+        self.woken.append(task)
+
     def clear(self) -> None:
-        """Do nothing: the iteration has removed the task."""
+        """Do nothing. Trio calls this after iterating, and `__iter__` has already removed the task that it yielded."""
 
     def pause(self, pause: Pause) -> None:
+        """Hold back each task for which `pause` returns True, until `resume`."""
         self._pauses.append(pause)
 
     def resume(self, pause: Pause | None = None) -> None:
-        """End one pause, or all."""
+        """End this pause, or all pauses if `pause` is None."""
         self._pauses = [other for other in self._pauses if pause not in (None, other)]
         self.check_paused()
 
     def check_paused(self) -> None:
-        """Ask again for each paused task whether it is paused."""
+        """Return the paused tasks to the queue. The next round holds back those tasks that are still paused."""
         self.woken += self._paused
         self._paused = []
 
     def remaining(self) -> list[Task]:
+        """Return all runnable tasks, including paused ones."""
         return [*self._round, *self.woken, *self._paused]
 
 
@@ -96,16 +104,19 @@ class Scheduler(trio.abc.Clock):
         self.nursery = nursery
         self._time_limit = time_limit
         self._rounds = 0
+        """Number of rounds since all tasks last waited."""
         self._check_at = 0.0
+        """Time of the next check whether the paused tasks are still paused."""
         self._overtime = 0.0
         """Seconds since the end of the simulation. The servers have stopped, and tasks wait for their timeouts."""
 
     def start_soon(self, function: Callable[..., Awaitable[object]], *arguments: object) -> None:
-        """Call `attempt` in a task, which is cancelled when the simulation ends."""
-        self.nursery.start_soon(self.attempt, function, *arguments, name=function)
+        """Call `function` in a background task. An error of the task ends the simulation, whose end cancels the
+        task."""
+        self.nursery.start_soon(self.run_guarded, function, *arguments, name=function)
 
-    async def attempt(self, function: Callable[..., Awaitable[object]], *arguments: object) -> None:
-        """Call a function. Its error ends the simulation."""
+    async def run_guarded(self, function: Callable[..., Awaitable[object]], *arguments: object) -> None:
+        """Call `function`. If it raises an error, end the simulation with that error instead of raising it."""
         try:
             await function(*arguments)
         except Exception as error:
@@ -121,6 +132,7 @@ class Scheduler(trio.abc.Clock):
         self.stop()
 
     def stop(self) -> None:
+        """End all pauses, and cancel all tasks of the simulation."""
         self.queue.resume()
         self.nursery.cancel_scope.cancel()
 
@@ -133,7 +145,7 @@ class Scheduler(trio.abc.Clock):
     # -- called by trio
 
     def start_clock(self) -> None:
-        """Do nothing: the run has started with another clock."""
+        """Do nothing: the trio run has already started, with another clock."""
 
     def current_time(self) -> float:
         return self.timeline.now + self._overtime
@@ -155,7 +167,7 @@ class Scheduler(trio.abc.Clock):
             if timeline.now > self._time_limit:
                 text = f"still running after time_limit={self._time_limit:g} virtual seconds"
                 raise Violation("every wait ends", f"{text}: does it wait for a paused or isolated client?")
-        except BaseException as error:  # trio would take it for an internal error
+        except BaseException as error:  # trio would report an error of its clock as an internal error
             self.fail(error)
         return 0.0
 
@@ -177,7 +189,7 @@ async def virtual_time(timeline: Timeline, seed: int, time_limit: float = inf) -
                 yield scheduler
             except trio.Cancelled:
                 raise
-            except BaseException as error:  # the nursery would wrap it in a group
+            except BaseException as error:  # the nursery would wrap the error in a group
                 scheduler.fail(error)
             finally:
                 scheduler.stop()

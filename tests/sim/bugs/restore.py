@@ -8,13 +8,15 @@ from coord.tree import restore
 from coord.tree.machine import Machine
 from tests.sim import scenarios
 from tests.sim.bugs.registry import Stop, bug
-from tests.sim.faults import restore as new_cluster
+from tests.sim.faults import restore as restore_fault
 
 
 @bug(scenarios.LOST_CLUSTER, "a majority of disks has all that was acknowledged", is_slow=True)
 def oldest_disk_is_taken(patch: pytest.MonkeyPatch) -> None:
     """The new cluster starts from the oldest of the remaining disks."""
-    patch.setattr(new_cluster, "most_up_to_date", lambda some: min(some, key=lambda one: (one.end.term, one.end.index)))
+    patch.setattr(
+        restore_fault, "most_up_to_date", lambda some: min(some, key=lambda one: (one.end.term, one.end.index))
+    )
 
 
 @bug(scenarios.LOST_CLUSTER, "numbers continue above all earlier ones", is_slow=True)

@@ -6,8 +6,8 @@ from typing import NamedTuple
 
 import pytest
 
-from coord.sim.verdict import Crash
 from tests.sim.bugs.registry import Bug, Stop
+from tests.sim.run import Crash
 from tests.sim.scenarios import TRIES, Scenario
 
 _ERRORS_OF_A_STALE_PATCH = ("AttributeError", "NameError", "TypeError")

@@ -1,1 +1,1 @@
-"""Invariants that are checked while a simulated cluster runs. `invariants` connects them to the cluster."""
+"""Invariants that are checked while a simulated cluster runs. `observers` connects them to the cluster."""

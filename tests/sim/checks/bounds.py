@@ -14,7 +14,7 @@ space are measured, because the server's own counters do not show data that the 
 import gc
 from collections import Counter, deque
 from collections.abc import Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
@@ -32,18 +32,17 @@ from coord.replica.messages import PeerMessage
 from coord.replica.replica import Replica
 from coord.replica.snapshots.disk_work import SnapshotWork, WritePiece
 from coord.replica.snapshots.installer import SnapshotInstaller
+from coord.sim.servers.disk import DiskImage
+from coord.sim.servers.server import Server
 from coord.sim.timing.clock import RandomStopwatch
-from coord.sim.verdict import Violation
-from coord.storage.records import SECTOR_BYTES, RecordKind
+from coord.sim.violation import Violation
+from coord.storage.records import BATCH_HEAD, MAGIC, SECTOR_BYTES, LogRecord, RecordKind, decode_records
 from coord.transport.codec import MAX_FRAME_BYTES
 from coord.tree.commands import MAX_BLOCK_BYTES
 from coord.tree.machine import Machine
 from coord.tree.snapshots import Frozen
 from coord.tree.znode import Znode
 from coord_protocol.frames import LENGTH
-
-if TYPE_CHECKING:
-    from coord.sim.servers.server import Server
 
 MEMORY: Final = "memory is bounded"
 DISK: Final = "disk space is bounded"
@@ -109,7 +108,7 @@ class TurnMeter:
         raise Violation(TURNS, f"member {self._config.raft.member} {what}")
 
 
-def check_disk(server: "Server", config: ReplicaConfig, entry_bytes: int) -> None:
+def check_disk(server: Server, config: ReplicaConfig, entry_bytes: int) -> None:
     """Check a server's log files. `entry_bytes`: space for all entries that were ever written to them, and for
     the values that the member has written while it was stalled.
 
@@ -119,11 +118,11 @@ def check_disk(server: "Server", config: ReplicaConfig, entry_bytes: int) -> Non
     """
     files = [inode.cached for name, inode in server.image.names.items() if name.endswith(".wal")]
     other_bytes = sum(len(content) - content.count(0) for content in files) - entry_bytes
-    segment = server.world.machinery.segment_bytes + 2 * delta.MAX_BYTES
+    segment = server.environment.hardware.segment_bytes + 2 * delta.MAX_BYTES
     limit = 2 * (min(config.snapshot_log_bytes, SNAPSHOT_LOG_BYTES) + segment)
     if other_bytes > limit:
         values = Counter[bytes]()
-        for record in server.image.log_records():
+        for record in _log_records(server.image):
             if record.kind == RecordKind.VALUE and not record.data.startswith(COMMITTED):
                 values[record.data[:1]] += len(record.data)
         most = f", most in values whose keys begin with {values.most_common(1)[0][0]!r}"
@@ -132,6 +131,15 @@ def check_disk(server: "Server", config: ReplicaConfig, entry_bytes: int) -> Non
             f"the log of member {server.member} has {other_bytes} bytes beside its entries"
             + (most if values.total() > other_bytes / 2 else ""),
         )
+
+
+def _log_records(image: DiskImage) -> Iterator[LogRecord]:
+    """Return the records in the log files, as the running machine sees them."""
+    for content in (inode.cached for name, inode in image.names.items() if name.endswith(".wal")):
+        for at in range(0, len(content), SECTOR_BYTES):
+            if content.startswith(MAGIC, at):
+                start, length = at + BATCH_HEAD.size, BATCH_HEAD.unpack_from(content, at)[3]
+                yield from decode_records(bytes(content[start : start + length]))[0]
 
 
 def space_for(persist: Persist) -> int:

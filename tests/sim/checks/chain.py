@@ -10,16 +10,16 @@ do not rely on the server's record of what is dirty. The replay (`tests.sim.cons
 shows the state at its zxid.
 """
 
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from coord.frontend.connection import Slot
 from coord.frontend.inputs import ConnectionId
 from coord.raft.types import MemberId
 from coord.replica.messages import ChainReport, RelayedAppend
 from coord.replica.replica import Replica
-from coord.sim.servers.turns import TurnLoop
+from coord.sim.servers.server import Server
 from coord.sim.trace import Trace
-from coord.sim.verdict import Violation
+from coord.sim.violation import Violation
 from coord.tree.machine import Machine
 from coord.tree.outcomes import READ_LEASE_REFUSED, Outcome
 from coord_protocol.errors import Code
@@ -29,9 +29,8 @@ from coord_protocol.paths import parent_of
 from coord_protocol.policies import POLICY_PATH, Policy
 from coord_protocol.records import WatcherEvent
 from coord_protocol.requests import ExistsResponse, OpCode, SyncRequest
-
-if TYPE_CHECKING:
-    from coord.sim.servers.server import Server
+from tests.sim.checks.views import ProcessView, processes_of
+from tests.sim.readers import supervisor_of
 
 SHOWN: Final = "each lease holder has a chain change before a client sees it"
 STABLE: Final = "each lease holder has a stable index"
@@ -74,7 +73,7 @@ class ChainChecks:
         self._holders: set[int] = set()
         """Holders of read leases in the newest state."""
 
-    def on_requests(self, process: TurnLoop, connection: ConnectionId, frames: list[bytes]) -> None:
+    def on_requests(self, process: ProcessView, connection: ConnectionId, frames: list[bytes]) -> None:
         machine = process.machine
         if machine.tree.policies is None:
             return
@@ -85,7 +84,7 @@ class ChainChecks:
             if opcode in _READS and machine.tree.policies.chains:
                 _mark_read(process, _path_of(frame))
 
-    def on_output(self, process: TurnLoop, connection: ConnectionId, frames: list[bytes]) -> None:
+    def on_output(self, process: ProcessView, connection: ConnectionId, frames: list[bytes]) -> None:
         """Check the replies and events that a process sends at this moment."""
         policies = process.machine.tree.policies
         for frame in frames:
@@ -103,7 +102,7 @@ class ChainChecks:
                 for path in _paths_evaluated(request, frame):
                     self._show(process, path, zxid)
 
-    def _on_read(self, process: TurnLoop, request: _Request, reply: bytes) -> None:
+    def _on_read(self, process: ProcessView, request: _Request, reply: bytes) -> None:
         _, zxid, error = REPLY_HEADER.unpack_from(reply)
         path = _path_of(request.frame)
         since = _chain_since(process.machine, path)
@@ -113,7 +112,7 @@ class ChainChecks:
             stat = ExistsResponse.decode(reply[-_STAT_BYTES:]).stat
             self._show(process, path, max(stat.mzxid, stat.pzxid))
 
-    def _show(self, process: TurnLoop, path: str, zxid: int) -> None:
+    def _show(self, process: ProcessView, path: str, zxid: int) -> None:
         """Record that a client is sent the state of a znode at `zxid`."""
         if zxid <= self._shown:
             return
@@ -123,7 +122,7 @@ class ChainChecks:
             for server in self._servers.values():
                 _check_holders(server, zxid, SHOWN, f"server {process.member} shows {path} at")
 
-    def on_turn(self, process: TurnLoop) -> None:
+    def on_turn(self, process: ProcessView) -> None:
         """Check a member or a reader after its turn. It may have a new lease, or a new stable index."""
         if process.chain_reads.stable > self._stable:
             self._stable = process.chain_reads.stable
@@ -134,9 +133,9 @@ class ChainChecks:
 
     # Situations that the runs must reach.
 
-    def on_replica(self, server: "Server", replica: Replica) -> None:
+    def on_replica(self, server: Server, replica: Replica) -> None:
         self._servers[server.member] = server
-        chain, trace = replica.chain, server.world.trace
+        chain, trace = replica.chain, server.environment.trace
         on_outcome, tick = chain._on_outcome, chain._relay.tick
 
         def observed_outcome(slot: Slot, zxid: int, outcome: Outcome) -> None:
@@ -165,37 +164,37 @@ class ChainChecks:
             self._holders = set(machine.chain.leases)
 
 
-def check_report(server: "Server", report: ChainReport) -> None:
+def check_report(server: Server, report: ChainReport) -> None:
     """Check a report when it is sent: the member may be stopped before the end of this turn."""
     _check_holders(server, report.index, REPORTED, f"member {server.member} reports")
 
 
-def has_lease(process: TurnLoop) -> bool:
+def has_lease(process: ProcessView) -> bool:
     """Return whether a process would answer a chain read alone. Readers use the clock of their member's machine."""
     return process.server.clock.now() < process.chain_reads.lease_until
 
 
-def _check_holders(server: "Server", index: int, rule: str, claim: str) -> None:
+def _check_holders(server: Server, index: int, rule: str, claim: str) -> None:
     """Check that each process of a server with a valid lease would answer a read with the entries up to `index`."""
-    process = server.process
-    if process is None:
+    if server.process is None:
         return
-    if process.machine.applied_index < index and has_lease(process):
-        raise Violation(rule, f"{claim} {index}; member {server.member} is at {process.machine.applied_index}")
-    readers = process.readers
-    if readers is not None and readers.published < index and any(map(has_lease, server.readers)):
-        raise Violation(rule, f"{claim} {index}; member {server.member} has published {readers.published}")
+    main, *readers = processes_of(server)
+    if main.machine.applied_index < index and has_lease(main):
+        raise Violation(rule, f"{claim} {index}; member {server.member} is at {main.machine.applied_index}")
+    supervisor = supervisor_of(server)
+    if supervisor is not None and supervisor.published < index and any(map(has_lease, readers)):
+        raise Violation(rule, f"{claim} {index}; member {server.member} has published {supervisor.published}")
 
 
-def _mark_read(process: TurnLoop, path: str) -> None:
+def _mark_read(process: ProcessView, path: str) -> None:
     if _chain_since(process.machine, path) is None:
         return
-    trace, znode = process.server.world.trace, process.machine.znodes.get(path)
+    trace, znode = process.server.environment.trace, process.machine.znodes.get(path)
     if not has_lease(process):
         trace.mark("chain read without a lease")
     elif znode is not None and znode.mzxid > process.chain_reads.stable:
         trace.mark("dirty read")
-    elif process is not process.server.process:
+    elif process.is_reader:
         trace.mark("clean read at a reader")
 
 

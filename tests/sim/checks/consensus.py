@@ -41,7 +41,7 @@ from coord.raft.quorum import is_majority
 from coord.raft.server import Raft
 from coord.raft.stored import Stored
 from coord.raft.types import BEGINNING, EntryBatch, Index, Integrity, LogId, MemberId, Term
-from coord.sim.verdict import Violation
+from coord.sim.violation import Violation
 
 
 @dataclass(slots=True)

@@ -11,7 +11,7 @@ from math import inf
 from coord.raft import Persist
 from coord.raft.stored import Stored
 from coord.raft.types import BEGINNING, EntryBatch, HardState, Index, Integrity, LogId, MemberId
-from coord.sim.verdict import Violation
+from coord.sim.violation import Violation
 
 
 @dataclass(slots=True)

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 
 import trio
 
-from coord.sim.verdict import Violation
+from coord.sim.violation import Violation
 from coord_client.session import Session
 
 
@@ -100,7 +100,7 @@ class LeaseBook:
     is_promised: bool
     beliefs: dict[int, Belief] = field(default_factory=dict)
     ended: set[int] = field(default_factory=set)
-    told_at: dict[int, float] = field(default_factory=dict)
+    answered_at: dict[int, float] = field(default_factory=dict)
     """True time of the last message from a server, by session."""
 
     def granted(self, lease: int, belief: Belief) -> None:
@@ -117,11 +117,11 @@ class LeaseBook:
             self._judge(lease, belief)
             if belief.is_given_up():
                 return
-        told_at = self.told_at.pop(lease, None)
-        if self.is_promised and told_at is not None and now < told_at + SILENCE_BEFORE_END * ttl:
+        answered_at = self.answered_at.pop(lease, None)
+        if self.is_promised and answered_at is not None and now < answered_at + SILENCE_BEFORE_END * ttl:
             raise Violation(
                 "a session does not expire soon after a reply",
-                f"session {lease} of {ttl:.3f} s has ended, a server spoke to it {now - told_at:.3f} s before",
+                f"session {lease} of {ttl:.3f} s has ended, a server spoke to it {now - answered_at:.3f} s before",
             )
 
     def _judge(self, lease: int, belief: Belief) -> None:

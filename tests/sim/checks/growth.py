@@ -48,11 +48,11 @@ def surplus(server: Server, profile: Profile, kept: Sequence[LogId]) -> str:
     if in_memory > profile.retained_log_bytes + bound:
         return f"member {server.member} keeps {in_memory} bytes of log in memory"
     stored = Store.open(
-        VirtualFiles(server.image.copy_safe(), "/copy"), server.member, profile.machinery.segment_bytes
+        VirtualFiles(server.image.durable_copy(), "/copy"), server.member, profile.hardware.segment_bytes
     ).stored
     oldest = kept[0] if kept else BEGINNING
     useless = _size([batch for batch in stored.batches if batch.last <= oldest.index])
-    if useless > profile.machinery.segment_bytes + bound:
+    if useless > profile.hardware.segment_bytes + bound:
         return f"member {server.member} keeps {useless} bytes of log before all snapshots"
     return ""
 

@@ -17,7 +17,7 @@ A model of the durable data is built from the completed writes (`durability`). W
 compared with the simulated disk: recovery from the *durable* data must find all of it.
 """
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 
 from coord.frontend.inputs import ConnectionId, Replies
@@ -37,9 +37,8 @@ from coord.replica.snapshots.disk_work import (
 )
 from coord.sim.servers.disk import VirtualFiles
 from coord.sim.servers.server import Server
-from coord.sim.servers.turns import TurnLoop
 from coord.sim.timing.clock import Timeline
-from coord.sim.verdict import Violation
+from coord.sim.violation import Violation
 from coord.storage.errors import DamagedDirectory
 from coord.storage.store import Store
 from coord.tree.feature_levels import CRDT_FEATURE_LEVEL
@@ -49,7 +48,16 @@ from coord.tree.outcomes import MAX_EVENTS_PER_STEP, Outcome
 from coord.tree.policies import Policies
 from coord.tree.state import ReplicatedState
 from coord.tree.znode import Znode
-from tests.sim.checks.bounds import TurnMeter, check_disk, check_memory, is_stalled, space_for, space_for_values
+from tests.sim.checks.answers import OpenRequests
+from tests.sim.checks.bounds import (
+    TurnMeter,
+    check_disk,
+    check_memory,
+    check_replies,
+    is_stalled,
+    space_for,
+    space_for_values,
+)
 from tests.sim.checks.chain import ChainChecks, check_report
 from tests.sim.checks.consensus import InvariantChecker
 from tests.sim.checks.durability import Disks, Durable, check_safe
@@ -59,13 +67,14 @@ from tests.sim.checks.lease_clock import LeaseClock
 from tests.sim.checks.merges import Merges
 from tests.sim.checks.quorums import Quorums
 from tests.sim.checks.readers import Barrier
+from tests.sim.checks.views import ProcessView
 from tests.sim.generator.swarm import Profile
 
 DIGEST_EVERY = 32
 """The states after entry batches that start at a multiple of this index are compared. That costs far more than applying
 a batch."""
 
-PAUSE_CHANCE = 0.2
+PAUSE_PROBABILITY = 0.2
 """Probability that an entry batch pauses after a command of a server with readers, so that its processes stop at
 different points. Simulated batches are too short to pause otherwise."""
 
@@ -105,9 +114,15 @@ class Invariants:
         self._durable: dict[MemberId, Durable] = {}
         self._entry_bytes: Counter[MemberId] = Counter()
         """Space for all entries that each member has written to its log."""
-        self._relics: dict[MemberId, Durable] = {}
+        self._before_loss: dict[MemberId, Durable] = {}
         """Data that members had before they lost a part of it. It was acknowledged, and counts until the member has
         restored it, or is removed."""
+        self.lost: set[MemberId] = set()
+        """Members whose disks have lost data that they had acknowledged, and that they have not restored yet."""
+        self.boots: Counter[MemberId] = Counter()
+        """Number of processes that each server has started."""
+        self.requests: defaultdict[ConnectionId, OpenRequests] = defaultdict(OpenRequests)
+        """Unanswered requests of each connection."""
         self._damaged: set[MemberId] = set()
         """Stopped members whose disks were damaged."""
         self._silent: set[MemberId] = set()
@@ -133,18 +148,19 @@ class Invariants:
 
     def on_damage(self, server: Server, *, is_silent: bool = False) -> None:
         """Record that the disk of a stopped server was damaged. `is_silent`: only the leader can notice it."""
+        self.lost.add(server.member)
         if is_silent:
             self._silent.add(server.member)
-        self._relics.setdefault(server.member, self._durable[server.member].copy())
+        self._before_loss.setdefault(server.member, self._durable[server.member].copy())
         self._damaged.add(server.member)
 
     def on_disk(self, server: Server, model: Durable | None = None) -> None:
         """Reset the model of a server that has a new, empty disk, or one with the content of `model`."""
         member = server.member
-        if server.is_lost:
-            self._relics.setdefault(member, self._durable[member])
+        if member in self.lost:
+            self._before_loss.setdefault(member, self._durable[member])
         else:
-            self._relics.pop(member, None)
+            self._before_loss.pop(member, None)
         if model is not None:
             self._durable[member] = model
             return
@@ -161,33 +177,34 @@ class Invariants:
 
         A member that does not know the other as a voter may accept the link: the other has promised it nothing.
         """
-        assert server.process is not None, "it has just said hello"
+        assert server.process is not None, "only a running member completes a handshake"
         raft = server.process.replica.raft
         has_vote = raft.log.memberships[-1].index and raft.configuration.has_vote(other)
-        if has_vote and self._is_unaware(other) and server.member not in self._relics:
+        if has_vote and self._is_unaware(other) and server.member not in self._before_loss:
             raise Violation(
                 "no link to a member that does not know that it has lost data",
                 f"member {server.member} has a link to {other}",
             )
 
     def _is_unaware(self, member: MemberId) -> bool:
-        is_evident = member in self._relics and member not in self._silent
+        is_evident = member in self._before_loss and member not in self._silent
         is_aware = member in self._aware or self._rafts[member].integrity is not Integrity.INTACT
         return is_evident and not is_aware
 
     def on_start(self, server: Server, store: Store) -> None:
         """Check that recovery has lost no confirmed data, and that the recovered data survives another crash."""
         member, found = server.member, store.stored
+        self.boots[member] += 1
         self._aware.discard(member)
-        self._levels[member] = server.level
+        self._levels[member] = server.feature_level
         known = self._durable[member]
         if member in self._damaged:
             self._damaged.remove(member)
         else:
             known.check_recovery(found)
-        copy = VirtualFiles(server.image.copy_safe(), "/copy")
+        copy = VirtualFiles(server.image.durable_copy(), "/copy")
         try:
-            safe = Store.open(copy, member, server.world.machinery.segment_bytes).stored
+            safe = Store.open(copy, member, server.environment.hardware.segment_bytes).stored
         except DamagedDirectory as error:
             raise Violation("recovered data is durable", f"member {member} after a power failure: {error}") from error
         check_safe(member, found, safe)
@@ -206,7 +223,7 @@ class Invariants:
         self.chain.on_replica(server, replica)
         self._configurations[server.member] = raft.configuration, raft.configuration
         self._merges.observe(replica)
-        if server.world.machinery.readers:
+        if server.environment.hardware.readers:
             self._barriers[server.member] = Barrier(server.member)
         steps, adopt, take_ready = machine.steps, machine.adopt, replica.take_ready
 
@@ -215,7 +232,7 @@ class Invariants:
             if raft.integrity is not Integrity.INTACT:
                 self._aware.add(raft.member)
             committed = self.consensus.end
-            self.consensus.check(raft, Disks(self._durable), Disks(self._relics))
+            self.consensus.check(raft, Disks(self._durable), Disks(self._before_loss))
             used = self._configurations[raft.member] = self._configurations[raft.member][1], raft.configuration
             if raft.commit_index > committed:
                 self._quorums.check_commit(raft.member, raft.term, raft.commit_index, used)
@@ -259,7 +276,7 @@ class Invariants:
         def observed(zxid: int, outcome: Outcome) -> None:
             self.answered = max(self.answered, zxid)
             on_outcome(zxid, outcome)
-            if server.world.machinery.readers and server.world.rng.random() < PAUSE_CHANCE:
+            if server.environment.hardware.readers and server.environment.rng.random() < PAUSE_PROBABILITY:
                 machine.watches.events_since_pause += (
                     MAX_EVENTS_PER_STEP + 1
                 )  # as after a change that many clients watch
@@ -295,20 +312,20 @@ class Invariants:
         for persist in persists:
             durable.confirm(persist)
             if persist.integrity is Integrity.INTACT or self._has_all_again(server.member):
-                self._relics.pop(server.member, None)
+                self._before_loss.pop(server.member, None)
                 self._silent.discard(server.member)
-                server.is_lost = False
+                self.lost.discard(server.member)
 
     def _has_all_again(self, member: MemberId) -> bool:
         """Return whether a member that lost entries has received them from a leader that had not noticed the loss."""
         is_told = self._rafts[member].integrity is not Integrity.INTACT
-        return member in self._silent and not is_told and self._durable[member].end >= self._relics[member].end
+        return member in self._silent and not is_told and self._durable[member].end >= self._before_loss[member].end
 
     def on_snapshot_work(self, server: Server, item: SnapshotWork) -> None:
         if isinstance(item, BeginSnapshot):
-            assert server.process is not None, "it has just begun"
+            assert server.process is not None, "only a running member begins a snapshot"
             machine = server.process.replica.machine
-            assert machine.applied_index == item.log_id.index, "a snapshot is of the state that is there when it begins"
+            assert machine.applied_index == item.log_id.index, "a snapshot has the state at the time when it begins"
             self.check_digest(server.member, machine)
 
     def on_snapshot_answer(self, server: Server, answer: SnapshotAnswer) -> None:
@@ -361,17 +378,22 @@ class Invariants:
         if not self._rafts[member].config.lease_reads:
             self._quorums.check_read(member, message.term, asker, message.read_batch, self._configurations[member])
 
-    def on_requests(self, process: TurnLoop, connection: ConnectionId, data: bytes) -> None:
+    def on_received(self, process: ProcessView, connection: ConnectionId, data: bytes) -> None:
         if process.member in self._barriers:
             self._barriers[process.member].on_requests(connection, data)
+        self.chain.on_requests(process, connection, self.requests[connection].on_received(data, self._timeline.now))
 
-    def on_replies(self, process: TurnLoop, replies: Replies) -> None:
+    def on_sent(self, process: ProcessView, connection: ConnectionId, data: bytes) -> None:
+        self.chain.on_output(process, connection, self.requests[connection].on_sent(data))
+
+    def on_replies(self, process: ProcessView, replies: Replies) -> None:
         """Record that the server has sent data to these sessions. Clients treat that as a sign that their session is
         alive."""
+        check_replies(process.member, replies)
         for connection, data in replies.chunks:
             speaker = process.connections.table.get(connection)
             if speaker is not None and speaker.session and data:  # the chunks of a proxy are empty
-                self._book.told_at[speaker.session] = self._timeline.now
+                self._book.answered_at[speaker.session] = self._timeline.now
             if process.member in self._barriers:
                 self._barriers[process.member].on_replies(connection, data)
 
@@ -382,12 +404,12 @@ class Invariants:
         if batch.last > self.frontier:
             self.frontier = batch.last
             self._on_new_state(machine)
-            self.chain.on_new_state(machine, server.world.trace)
+            self.chain.on_new_state(machine, server.environment.trace)
             _check_departed(machine)
             if batch.is_configuration:
                 self._check_voters(machine.members.membership.configuration)
                 present = machine.members.membership.configuration.members
-                self._relics = {member: disk for member, disk in self._relics.items() if member in present}
+                self._before_loss = {member: disk for member, disk in self._before_loss.items() if member in present}
         if batch.first % DIGEST_EVERY == 0:
             self.check_digest(server.member, machine)
 

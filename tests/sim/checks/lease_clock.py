@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 
 from coord.raft.types import Index, Term
 from coord.sim.servers.server import Server
-from coord.sim.verdict import Violation
+from coord.sim.violation import Violation
 from coord.tree.commands import BATCH_HEAD
 
 TOLERANCE = 0.002
@@ -23,8 +23,8 @@ class Stamp:
     at: float
     """True time of the timestamp."""
 
-    slept: float
-    """Total seconds that the leader's process had slept by then."""
+    frozen_seconds: float
+    """Total seconds that the leader's process had been frozen by then."""
 
 
 @dataclass(slots=True)
@@ -38,7 +38,7 @@ class LeaseClock:
     def on_turn(self, server: Server, now: float) -> None:
         """Check the newest timestamp of `server`, which is the leader and has just ended a turn."""
         assert server.process is not None, "its turn has just ended"
-        replica, slept = server.process.replica, server.process.slept
+        replica, frozen_seconds = server.process.replica, server.process.frozen_seconds
         raft = replica.raft
         seen, last = self._terms.get(raft.term, (Index(0), None))
         batch = next((batch for batch in reversed(raft.log.batches) if not batch.is_configuration), None)
@@ -47,9 +47,9 @@ class LeaseClock:
         if batch.data and batch.term == raft.term:
             if batch.last == seen:
                 return
-            stamp = Stamp(BATCH_HEAD.unpack_from(batch.data)[1] / 1000, now, slept)
+            stamp = Stamp(BATCH_HEAD.unpack_from(batch.data)[1] / 1000, now, frozen_seconds)
             assert last is not None, "a turn passes between the no-op and the first stamp"
-            awake = now - last.at - (slept - last.slept)
+            awake = now - last.at - (frozen_seconds - last.frozen_seconds)
             if stamp.clock > last.clock + self.fastest * awake + TOLERANCE:
                 raise Violation(
                     "the lease clock counts the time in which a leader is awake",
@@ -57,7 +57,7 @@ class LeaseClock:
                     f" of which it was awake for {awake:.3f} s",
                 )
         else:
-            stamp = Stamp(replica.machine.clock_ms / 1000, now, slept)
+            stamp = Stamp(replica.machine.clock_ms / 1000, now, frozen_seconds)
             if last is not None and last.clock == stamp.clock:
                 return  # the clock has already been running since then
         self._terms[raft.term] = batch.last, stamp

@@ -11,7 +11,7 @@ from coord.crdt.delta import MAX_CLIENTS, Delta, DeltaId, MergedAdditions
 from coord.raft.types import MemberId
 from coord.replica.messages import Deltas, PeerMessage
 from coord.replica.replica import Replica
-from coord.sim.verdict import Violation
+from coord.sim.violation import Violation
 from coord.tree.outcomes import Steps
 from coord.tree.tree import Tree
 from coord.tree.watches import Watches

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from coord.raft.configuration import Configuration
 from coord.raft.messages import AppendReply, Message, ReadIndex, RecoveringReply, SetIntegrity
 from coord.raft.types import Integrity, MemberId, Term
-from coord.sim.verdict import Violation
+from coord.sim.violation import Violation
 
 
 @dataclass(slots=True)

@@ -8,18 +8,16 @@ leftovers   In the end, all readers run and have their member's state, and nothi
 from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
 from coord.frontend.inputs import ConnectionId
 from coord.raft.types import MemberId
 from coord.readers.link import MAX_LAG_TICKS, PROBE_INTERVAL
 from coord.readers.reader import Reader
-from coord.sim.verdict import Violation
+from coord.sim.servers.server import Server
+from coord.sim.violation import Violation
 from coord_client.connection import MAX_REPLY_BYTES
 from coord_protocol.frames import REPLY_HEADER, REQUEST_HEADER, FrameSplitter
-
-if TYPE_CHECKING:
-    from coord.sim.servers.server import Server
+from tests.sim.readers import readers_of, supervisor_of
 
 REPLACED_WITHIN = 1.5 * MAX_LAG_TICKS * PROBE_INTERVAL
 """Seconds of a running member's clock until it has replaced a reader that hangs. It skips probes during a batch."""
@@ -90,17 +88,17 @@ def check_sessions(member: MemberId, reader: Reader) -> None:
             )
 
 
-def leftovers_of(server: "Server") -> Iterator[str]:
+def leftovers_of(server: Server) -> Iterator[str]:
     """Describe each difference between a server and an idle one whose sessions have all ended."""
-    process = server.process
-    if process is None or process.readers is None:
+    supervisor, readers = supervisor_of(server), readers_of(server)
+    if supervisor is None:
         return
-    replica, name = process.readers.replica, f"member {server.member}"
-    if not len(server.readers) == len(replica.links) == server.world.machinery.readers:
-        yield f"{name} has {len(server.readers)} readers and {len(replica.links)} links"
-    if proxies := {*replica._proxies, *replica.connections.table} - process.wires.keys():
+    replica, name = supervisor.replica, f"member {server.member}"
+    if not len(readers) == len(replica.links) == server.environment.hardware.readers:
+        yield f"{name} has {len(readers)} readers and {len(replica.links)} links"
+    if proxies := {*replica._proxies, *replica.connections.table} - supervisor.process.wires.keys():
         yield f"{name} keeps the proxies {sorted(proxies)}"
-    for reader in server.readers:
+    for reader in readers:
         core = reader.core
         if core.machine.applied_index != replica.machine.applied_index or core._applier.has_more:
             yield f"{name} is at {replica.machine.applied_index}, and its reader at {core.machine.applied_index}"

@@ -35,7 +35,7 @@ class Kill:
     point: str | None
     """Point of the next turn at which the process is killed; None: at once, between two turns."""
 
-    doom: int | None
+    start_fails_after: int | None
     """Number of disk calls after which the next start is interrupted; None: it is not interrupted."""
 
 

@@ -6,63 +6,56 @@ change.
 
 from collections import deque
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 import trio
 
 from coord.raft.types import MemberId
+from coord.sim.cluster import peer_address_of
 from coord_protocol.errors import Code
 from coord_protocol.extensions import ChangeMembersRequest, ExtensionFailure, JoiningMember
 from coord_protocol.requests import OpCode
+from tests.sim.cluster import CheckedCluster
 from tests.sim.faults.moves import Add, Mistype, Order, Remove, Replace, ReplaceAll, Return, SwapPart
 from tests.sim.workloads.session import CheckedSession
+from tests.sim.workloads.world import World
 
-if TYPE_CHECKING:
-    from coord.sim.cluster import SimulatedCluster
-    from tests.sim.workloads.world import World
+POLL_INTERVAL = 0.05
+RETRY_INTERVAL = 0.2
 
-LOOK_EVERY = 0.05
-ASK_AGAIN = 0.2
-
-MOST_VOTERS = 7
-MOST_SERVERS = 12
+MAX_VOTERS = 7
+MAX_SERVERS = 12
 """Limit on the number of servers. More would only make a run slow."""
 
 
 class Operator:
-    def __init__(self, cluster: "SimulatedCluster") -> None:
+    def __init__(self, cluster: CheckedCluster) -> None:
         self._cluster = cluster
         self._orders: deque[tuple[float, Order]] = deque()
         """Pending orders, each with the earliest time of its execution."""
-        self.is_busy = False
-        """True while a change of members is in progress. Clients of removed members lose their connections then."""
 
-        self.wanted: tuple[MemberId, ...] = ()
-        """Voters after the current change; empty without one."""
-
-    def take(self, order: Order, not_before: float) -> None:
+    def enqueue(self, order: Order, not_before: float) -> None:
         self._orders.append((not_before, order))
 
-    async def work(self, client: CheckedSession, world: "World") -> None:
+    async def work(self, client: CheckedSession, world: World) -> None:
         while self._orders or not world.is_stopping:
-            await trio.sleep(LOOK_EVERY)
+            await trio.sleep(POLL_INTERVAL)
             if world.is_stopping:
                 self._orders.clear()
             due = next((entry for entry in self._orders if entry[0] <= self._cluster.timeline.now), None)
             if due is not None:
                 self._orders.remove(due)
-                self.is_busy = True
-                await self._carry_out(client, due[1])
-                self.is_busy = False
+                self._cluster.is_changing_members = True
+                await self._execute(client, due[1])
+                self._cluster.is_changing_members = False
                 self._cluster.disturbed(0.0)
 
-    async def _carry_out(self, client: CheckedSession, order: Order) -> None:
+    async def _execute(self, client: CheckedSession, order: Order) -> None:
         cluster = self._cluster
         match order:
             case Add(count=count, as_learners=as_learners, late=late):
                 await self._add(client, count, as_learners, late)
             case Mistype():
-                await self._change(client, [JoiningMember(cluster.unused(), "nowhere:2281", False)])
+                await self._change(client, [JoiningMember(cluster.new_member_id(), "nowhere:2281", False)])
             case SwapPart():
                 await self._swap_part(client)
             case Remove(member=number, stops=stops):
@@ -78,13 +71,13 @@ class Operator:
 
     async def _add(self, client: CheckedSession, count: int, as_learners: bool, late: float) -> None:
         cluster = self._cluster
-        if len(cluster.servers) + count > MOST_SERVERS or len(cluster.configuration.voters) + count > MOST_VOTERS:
+        if len(cluster.servers) + count > MAX_SERVERS or len(cluster.configuration.voters) + count > MAX_VOTERS:
             return
-        new = [cluster.build(late) for _ in range(count)]
+        new = [cluster.add_server(late) for _ in range(count)]
         is_done = await self._change(client, [_joining(member, as_learners) for member in new])
         if is_done:
             cluster.trace.mark("learner added" if as_learners else "voter added")
-        self._leave(new)
+        self._switch_off_former(new)
 
     async def _swap_part(self, client: CheckedSession) -> None:
         configuration = self._cluster.configuration
@@ -100,22 +93,22 @@ class Operator:
         if is_done:
             self._cluster.trace.mark("member removed")
             if stops:
-                self._leave([member])
+                self._switch_off_former([member])
 
     async def _replace(self, client: CheckedSession, old: list[MemberId], is_dead: bool) -> None:
         cluster = self._cluster
-        if len(cluster.servers) + len(old) > MOST_SERVERS or cluster.lost(old):
+        if len(cluster.servers) + len(old) > MAX_SERVERS or cluster.lost(old):
             return
         if is_dead:
             if not cluster.may_lose(old[0]):
                 return
-            cluster.servers[old[0]].switch_off()
+            cluster.switch_off(cluster.servers[old[0]])
         is_done = False
         while not is_done:
-            new = [cluster.build(0.0) for _ in old]
+            new = [cluster.add_server(0.0) for _ in old]
             joining = [_joining(member, old[0] in cluster.configuration.learners) for member in new]
             is_done = await self._change(client, joining, old)
-            self._leave([*old, *new])
+            self._switch_off_former([*old, *new])
             if not is_dead:
                 break
         if is_done:
@@ -124,24 +117,24 @@ class Operator:
     async def _return(self, client: CheckedSession, is_wiped: bool) -> None:
         cluster = self._cluster
         former = [member for member in cluster.servers if member not in cluster.configuration.members]
-        if not former or len(cluster.configuration.voters) >= MOST_VOTERS:
+        if not former or len(cluster.configuration.voters) >= MAX_VOTERS:
             return
         member = former[0]
         server = cluster.servers[member]
         if is_wiped:
-            cluster.give_new_disk(server)
+            cluster.change_disk(server, (), is_lost=False)  # as an operator should before adding a member again
         server.is_off = False
         server.start()
         is_done = await self._change(client, [_joining(member, False)])
         if is_done:
             cluster.trace.mark("member returned wiped" if is_wiped else "member returned")
-        self._leave([member])
+        self._switch_off_former([member])
 
-    def _leave(self, members: Sequence[MemberId]) -> None:
+    def _switch_off_former(self, members: Sequence[MemberId]) -> None:
         """Switch off the servers that are not members, because they were removed or never added."""
         for member in members:
             if member in self._cluster.servers and member not in self._cluster.configuration.members:
-                self._cluster.servers[member].switch_off()
+                self._cluster.switch_off(self._cluster.servers[member])
 
     # -- one change
 
@@ -152,7 +145,7 @@ class Operator:
         cluster = self._cluster
         present, new = cluster.configuration.voters, [one.member for one in joining if not one.is_learner]
         gone = {*leaving, *[one.member for one in joining if one.is_learner]}
-        self.wanted = tuple([MemberId(voter) for voter in {*present, *new} if voter not in gone])
+        cluster.wanted_voters = tuple([MemberId(voter) for voter in {*present, *new} if voter not in gone])
         request = ChangeMembersRequest(list(joining), list(leaving), -1, None)  # forced: see `mark_unmerged`
         while True:
             await client.connected()
@@ -163,27 +156,22 @@ class Operator:
             if call.error == Code.CHANGE_REFUSED:
                 text = str(ExtensionFailure.decode(call.answer).text)
                 if cluster.members.desired is None and "ask again" not in text and "one change" not in text:
-                    cluster.trace.tell(cluster.timeline.now, f"operator is refused: {text}")
+                    cluster.environment.log(f"operator is refused: {text}")
                     break
-            await trio.sleep(ASK_AGAIN)
+            await trio.sleep(RETRY_INTERVAL)
         while cluster.members.desired is not None:
-            await trio.sleep(LOOK_EVERY)
-        self.wanted = ()
+            await trio.sleep(POLL_INTERVAL)
+        cluster.wanted_voters = ()
         members = cluster.configuration.members
         is_done = all(one.member in members for one in joining) and not any(one in members for one in leaving)
         failure = "" if is_done else cluster.members.failure
         if is_done:
             for member in cluster.servers.keys() & set(leaving):
-                cluster.servers[member].mark_unmerged()
+                cluster.mark_unmerged(cluster.servers[member])
         cluster.trace.mark("change done" if is_done else "change given up")
-        cluster.trace.tell(cluster.timeline.now, f"operator: members are {members} {failure}")
+        cluster.environment.log(f"operator: members are {members} {failure}")
         return is_done
 
 
 def _joining(member: MemberId, is_learner: bool) -> JoiningMember:
-    return JoiningMember(member, address_of(member), is_learner)
-
-
-def address_of(member: MemberId) -> str:
-    """Return the address for other members. The simulator does not connect to it."""
-    return f"10.2.0.{member}:2281"
+    return JoiningMember(member, peer_address_of(member), is_learner)

@@ -19,18 +19,18 @@ from typing import NamedTuple
 from coord.backup.bootstrap import NewMember, bootstrap_member, load
 from coord.backup.survivors import Survivor, losses, most_up_to_date
 from coord.raft.types import BEGINNING, LogId, MemberId
-from coord.sim.cluster import SimulatedCluster
+from coord.sim.cluster import peer_address_of
 from coord.sim.servers.disk import DiskImage, PowerLost, VirtualFiles
-from coord.sim.verdict import Violation
+from coord.sim.violation import Violation
 from coord.tree.machine import Machine
 from coord.tree.restore import RestoredCluster
 from tests.sim.checks.invariants import Invariants
+from tests.sim.cluster import CheckedCluster
 from tests.sim.faults.kinds import Fault, Kill
-from tests.sim.faults.operator import address_of
 from tests.sim.programs.program import Znodes
 from tests.sim.programs.tally import count_in
 
-LIVES_ON = 3.0
+RESTORED_DURATION = 3.0
 """Seconds for which the new cluster runs with faults of its own."""
 
 KILLS = 3
@@ -57,14 +57,15 @@ class Beginning(NamedTuple):
 class Restore:
     """Creates a new cluster from the disks of the cluster that `invariants` has observed."""
 
-    cluster: SimulatedCluster
+    cluster: CheckedCluster
     invariants: Invariants
 
-    def carry_out(self) -> Beginning:
+    def execute(self) -> Beginning:
         cluster, rng = self.cluster, self.cluster.rng
         for server in cluster.servers.values():
             server.kill(loses_power=True)
-        left = [server for server in cluster.present() if server.boots and not server.is_lost]
+        usable = self.invariants.boots.keys() - self.invariants.lost
+        left = [server for server in cluster.present() if server.member in usable]
         left = rng.sample(left, rng.randint(1, len(left)))
         survivors = [Survivor(VirtualFiles(server.image, f"/server-{server.member}")) for server in left]
         best = most_up_to_date(survivors)
@@ -104,21 +105,23 @@ class Restore:
     def _bootstrap(self, best: Survivor) -> tuple[dict[MemberId, DiskImage], RestoredCluster, Machine]:
         """Create each member's directory, as separate commands do, with random power failures. Also return the new
         state."""
-        rng, segment_bytes = self.cluster.rng, self.cluster.profile.machinery.segment_bytes
-        members = {MemberId(number): address_of(MemberId(number)) for number in range(1, rng.choice((1, 3, 3)) + 1)}
+        rng, segment_bytes = self.cluster.rng, self.cluster.profile.hardware.segment_bytes
+        members = {
+            MemberId(number): peer_address_of(MemberId(number)) for number in range(1, rng.choice((1, 3, 3)) + 1)
+        }
         disks: dict[MemberId, DiskImage] = {}
         made: list[RestoredCluster] = []
         while len(disks) < len(members):
             member = MemberId(len(disks) + 1)
             image = DiskImage(rng)
             files = VirtualFiles(image, f"/new-{member}")
-            files.trouble.calls_until_power_loss = rng.choice((None, rng.randint(0, MAX_CALLS)))
+            files.faults.calls_until_power_loss = rng.choice((None, rng.randint(0, MAX_CALLS)))
             machine = load(best)
             new = NewMember(member, members, BOOTSTRAP_MS, rng.getrandbits(63))
             try:
                 made.append(bootstrap_member(machine, best, new, files, segment_bytes))
             except PowerLost:
-                files.die()
+                files.crash()
                 self.cluster.trace.mark("power lost while a directory was made")
             else:
                 files.settle()
@@ -142,7 +145,9 @@ class Restore:
                 )
 
 
-def faults_after_restore(cluster: SimulatedCluster) -> list[Fault]:
+def faults_after_restore(cluster: CheckedCluster) -> list[Fault]:
     now, rng = cluster.timeline.now, cluster.rng
-    kills = [rng.uniform(0.5, LIVES_ON) for _ in range(KILLS)]
-    return [Kill(now + at, rng.randint(1, 3), 0.3, loses_power=True, point=None, doom=None) for at in kills]
+    kills = [rng.uniform(0.5, RESTORED_DURATION) for _ in range(KILLS)]
+    return [
+        Kill(now + at, rng.randint(1, 3), 0.3, loses_power=True, point=None, start_fails_after=None) for at in kills
+    ]

@@ -178,7 +178,17 @@ SIMULATED: Final = tuple(
 
 HARNESS: Final = tuple(
     f"tests.sim.{package}"
-    for package in ("checks", "consistency", "faults", "generator", "programs", "readers", "run", "workloads")
+    for package in (
+        "checks",
+        "cluster",
+        "consistency",
+        "faults",
+        "generator",
+        "programs",
+        "readers",
+        "run",
+        "workloads",
+    )
 )
 """Packages around the simulated cluster. The limits that they import must have the values of the run as well."""
 

@@ -19,12 +19,12 @@ from tests.sim.faults.moves import (
     Wipe,
 )
 
-MOST_MEMBERS = 5
+MAX_MEMBER = 5
 """Highest member number that is drawn. There may be fewer members."""
 
 
 def _member(rng: Random) -> int:
-    return LEADER if rng.random() < 0.4 else rng.randint(1, MOST_MEMBERS)
+    return LEADER if rng.random() < 0.4 else rng.randint(1, MAX_MEMBER)
 
 
 MAKERS: dict[str, Callable[[Random, float], Move]] = {

@@ -10,8 +10,8 @@ from dataclasses import dataclass, field, replace
 from random import Random
 
 from coord.sim.network.links import NetworkProfile
-from coord.sim.servers.disk import SECTOR
-from coord.sim.servers.server import Machinery
+from coord.sim.profile import LEASE_DRIFT, ClusterProfile, Hardware
+from coord.storage.records import SECTOR_BYTES
 from tests.sim.checks.readers import REPLACED_WITHIN
 from tests.sim.faults.kinds import (
     LEADER,
@@ -121,75 +121,37 @@ RECIPES = (
 )
 """Workloads of `tests.sim.programs`. Each seed has one of them."""
 
-LEASE_DRIFT = 0.1
-"""Maximum clock drift for leases, as a fraction of elapsed time. Leases are exclusive if no two clocks differ by more.
-"""
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Profile(ClusterProfile):
+    """Fixed parameters of a run, except for its faults: the cluster's parameters, and these. Times are in seconds."""
 
-@dataclass(frozen=True, slots=True)
-class Profile:
-    """Fixed parameters of a run, except for its faults. Times are in seconds."""
-
-    seed: int
-    members: int
-    duration: float
+    duration: float = 0.0
     """Time with faults. After that, everything heals."""
 
-    network: NetworkProfile
-    machinery: Machinery
-    heartbeat: float
-    election_timeout: float
-    append_bytes: int
-    appends_in_flight: int
-    entries_per_turn: int
-    tick: float
-    outstanding_bytes: int
-    """Maximum size of a member's client commands that are not yet in the log. Above it, the member reads no more
-    requests."""
+    keeps_drift: bool = True
+    """Whether clocks drift by no more than leases allow."""
 
-    handshake_deadline: float
-    client_delay: float
-    cut_chance: float
-    """Probability that a chunk of a client's stream is split once more."""
+    session_timeout: tuple[float, float] = (0.0, 0.0)
+    """Range from which each client draws its session timeout."""
 
-    rates: tuple[float, float]
-    """Rates of the slowest and the fastest clock."""
-
-    keeps_drift: bool
-    """Clocks drift by no more than leases allow."""
-
-    session_timeout: tuple[float, float]
-    workloads: tuple[str, ...]
+    workloads: tuple[str, ...] = ()
     """Workload of each client."""
 
-    think: float
-    keys: int
-    snapshot_log_bytes: int
-    """Size of the log after which a new snapshot is taken. A typical entry batch has 100 bytes."""
+    think: float = 0.0
+    """Mean time between two requests of a workload."""
 
-    snapshot_piece_znodes: int
-    snapshot_piece_bytes: int
-    is_lost: bool
-    """All servers lose power in the middle of the faults, and a new cluster is created from some of the disks."""
-    lease_reads: bool
-    """Only if clocks keep the allowed drift."""
-    member_change_timeout: float
-    """Time after which a change is aborted if a member that is to become a voter makes no progress."""
+    keys: int = 0
+    """Number of znodes on which a workload operates."""
 
-    retained_log_bytes: int
-    """Size of the log that is kept for followers that lag behind. A follower that lags further needs a snapshot."""
+    is_lost: bool = False
+    """Whether all servers lose power in the middle of the faults, and a new cluster is restored from some disks."""
 
     early: tuple[int, ...] = ()
-    """Members that run the previous release until they are upgraded; the others run this one."""
-
-    audit: bool = False
-    """Whether the servers create the records of an audit log."""
+    """Members that run the previous release until they are upgraded. The other members run this release."""
 
     has_chain: bool = False
     """Whether the keys of the workload `register` are replicated along a chain."""
-
-    inflight_bytes: int = 8 << 20
-    """Maximum size of the entries that the leader has sent to a follower, and that are not acknowledged."""
 
     limits: Limits = field(default_factory=dict)
     """Other limits of the servers, as far as they differ from production."""
@@ -215,40 +177,6 @@ class Profile:
         return len(self.workloads)
 
 
-def healthy_profile(seed: int, members: int) -> Profile:
-    """Return the parameters of a cluster in one data centre, with default timeouts and without workloads."""
-    return Profile(
-        seed=seed,
-        members=members,
-        duration=0.0,
-        network=NetworkProfile(),
-        machinery=Machinery(),
-        heartbeat=0.125,  # longer than the default: heartbeats are most of the work of an idle simulation
-        election_timeout=0.5,
-        append_bytes=1 << 20,
-        appends_in_flight=64,
-        entries_per_turn=10_000,
-        tick=0.1,
-        outstanding_bytes=1 << 24,
-        handshake_deadline=10.0,
-        client_delay=0.001,
-        cut_chance=0.0,
-        rates=(1.0, 1.0),
-        keeps_drift=True,
-        session_timeout=(0.0, 0.0),
-        workloads=(),
-        think=0.0,
-        keys=0,
-        snapshot_log_bytes=1 << 20,
-        snapshot_piece_znodes=1000,
-        snapshot_piece_bytes=1 << 17,
-        is_lost=False,
-        lease_reads=False,
-        member_change_timeout=60.0,
-        retained_log_bytes=1 << 18,
-    )
-
-
 def draw(seed: int, duration: float, rng: Random) -> tuple[Profile, list[Fault]]:
     """Draw the parameters and faults of a run. The same seed and duration give the same run."""
     profile, faults = _draw_without_readers(seed, duration, rng)
@@ -266,7 +194,7 @@ def _add_limits(profile: Profile, rng: Random) -> Profile:
     profile = with_limits(replace(profile, inflight_bytes=window), limits)
     if len(limits) > len(scaled(scale)):
         # A turn of small steps does little. If it took long, the servers could not even keep up with idle clients.
-        profile = replace(profile, machinery=replace(profile.machinery, turn=min(profile.machinery.turn, 0.001)))
+        profile = replace(profile, hardware=replace(profile.hardware, turn=min(profile.hardware.turn, 0.001)))
     if "tally" in profile.workloads:
         profile = replace(profile, workloads=(*profile.workloads, *["elements"] * 3))
     if rng.random() < 0.2:
@@ -294,11 +222,11 @@ def with_limits(profile: Profile, limits: Limits) -> Profile:
 def with_bulk(profile: Profile) -> Profile:
     """Add two clients that write long values. Segments and snapshot pieces get room for such values."""
     room = 2 * (value_of(profile.limits, REQUEST_BYTES) + 1)
-    segment_bytes = max(profile.machinery.segment_bytes, min(room, MAX_SEGMENT_BYTES))
+    segment_bytes = max(profile.hardware.segment_bytes, min(room, MAX_SEGMENT_BYTES))
     return replace(
         profile,
         workloads=(*profile.workloads, "bulk", "bulk"),
-        machinery=replace(profile.machinery, segment_bytes=segment_bytes // SECTOR * SECTOR),
+        hardware=replace(profile.hardware, segment_bytes=segment_bytes // SECTOR_BYTES * SECTOR_BYTES),
         snapshot_piece_bytes=value_of(profile.limits, "replica.snapshots.disk_work.PIECE_BYTES"),
     )
 
@@ -334,7 +262,7 @@ def _add_readers(profile: Profile, faults: list[Fault]) -> tuple[Profile, list[F
     readers, delay = rng.choice((1, 1, 2, 3)), rng.choice((0.0001, 0.001, 0.005))
     profile = replace(
         profile,
-        machinery=replace(profile.machinery, readers=readers, reader_delay=delay),
+        hardware=replace(profile.hardware, readers=readers, reader_delay=delay),
         audit=rng.random() < AUDIT_SHARE,
         workloads=(*profile.workloads, "delegated", "delegated"),
     )
@@ -380,10 +308,10 @@ def draw_for_recipes(seed: int, duration: float, rng: Random) -> tuple[Profile, 
     """
     timeout = rng.choice((1.5, 3.0))
     profile = replace(
-        healthy_profile(seed, rng.choice((1, 3))),
+        Profile(seed=seed, members=rng.choice((1, 3))),
         duration=duration,
         client_delay=rng.choice((0.002, 0.02)),
-        cut_chance=0.1,
+        split_probability=0.1,
         rates=(1.0, 1 + LEASE_DRIFT),
         session_timeout=(timeout * 0.7, timeout * 1.3),
         workloads=(RECIPES[seed % len(RECIPES)],) * 3,
@@ -409,7 +337,7 @@ def _draw(seed: int, kind: int, duration: float, rng: Random, *, is_mixed: bool 
         members=rng.choice((1, 3, 5, 5, 5) if kind == CRDT else (1, 3, 3, 3, 3, 3, 5)),
         duration=duration,
         network=NetworkProfile(delay=0.001) if is_calm else _draw_network(rng),
-        machinery=Machinery(
+        hardware=Hardware(
             turn=rng.choice((0.0003, 0.001, 0.005)),
             disk=rng.choice((0.0002, 0.001, 0.01)),
             disk_is_inline=rng.random() < 0.3,
@@ -424,7 +352,7 @@ def _draw(seed: int, kind: int, duration: float, rng: Random, *, is_mixed: bool 
         outstanding_bytes=rng.choice((8000, 1 << 24, 1 << 24)),
         handshake_deadline=rng.choice((1.0, 10.0)),
         client_delay=rng.choice((0.0002, 0.002, 0.02)),
-        cut_chance=rng.choice((0.0, 0.1, 0.5)),
+        split_probability=rng.choice((0.0, 0.1, 0.5)),
         rates=(slowest, slowest * (1 + LEASE_DRIFT)) if keeps_drift else (0.5, 2.0),
         keeps_drift=keeps_drift,
         session_timeout=(timeout * 0.7, timeout * 1.3),
@@ -512,8 +440,8 @@ class _Draw:
 def _kill(draw: _Draw) -> Fault:
     rng = draw.rng
     point = rng.choice(TURN_POINTS) if rng.random() < 0.75 else None
-    doom = rng.randint(0, 30) if rng.random() < 0.15 else None
-    return Kill(draw.at, draw.member(), draw.lasts(), rng.random() < 0.6, point, doom)
+    start_fails_after = rng.randint(0, 30) if rng.random() < 0.15 else None
+    return Kill(draw.at, draw.member(), draw.lasts(), rng.random() < 0.6, point, start_fails_after)
 
 
 def _isolate(draw: _Draw) -> Fault:

@@ -4,6 +4,9 @@
     locks       locks, elections, semaphores and leases: at most N clients believe that they hold one
     once        counters and queues: a retried operation takes effect at most once
     following   caches, groups and barriers: no wake-up is lost, and in quiet time each copy equals the tree
+    tally       counters and registers in CRDT subtrees
+    stale_reads reads in a subtree with `reads=any`
+    threads     the event loop for the program that uses the interface for threads
 
 `tests.sim.run` checks for all of them that each wait ends, and that no znode is left behind.
 """

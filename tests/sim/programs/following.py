@@ -27,7 +27,7 @@ T = TypeVar("T")
 async def _entered(program: Program, scope: Callable[[], AbstractAsyncContextManager[T]]) -> AsyncIterator[T]:
     """Enter a scope, with as many attempts as it takes."""
     async with AsyncExitStack() as stack:
-        yield await program.insist(lambda: stack.enter_async_context(scope()))
+        yield await program.retry(lambda: stack.enter_async_context(scope()))
 
 
 @asynccontextmanager
@@ -131,7 +131,7 @@ async def services(program: Program) -> None:
     ):
         await program.repeat(update)
         if not is_updated:
-            await program.insist(update)
+            await program.retry(update)
         await program.expect("a service is registered, and knows the others", difference)
 
 
@@ -147,7 +147,7 @@ async def barrier(program: Program) -> None:
         await program.repeat(gate.wait)
     else:
         await program.repeat(step)
-        await program.insist(gate.remove)
+        await program.retry(gate.remove)
 
 
 async def double_barrier(program: Program) -> None:

@@ -9,7 +9,7 @@ from math import inf
 
 import trio
 
-from coord.sim.verdict import Violation
+from coord.sim.violation import Violation
 from coord_client.recipes import ReadWriteLock, Semaphore
 from coord_client.recipes.holding import Held
 from coord_client.sync.facade import in_front_of
@@ -53,7 +53,7 @@ def _timeout(program: Program) -> float | None:
 
 async def lock(program: Program) -> None:
     async def step() -> None:
-        is_curator = program.host.cluster.profile.seed % 2  # the same for all contenders
+        is_curator = program.world.cluster.profile.seed % 2  # the same for all contenders
         async with program.client.lock(
             "/grants/lock", timeout=_timeout(program), layout="curator" if is_curator else "kazoo"
         ) as held:
@@ -142,5 +142,5 @@ async def threads(program: Program) -> None:
             world.exclusivity.begin(held.path, Claim(program.name, held.token, lambda: held.lost is None))
 
     async with trio.open_nursery() as nursery:
-        loop = LockStepLoop(program.host.cluster.timeline, nursery)
+        loop = LockStepLoop(program.world.cluster.timeline, nursery)
         await loop.run(main)

@@ -86,7 +86,7 @@ async def mail(program: Program) -> None:
 
 async def jobs(program: Program) -> None:
     effects, queue = program.world.effects["jobs"], LockingQueue(program.client, "/queues/jobs")
-    await program.insist(lambda: program.client.ensure_path("/data/done"))
+    await program.retry(lambda: program.client.ensure_path("/data/done"))
 
     async def put() -> None:
         with effects.attempt(program.new_value()) as value:
@@ -121,7 +121,7 @@ async def _produce_and_consume(
 ) -> None:
     async def consume() -> None:
         while True:
-            await program.insist(take)
+            await program.retry(take)
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(consume)

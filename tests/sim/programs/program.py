@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 import trio
 
-from coord.sim.network.hosts import Host
+from coord.sim.hosts import Host
 from coord.tree.znode import Znode
 from coord_client import Client
 from coord_protocol.errors import ConnectionLost, LeaseLost, LockLost, LockTimeout, NotReadOnly, SessionExpired
@@ -62,19 +62,19 @@ class Program:
 
     def disturb(self) -> None:
         """Now and then, break the connection or pause during the next requests. Other faults rarely hit a request."""
-        host, timeline, dice = self.host, self.host.cluster.timeline, self.world.rng.random()
-        if dice < DROPPED_SHARE:
-            timeline.after(self._moment(), host.cluster.streams.break_connections, host.number, True, True)
-        elif dice < DROPPED_SHARE + PAUSED_SHARE and not self.world.is_stopping:
+        host, timeline, sample = self.host, self.world.cluster.timeline, self.world.rng.random()
+        if sample < DROPPED_SHARE:
+            timeline.after(self._moment(), host.environment.streams.break_connections, host.number, True, True)
+        elif sample < DROPPED_SHARE + PAUSED_SHARE and not self.world.is_stopping:
             timeline.after(self._moment(), host.pause)
             timeline.after(1.5 * self.client.session.timeout, host.resume)
 
     def _moment(self) -> float:
         """Return a delay that ends within the next few round trips, or sometimes later."""
-        rng, round_trip = self.world.rng, 2 * self.host.cluster.profile.client_delay + 0.002
+        rng, round_trip = self.world.rng, 2 * self.world.cluster.profile.client_delay + 0.002
         return rng.uniform(0.0, 4 * round_trip if rng.random() < 0.7 else 0.4)
 
-    async def insist(self, step: Callable[[], Awaitable[T]]) -> T:
+    async def retry(self, step: Callable[[], Awaitable[T]]) -> T:
         """Repeat a step until it succeeds."""
         while True:
             with suppress(*EXPECTED):
@@ -92,7 +92,7 @@ class Program:
         with self.client.states() as states:
             async for _ in states:
                 if session.session_id < 0:  # of a read-only server
-                    self.host.cluster.trace.mark("served without a quorum")
+                    self.world.cluster.trace.mark("served without a quorum")
                 elif session.session_id and session.session_id not in book.beliefs:
                     book.granted(session.session_id, belief_in(session, session.session_id, self.name))
 

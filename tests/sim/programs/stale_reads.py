@@ -7,7 +7,7 @@ from contextlib import suppress
 
 import trio
 
-from coord.sim.verdict import Violation
+from coord.sim.violation import Violation
 from coord_protocol.errors import NoNode, NotReadOnly
 from coord_protocol.policies import Policy, SubtreeConsistency
 from tests.sim.programs.program import EXPECTED, Program
@@ -34,7 +34,7 @@ async def stale_reads(program: Program) -> None:
                 except NotReadOnly:
                     raise Violation("reads=any needs no quorum", f"a read of {program.name} was refused") from None
                 if client.session.session_id < 0:
-                    program.host.cluster.trace.mark("read without a quorum")
+                    program.world.cluster.trace.mark("read without a quorum")
             world.values.on_read(program.name, PATH, stat, data)
             if connection != client.session.connections:
                 continue

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from coord.sim.verdict import Violation
+from coord.sim.violation import Violation
 from coord.tree.machine import Machine
 from coord_client.transaction import Create, Set
 from coord_protocol.errors import BadArguments, BadVersion, ExtensionError, NodeExists, NoNode, NotEmpty
@@ -183,7 +183,7 @@ async def _begin_round(program: Program) -> None:
         [Set(ROUND, b"", stat.version), total, Create(path, str(Policy(type=DataType.COUNTER)).encode())]
     )
     if value:
-        program.host.cluster.trace.mark("CRDT policy set again")
+        program.world.cluster.trace.mark("CRDT policy set again")
 
 
 async def texts(program: Program) -> None:
@@ -212,7 +212,7 @@ async def create_subtree(program: Program, root: str, policy: Policy) -> None:
                     with suppress(NodeExists):
                         await client.create(path, content)
         except BadArguments:
-            program.host.cluster.trace.mark("policy refused")
+            program.world.cluster.trace.mark("policy refused")
         except EXPECTED:
             pass
         else:

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 import trio
 
 from coord.sim.timing.clock import Timeline
-from coord.sim.verdict import Violation
+from coord.sim.violation import Violation
 
 
 class _Latch(NamedTuple):

@@ -115,20 +115,20 @@ async def watch(client: CheckedSession, world: World) -> None:
         await client.connected()
         count += 1
         path = world.rng.choice(paths)
-        dice = world.rng.random()
-        if dice < 0.3:
+        sample = world.rng.random()
+        if sample < 0.3:
             await set_data(client, path, f"{client.number}.{count}".encode())
-        elif dice < 0.35:
+        elif sample < 0.35:
             await sync(client, world)
-        elif dice < 0.4:
-            await _come_and_go(client, f"/w/child-{client.number}")
-        elif dice < 0.5:
+        elif sample < 0.4:
+            await _join_and_leave(client, f"/w/child-{client.number}")
+        elif sample < 0.5:
             await children(client, "/w", watch=True)
-        elif dice < 0.6:
+        elif sample < 0.6:
             await exists(client, f"/w/child-{world.rng.randrange(8)}", watch=True)
-        elif dice < 0.7:
+        elif sample < 0.7:
             await watch_for_ever(client, path, AddWatchMode.PERSISTENT)
-        elif dice < 0.73:
+        elif sample < 0.73:
             await watch_for_ever(client, "/w", AddWatchMode.PERSISTENT_RECURSIVE)
         else:
             await read(client, world, path, watch=world.rng.random() < 0.7)
@@ -158,7 +158,7 @@ def watch_for_ever(client: CheckedSession, path: str, mode: AddWatchMode) -> Sim
     return client.send(OpCode.ADD_WATCH, AddWatchRequest(path, mode), on_answer)
 
 
-async def _come_and_go(client: CheckedSession, path: str) -> None:
+async def _join_and_leave(client: CheckedSession, path: str) -> None:
     call = client.send(OpCode.CREATE, create(path, b"", CreateMode.EPHEMERAL))
     await call
     if call.error == Code.NODE_EXISTS:
@@ -193,14 +193,14 @@ async def ephemeral(client: CheckedSession, world: World) -> None:
         await trio.sleep(world.think_time())
         await client.connected()
         count += 1
-        dice = world.rng.random()
+        sample = world.rng.random()
         path = f"/e/{client.number}.{count}"
-        if dice < 0.3:
+        if sample < 0.3:
             mode, ttl_ms = CreateMode.PERSISTENT_WITH_TTL, round(1000 * client.session.timeout)
             await client.send(OpCode.CREATE_TTL, CreateTTLRequest(path, b"", OPEN_ACL_UNSAFE, mode, ttl_ms))
-        elif dice < 0.8:
+        elif sample < 0.8:
             await client.send(OpCode.CREATE, create(path, b"", CreateMode.EPHEMERAL))
-        elif dice < 0.9:
+        elif sample < 0.9:
             # Requests after a close are never executed, requests before it are.
             closing = client.send(OpCode.CLOSE_SESSION, b"")
             await closing

@@ -51,15 +51,15 @@ async def register(client: CheckedSession, world: World) -> None:
         await trio.sleep(world.think_time())
         await client.connected()
         path = f"{root}/{world.rng.randrange(world.keys)}"
-        dice = world.rng.random()
-        if (only_reads or dice < 0.5) and world.has_chain:
+        sample = world.rng.random()
+        if (only_reads or sample < 0.5) and world.has_chain:
             reads = (user.read, user.read, user.read, user.test_existence, user.find_in_parent)
             await world.rng.choice(reads if only_reads else (*reads, user.sync_and_read))(path)
-        elif dice < 0.35:
+        elif sample < 0.35:
             await user.sync_and_read(path)
-        elif dice < 0.5 and has_policy:
+        elif sample < 0.5 and has_policy:
             await user.read(path)
-        elif dice < 0.5:
+        elif sample < 0.5:
             await read(client, world, path)
         else:
             await user.change(path)
@@ -83,14 +83,14 @@ class RegisterUser:
         data = value.encode()
         known = self.versions.get(path)
         request: Record
-        dice = self.world.rng.random()
+        sample = self.world.rng.random()
         if known is None:
             pending = self._invoke(path, "create", value)
             opcode, request = OpCode.CREATE2, create(path, data)
-        elif dice < 0.5:
+        elif sample < 0.5:
             pending = self._invoke(path, "write", value)
             opcode, request = OpCode.SET_DATA, SetDataRequest(path, data, -1)
-        elif dice < 0.9:
+        elif sample < 0.9:
             pending = self._invoke(path, "cas", known, value)
             opcode, request = OpCode.SET_DATA, SetDataRequest(path, data, known)
         else:

@@ -14,8 +14,9 @@ from typing import TYPE_CHECKING, Any
 
 import trio
 
-from coord.sim.network.hosts import Host, client_address_of
-from coord.sim.verdict import Violation
+from coord.sim.hosts import Host, client_address_of
+from coord.sim.profile import LEASE_DRIFT
+from coord.sim.violation import Violation
 from coord_client.chroot import Chroot
 from coord_client.connection import (
     ANSWER_OFFSET,
@@ -39,7 +40,6 @@ from coord_protocol.records import EventType
 from coord_protocol.requests import OpCode
 from tests.sim.checks.exclusivity import belief_in
 from tests.sim.consistency.session_checker import SessionChecker
-from tests.sim.generator.swarm import LEASE_DRIFT
 
 if TYPE_CHECKING:
     from tests.sim.workloads.world import World
@@ -109,7 +109,7 @@ class CheckedSession:
         """Tasks that wait for the next watch event."""
         self._host = host
         self._world = world
-        self._trace = host.cluster.trace
+        self._trace = world.cluster.trace
         self._closed_ids: set[int] = set()
         """Sessions that a workload has asked to close."""
         self._calls_since_pong = 0
@@ -185,18 +185,18 @@ class CheckedSession:
                 raise Violation("re-attach gives the same session", f"{self.who} got session {event.session_id}")
             case Expired():  # the lease book checks separately that the expiry is legal
                 self._trace.mark("session expired")
-                self._on_neglect("was told that its session has expired")
+                self._check_excused("was told that its session has expired")
 
     def on_disconnected(self, connection: Connection, lost: list[Request]) -> None:
         if connection.fault is ServerFault.SILENCE:
             self._trace.mark("client left a silent server")
             if self._calls_since_pong + len(lost) < MANY_CALLS:
-                self._on_neglect(f"left its server: {connection.closed_because}")
+                self._check_excused(f"left its server: {connection.closed_because}")
         self.checker.on_disconnect()
         if self.session_id in self._closed_ids:
             self.session.expire()
 
-    def _on_neglect(self, what: str) -> None:
+    def _check_excused(self, what: str) -> None:
         """Check that faults explain why the cluster has failed a client that kept its session alive."""
-        if not self._host.is_off and self._host.cluster.is_undisturbed_for(2 * self.session.timeout):
+        if not self._host.is_off and self._world.cluster.is_undisturbed_for(2 * self.session.timeout):
             self._host.scheduler.fail(Violation("an undisturbed cluster keeps its clients", f"{self.who} {what}"))

@@ -7,7 +7,7 @@ from random import Random
 
 import trio
 
-from coord.sim.verdict import Violation
+from coord.sim.violation import Violation
 from coord_protocol.errors import Code
 from coord_protocol.frames import MAX_FRAME_BYTES
 from coord_protocol.policies import POLICY_PATH, Policy, policy_path
@@ -25,6 +25,7 @@ from coord_protocol.requests import (
     SyncRequest,
 )
 from tests.sim.checks.exclusivity import Exclusivity, LeaseBook
+from tests.sim.cluster import CheckedCluster
 from tests.sim.consistency.history import OperationHistory
 from tests.sim.consistency.ledger import Ledger
 from tests.sim.consistency.session_checker import Values
@@ -47,6 +48,7 @@ SESSION_GONE = (Code.SESSION_EXPIRED, Code.SESSION_MOVED)
 class World:
     """Objects that all workloads of a run share."""
 
+    cluster: CheckedCluster
     rng: Random
     exclusivity: Exclusivity
     book: LeaseBook

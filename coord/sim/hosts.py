@@ -1,23 +1,22 @@
-"""Machines of clients: they connect the client library to the simulated network, and can be paused."""
+"""Machines of clients. They connect the client library to the simulated network, and can be paused."""
 
 from collections import deque
-from collections.abc import AsyncIterator, Container, Iterable, Iterator
+from collections.abc import AsyncIterator, Callable, Container, Iterable, Iterator
 from contextlib import asynccontextmanager
 from random import Random
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from weakref import WeakSet
 
 import anyio
 import trio
 from trio.lowlevel import Task
 
+from coord.raft.types import MemberId
+from coord.sim.environment import Environment
 from coord.sim.network.streams import Wire
 from coord.sim.timing.scheduler import Pause, Scheduler
 from coord_client import Client, connect
 from coord_protocol.address import Address
-
-if TYPE_CHECKING:
-    from coord.sim.cluster import SimulatedCluster
 
 
 def client_address_of(member: int) -> Address:
@@ -26,21 +25,25 @@ def client_address_of(member: int) -> Address:
 
 
 class Host:
-    """Machine with one client. Its clock shows true time; those of the servers drift against it."""
+    """Machine with one client. Its clock shows true time, and the servers' clocks drift against it."""
 
-    def __init__(self, number: int, cluster: "SimulatedCluster", scheduler: Scheduler) -> None:
+    def __init__(
+        self, number: int, environment: Environment, scheduler: Scheduler, resolve: Callable[[int], MemberId]
+    ) -> None:
+        """`resolve` returns the member that answers at the address of a given member, as a name server would."""
         self.number = number
-        self.cluster = cluster
+        self.environment = environment
         self.scheduler = scheduler
-        self.rng = Random(cluster.rng.getrandbits(64))
+        self.rng = Random(environment.rng.getrandbits(64))
+        """Source of all randomness of the client."""
+        self.resolve = resolve
         self.tasks: WeakSet[Task] = WeakSet()
-        """Tasks that run on this machine. So do their children."""
+        """Tasks that run on this machine. Their children also run on this machine, and are not listed."""
         self.is_operator = False
-        """Whether it connects through the servers' operator sockets."""
+        """Whether the client connects through the servers' operator sockets."""
         self.is_off = False
         """Whether the machine is lost: it sends nothing, not even the end of a connection."""
         self._pauses: list[Pause] = []
-        cluster.hosts[number] = self
 
     @asynccontextmanager
     async def connect(self, members: Iterable[int], **options: Any) -> AsyncIterator[Client]:
@@ -51,12 +54,13 @@ class Host:
             yield client
 
     async def _add_background_tasks(self) -> None:
-        """Add the parent of all background tasks of the client. Must run as one of them."""
+        """Add the parent of the client's background tasks to `tasks`. This method must run as such a background
+        task."""
         _, parent, *_ = with_parents(trio.lowlevel.current_task())
         self.tasks.add(parent)
 
     async def dial(self, address: Address) -> "SimulatedSocket":
-        """Open a connection. The address of a former member leads to a present one, as a host name would."""
+        """Open a connection for the client library. Raises `ConnectionRefusedError` if the server is down."""
         self.tasks.add(trio.lowlevel.current_task())
         if self.is_off:
             await trio.sleep_forever()
@@ -69,11 +73,12 @@ class Host:
         return socket
 
     def pause(self, spared: Container[Task] = ()) -> None:
-        """Stop the tasks of this machine, as SIGSTOP does. `spared`: tasks that do not count as its own."""
+        """Stop the tasks of this machine until `resume`, as SIGSTOP does. Tasks in `spared` count as not in `tasks`."""
 
         def is_paused(task: Task) -> bool:
             own = [one for one in with_parents(task) if one in self.tasks and one not in spared]
-            # A nursery outside of this machine that is cancelled must be able to end, as after a failed assertion.
+            # A task continues if a nursery outside of this machine is cancelled, for example after a failed assertion
+            # of the test. That nursery could otherwise never end.
             return bool(own) and not any(
                 one.parent_nursery and one.parent_nursery.cancel_scope.cancel_called for one in with_parents(own[-1])
             )
@@ -82,11 +87,13 @@ class Host:
         self.scheduler.queue.pause(is_paused)
 
     def resume(self) -> None:
+        """End all pauses of this machine."""
         while self._pauses:
             self.scheduler.queue.resume(self._pauses.pop())
 
 
 def with_parents(task: Task) -> Iterator[Task]:
+    """Yield the task, its parent, and so on up to trio's root task."""
     yield task
     while task.parent_nursery is not None:
         task = task.parent_nursery.parent_task
@@ -98,15 +105,16 @@ class SimulatedSocket:
 
     def __init__(self, host: Host, member: int) -> None:
         self._host = host
-        self._streams = host.cluster.streams
+        self._streams = host.environment.streams
         self._received: deque[bytes] = deque()
         self._waiting = trio.lowlevel.ParkingLot()
         self._is_open = self._is_closed = False
         self._wire = self._streams.dial(
-            host.number, f"10.0.0.{host.number}", self, host.cluster.member_at(member), host.is_operator
+            host.number, f"10.0.0.{host.number}", self, host.resolve(member), host.is_operator
         )
 
     async def wait_open(self) -> None:
+        """Wait until the server has accepted the connection. Raises `ConnectionRefusedError`."""
         await self._waiting.park()
         if not self._is_open:
             raise ConnectionRefusedError("connection refused")
@@ -140,7 +148,8 @@ class SimulatedSocket:
             self._waiting.unpark_all()
 
     def on_data(self, wire: Wire, data: bytes) -> None:
-        self._host.cluster.trace.note(self._host.cluster.timeline.now, "to client", wire.client, wire.id, data)
+        environment = self._host.environment
+        environment.trace.record(environment.timeline.now, "to client", wire.client, wire.id, data)
         self._received.append(data)
         self._waiting.unpark_all()
 

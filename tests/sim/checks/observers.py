@@ -1,0 +1,98 @@
+"""Observers (`coord.sim.observer`) that pass the events of one simulated process to the checks."""
+
+from collections.abc import Sequence
+
+from coord.frontend.inputs import ConnectionId, Replies
+from coord.raft import Persist
+from coord.raft.types import MemberId
+from coord.readers.reader import Reader
+from coord.replica.replica import Replica
+from coord.replica.snapshots.disk_work import SnapshotAnswer, SnapshotWork
+from coord.sim.observer import Messages
+from coord.sim.servers.server import Server
+from coord.sim.timing.clock import RandomStopwatch
+from coord.storage.store import Store
+from coord.tree.machine import Machine
+from tests.sim.checks.bounds import TurnMeter, check_message
+from tests.sim.checks.invariants import Invariants
+from tests.sim.checks.readers import check_sessions
+from tests.sim.checks.views import ProcessView
+
+
+class MainObserver:
+    """`ProcessObserver` of the main process of a server."""
+
+    _process: ProcessView
+    _meter: TurnMeter
+    """These two are set by `on_replica`."""
+
+    def __init__(self, invariants: Invariants, server: Server, store: Store) -> None:
+        self._invariants = invariants
+        self._server = server
+        invariants.on_start(server, store)
+
+    def on_replica(self, replica: Replica, stopwatch: RandomStopwatch) -> None:
+        self._process = ProcessView.of_replica(self._server, replica)
+        self._meter = TurnMeter(replica.config, stopwatch)
+        self._invariants.on_replica(self._server, replica, self._meter)
+
+    def on_turn_begin(self) -> None:
+        self._meter.begin()
+
+    def on_turn_end(self) -> None:
+        self._invariants.chain.on_turn(self._process)
+        self._invariants.on_turn(self._server)
+
+    def on_link(self, peer: MemberId) -> None:
+        self._invariants.on_link(self._server, peer)
+
+    def on_messages(self, messages: Messages, frames: Sequence[bytes]) -> None:
+        self._invariants.on_messages(self._server, messages)
+        for (_, content), frame in zip(messages, frames, strict=True):
+            check_message(self._server.member, content, frame)
+
+    def on_received(self, connection: ConnectionId, data: bytes) -> None:
+        self._invariants.on_received(self._process, connection, data)
+
+    def on_replies(self, replies: Replies) -> None:
+        self._invariants.on_replies(self._process, replies)
+
+    def on_sent(self, connection: ConnectionId, data: bytes) -> None:
+        self._invariants.on_sent(self._process, connection, data)
+
+    def on_write(self, persists: Sequence[Persist]) -> None:
+        self._invariants.on_write(self._server, persists)
+
+    def on_durable(self, persists: Sequence[Persist]) -> None:
+        self._invariants.on_durable(self._server, persists)
+
+    def on_snapshot_work(self, items: Sequence[SnapshotWork]) -> None:
+        self._meter.on_snapshot_work(items)
+        for item in items:
+            self._invariants.on_snapshot_work(self._server, item)
+
+    def on_snapshot_answer(self, answer: SnapshotAnswer) -> None:
+        self._invariants.on_snapshot_answer(self._server, answer)
+
+
+class ReaderObserver:
+    """`TurnObserver` of a reader, which was forked from the state `original` of the main process."""
+
+    def __init__(self, invariants: Invariants, server: Server, original: Machine, reader: Reader) -> None:
+        self._invariants = invariants
+        self._reader = reader
+        self._process = ProcessView.of_reader(server, reader)
+        invariants.on_reader(server, original, reader.machine)
+
+    def on_turn_end(self) -> None:
+        check_sessions(self._process.member, self._reader)
+        self._invariants.chain.on_turn(self._process)
+
+    def on_received(self, connection: ConnectionId, data: bytes) -> None:
+        self._invariants.on_received(self._process, connection, data)
+
+    def on_replies(self, replies: Replies) -> None:
+        self._invariants.on_replies(self._process, replies)
+
+    def on_sent(self, connection: ConnectionId, data: bytes) -> None:
+        self._invariants.on_sent(self._process, connection, data)
