@@ -10,9 +10,21 @@
 
     anyio.run(main)
 
-`connecting` opens a client, `client` has its operations, `session` explains the states of a session. `watches`,
-`transaction`, `leases`, `crdt` and `recipes` (locks, elections and more) have one subject each. All errors can be
-imported from here; `coord_protocol.errors` shows their tree.
+The main modules:
+
+    connecting    `connect`, which opens a client
+    base_client   the operations on znodes
+    client        leases, policies, requests of operators, and shortcuts to recipes
+    session       the states of a session, and what happens to requests in each state
+    watches       one-shot and persistent watches
+    transaction   operations that are applied together
+    leases        leases with their own time to live
+    crdt          counters, registers and sets that work without a quorum
+    recipes       locks, elections, queues, caches and more
+
+A *grant* is something that a client holds until it releases or loses it: a lock, a permit, a leadership or a lease.
+
+All errors can be imported from this package. `coord_protocol.errors` shows their hierarchy.
 """
 
 from coord_client.client import Client

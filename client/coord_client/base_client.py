@@ -86,12 +86,12 @@ class BaseClient:
         return self.session.states.current
 
     def states(self) -> AbstractContextManager[Mailbox[SessionState]]:
-        """Iterate over the states from the current one on: `with client.states() as s: async for state in s: …`."""
+        """Iterate over the current and later states: `with client.states() as s: async for state in s: …`."""
         return self.session.states.observe()
 
     @property
     def session_id(self) -> int:
-        """Id of the session; 0 while there is none."""
+        """Id of the session; 0 between the expiry of a session and the start of the next session."""
         return self.session.session_id
 
     @property
@@ -161,10 +161,15 @@ class BaseClient:
     ) -> str | tuple[str, Stat]:
         """Create a znode and return its path, with the sequence number if `sequence`. Raises `NodeExists`, `NoNode`.
 
-        Without `acl` the znode gets the client's `default_acl`. `make_parents` first creates missing parents, as
-        persistent znodes with the same ACL. The znode is deleted at the end of the session (`ephemeral`) or of the
-        `lease` (raises `NoLease` if that has ended), some time after its last child (`container`), or after `ttl`
-        seconds without children and writes; else never.
+        Without `acl`, the znode gets the client's `default_acl`. `make_parents` first creates missing parents, as
+        persistent znodes with the same ACL.
+
+        By default the znode stays until a client deletes it. With one of these options, the servers delete it:
+
+        - `ephemeral`: at the end of the session.
+        - `lease`: at the end of that lease. Raises `NoLease` if the lease has ended already.
+        - `container`: some time after its last child was deleted.
+        - `ttl`: after that many seconds without children and without writes.
         """
         if sum((ephemeral, lease is not None, container, ttl is not None)) > 1 or (container and sequence):
             raise LocalProtocolError(
@@ -189,7 +194,10 @@ class BaseClient:
         return (created, response.stat) if include_stat else created
 
     async def ensure_path(self, path: str, *, acl: Sequence[ACL] | None = None) -> None:
-        """Create `path` and its missing parents. If a recipe has created it as a parent, it remains temporary."""
+        """Create `path` and its missing parents.
+
+        A znode that a recipe has created as a parent stays temporary: the servers delete it after its last child.
+        """
         await self._ensure_path(path, self._acl(acl))
 
     async def _ensure_path(self, path: str, acl: tuple[ACL, ...]) -> None:
@@ -202,7 +210,7 @@ class BaseClient:
             await self._require_existing(self.session.chroot.to_server(path))
         except NoNode:
             if path == "/":
-                # "/" is the chroot here. Its parents have no path relative to it.
+                # The chroot itself is missing. Its ancestors have no path in this client's view.
                 await self._make_chroot(acl)
                 return
             await self._ensure_path(parent_of(path), acl)
@@ -262,7 +270,7 @@ class BaseClient:
         return SetACLResponse.decode(answer.frame, ANSWER_OFFSET).stat
 
     def transaction(self, *first: Op) -> Transaction:
-        """Start a transaction: all of its operations are applied, or none. See `coord_client.transaction`."""
+        """Start a transaction: either all of its operations are applied, or none. See `coord_client.transaction`."""
         return Transaction(self.multi, *first)
 
     async def multi(self, operations: list[Op]) -> list[OpResult]:
@@ -288,11 +296,11 @@ class BaseClient:
     # Reads.
 
     async def get(self, path: str) -> Znode:
-        """Data and `Stat`. Raises `NoNode`."""
+        """Return the data and the `Stat` of a znode. Raises `NoNode`."""
         return await self._get(path, None)
 
     async def get_and_watch(self, path: str) -> tuple[Znode, Change]:
-        """Like `get`, and watch for the next write or the deletion. Without a znode (`NoNode`), no watch is set."""
+        """Like `get`, and watch for the next write or the deletion. No watch is set if `NoNode` is raised."""
         return await self._watching(lambda change: self._get(path, change))
 
     async def _get(self, path: str, change: Change | None) -> Znode:
@@ -324,9 +332,9 @@ class BaseClient:
         return (await self._get_children(path, None)).children
 
     async def list_children(self, path: str) -> list[str]:
-        """Like `get_children`, but in pages, for a list of any length. The names may come from several states.
+        """Like `get_children`, but read the names in pages, so that the list can have any length.
 
-        A ZooKeeper has no pages, and sends the whole list.
+        The pages may show different states of the tree. A ZooKeeper has no pages, and sends the whole list at once.
         """
         full = self.session.chroot.to_server(path)
         await self.session.wait_connected()
@@ -373,7 +381,7 @@ class BaseClient:
         return response.acl, response.stat
 
     def reads(self, consistency: ReadConsistency = "session", *, max_age: float | None = None) -> Reads:
-        """Return reads of a consistency: `await client.reads("linearizable").get(path)`; see `coord_client.reads`.
+        """Choose a consistency for reads: `await client.reads("linearizable").get(path)`; see `coord_client.reads`.
 
         `max_age`: highest accepted age of the server's state, in seconds. Requires a coord server.
         """
@@ -382,7 +390,8 @@ class BaseClient:
     async def sync(self, path: str = "/", *, at_least: int | None = None) -> None:
         """Wait until the server has applied all writes committed before this call, so that later reads see them.
 
-        With `at_least`, the `token()` of another client, wait only if this one has not seen the same state yet.
+        `at_least`: the `token()` of another client. The call then waits only if this client has not seen that state
+        yet.
         """
         require_type("at_least", at_least, int, optional=True)
         if at_least is None or self.token() < at_least:
@@ -392,7 +401,7 @@ class BaseClient:
             raise LocalProtocolError(f"token {at_least} is not of this cluster, which is at {self.token()}")
 
     def token(self) -> int:
-        """Return the zxid of the newest state that this client has seen. Other clients can `sync` with it."""
+        """Return the zxid of the newest state that this client has seen. Another client can pass it to `sync`."""
         return self.session.last_zxid
 
     # Identity.
@@ -421,16 +430,18 @@ class BaseClient:
     ) -> AsyncIterator[WatchStream]:
         """`async with client.watch(path) as events: async for event in events: …`: watch `path` until the scope ends.
 
-        Reports events of `path` and of its list of children; if `recursive`, of the whole subtree, without lists of
-        children. `path` need not exist. After a reconnect, an event with `is_gap` says that events may be missing. The
-        iteration raises `WatchOverflow` if the reader is more than `size` events behind, and `SessionExpired`.
+        The stream reports changes of the znode and of its list of children. With `recursive`, it reports changes of all
+        znodes in the subtree, but not of their lists of children. `path` need not exist.
+
+        After a reconnect, an event with `is_gap` says that events may be missing. The iteration raises `WatchOverflow`
+        if the reader is more than `size` events behind, and `SessionExpired` if the session expires.
         """
         full = self.session.chroot.to_server(path)
         mode = AddWatchMode.PERSISTENT_RECURSIVE if recursive else AddWatchMode.PERSISTENT
         require_type("size", size, int)
         stream = WatchStream(path, mode, size)
         watches = self.session.watches
-        watches.add_stream(full, stream)  # before the request, so that no event is missed; set again after reconnects
+        watches.add_stream(full, stream)  # before the request is sent, so that no event is missed
         try:
             await self.session.call(
                 Request(OpCode.ADD_WATCH, AddWatchRequest(full, mode).encode(), full, is_repeatable=True)
@@ -445,7 +456,7 @@ class BaseClient:
     # Background tasks.
 
     def start_soon(self, function: Callable[..., Coroutine[Any, Any, None]], *args: object) -> None:
-        """Run a function in the background until the client is closed; do nothing if it is closed already.
+        """Run a function in the background until the client is closed. Do nothing if the client is closed already.
 
         The function must handle its own errors.
         """

@@ -2,7 +2,7 @@
 
 The task or thread that enters a scope does not always run its body. A start-up hook calls `__aenter__` and returns. A
 thread of a pool calls `__enter__` and then serves other requests. Python does not tell a context manager how it is
-entered, so this module reads that from the call stack, once per entry. For rights, such as locks:
+entered, so this module finds that out from the call stack, once per entry. The rules for locks and other grants:
 
     entered by                                  body in async code      body in threads
     a `with` statement, also through wrappers   the entering task       the function with that statement
@@ -27,17 +27,19 @@ import anyio
 
 from coord_client.movable_scope import MovableScope
 
-FUNCTIONS_CACHED: Final = 4096  # functions on call stacks that enter scopes; analysing one takes about a millisecond
+FUNCTIONS_CACHED: Final = 4096  # size of `_analysed`; analysing one function takes about a millisecond
 _EXIT_STACK_NAMES: Final = frozenset({"ExitStack", "AsyncExitStack", "enter_context"})
 
 _analysed: dict[int, tuple[CodeType, frozenset[int]]] = {}
-"""Results of `_offsets_of_with` by the id of the code, which is kept alive. Hashing code takes microseconds."""
+"""Cached results of `_offsets_of_with`. The key is the id of the code object, because hashing code takes microseconds.
+The value keeps the code object alive, so that its id is not reused."""
 
 
 class TaskBody:
     """Body of the async scope that is being entered.
 
-    Create it before the entry's first `await`: after an exception has resumed a task, its call stack is incomplete.
+    Create this object before the entry's first `await`: once an exception has resumed a task, the task's call stack is
+    incomplete.
     """
 
     def __init__(self, *, exists: bool) -> None:
@@ -45,7 +47,7 @@ class TaskBody:
 
     @classmethod
     def of_grant(cls) -> TaskBody:
-        """Return the body of a lock or similar right. In case of doubt, it is the entering task."""
+        """Return the body of a lock, lease or other grant. In case of doubt, the body is the entering task."""
         if any(map(_may_start_body, stack_from(sys._getframe(1)))):
             return cls(exists=True)
         is_whole_task = (anyio.get_current_task().name or "").endswith("__aenter__")  # `start_soon(lock.__aenter__)`
@@ -53,12 +55,15 @@ class TaskBody:
 
     @classmethod
     def of_client(cls) -> TaskBody:
-        """Return the body of a client. Generators and exit stacks have none, as another task may finish them."""
+        """Return the body of `connect`.
+
+        There is no body if a generator or an exit stack enters `connect`, because another task may finish them.
+        """
         frames = stack_from(sys._getframe(1))
         return cls(exists=any(frame.f_code.co_flags & inspect.CO_COROUTINE and _is_at_with(frame) for frame in frames))
 
     def within(self, scope: anyio.CancelScope) -> AbstractContextManager[None]:
-        """Return a context in which `scope` cancels the body. Any task may leave it, in any order."""
+        """Return a context in which `scope` cancels the body. Any task may leave the context, in any order."""
         return MovableScope(scope) if self._exists else nullcontext()
 
 
@@ -86,14 +91,16 @@ def _is_ours(frame: FrameType) -> bool:
 
 
 def _enters_by_hand(frame: FrameType) -> bool:
+    """Return whether the frame is application code that calls `__aenter__` itself, without an exit stack."""
     names = frame.f_code.co_names
     return "__aenter__" in names and "push_async_exit" not in names and not _is_ours(frame)
 
 
 def _may_start_body(frame: FrameType) -> bool:
+    """Return whether the frame is entering a scope with a `with` statement or an async exit stack."""
     code = frame.f_code
     if code.co_flags & inspect.CO_ASYNC_GENERATOR:
-        # Our own generators only pass the entry on.
+        # The generators of this package have no body of their own: they enter a scope for their caller.
         return not _is_ours(frame) and _is_at_with(frame)
     if code.co_flags & inspect.CO_COROUTINE:
         return code is AsyncExitStack.enter_async_context.__code__ or _is_at_with(frame)
@@ -112,6 +119,7 @@ def _is_at_with(frame: FrameType) -> bool:
 
 
 def _offsets_of_with(code: CodeType) -> frozenset[int]:
+    """Return the bytecode offsets that belong to `with` statements themselves, not to their blocks."""
     # The instructions of an entry differ between Python versions. In all versions, they have the same source position
     # as the statement's exception handler.
     statements = {each.positions for each in dis.get_instructions(code) if each.opname == "WITH_EXCEPT_START"}

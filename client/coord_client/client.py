@@ -71,7 +71,7 @@ class Client(BaseClient):
     async def head(self) -> HistoryHead:
         """Return the head of the cluster's history: a hash of everything committed before this call.
 
-        Store it outside of the cluster, and verify later with `prove` that this history was not changed.
+        Store the head outside of the cluster, and verify later with `prove` that this history was not changed.
         """
         return await prove(self, None, 0)
 
@@ -79,8 +79,8 @@ class Client(BaseClient):
         """Verify that the cluster's history still begins with everything before `head`, and return the current head.
 
         `zxid`: a write (`Stat.mzxid`) that the history must contain. Raises `HistoryChanged` if the proof fails, and
-        `ProofUnavailable` if the log after `head` or that write is deleted. Servers keep the newest 64 MiB or more, so
-        store the returned head for the next call.
+        `ProofUnavailable` if the log after `head` or that write is deleted. Servers keep at least the newest 64 MiB of
+        the log, so store the returned head for the next call.
         """
         return await prove(self, head, zxid)
 
@@ -89,22 +89,24 @@ class Client(BaseClient):
     ) -> AbstractAsyncContextManager[Lease]:
         """Grant a lease: `async with client.lease(ttl=10, name="nightly") as lease: …`; see `coord_client.leases`.
 
-        `ttl`: seconds, at least one. `name` (by default the client's) and `meta` are shown in the list of leases.
+        `ttl`: time to live in seconds, at least 1. `name` (by default the client's name) and `meta` are shown in the
+        list of leases.
         """
         return self._lease_keeper.grant(ttl, self.name or "" if name is None else name, meta)
 
     def resume_lease(self, key: LeaseKey) -> AbstractAsyncContextManager[Lease]:
         """Take over a lease: `async with client.resume_lease(LeaseKey.parse(text)) as lease: …`.
 
-        It was detached, or its holder has died. Raises `NoLease` if it has ended.
+        Use this for a lease that was detached, or whose holder has died. Raises `NoLease` if the lease has ended.
         """
         return self._lease_keeper.resume(key)
 
     async def leases(self, kind: Literal["", "lease", "session"] = "", *, with_znodes: bool = True) -> list[LeaseInfo]:
-        """List all leases and sessions, or one kind, with name, znodes and remaining time, read in pages.
+        """List the leases and sessions, or only those of one `kind`, with their names, znodes and remaining times.
 
-        `znodes` are paths on the server, without regard to the chroot, as some may be outside of it. ACLs may hide
-        paths and names: see `LeaseInfo`. Without `with_znodes`, the znodes are only counted.
+        The list is read in pages. `LeaseInfo.znodes` has paths on the server, which include the chroot, because some
+        znodes may be outside of the chroot. ACLs may hide paths and names: see `LeaseInfo`. Without `with_znodes`, the
+        znodes are only counted.
         """
         found: list[LeaseInfo] = []
         await read_leases(self.session, kind, found, with_znodes=with_znodes)
@@ -121,7 +123,8 @@ class Client(BaseClient):
     async def revoke_lease(self, key: LeaseKey) -> None:
         """End a lease now and delete its znodes.
 
-        Raises `NoLease` if it has ended already, possibly by an earlier try of this call whose answer was lost.
+        Raises `NoLease` if the lease has ended already. The cause may be an earlier attempt of this call whose answer
+        was lost.
         """
         await revoke(self.session, key)
 
@@ -129,9 +132,10 @@ class Client(BaseClient):
         """End any lease or session and delete its znodes. Requires operator rights. Raises `NoLease`.
 
         Operators are clients with the credentials of `super`, and processes on the server's machine that run as the
-        server's user or as root. Others get `NotOperator`. The client of a session gets `SessionExpired` at once. The
-        holder of a lease learns of the end with its next keep-alive; until then it and a new owner may both rely on the
-        same znode.
+        server's user or as root. Other clients get `NotOperator`.
+
+        The client of an ended session gets `SessionExpired` at once. The holder of an ended lease learns of the end
+        with its next keep-alive. Until then, the old holder and a new holder may both rely on the same path.
         """
         body = EndLeaseRequest(lease_id).encode()
         await self._call_as_operator(Request(OpCode.END_LEASE, body, is_repeatable=True))
@@ -139,9 +143,9 @@ class Client(BaseClient):
     async def snapshot(self) -> SnapshotResponse:
         """Tell the server to write a snapshot to its disk, and wait for it. Requires operator rights, see `end_lease`.
 
-        Without the credentials of `super`, a server on this machine writes it: the connected one, if possible. The
-        snapshot has everything applied before the request. Servers also write snapshots by themselves as their logs
-        grow.
+        Without the credentials of `super`, a server on this machine writes the snapshot: the connected server, if
+        possible. The snapshot has everything applied before the request. Servers also write snapshots by themselves as
+        their logs grow.
         """
         request = Request(OpCode.SNAPSHOT, SnapshotRequest().encode(), is_repeatable=True)
         answer = await self._call_as_operator(request)
@@ -157,12 +161,16 @@ class Client(BaseClient):
     ) -> None:
         """Begin a change of the cluster's members; `status().change` reports its progress. Requires operator rights.
 
-        A joining member becomes a voter when it has caught up, unless it is to be a learner; at that moment members in
-        `leaving` lose their votes. A present member in `joining` gets the new address or role. `version`: index of the
-        configuration to change, or -1 for any. Raises `BadVersion`, `ChangeRefused`, `NotOperator`.
+        A joining member becomes a voter when it has caught up, unless it is to be a learner; at that moment, the
+        members in `leaving` lose their votes. If `joining` names an existing member, that member gets the new address
+        or role.
 
-        With CRDT subtrees, the change is given up if a leaving member is down. `force` removes it, and loses the
-        writes that only it has.
+        `version`: index of the configuration to change, or -1 for any.
+
+        Raises `BadVersion`, `ChangeRefused`, `NotOperator`.
+
+        With CRDT subtrees, the change is given up if a leaving member is down. `force` removes that member anyway,
+        which loses the writes that no other member has.
         """
         body = ChangeMembersRequest(list(joining), list(leaving), version, not force).encode()
         await self._call_as_operator(Request(OpCode.CHANGE_MEMBERS, body, is_repeatable=False))
@@ -171,7 +179,7 @@ class Client(BaseClient):
         """Tell the leader to transfer leadership to member `to`, or with 0 to any voter. Requires operator rights.
 
         The client must be connected to the leader. Returns when the transfer has begun; `status()` names the leader.
-        Raises `NotLeader`, `ChangeRefused` if a transfer is impossible, and `NotOperator`.
+        Raises `NotLeader` or `NotOperator`, and `ChangeRefused` if a transfer is impossible.
         """
         body = TransferLeadershipRequest(to).encode()
         await self._call_as_operator(Request(OpCode.TRANSFER_LEADERSHIP, body, is_repeatable=True))
@@ -195,8 +203,8 @@ class Client(BaseClient):
         as in `ensure_path`. A new CRDT subtree must be empty, or `NotEmpty` is raised. A policy that
         conflicts with a policy above or below `path` raises `BadArguments`.
 
-        The call waits for all members in a new cluster, and when it replaces a CRDT policy (see `clear_policy`). After
-        `timeout` seconds it raises `ExtensionError`, and the subtree keeps its old policy.
+        The call waits for all members in a new cluster, and also when it replaces a CRDT policy (see `clear_policy`).
+        After `timeout` seconds it raises `ExtensionError`, and the subtree keeps its old policy.
         """
         await set_policy(self, self.session.chroot.to_server(path), policy, acl, timeout)
 

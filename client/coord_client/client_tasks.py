@@ -1,7 +1,8 @@
 """The background tasks of a client.
 
-Their task group is in a top-level task of its own, not in the task that calls `connect`. So that task may end before
-the client, any task may close the client, and exceptions of the caller never pass through a task group.
+The task group of these tasks runs in its own top-level task, not in the task that calls `connect`. So the calling task
+may end before the client is closed, any task may close the client, and the caller's exceptions are never wrapped by a
+task group.
 """
 
 import contextvars
@@ -19,14 +20,15 @@ from coord_client.signals import new_event, running_trio
 from coord_protocol.errors import ConnectionLost, NoAuth, NoNode, OperationTimeout, SessionExpired
 from coord_protocol.requests import ExistsRequest, OpCode
 
-_asyncio_tasks: set[object] = set()  # references to the running tasks, as asyncio itself keeps none
+_asyncio_tasks: set[object] = set()  # references to the running tasks, as asyncio keeps only weak ones
 
 
 @asynccontextmanager
 async def client_tasks(session: Session) -> AsyncIterator[TaskGroup]:
     """Run `session` in a new task group. On exit, close the session and end all tasks, even if cancelled.
 
-    If a task fails, the session is closed, the body is cancelled, and the exit raises the task's error.
+    If a background task fails, the session is closed, the caller's `async with` block is cancelled, and the exit raises
+    the task's error.
     """
     body = TaskBody.of_client()
     top = _TopTask(session)
@@ -81,7 +83,7 @@ class _TopTask:
         self._session_scope = anyio.CancelScope(shield=True)
 
     async def run(self) -> None:
-        """Run the group until the scope is left, a task fails, or the event loop ends."""
+        """Run the task group until the scope of `connect` is left, a task fails, or the event loop ends."""
         try:
             async with self.tasks:
                 self.tasks.start_soon(self._run_session)
@@ -111,7 +113,7 @@ class _TopTask:
 
 
 def _start_top_level(top: _TopTask) -> None:
-    """Start the top's task outside of all cancel scopes, with the caller's context variables."""
+    """Start `top.run` in a task outside of all cancel scopes, with the caller's context variables."""
     if (trio := running_trio()) is not None:
         trio.lowlevel.spawn_system_task(top.run, context=contextvars.copy_context())
         return

@@ -45,18 +45,29 @@ async def connect(
 ) -> AsyncIterator[Client]:
     """Open a session with one of `hosts` ("host:port,host:port/chroot"), and close it at the end of the scope.
 
-    `session_timeout`, `connect_timeout`, `retry_timeout`: seconds. `connect_timeout` limits the wait for the first
-    connection, then `OperationTimeout` is raised; `retry_timeout` limits how long an operation waits for a connection.
-    Both are `session_timeout` by default. `name`: shown to other clients as the holder of this session's locks and
-    znodes. `auth`: identities such as ("digest", "user:password"). `default_acl`: ACL of each znode that the client or
-    one of its recipes creates without an explicit ACL; with `CREATOR_ALL_ACL`, only clients with the same identities
-    can use or delete them. `drift`: safety margin for clocks of different speed. The client relies on the session for
-    only (1 - drift) of the timeout that the server granted. `tls`: context for TLS connections, such as
-    `ssl.create_default_context(cafile=…)`, with `load_cert_chain` if the servers ask for a certificate. `read_only`:
-    also use a server that has no quorum. Its data may be stale, and it accepts only writes to CRDT subtrees; others
-    raise `NotReadOnly`. `rng`: source of all randomness of the client and its recipes, for reproducible tests.
-    Unique names come from it, so each client needs a different seed. `max_request_bytes`: `jute.maxbuffer` of ZooKeeper
-    servers; coord announces its own limit. Larger requests raise `RequestTooLarge`.
+    - `session_timeout`: seconds for which the servers keep the session without hearing from the client.
+    - `name`: shown to other clients as the holder of this session's locks and znodes.
+    - `auth`: identities such as ("digest", "user:password").
+    - `default_acl`: ACL of each znode that the client or one of its recipes creates without an explicit ACL. With
+      `CREATOR_ALL_ACL`, only clients with the same identities can use or delete these znodes.
+    - `connect_timeout`: seconds to wait for the first connection before `OperationTimeout` is raised. The default is
+      `session_timeout`.
+    - `retry_timeout`: seconds for which an operation waits for a connection. The default is `session_timeout`.
+    - `drift`: safety margin for clocks of different speed. The client relies on the session for only (1 - drift) of
+      the timeout that the server has granted.
+    - `tls`: context for TLS connections, such as `ssl.create_default_context(cafile=…)`. Call its `load_cert_chain`
+      if the servers ask for a certificate.
+    - `read_only`: also use a server that has no quorum. That server's data may be stale, and it accepts only writes
+      to CRDT subtrees. Other writes raise `NotReadOnly`.
+    - `max_request_bytes`: the setting `jute.maxbuffer` of ZooKeeper servers; coord announces its own limit. Larger
+      requests raise `RequestTooLarge`.
+
+    For tests:
+
+    - `dial`: function that opens a connection, in place of TCP.
+    - `host_provider`: decides the order and pace of connection attempts.
+    - `rng`: source of all randomness of the client and its recipes. Unique znode names come from it, so each client
+      needs a different seed.
     """
     addresses, chroot = parse_hosts(hosts)
     _check_times(session_timeout, drift, connect_timeout=connect_timeout, retry_timeout=retry_timeout)
@@ -67,7 +78,7 @@ async def connect(
         raise LocalProtocolError(
             f"default_acl: expected a sequence of ACL such as CREATOR_ALL_ACL, not {default_acl!r}"
         )
-    rng = rng or SystemRandom()  # it has no state that forked processes would share
+    rng = rng or SystemRandom()  # unlike `Random`, it has no state that forked processes would share
     options = SessionOptions(
         session_timeout=session_timeout,
         connect_timeout=session_timeout if connect_timeout is None else connect_timeout,

@@ -1,11 +1,11 @@
 """One connection to one server, without I/O: bytes and times go in, events and bytes come out.
 
-    HANDSHAKE  the output has our ConnectRequest; the answer leads to OPEN or, if the session has expired, to CLOSED
+    HANDSHAKE  the output has the ConnectRequest; the answer leads to OPEN or, if the session has expired, to CLOSED
     OPEN       requests are sent in order and answered in that order, with pings and notifications in between
     CLOSED     timed out, broken by the peer, or closed by the owner; `take_unanswered` returns the unfinished requests
 
-The owner sends the bytes from `take_bytes`, passes received bytes to `receive`, and calls `advance_time` at
-`next_deadline`. `now` is the owner's monotonic clock, in seconds.
+The owner (`coord_client.transport`) sends the bytes from `take_bytes`, passes received bytes to `receive`, and calls
+`advance_time` at `next_deadline`. `now` is the owner's monotonic clock, in seconds.
 
 The server ends a session if it hears nothing from the client for the session's timeout. The client relies on the
 session only until `confirmed_at` + timeout·(1 − drift), where `confirmed_at` is the time at which the last answered
@@ -40,7 +40,7 @@ from coord_protocol.frames import (
 from coord_protocol.records import WatcherEvent
 from coord_protocol.requests import ConnectRequest, ConnectResponse, OpCode
 
-MAX_REPLY_BYTES = 64 << 20  # a list of children may be larger than any request, but not larger than this
+MAX_REPLY_BYTES = 64 << 20  # limit for one reply; a list of children may be larger than any request
 PASSWORD_BYTES = 16
 NO_SESSION = 0  # session id of a client without a session; in a handshake, it asks for a new session
 NO_PASSWORD = bytes(PASSWORD_BYTES)
@@ -70,7 +70,11 @@ class ServerFault(Enum):
 
 
 class Fate(Enum):
-    """State of a request. UNSENT: it had no effect. LOST: it was sent, and its answer will not come."""
+    """State of a request.
+
+    UNSENT: the connection ended before the request was sent, so the request had no effect. LOST: the request was sent,
+    but the connection ended before its answer arrived.
+    """
 
     WAITING = auto()
     ANSWERED = auto()
@@ -79,7 +83,10 @@ class Fate(Enum):
 
 
 class Request:
-    """A request and, later, its answer: `err`, `zxid` and `frame`, whose record starts at ANSWER_OFFSET."""
+    """A request and, once its fate is ANSWERED, the answer in `err`, `zxid` and `frame`.
+
+    The answer's record starts at `ANSWER_OFFSET` in `frame`.
+    """
 
     __slots__ = (
         "body",
@@ -107,10 +114,13 @@ class Request:
         self.opcode = opcode
         self.body = body
         self.path = path
+        """Path on the server, for error messages and for the watch."""
         self.is_repeatable = is_repeatable
         """True if the request may be sent again after its answer was lost."""
         self.watch = watch
+        """One-shot watch that this read sets, or None."""
         self.done: Event | None = None
+        """Event that is set when the request is answered or its connection ends; None if no caller waits."""
         self.fate = Fate.WAITING
         self.xid = 0
         self.zxid = 0
@@ -119,7 +129,7 @@ class Request:
 
     @property
     def size(self) -> int:
-        """Bytes that count for the server's limit."""
+        """Size of the request in bytes, as the server's limit counts it."""
         return REQUEST_HEADER.size + len(self.body)
 
 
@@ -134,19 +144,20 @@ class Hello(NamedTuple):
     password: bytes = NO_PASSWORD
     last_zxid: int = 0
     accepts_read_only: bool = False
-    """The client also accepts a server that has lost the others, and serves only reads."""
+    """Whether the client also accepts a server without a quorum."""
 
 
 class Connected(NamedTuple):
-    """The server accepted the handshake. `extensions`: version that the server offers; 0 for a plain ZooKeeper."""
+    """The server has accepted the handshake."""
 
     session_id: int
     password: bytes
     timeout: float
     extensions: int
+    """Version of coord's extensions that the server offers; 0 for a plain ZooKeeper."""
     is_read_only: bool = False
     max_request_bytes: int | None = None
-    """Size limit that the server announced; ZooKeeper announces none."""
+    """Size limit for requests that the server has announced; None for ZooKeeper, which announces no limit."""
 
 
 class Expired(NamedTuple):
@@ -178,7 +189,8 @@ class Connection:
         self.timeout = hello.timeout
         self.last_zxid = hello.last_zxid
         self.confirmed_at = now
-        """Time at which the last answered ping or handshake was sent; at first, when this object was created."""
+        """Time at which the last answered ping or handshake was sent. The handshake counts as sent when this object is
+        created."""
         self.closed_because = ""
         """Reason why the connection was closed, for messages; "" before that."""
         self.fault: ServerFault | None = None
@@ -206,7 +218,7 @@ class Connection:
         self._unsent.append(request)
 
     def take_bytes(self) -> bytes:
-        """Return all bytes to send. Requests among them count as sent from now on."""
+        """Return all bytes to send. The requests in these bytes count as sent from now on."""
         output = self._output
         if self.phase is Phase.OPEN:
             requests = self._unsent
@@ -225,9 +237,9 @@ class Connection:
         return self._xid
 
     def receive(self, data: bytes, now: float) -> list[ConnectionEvent]:
-        """Return the events that `data` causes, in order; a `Request` among them has been answered.
+        """Return the events that `data` causes, in order. A `Request` as an event means that it has been answered.
 
-        Closes the connection if the bytes are invalid; events before them are still returned.
+        Closes the connection if the bytes are invalid; the events before the invalid bytes are still returned.
         """
         events: list[ConnectionEvent] = []
         if self.phase is Phase.CLOSED:
@@ -294,18 +306,18 @@ class Connection:
     def _silent_at(self) -> float:
         since = self._heard_at
         if self._ping_sent_at is not None:
-            since = min(since, self._ping_sent_at)  # there are other answers, but none that confirms the session
+            since = min(since, self._ping_sent_at)  # answers to other requests do not confirm the session
         return since + self.timeout * 2 / 3
 
     def next_deadline(self) -> float:
         """Return the latest time for the next call of `advance_time`."""
         if self._ping_sent_at is None and self.phase is Phase.OPEN:
             return min(self._ping_due_at(), self._silent_at())
-        # The ping may be answered before the server counts as silent. The next one is then due earlier.
+        # The outstanding ping may be answered soon. The next ping is then due before `_silent_at`.
         return min(self._advanced_at + self.timeout / 3, self._silent_at())
 
     def advance_time(self, now: float) -> bool:
-        """Return True if a ping was due; it is then in the output.
+        """Add a ping to the output if one is due, and return True in that case.
 
         Closes the connection if the server was silent for too long.
         """
@@ -314,12 +326,12 @@ class Connection:
             self.close(f"the server was silent for two thirds of {self.timeout:g} s", ServerFault.SILENCE)
         if self.phase is not Phase.OPEN or self._ping_sent_at is not None or now < self._ping_due_at():
             return False
-        self._ping_sent_at = now  # it is sent a little later, so `confirmed_at` is never too late
+        self._ping_sent_at = now  # the ping is sent a little later, so `confirmed_at` errs on the safe side
         self._output.append(_PING)
         return True
 
     def close(self, reason: str, fault: ServerFault | None = None) -> None:
-        """Stop input and output. The first reason is kept."""
+        """Stop input and output. If the connection is closed already, its first reason is kept."""
         if self.phase is not Phase.CLOSED:
             self.phase = Phase.CLOSED
             self.closed_because = reason
@@ -328,7 +340,7 @@ class Connection:
     def take_unanswered(self) -> list[Request]:
         """Return the requests of a closed connection that have no answer.
 
-        Those with fate LOST were sent; those with fate UNSENT had no effect.
+        Each request gets the fate LOST if it was sent, and otherwise UNSENT.
         """
         assert self.phase is Phase.CLOSED, "requests of an open connection may still be answered"
         for request in self._pending:

@@ -15,8 +15,8 @@ A write creates its znode if necessary, and raises `NoNode` if the znode's paren
 The objects also work without a quorum if the client was opened with `read_only=True`. The servers merge all writes as
 soon as they reach each other. Until then, a read may lack writes that other servers have accepted.
 
-Lost replies: a write is sent again, and takes effect once. Its result is unknown only if no server can be reached
-within the client's `retry_timeout`. The exception is `CrdtRegister.write`, which raises `ConnectionLost`.
+Lost replies: a write is sent again, and takes effect once. The write's result is unknown only if no server can be
+reached within the client's `retry_timeout`. The exception is `CrdtRegister.write`, which raises `ConnectionLost`.
 """
 
 from __future__ import annotations
@@ -43,17 +43,17 @@ class Additions:
 
     def __init__(self, session: Session) -> None:
         self._session = session
-        self._connection = 0
+        self._connection_number = 0
         self._id = b""
         self._number = 0
         self._unacknowledged: set[int] = set()
-        """Numbers without a reply."""
+        """Numbers of the additions that have no reply yet."""
 
     async def send(self, full: str, amount: int) -> CrdtResponse:
-        """Add `amount` to the counter at `full`, its path on the server."""
-        if self._connection != self._session.connections or not self._id:
+        """Add `amount` to the counter whose path on the server is `full`."""
+        if self._connection_number != self._session.connections or not self._id:
             # Use a new id on each connection. Unanswered additions are sent again with their old id.
-            self._connection = self._session.connections
+            self._connection_number = self._session.connections
             self._id, self._number, self._unacknowledged = self._session.rng.randbytes(ID_BYTES), 0, set()
         self._number += 1
         number, unacknowledged = self._number, self._unacknowledged
@@ -83,7 +83,7 @@ async def send(session: Session, request: CrdtRequest) -> CrdtResponse:
     except ApiError as error:
         if isinstance(error, NoNode) and request.data is not None:  # a write creates its znode, but not the parent
             error = NoNode(parent_of(error.path), f"create it first, as the parent of {error.path}")
-        error.definite = connection == session.connections  # another server may have accepted it before
+        error.definite = connection == session.connections  # after a reconnect, an earlier server may have accepted it
         raise error from None
     return CrdtResponse.decode(answer.frame, ANSWER_OFFSET)
 
@@ -120,7 +120,8 @@ class CrdtCounter:
     async def add(self, amount: int = 1) -> int:
         """Add `amount`, which may be negative, and return the value on this server.
 
-        Raises `ExtensionError` if this client has begun 1,000 more additions since one that has no reply yet.
+        Raises `ExtensionError` if this client has begun 1,000 further additions while an earlier addition still has no
+        reply.
         """
         _require_whole("amount", amount)
         return int((await self._additions.send(self._full, amount)).data or 0)
@@ -144,14 +145,16 @@ class CrdtMaxRegister:
         return int((await _write(self._session, self._full, DataType.MAXIMUM, b"%d" % number)).data or 0)
 
     async def value(self) -> int | None:
-        """Return the value on this server; None if no client has written one. Creating the znode without data, as
-        `Client.ensure_path` does, writes 0."""
+        """Return the value on this server, or None if no client has written a value.
+
+        Creating the znode without data, as `Client.ensure_path` does, writes 0.
+        """
         response = await _read(self._session, self._full, DataType.MAXIMUM)
         return int(response.data) if response is not None and response.data else None
 
 
 class Texts(NamedTuple):
-    """Current texts of a register, and a value that tells a later write which texts its writer has seen."""
+    """The current texts of a register. Pass `seen` to `CrdtRegister.write` to replace exactly these texts."""
 
     texts: tuple[str, ...]
     seen: bytes
@@ -165,15 +168,15 @@ class CrdtRegister:
         self._full = full
 
     async def read(self) -> Texts:
-        """Return the current texts; none if no client has written one."""
+        """Return the current texts, which are empty if no client has written a text."""
         response = await _read(self._session, self._full, DataType.REGISTER)
         return Texts((), NOTHING_SEEN) if response is None else _texts_of(response)
 
     async def write(self, text: str, seen: bytes | None = None) -> Texts:
         """Replace the texts that were read with `seen`, or by default all texts that this server has.
 
-        A text that this server has not received yet is not replaced. An empty `text` clears the register: it reads as
-        no texts, unless another client has written one at the same time.
+        A text that this server has not received yet is not replaced. An empty `text` clears the register: a read then
+        returns no texts, unless another client has written a text at the same time.
 
         Returns the current texts. Raises `ConnectionLost` if the reply is lost: the write may have been applied.
         """
@@ -207,7 +210,7 @@ class CrdtSet:
         return await _read(self._session, self._path_of(element), DataType.SET) is not None
 
     async def elements(self) -> frozenset[str]:
-        """Return the elements that this server has; none if no client has added one."""
+        """Return the elements that this server has. The set is empty if its znode does not exist."""
         if await _read(self._session, self._full, DataType.SET) is None:
             return frozenset()
         return frozenset(await read_children(self._session, self._full))

@@ -26,7 +26,7 @@ class ByteStream(Protocol):
         """Send all of `item`."""
 
     async def aclose(self) -> None:
-        """Close it in both directions."""
+        """Close the stream in both directions."""
 
 
 Dial = Callable[[Address], Awaitable[ByteStream]]
@@ -48,7 +48,7 @@ async def close_now(stream: ByteStream) -> None:
 
 
 async def routes_to(address: Address, dial: Dial, tls: SSLContext | None) -> list[Route]:
-    """Return one route for each IP address of the host. A custom `dial` gets the name as it is.
+    """Return one route for each IP address of the host. A custom `dial` gets the unresolved host name.
 
     The name is resolved each time, as servers may get new addresses. Raises `OSError`, and `ValueError` for a name that
     cannot be encoded.
@@ -70,7 +70,8 @@ async def _resolve(address: Address) -> list[str]:
 
 
 async def _dial_tls(context: SSLContext, address: Address, ip: str) -> ByteStream:
-    # Not "standard compatible": that waits for the server's closing message, which only streams without lengths need.
+    # With `tls_standard_compatible`, closing would wait for the server's closing message. That message protects against
+    # truncated data, which the length of each frame reveals anyway.
     return await anyio.connect_tcp(
         ip, address.port, ssl_context=context, tls_hostname=address.host, tls_standard_compatible=False
     )

@@ -2,9 +2,10 @@
 
 A lock alone cannot protect a resource outside of the cluster. The lock's holder may be stopped for a minute between its
 check and its write (paused machine, long garbage collection, swapped process), continue, and write, although another
-client has held the lock for half a minute. Only the resource itself can refuse that write. To do so, it needs a number:
-each holder has a token (`held.token`), and the tokens of one lock only grow. The resource remembers the newest token
-that it saw and refuses writes with an older one. (The Chubby paper, section 2.4, calls such tokens sequencers.)
+client has held the lock for half a minute. Only the resource itself can refuse that write. To do so, the resource needs
+a number: each holder has a token (`held.token`), and the tokens of one lock only grow. The resource remembers the
+newest token that it saw and refuses writes with an older one. (The Chubby paper, section 2.4, calls such tokens
+sequencers.)
 
     with FileFence("/srv/report.fence").admit(held.token):     # files, and handlers of HTTP requests
         write_report()
@@ -14,9 +15,10 @@ that it saw and refuses writes with an older one. (The Chubby paper, section 2.4
 
     token = token_of(request.headers)                          # sent as `Fencing-Token: 4711` by the holder
 
-Check and write must be one atomic step, else a newer holder can write between them: hence the scope and the
-transaction. Use one fence per lock: tokens of different locks cannot be compared. If a cluster is set up again without
-its data, its tokens start at 1 again, and the fences must be reset. Nothing here needs a connection.
+The check and the write must be one atomic step, because a newer holder could otherwise write between them. That is why
+the examples use a `with` block or a transaction. Use one fence per lock: tokens of different locks cannot be compared.
+If a cluster is set up again without its data, its tokens start at 1 again, and the fences must be reset. This module
+needs no connection to coord.
 """
 
 import os
@@ -35,10 +37,10 @@ _TOKEN_BYTES: Final = 20  # maximum number of digits of a token
 
 
 class FileFence:
-    """Newest token that a resource has seen, stored in a file, so that it survives restarts.
+    """Stores the newest token that a resource has seen in a file, so that the token survives restarts.
 
-    It works for all processes and threads of one machine. `path` is created if it does not exist. Do not use it on
-    network file systems whose flock is local. Windows has no flock.
+    The fence works for all processes and threads of one machine. `path` is created if it does not exist. Do not use the
+    fence on network file systems whose flock is local. Windows has no flock.
     """
 
     def __init__(self, path: str | os.PathLike[str]) -> None:
@@ -48,7 +50,7 @@ class FileFence:
     def admit(self, token: int) -> Iterator[None]:
         """Run the body, unless a newer token was admitted before. Only one body runs at a time.
 
-        Raises `StaleToken`. Blocks while another body runs: in async code, enter it in a worker thread.
+        Raises `StaleToken`. Blocks while another body runs: in async code, use a worker thread.
         """
         file = os.open(self.path, os.O_RDWR | os.O_CREAT, 0o644)
         try:
@@ -58,8 +60,8 @@ class FileFence:
             if token < newest:
                 raise StaleToken(self.path, token, newest)
             if token > newest:
-                # Before the body: if the holder crashes in it, the previous holder must still be refused. Padded, so
-                # that one write replaces the whole old number.
+                # The token is stored before the body runs: if the holder crashes in the body, the previous holder must
+                # still be refused. The number is padded, so that one write replaces the whole old number.
                 os.lseek(file, 0, os.SEEK_SET)
                 os.write(file, b"%0*d" % (_TOKEN_BYTES, token))
                 sync_file(file)
@@ -80,9 +82,9 @@ class Cursor(Protocol):
 def admit_in_sql(cursor: Cursor, resource: str, token: int, *, placeholder: str = "?") -> None:
     """Raise `StaleToken` if the resource has seen a newer token.
 
-    Call it first in the transaction that writes, and roll back if it raises. The row stays locked until the commit: a
-    newer holder waits for the commit, and an older holder is refused after it. Requires `FENCES_TABLE` and a database
-    with `ON CONFLICT` (SQLite 3.24, PostgreSQL 9.5). `placeholder`: "%s" for psycopg.
+    Call this function first in the transaction that writes, and roll back if it raises. The row stays locked until the
+    commit: a newer holder waits for the commit, and an older holder is refused after it. Requires `FENCES_TABLE` and a
+    database with `ON CONFLICT` (SQLite 3.24, PostgreSQL 9.5). `placeholder`: "%s" for psycopg.
     """
     cursor.execute(
         f"INSERT INTO fences (resource, token) VALUES ({placeholder}, {placeholder}) ON CONFLICT (resource)"
@@ -100,7 +102,9 @@ class Headers(Protocol):
 
 
 def token_of(headers: Headers) -> int:
-    """Return the token of an HTTP request. Raises `LocalProtocolError`: answer status 400; for `StaleToken`, 409.
+    """Return the token of an HTTP request. Raises `LocalProtocolError` if the header is missing or invalid.
+
+    Answer that error with status 400, and `StaleToken` with status 409.
 
     >>> token_of({"fencing-token": "4711"})
     4711

@@ -1,4 +1,4 @@
-"""Send ZooKeeper's four-letter words to a server. They are answered without a session, also if there is no leader.
+"""Send ZooKeeper's four-letter words to a server. A server answers them without a session, even without a leader.
 
 These functions block for up to `timeout` seconds to connect, and again for the answer. They raise `OSError` if the
 server accepts no connection, or the TLS handshake fails. In asynchronous code, call them in a thread.
@@ -10,7 +10,7 @@ from typing import Final
 
 from coord_protocol.address import Address
 
-DEFAULT_TIMEOUT: Final = 1.0  # seconds; a running server answers at once, a paused one never
+DEFAULT_TIMEOUT: Final = 1.0  # seconds; a running server answers at once, and a paused server never
 
 
 def open_socket(address: Address, timeout: float, tls: SSLContext | None) -> socket.socket:
@@ -23,7 +23,7 @@ def open_socket(address: Address, timeout: float, tls: SSLContext | None) -> soc
 
 
 def ask(server: str, word: str, timeout: float = DEFAULT_TIMEOUT, tls: SSLContext | None = None) -> str:
-    """Return the answer of the server at HOST:PORT to a word such as `srvr`; empty if it does not answer."""
+    """Return the answer of the server at HOST:PORT to a word such as `srvr`, or "" if it does not answer."""
     with open_socket(Address.parse(server), timeout, tls) as connection:
         answer = b""
         try:

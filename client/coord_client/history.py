@@ -20,7 +20,7 @@ from coord_protocol.requests import OpCode
 async def prove(client: BaseClient, old: HistoryHead | None, zxid: int) -> HistoryHead:
     """Return the current head, after the server has proven that it extends `old` and contains the write `zxid`.
 
-    None and 0 request no proof. Raises `HistoryChanged`, `ProofUnavailable`.
+    If `old` is None or `zxid` is 0, that part of the proof is left out. Raises `HistoryChanged`, `ProofUnavailable`.
     """
     await client.sync()  # otherwise the server may not have the write or the old head yet
     body = HistoryRequest(old.size if old else 0, zxid).encode()

@@ -12,9 +12,9 @@ from coord_protocol.paths import is_valid_path
 
 DEFAULT_PORT = 2181
 
-FIRST_PAUSE = 0.05  # seconds, after every server was tried once; doubled with each further round …
-LONGEST_PAUSE = 2.0  # … up to this, so that clients soon find a cluster that is up again
-SETTLED_AFTER = 1.0  # seconds; after a connection that was up this long, there is no pause again
+FIRST_PAUSE = 0.05  # seconds before each attempt of the second round; doubled in each further round
+LONGEST_PAUSE = 2.0  # seconds; limits the pause, so that clients soon find a cluster that is up again
+SETTLED_AFTER = 1.0  # seconds; a connection that lasts this long resets the pauses
 
 
 def parse_hosts(hosts: str) -> tuple[list[Address], str]:
@@ -36,7 +36,7 @@ def parse_hosts(hosts: str) -> tuple[list[Address], str]:
 
 
 class HostProvider:
-    """Decide which server to try next, and how long to wait before.
+    """Decide which server to try next, and how long to wait before the attempt.
 
     Servers are tried in one shuffled order, again and again. There are no pauses in the first round, as another server
     is probably up. Later pauses grow and have jitter, so that thousands of clients do not reconnect at the same moment.
@@ -69,11 +69,11 @@ class HostProvider:
         self._tries += 1
         pause = 0.0
         if rounds:
-            # Half of the pause is fixed, half is random. The exponent is limited, as 2**16 pauses exceed the maximum.
+            # Half of the pause is fixed, half is random. The exponent is limited to prevent an overflow.
             pause = min(LONGEST_PAUSE, FIRST_PAUSE * 2.0 ** min(rounds - 1, 16)) * (0.5 + self._jitter() / 2)
         return pause, next(self._round)
 
     def on_disconnected(self, lived: float) -> None:
-        """Report that a connection was up for `lived` seconds. A very short one counts as a failed attempt."""
+        """Report that a connection was up for `lived` seconds. A very short connection counts as a failure."""
         if lived >= SETTLED_AFTER:
             self._tries = 0

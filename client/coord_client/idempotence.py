@@ -1,18 +1,18 @@
 """Transactions that are applied exactly once, even if their answers are lost.
 
-After a lost answer, a client can often read the tree to learn whether its request was applied. That fails if other
-clients may undo the change in the meantime: a queue item may have been taken out again, a counter may have changed
-again. So each transaction here also writes a receipt, a znode that only this client writes, with its expected version.
-If the first attempt was applied, the version check refuses the second one. No matter how late the first attempt
-arrives, only one of the two can be applied.
+After a lost answer, a client can often read the tree to learn whether its request was applied. This method fails if
+other clients may undo the change in the meantime: a queue item may have been taken out again, a counter may have
+changed again. So each transaction here also writes a receipt, a znode that only this client writes, with its expected
+version. If the first attempt was applied, the version check refuses the second attempt. No matter how late the first
+attempt arrives, only one of the two attempts can be applied.
 
 The cost is one more write per transaction, but no additional round trip. Receipts are ephemeral znodes below
-`/_receipts` at the client's root, one for each concurrent transaction of a client. For clients with their own
-`default_acl` they are below `/_protected_receipts`, where every client may create znodes, but only their creators may
+`/_receipts` at the client's root, one for each concurrent transaction of a client. The receipts of clients with their
+own `default_acl` are below `/_protected_receipts`, where every client may create znodes, but only their creators may
 delete them. Both parents are containers: the servers delete them after the last receipt.
 
-A client that may not create znodes there puts its receipts, named `_receipt-…`, into the highest znode on the way to
-the recipe's path in which it may: into `/app`, if it has permissions only for that subtree.
+A client that may not create znodes there puts its receipts, named `_receipt-…`, below the highest znode on the recipe's
+path that allows it. For example, a client with permissions only for the subtree `/app` puts them below `/app`.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ class _Receipt:
 
 
 class IdempotentCommits:
-    """Commits transactions exactly once, see the module's docstring. One per client, for all its recipes."""
+    """Commits transactions exactly once, see the module's docstring. Each client has one, for all its recipes."""
 
     def __init__(self, client: TransactionClient) -> None:
         self._client = client
@@ -72,7 +72,8 @@ class IdempotentCommits:
     async def commit(self, *operations: Op, home: str | None = None) -> None:
         """Apply all of `operations` or none, exactly once. Raises the errors of `Client.multi`.
 
-        `home`: the deepest znode that may get a receipt as a child; by default the parent in the first operation.
+        `home`: the deepest znode that may get a receipt as a child; by default the parent of the first operation's
+        path.
 
         Raises `ConnectionLost` if no server is reached within the client's `retry_timeout`, and `SessionExpired` if the
         session ends before the outcome is known. `definite` of these errors is True if the transaction was not applied.
@@ -95,7 +96,8 @@ class IdempotentCommits:
         receipt.version = None  # until the outcome is known
         is_definite = True
         while True:
-            # Only in the receipt's session: no task switch happens between this check and the queueing.
+            # The transaction must be sent in the receipt's session. No task switch happens between this check and the
+            # moment when the request is queued.
             if self._client.session.session_id != receipt.session_id:
                 raise SessionExpired(definite=is_definite)
             try:
@@ -151,7 +153,7 @@ class IdempotentCommits:
             try:
                 await apply(Create(path, ephemeral=True))
             except NodeExists:
-                return receipt  # from an earlier attempt of ours: the name is random
+                return receipt  # the name is random, so an earlier attempt of ours has created the znode
             except (ConnectionLost, RequestTimeout) as error:
                 if error.definite:
                     raise  # none of the caller's operations was sent

@@ -26,7 +26,7 @@ class LeaseKey:
 
     @classmethod
     def parse(cls, text: str) -> LeaseKey:
-        """Read a key from text. Raises `LocalProtocolError`, without the text, if it is not a key."""
+        """Read a key from text. Raises `LocalProtocolError` if the text is invalid; the message hides the text."""
         number, _, secret = text.strip().partition("-")
         try:
             key = cls(int(number, 16), bytes.fromhex(secret))

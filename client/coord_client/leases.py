@@ -4,10 +4,10 @@
         await lease.create("/nightly/owner", b"db7")      # deleted at the end of the lease
         ...                                               # cancelled before the lease can end
 
-A lease belongs to every process that knows its key. It survives the connection, the session and even the process that
-asked for it, as long as some process keeps it alive. `detach` leaves the scope without ending the lease, and
-`client.resume_lease(key)` takes it over, in the same process or another one. Otherwise the lease is revoked at the end
-of the scope, and its znodes are deleted at once.
+A lease belongs to every process that knows its key. The lease survives the connection, the session and even the process
+that asked for it, as long as some process keeps it alive. `detach` leaves the scope without ending the lease, and
+`client.resume_lease(key)` takes the lease over, in the same process or another one. Otherwise the lease is revoked at
+the end of the scope, and its znodes are deleted at once.
 
 If the lease ends while the body runs, the body is cancelled, and then `LeaseLost` is raised:
 
@@ -22,15 +22,16 @@ it does for pings of the session. So the first third of the ttl passes before th
 the client waits for the answer, and in the last third it asks the next server. Other requests in progress then raise
 `ConnectionLost`.
 
-Lost answers: grants and keep-alives are repeated. The first lease of a repeated grant has no znodes, and ends by
-itself. A create is not repeated, as it may have been applied: it raises `ConnectionLost`, not definite. The znode
-belongs to the lease if its `Stat.ephemeral_owner` is `lease.id`.
+Lost answers: requests for a lease and keep-alives are repeated. If a repeated request creates a second lease, the first
+lease has no znodes, and expires. A create is not repeated, as it may have been applied: it raises `ConnectionLost` with
+`definite` False. To find out the result, read the znode. It belongs to the lease if its `Stat.ephemeral_owner` is
+`lease.id`.
 
 Fencing: code that blocks the event loop cannot be cancelled, and neither can a stopped process. Later writes of such
 code are refused if they carry a fencing token (`coord_client.fencing`). The token of a znode is its `Stat.czxid`
-(`include_stat=True`), which grows with each new holder of a path. The id of a lease is also a zxid, that of the grant,
-but not a token where several clients compete for a path: a waiting client may have an older lease than the holder.
-Transactions in coord use `lease.fence(path)`.
+(`include_stat=True`), which grows with each new holder of a path. The id of a lease is also a zxid, but do not use it
+as a token if several clients compete for a path: a waiting client may have an older lease than the holder. Transactions
+in coord use `lease.fence(path)`.
 """
 
 from __future__ import annotations
@@ -76,8 +77,8 @@ from coord_protocol.records import ACL, Stat
 from coord_protocol.requests import OpCode
 
 DEFAULT_TTL: Final = 30.0
-KEEP_ALIVES_PER_TTL: Final = 3  # like pings per session timeout: two may fail before the lease is lost
-REFUSED_PAUSE: Final = 0.2  # seconds between a keep-alive that a server refused and the next
+KEEP_ALIVES_PER_TTL: Final = 3  # as many as there are pings per session timeout
+REFUSED_PAUSE: Final = 0.2  # seconds to wait after a server has refused a keep-alive
 REVOKE_TIMEOUT: Final = 1.0  # seconds that the caller waits for a revocation; then it continues in the background
 
 
@@ -93,14 +94,14 @@ class Lease:
         self._client = client
         self._confirmed_at = confirmed_at
         """Time at which the latest confirmed keep-alive, or the grant, was sent."""
-        self._validity = ValidityScope(confirmed_at + ttl * (1 - client.session.options.drift), rests_on="lease")
+        self._validity = ValidityScope(confirmed_at + ttl * (1 - client.session.options.drift), renewed_by="lease")
         self._is_detached = False
 
     @property
     def deadline(self) -> float:
         """Time until which the lease is known to be alive, on the clock of `anyio.current_time()`.
 
-        Keep-alives extend it.
+        Each confirmed keep-alive extends the deadline.
         """
         return self._validity.deadline
 
@@ -110,7 +111,7 @@ class Lease:
 
     @property
     def lost(self) -> str | None:
-        """Reason why work under the lease must stop; None while it may continue."""
+        """Reason why work under the lease must stop; None while the work may continue."""
         return self._validity.ended
 
     def check(self) -> None:
@@ -122,7 +123,8 @@ class Lease:
     async def wait_lost(self) -> str:
         """Wait until work under the lease must stop, and return the reason.
 
-        For tasks outside of the body, as these are not cancelled with it. Also returns when the body ends normally.
+        Use this in tasks outside of the body, which are not cancelled with the body. Also returns when the body ends
+        normally.
         """
         return await self._validity.wait_ended()
 
@@ -175,9 +177,9 @@ class Lease:
         return (created, stat) if include_stat else created
 
     def fence(self, path: str) -> Check:
-        """Return a check that refuses a transaction (`NoNode`) if our znode `path` was deleted. Put it first.
+        """Return a check to put first in a transaction, which then fails with `NoNode` if our znode `path` is gone.
 
-        Only for znodes created with `sequence`: at another path, another client may have created a new znode.
+        The znode must have been created with `sequence`. At any other path, another client could create a new znode.
         """
         if sequence_of(path) is None:
             raise LocalProtocolError(f"{path}: cannot be fenced, as others may create it again; use sequence=True")
@@ -189,13 +191,15 @@ class Lease:
     # For `LeaseKeeper`.
 
     def _due_at(self) -> float:
+        """Return the time at which this lease needs its next keep-alive."""
         return self._confirmed_at + self.ttl / KEEP_ALIVES_PER_TTL
 
-    def _soon_at(self) -> float:
-        """Return the time from which the keep-alives of other leases include this one."""
+    def _batchable_at(self) -> float:
+        """Return the time from which this lease is renewed early, together with another lease that is due."""
         return self._confirmed_at + self.ttl / KEEP_ALIVES_PER_TTL / 2
 
     def _on_keep_alive(self, sent_at: float, remaining_ms: int) -> None:
+        """Handle the answer to a keep-alive sent at `sent_at`. `remaining_ms` is negative if the lease has ended."""
         if remaining_ms < 0:
             self._validity.end("it has ended on the server: revoked, or not kept alive in time")
             return
@@ -216,8 +220,8 @@ class LeaseKeeper:
         self._client = client
         self._session = client.session
         self._held: list[Lease] = []
-        self._news = new_event()
-        """Set when a lease was added, which may be due before the others."""
+        self._lease_added = new_event()
+        """Set when a lease was added, because the new lease may be due before the other leases."""
         self._is_running = False
 
     def grant(self, ttl: float, name: str, meta: bytes) -> AbstractAsyncContextManager[Lease]:
@@ -236,17 +240,17 @@ class LeaseKeeper:
         lost = None
         try:
             self._held.append(lease)
-            self._news.set()
+            self._lease_added.set()
             if not self._is_running:
                 self._is_running = True
                 self._client.start_soon(self._keep_all_alive)
             with body.within(lease._validity.scope):
-                lease.check()  # the reply that grants it may have waited while this process was paused
+                lease.check()  # the lease may have expired already if this process was paused after the reply
                 yield lease
             lost = lease._validity.lost
         finally:
             lease._validity.give_up()
-            await self._let_go(lease)
+            await self._release(lease)
         if lost is not None:
             raise LeaseLost(f"{lease!r}: {lost}")
 
@@ -271,13 +275,13 @@ class LeaseKeeper:
         return Lease(self._client, key, info.name, info.ttl_ms / 1000, sent_at)
 
     async def _ask_until_answered(self, opcode: OpCode, body: bytes) -> tuple[Request, float]:
-        """Return the answer, and a time before its request was sent.
+        """Repeat a request until it is answered. Return the answer, and a time just before the last attempt was sent.
 
         Raises `ConnectionLost` if no server can be reached.
         """
         while True:
             await self._session.wait_connected()
-            # A new time for each attempt: with the first one, the wait for a connection would shorten the lease.
+            # The time is taken for each attempt. Otherwise the wait for a connection would shorten the lease.
             sent_at = anyio.current_time()
             try:
                 return await self._session.call_extension(Request(opcode, body)), sent_at
@@ -288,14 +292,14 @@ class LeaseKeeper:
     # Keep alive.
 
     async def _keep_all_alive(self) -> None:
-        """Run while there are leases. When the client is closed, end them."""
+        """Send keep-alives while there are leases. When the client is closed, report all leases as lost."""
         try:
             while self._held:
                 due_at = min(lease._due_at() for lease in self._held)
                 if anyio.current_time() < due_at:
-                    self._news = new_event()
+                    self._lease_added = new_event()
                     with anyio.CancelScope(deadline=due_at):
-                        await self._news.wait()
+                        await self._lease_added.wait()
                 elif await self._is_connected():
                     await self._keep_alive()
                 else:
@@ -310,17 +314,17 @@ class LeaseKeeper:
         # Lost leases need no keep-alive; their bodies are being cancelled.
         self._held = [lease for lease in self._held if lease._validity.lost is None]
         sent_at = anyio.current_time()
-        due = [lease for lease in self._held if sent_at >= lease._soon_at()][:MAX_LEASES_PER_REQUEST]
+        due = [lease for lease in self._held if sent_at >= lease._batchable_at()][:MAX_LEASES_PER_REQUEST]
         if not due:
             return
         body = LeaseKeepAliveRequest([LeaseAndSecret(lease.id, lease.key.secret) for lease in due]).encode()
-        patience = min(lease.ttl for lease in due) / KEEP_ALIVES_PER_TTL
+        timeout = min(lease.ttl for lease in due) / KEEP_ALIVES_PER_TTL
         try:
-            with anyio.fail_after(patience):
+            with anyio.fail_after(timeout):
                 answer = await self._session.call_extension(Request(OpCode.LEASE_KEEP_ALIVE, body))
             remaining_ms = LeaseKeepAliveResponse.decode(answer.frame, ANSWER_OFFSET).remaining_ms
         except TimeoutError:
-            await self._session.leave_server(f"no answer to a keep-alive of leases for {patience:g} s")
+            await self._session.leave_server(f"no answer to a keep-alive of leases for {timeout:g} s")
             return
         except (ConnectionLost, SessionExpired, ClientClosed):
             return  # the leases are still due, and are sent on the next connection, also in a new session
@@ -340,7 +344,7 @@ class LeaseKeeper:
 
     # Revoke.
 
-    async def _let_go(self, lease: Lease) -> None:
+    async def _release(self, lease: Lease) -> None:
         """Stop keeping the lease alive, and revoke it: now if possible, else in the background."""
         if lease in self._held:
             self._held.remove(lease)
@@ -358,7 +362,7 @@ class LeaseKeeper:
                 pass
 
     async def _try_revoke(self, lease: Lease) -> bool:
-        """Return True if the lease needs no further attempt."""
+        """Try once to revoke the lease. Return False if the attempt should be repeated."""
         try:
             await revoke(self._session, lease.key)
         except (ConnectionLost, SessionExpired):

@@ -9,7 +9,7 @@ from coord_protocol.status import ServerStatus
 
 
 def member_addresses(statuses: Iterable[ServerStatus]) -> dict[int, Address]:
-    """Return the client addresses of all members by member id. Members that announce none are missing."""
+    """Return the client addresses of all members by member id. Members without such an address are left out."""
     return {
         member: Address.parse(known.client)
         for status in statuses

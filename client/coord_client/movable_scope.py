@@ -1,10 +1,10 @@
 """A cancel scope that any task may leave, in any order.
 
 trio and anyio let a task leave only its own innermost cancel scope. A fixture or an exit stack with a lock breaks this
-rule if another task finishes it. So the scope is first moved: it becomes the innermost scope of the leaving task.
+rule if another task runs its exit. So the scope is first moved: it becomes the innermost scope of the leaving task.
 
-Neither library has a public function for this, so this module uses their private attributes. Cancellation does
-not depend on them. If a release renames them, ordinary exits still work, and other exits raise `RuntimeError`.
+Neither library has a public function for this, so this module uses their private attributes. Cancellation does not
+depend on these attributes. If a release renames them, ordinary exits still work, and other exits raise `RuntimeError`.
 """
 
 import sys
@@ -18,7 +18,7 @@ from coord_client.signals import running_trio
 
 
 class MovableScope:
-    """Context manager for `scope`, see the module's docstring."""
+    """Context manager that enters the cancel scope `scope`, and lets any task leave it."""
 
     def __init__(self, scope: anyio.CancelScope) -> None:
         self._scope = scope
@@ -69,7 +69,7 @@ def _move_on_asyncio(scope: Any, leaving: Any) -> None:
         scope._restart_cancellation_in_parent()
     if scope._timeout_handle is not None:
         scope._timeout_handle.cancel()
-    # Enter it again in this task. It must be the same object, because others still cancel it.
+    # Enter the scope again in this task. It must stay the same object, because other code holds it to cancel it.
     was_cancelled = scope.cancel_called
     scope.__init__(deadline=scope.deadline)
     scope.__enter__()

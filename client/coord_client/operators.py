@@ -1,13 +1,13 @@
 """Operator rights without a password, for processes on a server's machine.
 
 Processes of the server's user and of root are operators if they connect through a Unix socket, which the server names
-in its status: there the kernel tells the server which user connects. `as_operator` opens a second session through that
-socket when the client's own session is refused. It sends no credentials there.
+in its status: on that socket, the kernel tells the server which user connects. `as_operator` opens a second session
+through that socket when the client's own session is refused. The second session sends no credentials.
 
 A hostile server can name the socket of another cluster on this machine. It can also copy that cluster's id, and relay
-its status or a whole session. But it cannot listen at that cluster's address. So the client asks through the socket
-where the socket's server listens, and goes on only if the client's own TCP connection ends there. Each later
-connection checks the socket's name, which is random, so the path cannot lead to another server by then.
+its status or a whole session. But it cannot listen at that cluster's address. So the client asks the server behind the
+socket for its listening addresses, and goes on only if the client's own TCP connection ends at one of them. Each later
+connection checks the socket's name, which is random, so the client notices if the path leads to another server by then.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Lists that a server sends in pages, so that no client can make them too long for a reply.
+"""Lists that a server sends in pages, because the whole list may be too long for one reply.
 
-Such a list does not show one state. It has each item that existed during the whole call, and each item once. A znode
-may be missing if a client tried to delete it meanwhile, in a multi that failed.
+The pages may show different states. The list has each item that existed during the whole call, and no item twice. A
+znode may be missing if a client tried to delete it meanwhile, in a multi that failed.
 """
 
 from __future__ import annotations
@@ -35,8 +35,10 @@ async def read_children(session: Session, full: str) -> list[str]:
 
 
 async def read_leases(session: Session, kind: str, found: list[LeaseInfo], *, with_znodes: bool) -> None:
-    """Append all leases of a kind to `found`, each with at most one page of its znodes. A cancelled call keeps the
-    pages that it has read."""
+    """Append all leases of a kind to `found`, each with at most one page of its znodes.
+
+    If the call is cancelled, `found` keeps the pages that were read.
+    """
     after = 0
     while True:
         body = LeaseListRequest(kind, after, not with_znodes).encode()
@@ -49,7 +51,10 @@ async def read_leases(session: Session, kind: str, found: list[LeaseInfo], *, wi
 
 
 async def read_lease(session: Session, lease_id: int, before: int = 0, *, with_znodes: bool) -> LeaseInfo:
-    """Return a lease with at most one page of its znodes. Raises `NoLease`."""
+    """Return a lease with at most one page of its znodes. Raises `NoLease`.
+
+    `before`: `older_znodes` of the previous page, or 0 for the first page.
+    """
     request = Request(
         OpCode.LEASE_INFO, LeaseInfoRequest(lease_id, before, not with_znodes).encode(), is_repeatable=True
     )
@@ -57,7 +62,10 @@ async def read_lease(session: Session, lease_id: int, before: int = 0, *, with_z
 
 
 async def add_older_znodes(session: Session, info: LeaseInfo) -> None:
-    """Complete `info.znodes`. If the lease ends meanwhile, or the call is cancelled, `info` stays as it is."""
+    """Read the remaining pages of `info.znodes`.
+
+    If the lease ends meanwhile, or the call is cancelled, `info` stays as it is.
+    """
     pages = [info]
     with suppress(NoLease):
         while before := pages[-1].older_znodes:

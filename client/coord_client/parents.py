@@ -31,9 +31,11 @@ async def create_in_containers(
 ) -> str:
     """Apply `create` and `more`, and return the new znode's path. Missing parents become containers with `acl`.
 
-    All of it is one transaction, because servers never delete a container that has not had a child. A missing chroot
-    becomes a persistent znode. So do the parents if the servers do not know `Create.automatic`: an ordinary container
-    would be deleted with the data that an application has stored in it.
+    The parents and the znode are created in one transaction, because servers never delete a container that has not had
+    a child. A missing chroot becomes a persistent znode.
+
+    If the servers do not know `Create.automatic`, the parents become persistent znodes too. An ordinary container is
+    not used, because it would be deleted with any data that an application has stored in it.
     """
     creates = [create]
     has_automatic = client.session.has_extensions

@@ -28,8 +28,10 @@ async def connect_unix(path: str) -> "UNIXSocketStream":
 
 
 def lock_file(file: int) -> bool:
-    """Wait for the exclusive lock of a file, which ends when the file is closed. Return False if the system has no such
-    locks."""
+    """Wait for the exclusive lock of a file. Return False if the system has no such locks.
+
+    The lock ends when the file is closed.
+    """
     fcntl = _load_fcntl()
     if fcntl is not None:
         fcntl.flock(file, fcntl.LOCK_EX)

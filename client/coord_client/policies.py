@@ -76,7 +76,7 @@ async def get_policy(session: Session, full: str, *, inherited: bool) -> Policy 
     for subtree in subtrees_containing(full):
         policy, version = await _read(session, subtree)
         if version is None:
-            break  # without this policy znode, there are none below it
+            break  # a policy znode that does not exist has no descendants
         if policy is not None and (policy.type is not None or policy.is_chain):
             return policy
         found = policy or found
@@ -84,7 +84,10 @@ async def get_policy(session: Session, full: str, *, inherited: bool) -> Policy 
 
 
 async def crdt_type(client: BaseClient, path: str) -> DataType | None:
-    """Return the type of the CRDT subtree that contains `path`; None if there is none, or the client cannot tell."""
+    """Return the type of the CRDT subtree that contains `path`.
+
+    Return None if `path` is not in a CRDT subtree, or if the client cannot read policies.
+    """
     try:
         policy = await get_policy(client.session, client.session.chroot.to_server(path), inherited=True)
     except (ExtensionUnavailable, NoAuth):
@@ -110,7 +113,7 @@ async def set_policy(
         await until_answered(lambda: client.ensure_path(path, acl=acl))
     deadline = anyio.current_time() + timeout
     while True:
-        # Read the feature level before the write: the cluster may raise it just after it has refused the write.
+        # Read the feature level before the write: the cluster may raise the level just after it has refused the write.
         level = (await read_status(client.session)).feature_level
         try:
             return await _replace(client, full, new, deadline)
@@ -170,7 +173,10 @@ async def _require_no_conflict(session: Session, full: str, new: Policy) -> None
 
 
 async def _replace(client: BaseClient, full: str, new: Policy | None, deadline: float) -> None:
-    """Write the policy `new`, or none. Close a CRDT subtree first, and open it again if the change fails."""
+    """Write the policy `new`, or clear the policy if `new` is None.
+
+    A CRDT subtree is closed for writes first, and is opened again if the change fails.
+    """
     session = client.session
     try:
         return await _put(session, full, new)
@@ -182,7 +188,8 @@ async def _replace(client: BaseClient, full: str, new: Policy | None, deadline: 
     opened, closed_version = old._replace(is_closed=False), None
     try:
         while True:
-            # In each round: another client that ends this policy, too, opens the subtree again if it gives up.
+            # The policy is read in each round. Another client may be ending the same policy, and opens the subtree
+            # again if it gives up.
             current, version = await _read(session, full)
             if current == opened and version is not None:
                 closed_version = version + 1
@@ -196,7 +203,7 @@ async def _replace(client: BaseClient, full: str, new: Policy | None, deadline: 
             await anyio.sleep(PAUSE)
     except BaseException:
         if closed_version is not None:
-            # With the version of the closed policy, so that a change after the closing is not undone.
+            # The write expects the version of the closed policy, so that it does not undo a later change.
             with anyio.move_on_after(REOPEN_TIMEOUT, shield=True), suppress(CoordError):
                 await _set(session, full, opened, closed_version)
         raise

@@ -1,16 +1,16 @@
-"""Reads with a consistency per request, and where their answers come from.
+"""Reads with a chosen consistency. Each answer also says which server has sent it, and how fresh it is.
 
     answer = await client.reads("linearizable").get("/config")
     answer.value.data, answer.zxid, answer.age_ms, answer.server
 
 "session"       the default of all reads: the client sees its own writes, and never an older state than before
-"any"           the state that the server has. With `read_only=True` in `connect`, also of a server without a quorum
+"any"           the state that the server has. With `read_only=True` in `connect`, the server needs no quorum
 "linearizable"  everything that was committed before the call; no answer without a quorum. CRDT znodes may lack writes
                 that other servers have accepted (`coord_client.crdt`)
 "leader"        only the leader answers, as in systems where followers refuse requests. Another server refuses the read
-                and names the leader. The client then connects to that one, and stays there for all requests
+                and names the leader. The client then connects to the leader, and stays there for all requests
 
-A policy (`coord policy set /config reads=linearizable`) does the same for all clients of a subtree.
+A policy (`coord policy set /config reads=linearizable`) sets the consistency for all clients of a subtree.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ _CHECKS: Final = {"linearizable": ConsistencyCheck.LINEARIZABLE, "leader": Consi
 
 _ANY_AGE: Final = -1  # `FreshnessRequest` without a limit for the age
 
-PAUSE: Final = 0.1  # seconds between two questions for the leader while there is none
+PAUSE: Final = 0.1  # seconds before a read is repeated if the client cannot move to the leader
 
 
 class Answer(NamedTuple, Generic[T]):
@@ -55,11 +55,12 @@ class Answer(NamedTuple, Generic[T]):
     value: T
 
     zxid: int
-    """Last zxid of that state."""
+    """Last zxid that the server had applied."""
 
     age_ms: int | None
-    """Milliseconds since the server had all committed writes, as far as it knows. None if it has not heard from a
-    leader since its start. While a leader is being replaced, the real age can be up to two election timeouts higher."""
+    """Age of the server's state: milliseconds since the server last knew that it had all committed writes. None if the
+    server has not heard from a leader since its start. While a leader is being replaced, the real age can be up to two
+    election timeouts higher."""
 
     server: int
     """Member id of the server."""
@@ -87,19 +88,19 @@ class Reads:
         ).encode()
 
     async def get(self, path: str) -> Answer[Znode]:
-        """Data and `Stat`. Raises `NoNode`, `StaleState`, `NotLeader`."""
+        """Return the data and the `Stat` of a znode. Raises `NoNode`, `StaleState`, `NotLeader`."""
         found = await self._ask(OpCode.GET_DATA, path, GetDataRequest)
         response = GetDataResponse.decode(found.value.frame, ANSWER_OFFSET)
         return found.with_value(Znode(response.data or b"", response.stat))
 
     async def exists(self, path: str) -> Answer[Stat | None]:
-        """`Stat` of a znode, or None if it does not exist. Raises `StaleState`, `NotLeader`."""
+        """Return the `Stat` of a znode, or None if it does not exist. Raises `StaleState`, `NotLeader`."""
         found = await self._ask(OpCode.EXISTS, path, ExistsRequest)
         read = found.value
         return found.with_value(None if read.err else ExistsResponse.decode(read.frame, ANSWER_OFFSET).stat)
 
     async def get_children(self, path: str) -> Answer[list[str]]:
-        """Names of the children, in no defined order. Raises `NoNode`, `StaleState`, `NotLeader`."""
+        """Return the names of the children, in no defined order. Raises `NoNode`, `StaleState`, `NotLeader`."""
         found = await self._ask(OpCode.GET_CHILDREN2, path, GetChildrenRequest)
         return found.with_value(GetChildren2Response.decode(found.value.frame, ANSWER_OFFSET).children)
 

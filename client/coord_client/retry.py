@@ -11,10 +11,10 @@ T = TypeVar("T")
 
 
 async def until_answered(operation: Callable[[], Awaitable[T]]) -> T:
-    """Repeat the operation while only its answer is lost. It must be harmless if applied twice.
+    """Repeat the operation each time that its answer is lost. The operation must be harmless if applied twice.
 
-    Raises `ConnectionLost` or `SessionExpired` like the operation; these are not `definite` if an earlier attempt may
-    have been applied.
+    Raises `ConnectionLost` or `SessionExpired` if the operation does. The error's `definite` is False if an earlier
+    attempt may have been applied.
     """
     is_definite = True
     while True:

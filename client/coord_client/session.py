@@ -132,6 +132,7 @@ class Session:
         self._last_zxid = 0
         self._auth_failure: AuthFailed | None = None
         """Error for `run` to raise, if a server has refused the credentials."""
+        # Not `new_event()` for each request: that costs 0.5 µs more on trio and 2.1 µs on asyncio, of 29 µs for a read.
         self._new_event = event_class()
 
     @property

@@ -47,27 +47,27 @@ def new_event() -> Event:
 
 
 class Mailbox(Generic[T]):
-    """Queue of at most `size` items for one reader. Iteration ends when it is closed, with an exception or without."""
+    """Queue of at most `size` items for one reader. After `close`, the iteration ends or raises the given error."""
 
     def __init__(self, size: int) -> None:
         self.size = size
-        self._news: deque[T] = deque()
+        self._items: deque[T] = deque()
         self._arrived = new_event()
         self._is_closed = False
         self._failure: Exception | None = None
 
     def put(self, item: T) -> bool:
         """Add an item. Return False, without adding it, if the mailbox is full or closed."""
-        if self._is_closed or len(self._news) >= self.size:
+        if self._is_closed or len(self._items) >= self.size:
             return False
-        self._news.append(item)
+        self._items.append(item)
         self._arrived.set()
         return True
 
     def put_over_oldest(self, item: T) -> None:
-        """Add an item, and drop the oldest one if the mailbox is full."""
-        if len(self._news) >= self.size:
-            self._news.popleft()
+        """Add an item, and drop the oldest item if the mailbox is full."""
+        if len(self._items) >= self.size:
+            self._items.popleft()
         self.put(item)
 
     def close(self, failure: Exception | None = None) -> None:
@@ -85,11 +85,11 @@ class Mailbox(Generic[T]):
 
     async def __anext__(self) -> T:
         await anyio.lowlevel.checkpoint()
-        while not self._news:
+        while not self._items:
             if self._failure is not None:
                 raise self._failure
             if self._is_closed:
                 raise StopAsyncIteration
             self._arrived = new_event()
             await self._arrived.wait()
-        return self._news.popleft()
+        return self._items.popleft()

@@ -1,10 +1,11 @@
 """Detection of a request that breaks the connection each time it is sent.
 
 Examples are a request above a limit that the server has not announced, and a reply above the client's limit. All
-requests in flight are lost with it, and the server does not tell which one was the cause. So a request that was lost
-repeatedly is sent after a random pause, apart from the others. If it is still lost, it is refused for some time.
+requests in flight are lost with it, and the server does not tell which request was the cause. So a request that was
+lost repeatedly is sent after a random pause, so that it is rarely in flight with other requests. If the request is
+still lost, it is refused for some time.
 
-Requests are recognized by their content, so that this also ends the retry loops of recipes and applications.
+Requests are recognized by their content, so a refusal also ends the retry loops of recipes and applications.
 """
 
 from __future__ import annotations
@@ -22,11 +23,13 @@ if TYPE_CHECKING:
 LOSSES_TO_PAUSE: Final = 2  # one loss is normal when a server fails
 LOSSES_TO_REFUSE: Final = 5
 LONGEST_PAUSE: Final = 0.25  # seconds; many round trips, so that two suspects are rarely in flight together
-REFUSED_FOR: Final = 5.0  # seconds; then there is one more attempt, as the network may have been the cause
+REFUSED_FOR: Final = 5.0  # seconds until a refused request is tried again, as the network may have been the cause
 KEPT_FOR: Final = 60.0  # seconds for which a loss is remembered
 
 
 class _Losses(NamedTuple):
+    """How often a request was lost, and the time and the reason of its last loss."""
+
     number: int
     last_at: float
     reason: str
@@ -56,7 +59,10 @@ class Suspects:
         self._losses = {key: each for key, each in self._losses.items() if now < each.last_at + KEPT_FOR}
 
     async def admit(self, request: Request) -> None:
-        """Wait until the request may be sent; normally without a checkpoint. Raises `ConnectionLost` to refuse it."""
+        """Pause if the request was lost repeatedly, and raise `ConnectionLost` if it is refused.
+
+        For all other requests, return without a checkpoint.
+        """
         losses = self._losses.get(_key(request)) if self._losses else None
         if losses is None or losses.number < LOSSES_TO_PAUSE:
             return

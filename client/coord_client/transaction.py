@@ -81,7 +81,7 @@ class Check(NamedTuple):
 
 
 class Create(NamedTuple):
-    """Create `path`."""
+    """Create the znode `path`."""
 
     path: str
     data: bytes = b""
@@ -94,7 +94,7 @@ class Create(NamedTuple):
     to it. Requires coord servers."""
 
     def request(self, path: str, acl: tuple[ACL, ...]) -> Operation:
-        """Return the request; `path` is the path on the server, and `acl` the one to use."""
+        """Return the request; `path` is the path on the server, and `acl` is the znode's ACL."""
         if self.automatic and (self.ephemeral or self.sequence):
             raise LocalProtocolError(f"{self.path}: an automatic znode cannot be ephemeral or sequential")
         mode = CreateMode.AUTOMATIC if self.automatic else create_mode(ephemeral=self.ephemeral, sequence=self.sequence)
@@ -102,7 +102,7 @@ class Create(NamedTuple):
 
 
 class Set(NamedTuple):
-    """Write the data of `path`. Refuse the transaction if it has another `version`."""
+    """Write the data of `path`. Refuse the transaction if the znode has another `version`."""
 
     path: str
     data: bytes
@@ -114,7 +114,7 @@ class Set(NamedTuple):
 
 
 class Delete(NamedTuple):
-    """Delete `path`. Refuse the transaction if it has another `version`."""
+    """Delete `path`. Refuse the transaction if the znode has another `version`."""
 
     path: str
     version: int = ANY_VERSION
@@ -180,11 +180,11 @@ def failure_of(operations: list[Op], results: list[Result]) -> CoordError | None
     return error
 
 
-def result_of(record: Record | None, shown: Callable[[str], str]) -> OpResult:
-    """Return the caller's result of one operation. `shown` converts the server's path to the client's."""
+def result_of(record: Record | None, to_client: Callable[[str], str]) -> OpResult:
+    """Return the caller's result of one operation. `to_client` converts the server's path to the client's."""
     match record:
         case CreateResponse() | Create2Response():
-            return shown(record.path)
+            return to_client(record.path)
         case SetDataResponse():
             return record.stat
         case _:

@@ -1,4 +1,4 @@
-"""Scope for work that must stop before a right (session, lock, lease) can end."""
+"""Scope for work that must stop before a grant, such as a lock or a lease, can end."""
 
 from __future__ import annotations
 
@@ -12,25 +12,26 @@ GIVEN_UP: Final = "it was given up"
 
 
 class ValidityScope:
-    """Cancel scope whose deadline follows the right's deadline. It is also cancelled if the right ends earlier.
+    """Cancel scope whose deadline follows the deadline of a grant. It is also cancelled if the grant ends earlier.
 
-    Work runs inside `scope`. After it, `lost` is the reason why the right ended while the work ran, or None. `margin`:
-    seconds between the end of the work and the end of the right, for the time that the work needs to stop. `rests_on`:
-    the session or lease whose renewals extend the right, for messages.
+    The work runs inside `scope`. Afterwards, `lost` says why the grant has ended while the work ran, or is None.
+
+    `margin`: seconds before the grant's deadline at which the work is cancelled, so that the work has time to stop.
+    `renewed_by`: "session" or "lease", whichever extends the grant. It is only used in messages.
     """
 
-    def __init__(self, deadline: float, *, margin: float = 0.0, rests_on: str = "session") -> None:
+    def __init__(self, deadline: float, *, margin: float = 0.0, renewed_by: str = "session") -> None:
         self.deadline = deadline
-        """Time until which the right is known to hold, unless it is revoked or given up."""
+        """Time until which the grant is known to hold, unless it is revoked or given up."""
         self.scope = anyio.CancelScope(deadline=deadline - margin)
         self._margin = margin
-        self._unconfirmed = f"the {rests_on} could not be confirmed in time"
+        self._unconfirmed = f"the {renewed_by} could not be confirmed in time"
         self._lost: str | None = None
         self._is_given_up = False
         self._over = new_event()
 
     def extend(self, deadline: float) -> None:
-        """Set a new deadline. If the work had to stop already, this has no effect on it."""
+        """Set a new deadline. If the grant is lost already, it stays lost."""
         if self.lost is not None:
             self.end(self._unconfirmed)
         elif deadline != self.deadline:
@@ -38,8 +39,11 @@ class ValidityScope:
             self.scope.deadline = deadline - self._margin
 
     def end(self, reason: str) -> None:
-        """Report that the right has ended, and cancel the work. The first reason is kept, also if it is the deadline:
-        after a pause of this process, the consequences of the expiry may arrive before the timer fires."""
+        """Report that the grant has ended, and cancel the work.
+
+        An earlier reason is kept, and a deadline that has passed counts as an earlier reason. After a pause of this
+        process, the consequences of an expiry, such as a deleted znode, may be reported before the timer fires.
+        """
         self._lost = self.lost or reason
         self._stop()
 
@@ -55,7 +59,7 @@ class ValidityScope:
 
     @property
     def lost(self) -> str | None:
-        """Reason for the loss of the right, or None.
+        """Reason for the loss of the grant, or None.
 
         A deadline that has passed counts as a loss, even if the work did not notice it.
         """
@@ -65,7 +69,7 @@ class ValidityScope:
 
     @property
     def ended(self) -> str | None:
-        """Reason why the work must stop; None while it may continue."""
+        """Reason why the work must stop; None while the work may continue. Unlike `lost`, it includes `give_up`."""
         return GIVEN_UP if self._is_given_up and self._lost is None else self.lost
 
     async def wait_ended(self) -> str:

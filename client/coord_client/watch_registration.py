@@ -1,6 +1,6 @@
-"""The server's side of a session's watches: the requests that set them, and that restore them after a reconnect.
+"""The requests that set a session's watches on the server, and that restore them after a reconnect.
 
-`coord_client.watches` has the client's side: the tasks that wait for events.
+`coord_client.watches` has the tasks that wait for events.
 """
 
 from typing import Final

@@ -3,10 +3,10 @@
 There are two kinds. A one-shot watch is set by a read and fires once: `Change`. A persistent watch stays until it is
 removed, and may be recursive for a whole subtree: `WatchStream`. Several readers may share one watch on the server.
 
-A server forgets the watches of a connection when it ends, so the client sets them again (setWatches2). One-shot watches
-lose no events by that, as the server compares zxids and reports what happened in between. Persistent watches do lose
-events. Their streams then get an event of type NONE: the reader must read its data again, and later events are
-complete.
+A server forgets the watches of a connection when the connection ends, so the client sets them again (setWatches2).
+One-shot watches lose no events in a reconnect, as the server compares zxids and reports what happened in between.
+Persistent watches do lose events. Their streams then get an event of type NONE: the reader must read its data again,
+and later events are complete.
 """
 
 from __future__ import annotations
@@ -30,12 +30,12 @@ NO_ZXID = -1  # zxid of an event whose zxid is not known
 
 
 class WatchEvent(NamedTuple):
-    """Change of a znode. It does not contain the znode's new state."""
+    """A change of a znode. The event does not contain the znode's new state."""
 
     type: EventType
     path: str
     zxid: int
-    """zxid of the change, from servers that send it (coord, ZooKeeper since 3.9); else -1."""
+    """zxid of the change; -1 for a gap, and from ZooKeeper before 3.9, which does not send it."""
 
     @property
     def is_gap(self) -> bool:
@@ -60,7 +60,7 @@ _FIRES: dict[EventType, tuple[WatchKind, ...]] = {
 
 
 class Change:
-    """Next change of the data that was read together with it. One task may wait for it."""
+    """A one-shot watch: the next change after a read such as `Client.get_and_watch`. One task may wait for it."""
 
     __slots__ = ("_callbacks", "_event", "_failure", "_fired", "_forget", "is_cancelled")
 
@@ -77,7 +77,7 @@ class Change:
         await self._fired.wait()
         if self._failure is not None:
             raise self._failure
-        assert self._event is not None, "fired without event or failure"
+        assert self._event is not None, "a change fires with an event or with a failure"
         return self._event
 
     @property
@@ -101,7 +101,7 @@ class Change:
             self._forget(self)
 
     def armed(self, forget: Callable[[Change], None]) -> None:
-        """Report that the server watches. `forget` removes this object from the registry."""
+        """Report that the server has set the watch. `cancel` calls `forget` to remove this object from `Watches`."""
         self._forget = forget
 
     def fire(self, event: WatchEvent) -> None:
@@ -120,7 +120,8 @@ class Change:
 class WatchStream:
     """Events of a persistent watch, for one reader: `async for event in stream`.
 
-    It keeps `size` events for a slow reader. If there are more, the reader gets those and then `WatchOverflow`.
+    The stream keeps `size` events for a slow reader. If more events arrive, the reader gets the kept events and then
+    `WatchOverflow`.
     """
 
     def __init__(self, path: str, mode: AddWatchMode, size: int) -> None:
@@ -147,7 +148,7 @@ class WatchStream:
 
 
 class Watches:
-    """All watches of one session. Paths are those on the server; events have the client's paths, without the chroot."""
+    """All watches of one session. Methods take paths on the server. Events have paths without the chroot."""
 
     def __init__(self, chroot: Chroot) -> None:
         self._chroot = chroot
@@ -181,7 +182,7 @@ class Watches:
     def remove_stream(self, path: str, stream: WatchStream) -> bool:
         """Remove a stream. Return True if the server's watch can be removed, too.
 
-        This is so if no other stream of the same mode is left on `path`.
+        The watch can be removed if no other stream of the same mode is left on `path`.
         """
         by_path = self._streams[stream.mode]
         streams = by_path.get(path, [])

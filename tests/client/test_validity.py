@@ -21,7 +21,7 @@ async def test_work_continues_while_grant_is_confirmed() -> None:
 async def test_confirmation_after_deadline_is_ignored() -> None:
     """The work may have been cancelled by then. A late confirmation would make it look complete."""
     deadline = anyio.current_time() + 2.0
-    validity = ValidityScope(deadline, rests_on="lease")
+    validity = ValidityScope(deadline, renewed_by="lease")
     with validity.scope:
         block(3.0)
         validity.extend(anyio.current_time() + 60.0)

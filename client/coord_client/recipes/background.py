@@ -17,8 +17,8 @@ RETRY_PAUSE: Final = 0.5
 async def running(client: BaseClient, work: Callable[[], Awaitable[None]]) -> AsyncIterator[None]:
     """Run `work` in the client's task group while the scope is open. On exit, cancel it and wait until it has ended.
 
-    This is not a task group around the body, because a task group would wrap the exceptions of the body in an exception
-    group. So `work` must handle its own errors. Raises `ClientClosed`.
+    `work` must handle its own errors. It does not run in a task group around the body, because a task group would wrap
+    the body's exceptions in an exception group. Raises `ClientClosed`.
     """
     if client.session.is_closed:
         raise ClientClosed(definite=True)

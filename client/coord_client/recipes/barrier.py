@@ -27,7 +27,10 @@ from coord_protocol.errors import NoAuth, NodeExists, NoNode
 
 
 class Barrier:
-    """See the module docstring. Methods that do not wait raise `ConnectionLost` if no server is reached in time."""
+    """A znode for whose removal clients wait; see the module docstring.
+
+    Methods that do not wait for the barrier raise `ConnectionLost` if no server is reached in time.
+    """
 
     def __init__(self, client: BaseClient, path: str) -> None:
         self.path = path
@@ -44,7 +47,7 @@ class Barrier:
                 raise
 
     async def remove(self) -> bool:
-        """Remove the barrier. Return False if it did not exist.
+        """Remove the barrier. Return False if the barrier did not exist.
 
         If a reply was lost and the barrier does not exist at the next attempt, the result is True: we assume that our
         first attempt deleted it.
@@ -63,16 +66,16 @@ class Barrier:
         return await until_answered(delete)
 
     async def wait(self, timeout: float | None = None) -> bool:
-        """Wait until the barrier is removed. Return False after `timeout` seconds; 0: do not wait."""
+        """Wait until the barrier is removed. Return False after `timeout` seconds, or at once if `timeout` is 0."""
         require_optional_seconds(timeout=timeout)
         if timeout == 0:
             return await self._client.exists(self.path) is None
         with anyio.move_on_after(timeout):
-            await persistently(self._gone)
+            await persistently(self._wait_until_removed)
             return True
         return False
 
-    async def _gone(self) -> None:
+    async def _wait_until_removed(self) -> None:
         while True:
             stat, change = await self._client.exists_and_watch(self.path)
             try:

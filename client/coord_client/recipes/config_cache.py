@@ -12,8 +12,8 @@ value stays, with `stat` None. If the client may no longer read the znode, the v
 Both refusals are also logged as warnings (`coord_client.logs`).
 
 When the connection or the session is lost, the value stays, `is_live` is False, and `since` is the time of the loss.
-After the reconnect, the znode is read again, and then `is_live` is True. This class is a
-`coord_client.recipes.tree_cache` of depth 0: see there how stale a live value may be, and which watch is used.
+After the reconnect, the znode is read again, and then `is_live` is True. This class uses a `TreeCache` of depth 0.
+`coord_client.recipes.tree_cache` describes how stale a live value may be, and which watch is used.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ MISSING: Final = _Missing.MISSING
 
 
 class RejectedData(NamedTuple):
-    """Znode data that `parse` rejected. If the client may not read it, `data` is empty and `stat` is None."""
+    """Znode data that `parse` rejected. If the client may not read the znode, `data` is empty and `stat` is None."""
 
     data: bytes
     stat: Stat | None
@@ -53,7 +53,7 @@ class RejectedData(NamedTuple):
 
 
 class ConfigState(NamedTuple, Generic[T]):
-    """The value and its status."""
+    """The value of a `ConfigCache` and its status at one time."""
 
     value: T
     stat: Stat | None
@@ -63,7 +63,9 @@ class ConfigState(NamedTuple, Generic[T]):
 
 
 class ConfigCache(Generic[T]):
-    """See the module docstring. Without `parse`, the value is the data as bytes. `parse` may raise any exception.
+    """The parsed data of one znode, kept up to date; see the module docstring.
+
+    Without `parse`, the value is the data as bytes. `parse` may raise any exception.
 
     Without a `default`, the znode must have a valid value when the scope is entered.
     """
@@ -91,7 +93,7 @@ class ConfigCache(Generic[T]):
 
     @property
     def value(self) -> T:
-        """Latest valid value. Raises `NoNode` if there is none and no default."""
+        """Latest valid value. Raises `NoNode` if there was no valid value yet, and there is no default."""
         value = self._value
         if value is MISSING:
             raise NoNode(self.path, "there was no good value yet, and there is no default")
@@ -109,7 +111,7 @@ class ConfigCache(Generic[T]):
 
     @property
     def refused(self) -> RejectedData | None:
-        """Current znode data and the error, if `parse` rejected it; otherwise None."""
+        """Current znode data and the error, if `parse` has rejected the data; otherwise None."""
         return self._refused
 
     @property
@@ -162,7 +164,7 @@ class ConfigCache(Generic[T]):
                 self._refused = None
             except Exception as error:  # `parse` may raise anything for invalid data: report it in `refused`
                 self._refused = RejectedData(data, stat, error)
-                # Only the type of the error: its text may quote the data, which may be secret.
+                # Log only the type of the error: the error's text may quote the data, which may be secret.
                 log.warning(
                     "%s: ignored version %d, which cannot be parsed: %s", self.path, stat.version, type(error).__name__
                 )
@@ -175,7 +177,7 @@ class ConfigCache(Generic[T]):
             if self._default is not MISSING:
                 self._value = self._default
         if self._value is not MISSING:
-            self._feed.tell(self._state())
+            self._feed.publish(self._state())
 
     def _state(self) -> ConfigState[T]:
         return ConfigState(self.value, self._stat, self._refused, self.is_live)

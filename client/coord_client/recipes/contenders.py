@@ -1,4 +1,4 @@
-"""An ephemeral znode that represents a right (such as a lock) of this client, or its request for one.
+"""An ephemeral znode that shows that this client holds a grant, such as a lock, or waits for it.
 
 The difficulty is to know whether the znode exists. The reply to a create may be lost, or the caller may be cancelled
 before the reply arrives. So the znode's name starts with a unique prefix. We search for this prefix before we create
@@ -25,11 +25,16 @@ from coord_protocol.paths import join
 
 
 class ContenderNode:
-    """See the module docstring. `prefix` is the start of the znode's name, unique below `parent`.
+    """One ephemeral znode of this client below `parent`; see the module docstring.
+
+    `prefix` is the start of the znode's name, and is unique below `parent`. `name` is the znode's data.
 
     Without `sequence`, `prefix` is the whole name. If other clients may create a znode of the same name, `name` must be
-    unique instead: `stand` raises `NodeExists` while another client's znode exists. With `needed`, the znode is created
-    only while that path exists; otherwise `stand` raises `NoNode`.
+    unique instead, and `ensure_created` raises `NodeExists` while another client's znode exists.
+
+    With `needed`, the znode is created only while that path exists; otherwise `ensure_created` raises `NoNode`.
+
+    `leave_to` is called with the paths of our znode and of `successor` to delete our znode, if there is a successor.
     """
 
     def __init__(
@@ -48,12 +53,13 @@ class ContenderNode:
         self.name = name
         """Data of the znode: the name of this client, as other clients see it."""
         self.session_id = NO_SESSION
-        """Session that owns the znode, or in which its creation was requested; 0 if there is none."""
+        """Session that owns the znode, or in which its creation was requested; `NO_SESSION` if there is no znode."""
         self.znode: str | None = None
         """Path of the znode; None until the create is confirmed (the znode may exist already)."""
         self.token = 0
-        """The zxid of the znode's creation."""
+        """Fencing token: the zxid of the znode's creation. It is set by `watch`."""
         self.version = 0
+        """Version of the znode when `watch` read it."""
         self.successor: str | None = None
         """Znode of the contender that is to be first when this contender leaves; None for the next in the queue."""
         self._leave_to = leave_to
@@ -63,12 +69,13 @@ class ContenderNode:
         self._sequence = sequence
         self._checks = () if needed is None else (Check(needed),)
         self._change: Change | None = None
-        self._touched: str | None = None
+        self._changed_by_other: str | None = None
+        """Description of the change that another client has made to the watched znode; None without a change."""
         self._callbacks: list[Callable[[str], object]] = []
 
     # Creation.
 
-    async def stand(self) -> str:
+    async def ensure_created(self) -> str:
         """Create the znode if it does not exist, watch it, and return its path. Missing parents become containers.
 
         Raises `SessionExpired`, `ConnectionLost`.
@@ -76,26 +83,26 @@ class ContenderNode:
         if self.session_id != self._client.session_id:
             self.forget()
         elif self.session_id and self.znode is None:
-            await self.find()  # an earlier call failed, and may have created it
+            await self.find()  # an earlier call has failed, but may have created the znode
         while True:
             if self.znode is None:
                 await self._create()
-            assert self.znode is not None, "created without a name"
+            assert self.znode is not None, "a created znode has a known path"
             if await self.watch():
                 return self.znode
 
     async def watch(self) -> bool:
         """Watch the znode and read its token. Return False if the znode does not exist."""
-        assert self.znode is not None, "nothing to watch"
-        if self._change is not None and self._touched is None:
+        assert self.znode is not None, "only a znode with a known path can be watched"
+        if self._change is not None and self._changed_by_other is None:
             return True
         try:
             (_, stat), change = await self._client.get_and_watch(self.znode)
         except NoNode:
             self.forget()
             return False
-        self._change, self._touched = change, None
-        change.add_callback(self._touch)
+        self._change, self._changed_by_other = change, None
+        change.add_callback(self._on_event)
         self.token, self.version = stat.czxid, stat.version
         return True
 
@@ -126,7 +133,7 @@ class ContenderNode:
 
     async def find(self) -> None:
         """Search for the znode after the reply to its create was lost."""
-        # The new server may lag behind the one that received the create. After the sync it does not.
+        # The sync is needed because the new server may lag behind the server that received the create.
         await self._client.sync(self._parent)
         try:
             if not self._sequence:
@@ -142,13 +149,13 @@ class ContenderNode:
             self.znode = join(self._parent, ours[0])
 
     def forget(self) -> None:
-        """Record that the znode does not exist: the next `stand` creates another, and `leave` does nothing."""
+        """Record that the znode does not exist: `ensure_created` then creates a new znode, and `leave` does nothing."""
         self.znode = None
         self.session_id = NO_SESSION
         self.unwatch()
 
     def unwatch(self) -> None:
-        """Stop watching the znode, because all changes from now on are our own."""
+        """Stop watching the znode, so that our own changes are not reported as changes by another client."""
         if self._change is not None:
             self._change.cancel()
             self._change = None
@@ -161,8 +168,8 @@ class ContenderNode:
         If that has happened already, `callback` is called at once.
         """
         self._callbacks.append(callback)
-        if self._touched is not None:
-            callback(self._touched)
+        if self._changed_by_other is not None:
+            callback(self._changed_by_other)
 
     async def wait_for(self, change: Change) -> bool:
         """Wait for `change`, which concerns another znode. Return False if our own znode changes first."""
@@ -181,16 +188,16 @@ class ContenderNode:
             self._callbacks.remove(stop_waiting)
             change.cancel()
 
-    async def stand_until_changed(self) -> None:
-        """Call `stand`, and wait until another client changes or deletes the znode. Raises the errors of `stand`."""
-        await self.stand()
-        assert self._change is not None, "not watched"
+    async def keep_until_changed(self) -> None:
+        """Call `ensure_created`, and wait until another client changes or deletes the znode."""
+        await self.ensure_created()
+        assert self._change is not None, "`ensure_created` sets a watch"
         await self._change.wait()
 
-    def _touch(self, event: WatchEvent) -> None:
-        self._touched = f"another client changed its znode: {event.type.name}"
+    def _on_event(self, event: WatchEvent) -> None:
+        self._changed_by_other = f"another client changed its znode: {event.type.name}"
         for callback in self._callbacks:
-            callback(self._touched)
+            callback(self._changed_by_other)
 
     # Removal.
 
@@ -201,9 +208,9 @@ class ContenderNode:
             await clean_up(self._client, self.try_leave)
 
     async def try_leave(self) -> None:
-        """Make one attempt to delete the znode, if it exists. Raises the errors of its requests."""
+        """Make one attempt to delete the znode, if it exists. Raises the error of any request that fails."""
         if self.session_id and self.session_id == self._client.session_id:
-            if self._touched is not None and self._checks:
+            if self._changed_by_other is not None and self._checks:
                 self.znode = None  # another client may have taken the name since: `find` checks it
             if self.znode is None:
                 await self.find()
@@ -213,7 +220,7 @@ class ContenderNode:
         self.forget()
 
     async def _delete(self) -> None:
-        assert self.znode is not None, "nothing to delete"
+        assert self.znode is not None, "only a znode with a known path can be deleted"
         znode = self.znode
         if self.successor is not None:
             assert self._leave_to is not None, "only a contender in a queue can have a successor"

@@ -6,12 +6,14 @@
 
     load = Counter(client, "/load", default=0.0)    # floats, because the default is a float
 
-The number is stored as text in the znode's data, in the format of kazoo's `Counter`, so that both can add to it. A
-znode without data has the default value. Curator's counters are binary (4 or 8 bytes) and are refused.
+The number is stored as text in the znode's data, in the format of kazoo's `Counter`, so that kazoo's clients can use
+the same counter. A znode without data has the default value. Curator's counters are binary (4 or 8 bytes) and are
+refused.
 
 Expiry: with `ttl`, the servers delete the znode when it had no addition for that many seconds, and the counter has its
-default again. coord looks for such znodes every 10 s; ZooKeeper every minute, and only with `extendedTypesEnabled`. The
-addition that creates the znode sets its ttl. For a rate limit, put the number of the time window into the path.
+default value again. coord looks for such znodes every 10 s; ZooKeeper every minute, and only with
+`extendedTypesEnabled`. The addition that creates the znode sets the znode's ttl. For a rate limit, put the number of
+the time window into the path.
 
 Lost replies: each `add` counts once, because its transaction also writes a receipt (`coord_client.idempotence`). If the
 session expires, or no server is reached, before the outcome is known, `add` raises `SessionExpired` or `ConnectionLost`
@@ -51,7 +53,10 @@ class Added(NamedTuple, Generic[Number]):
 
 
 class Counter(Generic[Number]):
-    """See the module docstring. `default` is the initial value; its type is the type of the number."""
+    """A number in a znode, with exactly-once additions; see the module docstring.
+
+    `default` is the initial value; its type is the type of the number.
+    """
 
     @overload
     def __init__(
@@ -70,12 +75,12 @@ class Counter(Generic[Number]):
         self.default: Number = self._kind(default)
         self._client = client
         self._ttl = ttl
-        self._turn = anyio.Lock()
+        self._add_lock = anyio.Lock()
 
     async def value(self) -> Number:
         """Return the number, or the default if the znode does not exist.
 
-        Raises `MarshallingError` if its data is not a number.
+        Raises `MarshallingError` if the znode's data is not a number.
         """
         try:
             return (await self._read())[0]
@@ -86,12 +91,12 @@ class Counter(Generic[Number]):
         """Add `amount`, which may be negative. Creates the znode and its parents if they are missing."""
         amount = self._number(amount)
         pause = FIRST_PAUSE
-        async with self._turn:
+        async with self._add_lock:
             while True:
                 try:
                     return await (self._try_add(amount) if self._ttl is None else self._try_add_pinned(amount))
                 except NoNode:
-                    await self._refuse_crdt_subtree()  # the new znode could not be deleted there
+                    await self._refuse_crdt_subtree()  # a znode that is created in a CRDT subtree cannot be deleted
                     await until_answered(self._create)
                 except ExtensionError:
                     await self._refuse_crdt_subtree()
@@ -107,13 +112,13 @@ class Counter(Generic[Number]):
         return Added(value, previous)
 
     async def _try_add_pinned(self, amount: Number) -> Added[Number]:
-        """Add while an ephemeral child prevents the expiry.
+        """Add `amount` while an ephemeral child keeps the counter's znode from expiring.
 
-        Otherwise the znode could expire after the read, and a new one could reach the same version before the write.
+        Otherwise the znode could expire after the read, and a new znode could reach the same version before the write.
         """
         pin = ContenderNode(self._client, self.path, self._client.session.unique_name(), "", needed=self.path)
         try:
-            added = await self._try_add(amount, Delete(await pin.stand()))
+            added = await self._try_add(amount, Delete(await pin.ensure_created()))
             pin.forget()
             return added
         finally:

@@ -10,17 +10,17 @@
             use([each for each in instances if each.enabled])
 
 The layout and the JSON format are those of Curator's x-discovery: `<base>/<service name>/<instance id>`, an ephemeral
-znode with a `ServiceInstance` as data. So Java services and ours find each other. Curator's `payload` is called
-`metadata` here and can be any JSON value. Java needs a "@class" in it to create an object of a class; without one it
-creates a Map.
+znode with a `ServiceInstance` as data. So services in Java and in Python find each other. Curator's `payload` is called
+`metadata` here and can be any JSON value. Java needs a key "@class" in the metadata to create an object of a class;
+otherwise Java creates a Map.
 
 `watch` yields complete lists instead of single changes, because a load balancer needs the complete list. A slow reader
 skips lists that were replaced in the meantime, but always receives the newest. So no reader can fall too far behind.
 
-When the session expires, the server deletes the registration, because the process may be dead. If it is alive, it
-registers again in its next session. It also registers again if another client deletes the znode. The body of `register`
-is not cancelled. Without a connection, `watch` yields nothing new: old instances are better than none, as in Curator.
-`watch` is based on `coord_client.recipes.tree_cache`: see there how stale a list may be.
+When the session expires, the server deletes the registration, because the process may be dead. If the process is alive,
+it registers again in its next session. It also registers again if another client deletes the znode. The body of
+`register` is not cancelled. Without a connection, `watch` yields nothing new: as in Curator, the last list stays in
+use. `watch` is based on `coord_client.recipes.tree_cache`, which describes how stale a list may be.
 
 Znodes whose data is not a valid `ServiceInstance` are left out, so that they cannot hide the valid ones; `refused`
 returns them. If the client may not read a znode, `instances` and `watch` raise `NoAuth`.
@@ -75,7 +75,8 @@ class Service:
     metadata: Any = None
     """Any JSON value. Curator calls it `payload`."""
     id: str = field(default_factory=lambda: str(uuid.uuid4()))
-    """Id of the instance; must be a valid znode name. A new registration of the same id replaces the old one."""
+    """Id of the instance; must be a valid znode name. A new registration of the same id replaces the old
+    registration."""
     registered_ms: int = field(default_factory=lambda: time.time_ns() // 1_000_000)
     """Time of the registration in ms since the epoch (wall clock)."""
     type: str = DYNAMIC
@@ -102,7 +103,7 @@ class Service:
 
 
 def service_of(data: bytes) -> Service | None:
-    """Parse a `ServiceInstance`. Return None if `data` is not a valid one. Unknown fields are ignored.
+    """Parse a `ServiceInstance`. Return None if `data` is not valid. Unknown fields are ignored.
 
     >>> service_of(b'{"name": "mail", "id": "7", "port": 25}')
     Service(name='mail', address=None, port=25, ssl_port=None, metadata=None, id='7', registered_ms=0, type='DYNAMIC', \
@@ -192,7 +193,7 @@ class Registration:
             except NoNode:
                 return  # our znode is about to be created, with the new values
 
-    async def _stand(self, *, evicts: bool) -> Change:
+    async def _ensure_registered(self, *, evicts: bool) -> Change:
         """Register, and return the next change of our znode. `evicts`: replace another client's registration."""
         while True:
             try:
@@ -205,7 +206,7 @@ class Registration:
             self._is_displaced = not self._is_registered
             if self._is_registered:
                 if stat.version == 0 and data != self._service.to_json():
-                    await self.update()  # one that came during the create has found no znode
+                    await self.update()  # an `update` during the create has found no znode, so repeat it
                 return change
             if evicts:
                 change.cancel()
@@ -214,7 +215,7 @@ class Registration:
                 await change.wait()
 
     async def _create(self) -> None:
-        """Try to create our znode. The outcome may be unknown: the caller checks it with its next read."""
+        """Try to create our znode. The outcome may be unknown: the caller's next read shows it."""
         try:
             await create_in_containers(self._client, Create(self.path, self._service.to_json(), ephemeral=True))
         except NodeExists:
@@ -227,8 +228,8 @@ class Registration:
         """Try to replace another client's znode with ours. The outcome may be unknown, as with `_create`.
 
         Delete and create are one transaction: otherwise the other client could register again between them. The
-        transaction also increments the parent's version, from which the other client detects the replacement in
-        `update`. The version of the znode itself does not help, because a new znode starts at version 0 again.
+        transaction also increments the parent's version, by which `update` in the other client detects the replacement.
+        The version of the znode itself does not help, because a new znode starts at version 0 again.
         """
         eviction = self._client.transaction().delete(self.path, version)
         parent = parent_of(self.path)
@@ -242,13 +243,13 @@ class Registration:
             if error.definite:
                 raise
 
-    async def _keep(self) -> None:
-        """Register again if it is necessary, and wait for the next change of our znode.
+    async def _keep_registered(self) -> None:
+        """Register again if necessary, and wait for the next change of our znode.
 
         This never replaces another client's znode: two clients with the same id would replace each other forever.
         """
         try:
-            change = await self._stand(evicts=False)
+            change = await self._ensure_registered(evicts=False)
             await change.wait()
         except SessionExpired:
             self._is_registered = False
@@ -260,14 +261,14 @@ class Registration:
         await clean_up(self._client, self._delete)
 
     async def _delete(self) -> None:
-        await self._client.sync(self.path)  # this server may lag behind the one that received the create
+        await self._client.sync(self.path)  # this server may lag behind the server that received the create
         stat = await self._client.exists(self.path)
         if stat is not None and stat.ephemeral_owner == self._client.session_id:
             await self._client.delete(self.path)
 
 
 class ServiceRegistry:
-    """See the module docstring. `base` is Curator's base path."""
+    """Registers and finds instances of services; see the module docstring. `base` is Curator's base path."""
 
     def __init__(self, client: BaseClient, base: str) -> None:
         self.base = base
@@ -284,8 +285,8 @@ class ServiceRegistry:
             raise LocalProtocolError(f"{service.name}: only services of type {DYNAMIC} end with their scope")
         registration = Registration(self._client, join(join(self.base, service.name), service.id), service)
         try:
-            (await registration._stand(evicts=True)).cancel()
-            async with running(self._client, partial(forever, registration._keep)):
+            (await registration._ensure_registered(evicts=True)).cancel()
+            async with running(self._client, partial(forever, registration._keep_registered)):
                 yield registration
         finally:
             await registration._withdraw()
@@ -298,7 +299,10 @@ class ServiceRegistry:
             return []
 
     async def instances(self, name: str) -> list[Service]:
-        """All current instances, sorted by id, including disabled ones. One read per instance: to poll, use `watch`."""
+        """All current instances, sorted by id, including disabled ones.
+
+        This costs one read per instance, so use `watch` instead of polling.
+        """
         found = map(service_of, (await self._read(name)).values())
         return [service for service in found if service is not None]
 
@@ -325,30 +329,30 @@ class ServiceRegistry:
         """`async with registry.watch(name) as changes: async for instances in changes: …`
 
         Yields the current instances, as `instances` returns them, and again after each change. Raises `ConnectionLost`
-        on entry; after that, it continues through connection loss and session expiry.
+        on entry; after that, the watch continues through connection loss and session expiry.
         """
-        news: Mailbox[None] = Mailbox(1)
+        changes: Mailbox[None] = Mailbox(1)
         path = join(self.base, name)
         async with (
-            TreeCache(self._client, path, depth=1, on_change=lambda _: news.put_over_oldest(None)) as cache,
-            aclosing(self._lists(cache, news)) as lists,
+            TreeCache(self._client, path, depth=1, on_change=lambda _: changes.put_over_oldest(None)) as cache,
+            aclosing(self._lists(cache, changes)) as lists,
         ):
             yield lists
 
-    async def _lists(self, cache: TreeCache, news: Mailbox[None]) -> AsyncGenerator[list[Service], None]:
+    async def _lists(self, cache: TreeCache, changes: Mailbox[None]) -> AsyncGenerator[list[Service], None]:
         known: dict[str, tuple[Znode, Service | None]] = {}
-        shown: list[Service] | None = None
-        async for _ in news:
+        reported: list[Service] | None = None
+        async for _ in changes:
             if cache.unreadable:
                 raise NoAuth(cache.unreadable[0])
             before, known = known, {}
             for each in cache.children(cache.path):
                 znode = cache.get(join(cache.path, each))
-                assert znode is not None, "a child without a znode"
-                # Parsed again only if the znode was read again: a list of thousands may change one by one.
+                assert znode is not None, "each cached child has a cached znode"
+                # Parse a znode only if it was read again: thousands of instances may change one by one.
                 is_as_before = each in before and before[each][0] is znode
                 known[each] = before[each] if is_as_before else (znode, service_of(znode.data))
             instances = [service for _, service in known.values() if service is not None]
-            if instances != shown:
-                shown = instances
+            if instances != reported:
+                reported = instances
                 yield instances

@@ -3,23 +3,23 @@
     async with DoubleBarrier(client, "/rounds/7", 5):
         ...                                    # starts when 5 participants have entered; ends when all 5 have finished
 
-`count` is the number of participants; each must pass the same number. Layout and rules are those of kazoo's
-`DoubleBarrier`, and kazoo's participants count as well: each has an ephemeral znode with a name of 32 hex digits below
-the path, and the znode `ready` signals that all have entered. Curator's layout is the same. A barrier can be used for
-several rounds.
+`count` is the number of participants; each must pass the same number. The layout and the rules are the same as in
+kazoo's `DoubleBarrier`, so kazoo's participants count as well. Each participant has an ephemeral znode with a name of
+32 hex digits below the path, and the znode `ready` signals that all have entered. Curator's layout is the same. A
+barrier can be used for several rounds.
 
-Our participants keep `ready` until the last one of a round leaves, so that a participant that was disconnected at the
-start still sees it. kazoo's participants delete it when the first one leaves; if that is soon after the start, other
-participants can miss it.
+Our participants keep `ready` until the last participant of a round leaves, so that a participant that was disconnected
+at the start still sees `ready`. kazoo's participants delete `ready` when the first participant leaves. If that is soon
+after the start, other participants can miss the start.
 
-Session expiry: the other participants no longer wait for one whose session has expired, neither at the start nor at the
-end. A participant whose own session may have expired cannot know whether the others still wait. So its body is
-cancelled before the session can expire, and `LockLost` is raised after it. A participant that waits for the start
-enters again in its next session; one that waits for the end continues to wait. A body that raises an error or is
-cancelled leaves without waiting.
+Session expiry: the other participants no longer wait for a participant whose session has expired, neither at the start
+nor at the end. A participant whose own session may have expired cannot know whether the other participants still wait.
+So its body is cancelled before the session can expire, and `LockLost` is raised after it. A participant that waits for
+the start enters again in its next session. A participant that waits for the end continues to wait. A body that raises
+an error or is cancelled leaves without waiting.
 Lost replies: znode names are unique, so that a participant counts once even if its create is repeated.
-Fairness: all start together, each notified by one watch event. At the end, each waits for one other participant, as in
-ZooKeeper's own recipe, and the last one notifies all.
+Fairness: all participants start together, each notified by one watch event. At the end, each waits for one other
+participant, as in ZooKeeper's own recipe, and the last participant notifies all.
 """
 
 from collections.abc import AsyncIterator
@@ -54,7 +54,10 @@ READY: Final = "ready"
 
 
 class DoubleBarrier:
-    """See the module docstring. One object per participant. `timeout`: seconds to wait for the start."""
+    """One participant of a computation that starts and ends together; see the module docstring.
+
+    `timeout`: seconds to wait for the start; None: no limit.
+    """
 
     def __init__(
         self, client: BaseClient, path: str, count: int, *, name: str | None = None, timeout: float | None = None
@@ -67,81 +70,81 @@ class DoubleBarrier:
         self.timeout = timeout
         self._client = client
         self._ready = join(path, READY)
-        self._door: SingleEntry[None] = SingleEntry(f"{path}: this DoubleBarrier")
+        self._entry: SingleEntry[None] = SingleEntry(f"{path}: this DoubleBarrier")
 
     async def __aenter__(self) -> None:
         """Return when `count` participants have entered.
 
-        Raises `LockTimeout`. After an error, we are not a participant.
+        Raises `LockTimeout`. After any error, this client is not a participant.
         """
-        await self._door.enter(self._take_part())
+        await self._entry.enter(self._take_part())
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> bool | None:
-        return await self._door.leave(kind, error, trace)
+        return await self._entry.leave(kind, error, trace)
 
     @asynccontextmanager
     async def _take_part(self) -> AsyncIterator[None]:
-        claim = ContenderNode(self._client, self.path, self._client.session.unique_name(), self.name, sequence=False)
+        node = ContenderNode(self._client, self.path, self._client.session.unique_name(), self.name, sequence=False)
         body = TaskBody.of_grant()
         lost = None
         try:
-            members, validity = await self._enter(claim)
-            with self._client.session.lifetime.guarding(validity, claim.session_id), body.within(validity.scope):
-                claim.add_callback(validity.end)
-                if validity.lost is None:  # as in `holding`
+            members, validity = await self._enter(node)
+            with self._client.session.lifetime.guarding(validity, node.session_id), body.within(validity.scope):
+                node.add_callback(validity.end)
+                if validity.lost is None:  # the session may have expired already if this process was paused
                     yield
             lost = validity.lost
             if lost is None:
-                await persistently(partial(self._leave, claim, members))
+                await persistently(partial(self._leave, node, members))
         finally:
-            claim.unwatch()
-            await clean_up(self._client, partial(self._remove, claim))
+            node.unwatch()
+            await clean_up(self._client, partial(self._remove, node))
         if lost is not None:
             raise LockLost(f"{self.path}: the others may have left: {lost}")
 
     # Entering.
 
-    async def _enter(self, claim: ContenderNode) -> tuple[set[str], ValidityScope]:
+    async def _enter(self, node: ContenderNode) -> tuple[set[str], ValidityScope]:
         """Wait for the start. Return the names of the participants of this round: at the end, we wait for them."""
         with anyio.CancelScope() as scope:
             if self.timeout is not None:
                 scope.deadline = anyio.current_time() + self.timeout
-            await persistently(partial(self._wait_for_beginning, claim))
+            await persistently(partial(self._wait_for_beginning, node))
             members = set(await persistently(self._participants))
             return members, ValidityScope(self._client.session_deadline)
         raise LockTimeout(f"{self.path}: not {self.count} participants in {self.timeout:g} s")
 
-    async def _wait_for_beginning(self, claim: ContenderNode) -> None:
+    async def _wait_for_beginning(self, node: ContenderNode) -> None:
         while True:
-            # Watched before we enter: otherwise we could miss `ready` if kazoo's participants, which delete it when
-            # they start to leave, finish at once.
+            # `ready` is watched before we enter. kazoo's participants delete it when they start to leave, so we could
+            # otherwise miss it if they finish at once.
             ready, change = await self._client.exists_and_watch(self._ready)
             try:
-                _, ours = split(await claim.stand())
+                _, ours = split(await node.ensure_created())
                 names = await self._participants()
                 if ours not in names:
-                    claim.forget()  # deleted by session expiry or by another client: enter again
-                elif ready is not None and ready.czxid > claim.token:
+                    node.forget()  # deleted by session expiry or by another client: enter again
+                elif ready is not None and ready.czxid > node.token:
                     return
                 elif len(names) >= self.count and not change.has_fired:
                     await self._begin(ready)
                 elif ready is not None:
                     # `ready` is from an earlier round whose last participants died or are about to leave. Delete it.
                     await self._try([Delete(self._ready)])
-                elif await claim.wait_for(change) and not await self._is_older(claim):
+                elif await node.wait_for(change) and not await self._is_round_older(node):
                     return
             finally:
                 change.cancel()
 
-    async def _is_older(self, claim: ContenderNode) -> bool:
+    async def _is_round_older(self, node: ContenderNode) -> bool:
         """Whether the round started before we entered. If `ready` is already deleted, the round included us."""
         ready = await self._client.exists(self._ready)
-        return ready is not None and ready.czxid < claim.token
+        return ready is not None and ready.czxid < node.token
 
     async def _begin(self, old: Stat | None) -> None:
-        """Signal that all have entered: create a `ready` that is newer than the znodes of all participants."""
+        """Start the round: create a `ready` that is newer than the znodes of all participants."""
         await self._try([*([Delete(self._ready)] if old is not None else []), Create(self._ready)])
 
     async def _try(self, operations: list[Op]) -> None:
@@ -165,36 +168,36 @@ class DoubleBarrier:
 
     # Leaving.
 
-    async def _leave(self, claim: ContenderNode, members: set[str]) -> None:
+    async def _leave(self, node: ContenderNode, members: set[str]) -> None:
         """Leave, and return when all participants of this round have left.
 
-        Of the remaining participants, the first by name keeps its znode and waits for the last one. All others delete
-        their znodes and then wait for the first. So the first one's znode exists until all others have left, and its
-        deletion notifies them. Participants that entered after the start are ignored: otherwise slow participants of
-        this round would wait for one that has already entered the next round.
+        Of the remaining participants, the first by name keeps its znode and waits for the last by name. All other
+        participants delete their znodes and then wait for the first. So the first participant's znode exists until all
+        others have left, and its deletion notifies them. Participants that entered after the start are ignored:
+        otherwise slow participants of this round would wait for a participant that has already entered the next round.
         """
-        _, ours = split(claim.path)
-        claim.unwatch()
+        _, ours = split(node.path)
+        node.unwatch()
         while True:
             present = await self._participants()
             if ours not in present:
-                claim.forget()
+                node.forget()
             names = [name for name in present if name in members]
             if not names:
                 return
             if names == [ours]:
                 # kazoo's participants delete `ready` when they start to leave, so it may not exist.
                 is_ready = await self._client.exists(self._ready) is not None
-                await self._try([*([Delete(self._ready)] if is_ready else []), Delete(claim.path)])
+                await self._try([*([Delete(self._ready)] if is_ready else []), Delete(node.path)])
             elif ours in names and ours != names[0]:
-                await claim.leave()
+                await node.leave()
                 members.discard(ours)
             else:
                 await self._wait_until_gone(names[-1] if ours in names else names[0])
 
-    async def _remove(self, claim: ContenderNode) -> None:
-        """Delete our znode, and `ready` if the last participant has not left in the regular way."""
-        await claim.try_leave()
+    async def _remove(self, node: ContenderNode) -> None:
+        """Delete our znode. Also delete `ready` if no participant is left, as after an error in the last body."""
+        await node.try_leave()
         if await self._client.get_children(self.path) == [READY]:
             await self._client.delete(self._ready)
 

@@ -10,11 +10,12 @@
             ...
 
 Fairness: candidates wait in a queue, as for a `Lock` (`coord_client.recipes.queueing`). kazoo's `Election` uses the
-same layout, so its candidates can take part. With `layout="curator"`, those of Curator's `LeaderSelector` can.
+same layout, so its candidates can take part. With `layout="curator"`, the candidates of Curator's `LeaderSelector` can
+take part.
 
 If the session is lost, the body is cancelled before another candidate can lead, and `LockLost` is raised after it
 (`coord_client.recipes.holding`). If a reply is lost, a candidate checks whether its znode exists before it creates
-another, and a leader that hands over checks whether it already has (`coord_client.recipes.contenders`).
+another znode, and a leader checks whether its hand-over was applied (`coord_client.recipes.contenders`).
 
 `hand_over` has a cost for the candidates that are skipped: they lose their places and join the end of the queue again,
 with one or two round trips each (`ContenderQueue.leave_to`). kazoo and Curator do the same.
@@ -42,15 +43,15 @@ stays valid in both layouts, and keeps at least 90 random bits."""
 
 
 class Leadership(Held):
-    """The leader's right, as `Held`, with two ways to end it.
+    """The leadership of an election: a `Held` that the leader can end with `resign` or `hand_over`.
 
-    The token is higher than that of every earlier leader. Refuse requests that carry an older token.
+    The token is higher than the token of every earlier leader. Refuse requests that carry an older token.
     """
 
-    def __init__(self, queue: ContenderQueue, claim: ContenderNode, validity: ValidityScope) -> None:
-        super().__init__(queue.path, claim, validity)
+    def __init__(self, queue: ContenderQueue, node: ContenderNode, validity: ValidityScope) -> None:
+        super().__init__(queue.path, node, validity)
         self._queue = queue
-        self._claim = claim
+        self._node = node
 
     def resign(self) -> None:
         """End the leadership: the body is cancelled, and then the next candidate leads. `LockLost` is not raised."""
@@ -66,15 +67,18 @@ class Leadership(Held):
         others = [each for each in await self._queue.contenders() if each.znode != self.znode]
         successor = next((each for each in others if each.name == name), None)
         if successor is None:
-            standing = ", ".join(repr(each.name) for each in others) or "none"
-            raise NoCandidate(f"{self.path}: no candidate {name!r}; other candidates: {standing}")
-        self._claim.successor = successor.znode
+            listed = ", ".join(repr(each.name) for each in others) or "none"
+            raise NoCandidate(f"{self.path}: no candidate {name!r}; other candidates: {listed}")
+        self._node.successor = successor.znode
         self.release()
         await anyio.lowlevel.checkpoint()  # raises the cancellation here if the caller is in the body
 
 
 class Election:
-    """See the module docstring. `timeout` and `margin` as for `Lock`."""
+    """A candidate in a leader election, or an observer of it; see the module docstring.
+
+    `timeout` and `margin` have the same meaning as for `Lock`.
+    """
 
     def __init__(
         self,
@@ -92,24 +96,24 @@ class Election:
         self.margin = margin
         self._client = client
         self._queue = ContenderQueue(client, path, LOCK_RULES[layout])
-        self._door: SingleEntry[Leadership] = SingleEntry(f"{path}: this Election")
+        self._entry: SingleEntry[Leadership] = SingleEntry(f"{path}: this Election")
 
     async def __aenter__(self) -> Leadership:
         """Return when we are the leader. Raises, as `Lock` does, `LockTimeout`, `SessionExpired`, `ConnectionLost`."""
-        return await self._door.enter(self._lead())
+        return await self._entry.enter(self._lead())
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> bool | None:
-        return await self._door.leave(kind, error, trace)
+        return await self._entry.leave(kind, error, trace)
 
     def _lead(self) -> AbstractAsyncContextManager[Leadership]:
-        claim = self._queue.new_claim(self.name, ELECTION_MARK)
-        win = partial(self._queue.win, claim, self.timeout)
-        return holding(self._client, claim, win, partial(Leadership, self._queue), margin=self.margin)
+        node = self._queue.new_contender(self.name, ELECTION_MARK)
+        win = partial(self._queue.win, node, self.timeout)
+        return holding(self._client, node, win, partial(Leadership, self._queue), margin=self.margin)
 
     async def leader(self) -> Contender | None:
-        """Return the current leader, or None."""
+        """Return the current leader, or None if there is no candidate."""
         return await self._queue.first()
 
     async def candidates(self) -> list[Contender]:
@@ -120,20 +124,20 @@ class Election:
     async def watch_leader(self) -> AsyncIterator[AsyncIterator[Contender | None]]:
         """`async with election.watch_leader() as leaders: async for leader in leaders: …`
 
-        Yields the current leader and then each new one; None while there is no leader. A leader that leads only for a
-        short time may be skipped. Continues through connection loss and session expiry.
+        Yields the current leader and then each new leader; None while there is no leader. A leader that leads only for
+        a short time may be skipped. Continues through connection loss and session expiry.
         """
         async with aclosing(self._leaders()) as leaders:
             yield leaders
 
     async def _leaders(self) -> AsyncGenerator[Contender | None, None]:
-        shown: Contender | None = None
+        reported: Contender | None = None
         is_first = True
         while True:
             leader = await persistently(self.leader)
-            if is_first or leader != shown:
+            if is_first or leader != reported:
                 yield leader
-                shown, is_first = leader, False
+                reported, is_first = leader, False
             await persistently(partial(self._wait_for_change, leader))
 
     async def _wait_for_change(self, leader: Contender | None) -> None:

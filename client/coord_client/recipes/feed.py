@@ -14,8 +14,8 @@ T = TypeVar("T")
 class Feed(Generic[T]):
     """Send each item to all current readers.
 
-    `keeps_all`: a reader must not miss items, so one that falls too far behind gets `WatchOverflow`. Otherwise only the
-    newest item is kept for a slow reader.
+    `keeps_all`: a reader must not miss items, so a reader that falls too far behind gets `WatchOverflow`. Otherwise
+    only the newest item is kept for a slow reader.
     """
 
     def __init__(self, name: str, *, keeps_all: bool) -> None:
@@ -23,7 +23,7 @@ class Feed(Generic[T]):
         self._keeps_all = keeps_all
         self._boxes: list[Mailbox[T]] = []
 
-    def tell(self, item: T) -> None:
+    def publish(self, item: T) -> None:
         """Send `item` to all readers."""
         for box in self._boxes:
             if not self._keeps_all:
@@ -33,7 +33,7 @@ class Feed(Generic[T]):
 
     @asynccontextmanager
     async def open(self, first: Iterable[T], size: int = 1) -> AsyncIterator[Mailbox[T]]:
-        """Open a reader. It receives `first`, then all new items; up to `size` of these may be queued."""
+        """Open a reader. The reader receives `first`, then all new items. Up to `size` new items may be queued."""
         beginning = list(first)
         require_type("size", size, int)
         box: Mailbox[T] = Mailbox(size + len(beginning) if self._keeps_all else 1)

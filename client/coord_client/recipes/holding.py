@@ -1,13 +1,13 @@
-"""Hold a right, such as a lock, and stop work before another client can get it.
+"""Hold a grant, such as a lock, and stop the work under it before another client can get the grant.
 
-Lock, read/write lock, semaphore and election return a `Held` for the body of their `async with`. When the right is
+Lock, read/write lock, semaphore and election return a `Held` for the body of their `async with`. When the grant is
 lost, the body is cancelled, and `LockLost` is raised after it. This happens before the session can have expired on the
-server (`Client.session_deadline`), or when another client deletes or changes the znode of the right.
+server (`Client.session_deadline`), or when another client deletes or changes the holder's znode.
 
-Code that blocks the event loop cannot be cancelled, nor can a suspended process. Requests that it sends afterwards are
-refused if they carry the token: `held.token` for external stores, which must remember the highest token seen, and
-`held.fence()` for transactions in coord. Code that cancellation does not reach, for example in a thread, checks
-`held.lost` or waits for `held.wait_lost()`.
+Code that blocks the event loop cannot be cancelled, nor can a suspended process. Requests that such code sends
+afterwards are refused if they carry the token: `held.token` for external stores, which must remember the highest token
+seen, and `held.fence()` for transactions in coord. Code that cancellation does not reach, for example in a thread,
+checks `held.lost` or waits for `held.wait_lost()`.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -33,59 +33,60 @@ T = TypeVar("T")
 
 
 class Held:
-    """A right that this client holds."""
+    """A lock, permit or leadership that this client holds."""
 
-    def __init__(self, path: str, claim: ContenderNode, validity: ValidityScope) -> None:
-        assert claim.znode is not None, "nothing is held"
+    def __init__(self, path: str, node: ContenderNode, validity: ValidityScope) -> None:
+        assert node.znode is not None, "a holder has a znode"
         self.path = path
-        self.name: str = claim.name
+        self.name: str = node.name
         """Name of this client, as other clients see it."""
-        self.znode: str = claim.znode
-        self.token: int = claim.token
-        """The zxid at which our znode was created; higher than that of every earlier holder."""
-        self._version = claim.version
+        self.znode: str = node.znode
+        self.token: int = node.token
+        """Fencing token: the zxid at which our znode was created. It is higher than every earlier holder's token."""
+        self._version = node.version
         self._validity = validity
 
     def fence(self) -> Check:
-        """Return a check to put first in a transaction, which then fails if we no longer hold the right.
+        """Return a check to put first in a transaction, which then fails if we no longer hold the lock.
 
-        It fails with `NoNode`, or with `BadVersion` if another client has written to our znode.
+        The transaction fails with `NoNode`, or with `BadVersion` if another client has written to our znode.
         """
         return Check(self.znode, self._version)
 
     def release(self) -> None:
-        """Release the right: the body is cancelled, and then our znode is deleted. `LockLost` is not raised."""
+        """Release the lock: the body is cancelled, and then our znode is deleted. `LockLost` is not raised."""
         self._validity.give_up()
 
     @property
     def deadline(self) -> float:
-        """Time until which the right is guaranteed, on the clock of `anyio.current_time()`.
+        """Time until which the lock is known to be held, on the clock of `anyio.current_time()`.
 
-        Each answered ping extends it. There is no guarantee if another client deletes our znode.
+        Each answered ping extends the deadline. The lock ends earlier if another client deletes our znode.
         """
         return self._validity.deadline
 
     def remaining(self) -> float:
-        """Seconds until the deadline; 0 if the right has ended or was released."""
+        """Seconds until the deadline; 0 if the lock was lost or was released."""
         if self._validity.ended is not None:
             return 0.0
         return self.deadline - anyio.current_time()
 
     @property
     def lost(self) -> str | None:
-        """Reason why work under the right must stop, also after `release`; None while we hold the right."""
+        """Reason why work under the lock must stop, also after `release`; None while we hold the lock."""
         return self._validity.ended
 
     def check(self) -> None:
-        """Raise `LockLost` if work under the right must stop."""
+        """Raise `LockLost` if work under the lock must stop."""
         reason = self.lost
         if reason is not None:
             raise LockLost(f"{self!r}: {reason}")
 
     async def wait_lost(self) -> str:
-        """Wait until work under the right must stop, and return the reason.
+        """Wait until work under the lock must stop, and return the reason.
 
-        For tasks outside the body, which are not cancelled with it. Also returns when the body is left.
+        Use this in tasks outside of the body, which are not cancelled with the body. Also returns when the body is
+        left.
         """
         return await self._validity.wait_ended()
 
@@ -96,15 +97,16 @@ class Held:
 @asynccontextmanager
 async def holding(
     client: BaseClient,
-    claim: ContenderNode,
+    node: ContenderNode,
     win: Callable[[], Awaitable[None]],
-    held_from: Callable[[ContenderNode, ValidityScope], H],
+    make_held: Callable[[ContenderNode, ValidityScope], H],
     *,
     margin: float,
 ) -> AsyncIterator[H]:
-    """Acquire the right that `claim` requests, hold it during the body, and release it.
+    """Call `win` to acquire a grant for `node`, hold the grant during the body, and release it.
 
-    `margin`: seconds before the right ends at which the body is cancelled. Raises the errors of `win`, and `LockLost`.
+    `margin`: seconds before the grant's deadline at which the body is cancelled. Raises the errors of `win`, and
+    `LockLost`.
     """
     require_seconds(margin=margin)
     if not 0 <= margin <= LONGEST_MARGIN * client.session.timeout:
@@ -115,17 +117,17 @@ async def holding(
     try:
         await win()
         validity = ValidityScope(client.session_deadline, margin=margin)
-        held = held_from(claim, validity)
+        held = make_held(node, validity)
         try:
-            with client.session.lifetime.guarding(validity, claim.session_id), body.within(validity.scope):
-                claim.add_callback(validity.end)
-                held.check()  # the reply that grants the right may have waited while this process was paused
+            with client.session.lifetime.guarding(validity, node.session_id), body.within(validity.scope):
+                node.add_callback(validity.end)
+                held.check()  # the session may have expired already if this process was paused after the reply
                 yield held
             lost = validity.lost
         finally:
             validity.give_up()
     finally:
-        await claim.leave()
+        await node.leave()
     if lost is not None:
         raise LockLost(f"{held!r}: {lost}")
 
@@ -133,47 +135,47 @@ async def holding(
 class SingleEntry(Generic[T]):
     """Allow one entry at a time: an object can be entered repeatedly, but not while it is already entered.
 
-    A nested entry would wait forever for the right that the same object holds.
+    A nested entry would wait forever for the lock that the same object holds.
     """
 
-    def __init__(self, sign: str) -> None:
-        self._sign = sign
-        self._is_passed = False
-        self._entered: AbstractAsyncContextManager[T] | None = None
+    def __init__(self, description: str) -> None:
+        self._description = description
+        self._is_entered = False
+        self._scope: AbstractAsyncContextManager[T] | None = None
 
-    def _pass(self) -> None:
-        if self._is_passed:
-            raise LocalProtocolError(f"{self._sign} is in use, and not re-entrant; make one per holder")
-        self._is_passed = True
+    def _mark_entered(self) -> None:
+        if self._is_entered:
+            raise LocalProtocolError(f"{self._description} is in use, and not re-entrant; make one per holder")
+        self._is_entered = True
 
     @asynccontextmanager
-    async def through(self, scope: AbstractAsyncContextManager[T]) -> AsyncIterator[T]:
+    async def guard(self, scope: AbstractAsyncContextManager[T]) -> AsyncIterator[T]:
         """Enter `scope`. Raises `LocalProtocolError` if the object is already entered."""
-        self._pass()
+        self._mark_entered()
         try:
             async with scope as held:
                 yield held
         finally:
-            self._is_passed = False
+            self._is_entered = False
 
     async def enter(self, scope: AbstractAsyncContextManager[T]) -> T:
         """Enter `scope`, for the `__aenter__` of an object that is itself a context manager."""
-        self._pass()
+        self._mark_entered()
         try:
             held = await scope.__aenter__()
         except BaseException:
-            self._is_passed = False
+            self._is_entered = False
             raise
-        self._entered = scope
+        self._scope = scope
         return held
 
     async def leave(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> bool | None:
         """Leave the entered scope, for the `__aexit__` of the object."""
-        entered, self._entered = self._entered, None
-        assert entered is not None, "left without having been entered"
+        entered, self._scope = self._scope, None
+        assert entered is not None, "only an entered object can be left"
         try:
             return await entered.__aexit__(kind, error, trace)
         finally:
-            self._is_passed = False
+            self._is_entered = False

@@ -10,17 +10,18 @@
 
 Any `str` is a valid key: `escape` converts it to a valid znode name. Values are bytes, or what a codec converts to
 bytes: `STR`, `JSON`, or your own. Znodes that the codec cannot decode, or whose names `escape` cannot produce, are not
-in the map; `refused` lists them, and those that the client may not read. Such a key does not count as missing: its
-change is UNREADABLE, and a lookup (`[]`, `get`, `in`) raises `MarshallingError` or `NoAuth`.
+in the map; `refused` lists these znodes, and also the znodes that the client may not read. Such a key does not count as
+missing: its change is UNREADABLE, and a lookup (`[]`, `get`, `in`) raises `MarshallingError` or `NoAuth`.
 
-Reads are as fresh as those of `coord_client.recipes.tree_cache`, on which this class is based: an entry never returns
-to an older state. After a connection loss, the map keeps its entries, with `is_live` False, until it has read all of
-them again.
+Reads are as fresh as in a `TreeCache` (`coord_client.recipes.tree_cache`), on which this class is based: an entry never
+returns to an older state. After a connection loss, the map keeps its entries, with `is_live` False, until it has read
+all of them again.
 
-A write returns when the map shows the written value or a newer one. If the connection is lost after the server's reply
-and before that, the write waits for the next connection. If there is none within the client's `retry_timeout`, the
-write returns anyway, and the map shows the value once it is live again. Session expiry deletes nothing, because the
-entries are persistent znodes. A write whose reply is lost raises `ConnectionLost`: it may have been applied.
+A write returns when the map shows the written value or a newer value. If the connection is lost after the server's
+reply, but before the map shows the value, the write waits for the next connection. If there is no connection within the
+client's `retry_timeout`, the write returns anyway, and the map shows the value once it is live again. Session expiry
+deletes nothing, because the entries are persistent znodes. A write whose reply is lost raises `ConnectionLost`: it may
+have been applied.
 """
 
 from __future__ import annotations
@@ -78,11 +79,15 @@ class Absent(Enum):
 
 
 ABSENT: Final = Absent.ABSENT
-"""No entry: `compare_and_set` accepts it for both values, and so can also create and delete entries."""
+"""Stands for a missing entry. `compare_and_set` accepts it for both values, and so can also create and delete
+entries."""
 
 
 class MapChange(NamedTuple, Generic[V]):
-    """One change. `key` is "" for LIVE and STALE; `old` is None if ADDED, `new` is None unless ADDED or CHANGED."""
+    """A change of a `KeyValueMap`.
+
+    `key` is "" for LIVE and STALE. `old` is None for ADDED. `new` is None except for ADDED and CHANGED.
+    """
 
     kind: ChangeKind
     key: str
@@ -94,7 +99,7 @@ class RejectedEntry(NamedTuple):
     """A child of the map's znode that is not a valid entry."""
 
     znode: Znode | None
-    """None if the client may not read it."""
+    """None if the client may not read the znode."""
     reason: str
 
 
@@ -115,10 +120,10 @@ def escape(key: str) -> str:
         return "%"
     if key in {".", ".."}:
         return key.replace(".", "%2E")
-    return "".join(each if _may_stand(each) else _percent(each) for each in key)
+    return "".join(each if _is_allowed_in_name(each) else _percent(each) for each in key)
 
 
-def _may_stand(character: str) -> bool:
+def _is_allowed_in_name(character: str) -> bool:
     return character == "." or (character != "%" and is_valid_path(f"/{character}"))
 
 
@@ -142,7 +147,10 @@ def unescape(name: str) -> str | None:
 
 
 class KeyValueMap(Generic[V]):
-    """See the module docstring. Writes require an open scope (`async with`). Do not modify values read from it."""
+    """A mapping that is stored in the children of a znode; see the module docstring.
+
+    Writes require an open scope (`async with`). Do not modify values that were read from the map.
+    """
 
     @overload
     def __init__(self: KeyValueMap[bytes], client: BaseClient, path: str) -> None: ...
@@ -217,17 +225,17 @@ class KeyValueMap(Generic[V]):
         """`async with map.changes() as changes: async for change in changes: …`
 
         Yields one ADDED for each key, in order, then LIVE or STALE, then the changes. A reader that is more than `size`
-        changes behind gets `WatchOverflow`; it can call `changes` again.
+        changes behind gets `WatchOverflow`; it can then call `changes` again.
         """
-        shown = [MapChange(ChangeKind.ADDED, key, None, self[key]) for key in self]
+        existing = [MapChange(ChangeKind.ADDED, key, None, self[key]) for key in self]
         kind = ChangeKind.LIVE if self.is_live else ChangeKind.STALE
-        async with self._feed.open([*shown, MapChange(kind, "", None, None)], size) as changes:
+        async with self._feed.open([*existing, MapChange(kind, "", None, None)], size) as changes:
             yield changes
 
     # Writes.
 
     async def set(self, key: str, value: V) -> None:
-        """Write the entry. Creates it if it does not exist."""
+        """Write the entry, and create it if it does not exist."""
         path, data = self._path(key), self._codec.encode(value)
         while True:
             try:
@@ -236,7 +244,7 @@ class KeyValueMap(Generic[V]):
             except NoNode:
                 if await self._create(path, data):
                     break
-        await self._show(path)
+        await self._wait_until_visible(path)
 
     async def delete(self, key: str) -> bool:
         """Delete the entry. Return False if it did not exist."""
@@ -246,11 +254,11 @@ class KeyValueMap(Generic[V]):
             await self._client.delete(path)
         except NoNode:
             is_deleted = False
-        await self._show(path)
+        await self._wait_until_visible(path)
         return is_deleted
 
     async def update(self, entries: Mapping[str, V]) -> None:
-        """Write all entries in one transaction, new or existing. Their total size must be below 1 MiB."""
+        """Create or overwrite all entries in one transaction. Their total size must be below 1 MiB."""
         data_of = {self._path(key): self._codec.encode(value) for key, value in entries.items()}
         existing = {self._path(key) for key in entries if key in self._values}
         while data_of:
@@ -267,14 +275,14 @@ class KeyValueMap(Generic[V]):
                     existing.remove(error.path)
                 else:
                     await self._client.ensure_path(self.path)
-        await self._show(*data_of)
+        await self._wait_until_visible(*data_of)
 
     async def compare_and_set(
         self, key: str, expected: V | Literal[Absent.ABSENT], value: V | Literal[Absent.ABSENT]
     ) -> bool:
-        """Write `value` if the current value equals `expected` (compared with `==`). Return False if it does not.
+        """Write `value` if the current value equals `expected` (compared with `==`). Return False if it differs.
 
-        `ABSENT` means no entry, for both arguments. The comparison uses the value on the servers, not the one in the
+        `ABSENT` means no entry, for both arguments. The comparison uses the value on the servers, not the value in the
         map: False means that the value differed from `expected` at some time during this call.
         """
         path = self._path(key)
@@ -282,9 +290,9 @@ class KeyValueMap(Generic[V]):
         is_current = False
         while True:
             found = await self._find(path)
-            if self._is(found, expected):
+            if self._matches(found, expected):
                 if await self._replace(path, found, data):
-                    await self._show(path)
+                    await self._wait_until_visible(path)
                     return True
             elif is_current:
                 return False
@@ -297,14 +305,14 @@ class KeyValueMap(Generic[V]):
         except NoNode:
             return None
 
-    def _is(self, found: Znode | None, expected: V | Literal[Absent.ABSENT]) -> bool:
+    def _matches(self, found: Znode | None, expected: V | Literal[Absent.ABSENT]) -> bool:
         if found is None or expected is ABSENT:
             return found is None and expected is ABSENT
         value = self._decoded(found.data)
         return not isinstance(value, _Undecodable) and value == expected
 
     async def _replace(self, path: str, found: Znode | None, data: bytes | Literal[Absent.ABSENT]) -> bool:
-        """Write or delete the entry if it has not changed since `found` was read. Return False if it has."""
+        """Write or delete the entry if it has not changed since `found` was read. Otherwise return False."""
         try:
             if found is None:
                 return data is ABSENT or await self._create(path, data)
@@ -324,7 +332,7 @@ class KeyValueMap(Generic[V]):
             return False
         return True
 
-    async def _show(self, *paths: str) -> None:
+    async def _wait_until_visible(self, *paths: str) -> None:
         """Wait until the map shows a write that the servers have confirmed."""
         try:
             await self._cache.refresh(*paths)
@@ -353,7 +361,7 @@ class KeyValueMap(Generic[V]):
 
     def _on_change(self, change: TreeChange) -> None:
         if change.kind in {ChangeKind.LIVE, ChangeKind.STALE}:
-            self._feed.tell(MapChange(change.kind, "", None, None))
+            self._feed.publish(MapChange(change.kind, "", None, None))
         elif change.path != self.path:
             _, name = split(change.path)
             self._on_entry(name, change)
@@ -370,15 +378,15 @@ class KeyValueMap(Generic[V]):
         kind = ChangeKind.CHANGED if key in self._values else ChangeKind.ADDED
         old = self._values.pop(key, None)
         if change.kind is ChangeKind.REMOVED:
-            self._feed.tell(MapChange(ChangeKind.REMOVED, key, old, None))
+            self._feed.publish(MapChange(ChangeKind.REMOVED, key, old, None))
             return
         new = _Undecodable(NoAuth.summary) if change.new is None else self._decoded(change.new.data)
         if isinstance(new, _Undecodable):
             self._refused[name] = RejectedEntry(change.new, new.reason)
-            self._feed.tell(MapChange(ChangeKind.UNREADABLE, key, old, None))
+            self._feed.publish(MapChange(ChangeKind.UNREADABLE, key, old, None))
         else:
             self._values[key] = new
-            self._feed.tell(MapChange(kind, key, old, new))
+            self._feed.publish(MapChange(kind, key, old, new))
 
     def _decoded(self, data: bytes) -> V | _Undecodable:
         try:

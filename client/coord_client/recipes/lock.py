@@ -4,12 +4,12 @@
         await client.transaction(held.fence()).set("/report", b"...").commit()
 
 Fairness: clients get the lock in the order in which they asked for it (`coord_client.recipes.queueing`). kazoo's `Lock`
-uses the same queue. With `layout="curator"`, Curator's `InterProcessMutex` does.
+uses the same queue. With `layout="curator"`, the queue is shared with Curator's `InterProcessMutex` instead.
 
 If the session is lost, the body is cancelled before another client can get the lock, and `LockLost` is raised after it
 (`coord_client.recipes.holding`). If a reply is lost, the client checks whether its znode exists before it creates
-another. A client that stops waiting deletes its znode; if it has no connection at that time, it does so in the
-background after the reconnect (`coord_client.recipes.contenders`).
+another znode. A client that stops waiting deletes its znode. If the client has no connection at that time, it deletes
+the znode in the background after the reconnect (`coord_client.recipes.contenders`).
 
 Do not use this lock on the path of a `ReadWriteLock`: with kazoo's layout it ignores the readers, as kazoo's `Lock`
 does. Use `ReadWriteLock.write` there.
@@ -25,9 +25,9 @@ from coord_client.recipes.queueing import LOCK_RULES, Contender, ContenderQueue,
 
 
 class Lock:
-    """See the module docstring. The object can be entered repeatedly, but it is not re-entrant.
+    """A fair, exclusive lock; see the module docstring. The object can be entered repeatedly, but it is not re-entrant.
 
-    `margin`: seconds before the right ends at which the body is cancelled, for work that takes time to stop.
+    `margin`: seconds before the lock's deadline at which the body is cancelled, for work that takes time to stop.
     `extra_patterns`: further name parts before the number that mark a znode as a contender, as in kazoo's
     `extra_lock_patterns`. Example: "-lock-" of Go's `zk.Lock`, which in turn waits for kazoo's contenders.
     """
@@ -51,26 +51,26 @@ class Lock:
         self._client = client
         rules = LOCK_RULES[layout]
         self._queue = ContenderQueue(client, path, rules._replace(waits_for=(*rules.waits_for, *extra_patterns)))
-        self._door: SingleEntry[Held] = SingleEntry(f"{path}: this Lock")
+        self._entry: SingleEntry[Held] = SingleEntry(f"{path}: this Lock")
 
     async def __aenter__(self) -> Held:
         """Acquire the lock. Raises `LockTimeout`, `SessionExpired`, `ConnectionLost`; our znode is then deleted."""
-        return await self._door.enter(self._hold())
+        return await self._entry.enter(self._hold())
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> bool | None:
-        return await self._door.leave(kind, error, trace)
+        return await self._entry.leave(kind, error, trace)
 
     def _hold(self) -> AbstractAsyncContextManager[Held]:
-        claim = self._queue.new_claim(self.name)
-        win = partial(self._queue.win, claim, self.timeout)
-        return holding(self._client, claim, win, partial(Held, self.path), margin=self.margin)
+        node = self._queue.new_contender(self.name)
+        win = partial(self._queue.win, node, self.timeout)
+        return holding(self._client, node, win, partial(Held, self.path), margin=self.margin)
 
     async def contenders(self) -> list[Contender]:
         """All clients in the queue, the holder first. Empty if the lock is free."""
         return await self._queue.contenders()
 
     async def holder(self) -> Contender | None:
-        """Return the current holder, or None."""
+        """Return the current holder, or None if the lock is free."""
         return await self._queue.first()

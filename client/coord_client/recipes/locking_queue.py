@@ -6,11 +6,11 @@
     async with queue.take() as item:                  # waits for an item that no consumer holds
         await resize(item.value)                      # deleted when the body ends; returned to the queue if it raises
 
-Layout and rules are those of kazoo's `LockingQueue`, so that both can put and take. Items are znodes
-`entries/entry-<priority>-<number>`. The consumer of an item has an ephemeral znode of the same name in `taken`. Items
-with lower priority numbers are taken first, and items of one priority in the order of their creation. An item that is
-returned keeps its place. Curator's queues have other layouts. Each take lists the whole queue, so keep it below some
-thousand items.
+The layout and the rules are the same as in kazoo's `LockingQueue`, so kazoo's clients can use the same queue. Items are
+znodes `entries/entry-<priority>-<number>`. The consumer of an item has an ephemeral znode of the same name in `taken`.
+Items with lower priority numbers are taken first, and items of one priority in the order of their creation. An item
+that is returned keeps its place. Curator's queues have other layouts. Each take lists the whole queue, so keep the
+queue below a few thousand items.
 
 Delivery is at least once: an item stays in the queue until a consumer's body has ended without an error. No two
 consumers hold an item at the same time. The body is cancelled, and `LockLost` is raised after it, before our session
@@ -22,8 +22,9 @@ Lost replies: a put happens once, because it writes a receipt (`coord_client.ide
 unique data in its znode. The deletion of an item is repeated until the server replies. If the session expires, or no
 server is reached, before the outcome is known, the operation may or may not have happened (`SessionExpired`,
 `ConnectionLost`, `LockLost`).
-Fairness: consumers that find no free item wait in a queue (a lock at `waiting`), and only the first one is notified. A
-consumer that arrives just when an item becomes free may get it before them. kazoo's consumers do not use this queue.
+Fairness: consumers that find no free item wait in a queue (a lock at `waiting`), and only the first consumer is
+notified. A consumer that arrives just when an item becomes free may get the item before the waiting consumers. kazoo's
+consumers do not use this queue.
 """
 
 from collections.abc import AsyncIterator, Iterable
@@ -62,26 +63,26 @@ class Item:
     """An item that this client holds."""
 
     def __init__(
-        self, client: BaseClient, path: str, value: bytes, claim: ContenderNode, validity: ValidityScope
+        self, client: BaseClient, path: str, value: bytes, node: ContenderNode, validity: ValidityScope
     ) -> None:
         self.path = path
         _, self.name = split(path)
-        """Znode name `entry-<priority>-<number>`; it stays the same if the item is returned and taken again."""
+        """Znode name `entry-<priority>-<number>`; the name stays the same if the item is returned and taken again."""
         self.value = value
-        self.token = claim.token
-        """The zxid at which we took the item; higher than that of every earlier holder."""
+        self.token = node.token
+        """Fencing token: the zxid at which we took the item. It is higher than every earlier holder's token."""
         self.is_over = False
         """Whether the item was consumed or returned."""
         self._client = client
-        self._claim = claim
+        self._node = node
         self._validity = validity
         self._is_definite = True
         """False while the item may have been consumed by a transaction whose reply was lost."""
 
     def check(self) -> None:
-        """Raise `LockLost` if work on the item must stop. For code that cancellation does not reach."""
+        """Raise `LockLost` if work on the item must stop. Use it in code that cancellation does not reach."""
         if self._validity.ended is not None:
-            raise self._lost(self._validity.ended)
+            raise self._loss_error(self._validity.ended)
 
     async def consume(self, *operations: Op) -> None:
         """Delete the item now, in one transaction with `operations`. Leave the body after this.
@@ -92,12 +93,13 @@ class Item:
         if self.is_over:
             raise LocalProtocolError(f"{self.path} is consumed or given back already")
         while not self.is_over:
-            # Only in the session that took the item: in a later session, the znode in `taken` may be another client's.
-            if not self._claim.session_id or self._client.session_id != self._claim.session_id:
-                raise self._lost("the session has expired")
+            # Send this only in the session that took the item. In a later session, the znode in `taken` may be another
+            # client's.
+            if not self._node.session_id or self._client.session_id != self._node.session_id:
+                raise self._loss_error("the session has expired")
             was_definite, self._is_definite = self._is_definite, False
             try:
-                await self._client.multi([Delete(self.path), Delete(self._claim.path), *operations])
+                await self._client.multi([Delete(self.path), Delete(self._node.path), *operations])
                 self.is_over = True
             except (ConnectionLost, RequestTimeout) as error:
                 self._is_definite = was_definite and error.definite
@@ -105,7 +107,7 @@ class Item:
                     raise ConnectionLost(str(error), definite=was_definite) from None
             except SessionExpired as error:
                 self._is_definite = was_definite and error.definite
-                raise self._lost(str(error)) from error
+                raise self._loss_error(str(error)) from error
             except ClientClosed as error:
                 self._is_definite = error.definite = was_definite and error.definite
                 raise
@@ -114,24 +116,24 @@ class Item:
                 if isinstance(error, NoNode) and error.op_index == 0 and not was_definite:
                     self.is_over = True  # an earlier attempt succeeded: only the holder may consume the item
                 elif isinstance(error, NoNode) and error.op_index in (0, 1):
-                    raise self._lost("another client deleted the item or our znode in `taken`") from error
+                    raise self._loss_error("another client deleted the item or our znode in `taken`") from error
                 else:
                     if error.op_index is not None:
                         error.op_index -= 2
                     raise
-        self._claim.forget()
+        self._node.forget()
 
     def give_back(self) -> None:
         """Return the item to the queue: the body is cancelled, and then the item is free. `LockLost` is not raised."""
         self.is_over = True
         self._validity.give_up()
 
-    def _on_touched(self, what: str) -> None:
-        """End the right if our znode in `taken` was changed, unless our own transaction may have done it."""
+    def _on_node_changed(self, what: str) -> None:
+        """Report the loss of the item because our znode in `taken` has changed, unless `consume` may be the cause."""
         if self._is_definite:
             self._validity.end(what)
 
-    def _lost(self, why: str) -> LockLost:
+    def _loss_error(self, why: str) -> LockLost:
         """Create the error for the loss of the item."""
         outcome = "" if self._is_definite else "; it may have been consumed by us"
         error = LockLost(f"{self.path}: {why}{outcome}")
@@ -143,13 +145,13 @@ class _Search:
     """Intermediate results of a consumer that searches for an item."""
 
     def __init__(self) -> None:
-        self.claim: ContenderNode | None = None
+        self.node: ContenderNode | None = None
         self.item: Item | None = None
         self.validity: ValidityScope | None = None
 
 
 class LockingQueue:
-    """See the module docstring. One object can be used for several takes at the same time."""
+    """A queue with at-least-once delivery; see the module docstring. One object can serve several takes at once."""
 
     def __init__(self, client: BaseClient, path: str) -> None:
         self.path = path
@@ -192,8 +194,8 @@ class LockingQueue:
     async def take(self, *, timeout: float | None = None) -> AsyncIterator[Item]:
         """`async with queue.take() as item: …`: take the first free item.
 
-        Raises `LockTimeout` if no item was free for `timeout` seconds (0: do not wait, may raise `ConnectionLost`); we
-        hold nothing then. On exit, raises `LockLost` if we no longer hold the item.
+        Raises `LockTimeout` if no item was free for `timeout` seconds; we hold nothing then. With a `timeout` of 0, the
+        call does not wait, and may raise `ConnectionLost`. On exit, raises `LockLost` if we no longer hold the item.
         """
         body = TaskBody.of_grant()
         require_optional_seconds(timeout=timeout)
@@ -201,13 +203,13 @@ class LockingQueue:
         lost = None
         try:
             item = await self._find(search, timeout)
-            validity, claim = search.validity, search.claim
-            assert validity is not None
-            assert claim is not None, "an item without a claim to it"
+            validity, node = search.validity, search.node
+            assert validity is not None, "a taken item has a validity scope"
+            assert node is not None, "a taken item has a znode in `taken`"
             try:
-                with self._client.session.lifetime.guarding(validity, claim.session_id), body.within(validity.scope):
-                    claim.add_callback(item._on_touched)
-                    item.check()  # as in `holding`
+                with self._client.session.lifetime.guarding(validity, node.session_id), body.within(validity.scope):
+                    node.add_callback(item._on_node_changed)
+                    item.check()  # the session may have expired already if this process was paused
                     yield item
                 if not item.is_over:
                     lost = validity.lost
@@ -216,17 +218,17 @@ class LockingQueue:
             if lost is None and not item.is_over:
                 await item.consume()
         finally:
-            if search.claim is not None:
-                await search.claim.leave()
+            if search.node is not None:
+                await search.node.leave()
         if lost is not None:
-            raise item._lost(lost)
+            raise item._loss_error(lost)
 
     async def _find(self, search: _Search, timeout: float | None) -> Item:
         with anyio.CancelScope() as scope:
             if timeout:
                 scope.deadline = anyio.current_time() + timeout
             if timeout == 0:
-                await self._claim_one_of(await self._free(), search)
+                await self._take_one_of(await self._free_items(), search)
             while search.item is None and timeout != 0:
                 with suppress(LockLost):  # our place in the queue of consumers was lost
                     await persistently(partial(self._search, search))
@@ -236,13 +238,13 @@ class LockingQueue:
 
     async def _search(self, search: _Search) -> None:
         """Take a free item, or else wait for one."""
-        if search.claim is not None:  # an interrupted attempt may have locked an item
-            await search.claim.try_leave()
-        await self._claim_one_of(await self._free(), search)
+        if search.node is not None:  # an interrupted attempt may have locked an item
+            await search.node.try_leave()
+        await self._take_one_of(await self._free_items(), search)
         if search.item is None:
-            await self._stand_in_line(search)
+            await self._wait_in_queue(search)
 
-    async def _stand_in_line(self, search: _Search) -> None:
+    async def _wait_in_queue(self, search: _Search) -> None:
         """Wait in the queue of consumers until we have an item. Only the first consumer watches for items."""
         async with Lock(self._client, self._waiting):
             while search.item is None:
@@ -250,14 +252,14 @@ class LockingQueue:
                 names, changes = await self._free_and_watch(woken)
                 try:
                     if names:
-                        await self._claim_one_of(names, search)
+                        await self._take_one_of(names, search)
                     else:
-                        await woken.wait()  # also cancelled when the session is lost, as the lock is
+                        await woken.wait()  # if the session is lost, the loss of the lock cancels this wait
                 finally:
                     for change in changes:
                         change.cancel()
 
-    async def _free(self) -> list[str]:
+    async def _free_items(self) -> list[str]:
         entries: list[str] = []
         taken: list[str] = []
         with suppress(NoNode):
@@ -266,7 +268,7 @@ class LockingQueue:
         return in_order(list(set(entries).difference(taken)))
 
     async def _free_and_watch(self, woken: anyio.Event) -> tuple[list[str], list[Change]]:
-        """List the free items, and watch for changes: `woken` is set when there may be new ones."""
+        """List the free items, and watch for changes: `woken` is set when there may be new free items."""
         changes: list[Change] = []
         try:
             entries, put = await children_and_watch(self._client, self._entries)
@@ -281,19 +283,19 @@ class LockingQueue:
             change.add_callback(lambda _: woken.set())
         return in_order(list(set(entries).difference(taken))), changes
 
-    async def _claim_one_of(self, names: list[str], search: _Search) -> None:
+    async def _take_one_of(self, names: list[str], search: _Search) -> None:
         for name in names:
             # Unique data for each attempt, so that we recognize our znode if the reply to its create is lost.
             unique = self._client.session.unique_name()
             entry = join(self._entries, name)
-            search.claim = ContenderNode(self._client, self._taken, name, unique, sequence=False, needed=entry)
+            search.node = ContenderNode(self._client, self._taken, name, unique, sequence=False, needed=entry)
             try:
-                await search.claim.stand()
+                await search.node.ensure_created()
                 value, _ = await self._client.get(entry)
             except (NodeExists, NoNode):  # another consumer took the item in the meantime, and may have consumed it
-                await search.claim.leave()
-                search.claim = None
+                await search.node.leave()
+                search.node = None
             else:
                 search.validity = ValidityScope(self._client.session_deadline)
-                search.item = Item(self._client, entry, value, search.claim, search.validity)
+                search.item = Item(self._client, entry, value, search.node, search.validity)
                 return

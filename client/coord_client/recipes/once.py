@@ -8,26 +8,26 @@
         async with client.once_per("/jobs/report", 60, wait=True):
             await write_report()
 
-A lock is not enough: a job of 0.3 s has released it when a machine whose clock is a second late asks for it. So a
-worker also claims a period of `interval` seconds. Only the wall clock of the cluster's leader is used.
+A lock is not enough: a job of 0.3 s has already released the lock when a machine whose clock is a second late asks for
+it. So a worker also claims a period of `interval` seconds. Only the wall clock of the cluster's leader is used.
 
 1. Each run has its own period, in which it was claimed. Periods do not overlap.
 2. Runs do not overlap: the body holds a lock, and `run` is its `Held` (`coord_client.recipes.holding`).
 3. A call gets a run if the last period has ended and no other worker holds the lock.
 
-A period begins at the end of the previous one, but at most half an interval before its claim. So two claims are at
-least half an interval apart, and n + 1 claims at least n - 1/2 intervals. Schedulers that call once per interval get
-exactly one run for each tick, if their delays and clock errors differ by less than half an interval. Periods that begin
-at each full minute could not promise this: the calls of one tick would arrive on both sides of the boundary. With
+A period begins at the end of the previous period, but at most half an interval before its claim. So two claims are at
+least half an interval apart, and n + 1 claims span at least n - 1/2 intervals. Schedulers that call once per interval
+get exactly one run for each tick, if their delays and clock errors differ by less than half an interval. Periods that
+begin at each full minute could not promise this: the calls of one tick would arrive on both sides of the boundary. With
 `wait`, the first period, and the first after an outage, begins at its claim, so runs are a whole interval apart.
 
 Failures: a period is used up by its claim. If the job raises, or its worker dies or loses its session, the next run is
 in the next period. The lock of a dead worker stays until its session expires. Missed periods are skipped.
-Long jobs: calls during a run get None. With `wait`, the next run starts when the long one has ended.
+Long jobs: calls during a run get None. With `wait`, the next run starts when the long run has ended.
 Lost replies: a worker recognizes its own claim by a random id.
 Clock of the leader: a step forward shortens one period. After a step back, the current period ends at most one
 interval after the next call. The election of a leader with a different clock is such a step: if the servers'
-clocks differ by d seconds, two runs can be d seconds closer than stated above. They still do not overlap.
+clocks differ by d seconds, two runs can be d seconds closer than stated above. The runs still do not overlap.
 
 Znodes: the data of `path` is the last claim, as JSON. Workers write `path/clock` to get the time, and lock `path/lock`.
 """
@@ -58,7 +58,10 @@ LONGEST_SLEEP: Final = 60.0  # seconds until a waiting worker reads the time aga
 
 @asynccontextmanager
 async def once_per(client: BaseClient, path: str, interval: float, *, wait: bool) -> AsyncIterator[Held | None]:
-    """See the module docstring. Raises `LockLost`; without `wait` also `ConnectionLost` and `SessionExpired`."""
+    """Yield a `Held` if this worker gets the run of the current period, and otherwise None; see the module docstring.
+
+    Raises `LockLost`. Without `wait`, also raises `ConnectionLost` and `SessionExpired`.
+    """
     validate_path(path)
     require_seconds(interval=interval)
     if not SHORTEST_INTERVAL <= interval <= LONGEST_INTERVAL:
@@ -97,7 +100,7 @@ class _Worker:
         self._tolerance_ms = interval_ms // 2
         self._waits = waits
         self._queue = ContenderQueue(client, join(path, "lock"), LOCK_RULES["kazoo"])
-        self.contender = self._queue.new_claim(client.name or "")
+        self.contender = self._queue.new_contender(client.name or "")
 
     async def win(self) -> None:
         """Acquire the lock and claim a period. Raises `_Skipped`."""
@@ -105,7 +108,7 @@ class _Worker:
             await persistently(self._wait_for_period)
             return
         schedule = await self._read()
-        # Only workers that can win join the queue. Otherwise frequent calls could keep it occupied for ever.
+        # Only workers that can win join the queue. Otherwise frequent calls could keep the queue occupied for ever.
         if schedule.now_ms < schedule.due_ms or await self._queue.first() or not await self._claim():
             raise _Skipped
 
@@ -120,8 +123,8 @@ class _Worker:
                 return
 
     async def _claim(self) -> bool:
-        """Return whether this worker has got the lock and a period."""
-        if not await self._queue.wait_for_turn(self.contender, is_patient=self._waits):
+        """Try to get the lock and to claim a period. Return whether both have succeeded."""
+        if not await self._queue.wait_for_turn(self.contender, may_wait=self._waits):
             return False
         now_ms, due_ms, version = await self._read()
         if now_ms < due_ms:
@@ -129,7 +132,7 @@ class _Worker:
         start_ms = max(due_ms, now_ms - self._tolerance_ms)
         if self._waits and start_ms > due_ms:
             start_ms = now_ms
-        assert self.contender.znode is not None, "the lock is not held"
+        assert self.contender.znode is not None, "the holder of the lock has a znode"
         return await self._write(start_ms, version, Check(self.contender.znode))
 
     async def _write(self, start_ms: int, version: int, *checks: Check) -> bool:
@@ -139,7 +142,7 @@ class _Worker:
         try:
             await until_answered(lambda: client.multi([*checks, Set(self._path, data, version)]))
         except BadVersion:
-            return (await client.get(self._path)).data == data  # an attempt whose reply was lost
+            return (await client.get(self._path)).data == data  # True if our first attempt was applied
         except NoNode:
             return False
         return True
@@ -147,7 +150,7 @@ class _Worker:
     async def _read(self) -> _Schedule:
         client = self._client
         while True:
-            # The claim is read before the time. So it is in the future only if the clock was set back.
+            # The claim is read before the time. So the claim is in the future only if the clock was set back.
             try:
                 data, stat = await client.get(self._path)
                 start_ms = self._start_in(data) if data else None

@@ -8,14 +8,15 @@
         async for members in views:                    # the current members, then again after each change
             print(sorted(member.name for member in members))
 
-Each member has an ephemeral znode below the path. The layouts are those of kazoo. In that of `Party`, the znode's data
-is the member's name. In that of `ShallowParty` (`shallow=True`), the znode's name contains it: this saves one read per
-member, but only works for names that are valid in a path. Curator's `GroupMember` has another layout.
+Each member has an ephemeral znode below the path. The two layouts are the same as in kazoo. By default, as in kazoo's
+`Party`, the znode's data is the member's name. With `shallow=True`, as in `ShallowParty`, the znode's name contains the
+member's name. This saves one read per member, but only works for names that are valid in a path. Curator's
+`GroupMember` has another layout.
 
-Session expiry: the member disappears for all clients, but its body is not cancelled, because membership is not an
-exclusive right. When a new session begins, the member joins again automatically, with the same znode name. It also
-joins again if another client deletes its znode. Watches of the members continue. A member that hangs or is disconnected
-stays visible until its session expires.
+Session expiry: the member disappears for all clients, but its body is not cancelled, because membership is not
+exclusive. When a new session begins, the member joins again automatically, with the same znode name. It also joins
+again if another client deletes its znode. Watches of the members continue. A member that hangs or is disconnected stays
+visible until its session expires.
 Lost replies: znode names are unique, so that a member exists once even if its create is repeated. A member that leaves
 while disconnected is removed after the reconnect.
 Fairness: not relevant, since the number of members is not limited.
@@ -37,14 +38,17 @@ PARTY_PATTERN: Final = "__party__"  # suffix of the znode names of kazoo's `Part
 
 
 class Member(NamedTuple):
-    """A member of the group. Names need not be unique; znodes are."""
+    """A member of the group. Several members may have the same name, but each has its own znode."""
 
     name: str
     znode: str
 
 
 class Party:
-    """See the module docstring. `shallow`: store the member's name in the znode's name."""
+    """A group that clients join and watch; see the module docstring.
+
+    `shallow`: store the member's name in the znode's name.
+    """
 
     def __init__(self, client: BaseClient, path: str, *, name: str | None = None, shallow: bool = False) -> None:
         self.path = path
@@ -65,13 +69,13 @@ class Party:
             raise BadArguments(self.path, f"{self.name!r} cannot be part of a znode's name")
         unique = self._client.session.unique_name()
         znode = f"{unique}-{self.name}" if self.shallow else f"{unique}{PARTY_PATTERN}"
-        claim = ContenderNode(self._client, self.path, znode, self.name, sequence=False)
+        node = ContenderNode(self._client, self.path, znode, self.name, sequence=False)
         try:
-            member = Member(self.name, await claim.stand())
-            async with running(self._client, partial(forever, claim.stand_until_changed)):
+            member = Member(self.name, await node.ensure_created())
+            async with running(self._client, partial(forever, node.keep_until_changed)):
                 yield member
         finally:
-            await claim.leave()
+            await node.leave()
 
     # Observing.
 
@@ -81,7 +85,7 @@ class Party:
             children = await self._client.get_children(self.path)
         except NoNode:
             return frozenset()
-        return await self._look_at(children, frozenset())
+        return await self._read_members(children, frozenset())
 
     @asynccontextmanager
     async def watch_members(self) -> AsyncIterator[AsyncIterator[frozenset[Member]]]:
@@ -94,21 +98,21 @@ class Party:
             yield views
 
     async def _views(self) -> AsyncGenerator[frozenset[Member], None]:
-        shown: frozenset[Member] | None = None
+        reported: frozenset[Member] | None = None
         while True:
             children, change = await persistently(partial(children_and_watch, self._client, self.path))
             try:
-                members = await persistently(partial(self._look_at, children, shown or frozenset()))
-                if members != shown:
+                members = await persistently(partial(self._read_members, children, reported or frozenset()))
+                if members != reported:
                     yield members
-                    shown = members
+                    reported = members
                 with suppress(SessionExpired):
                     await change.wait()
             finally:
                 change.cancel()
 
-    async def _look_at(self, children: list[str], known: frozenset[Member]) -> frozenset[Member]:
-        """Members for the znodes `children`. Those in `known` are not read again, because names never change."""
+    async def _read_members(self, children: list[str], known: frozenset[Member]) -> frozenset[Member]:
+        """Return the members with the znode names `children`. Members in `known` are not read again."""
         by_znode = {member.znode: member for member in known}
         members: list[Member] = []
         for child in children:

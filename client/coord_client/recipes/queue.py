@@ -8,12 +8,13 @@
 An item is deleted from the queue before its consumer receives it. If the consumer then dies, the item is lost. Use
 `LockingQueue` if this is not acceptable.
 
-Items are znodes `entry-<priority>-<number>` below the path, as in kazoo's `Queue`, so that both can put and get.
-Curator's queues wrap items in their own format. Items with lower priority numbers are taken first, and items of one
-priority in the order of their creation. Each `get` lists the whole queue, so keep it below some thousand items.
+Items are znodes `entry-<priority>-<number>` below the path, as in kazoo's `Queue`, so kazoo's clients can use the same
+queue. Curator's queues wrap items in their own format. Items with lower priority numbers are taken first, and items of
+one priority in the order of their creation. Each `get` lists the whole queue, so keep the queue below a few thousand
+items.
 
-The path is not a container. In a new one the numbers would start again, and a slow consumer could delete a new item
-in place of the one that it has read.
+The path is not a container. If it were deleted and created again, the numbers would start again, and a slow consumer
+could delete a new item in place of the item that it has read.
 
 Lost replies: a put or get happens once, because its transaction also writes a receipt (`coord_client.idempotence`). If
 the session expires, or no server is reached, before the outcome is known, the error (`SessionExpired`,
@@ -44,7 +45,7 @@ _is_entry: Final = re.compile(r"entry-\d{3}-.+").fullmatch
 
 
 def entry_prefix(priority: int) -> str:
-    """Name of an entry without its number. Raises `BadArguments` if the priority is out of range.
+    """Return the name of an entry without its number. Raises `BadArguments` if the priority is out of range.
 
     >>> entry_prefix(7)
     'entry-007-'
@@ -65,7 +66,7 @@ def in_order(names: list[str]) -> list[str]:
 
 
 class Queue:
-    """See the module docstring."""
+    """A queue with priorities and at-most-once delivery; see the module docstring."""
 
     def __init__(self, client: BaseClient, path: str) -> None:
         validate_path(path)
@@ -84,7 +85,7 @@ class Queue:
                 await until_answered(lambda: self._client.ensure_path(self.path))
 
     async def get(self, timeout: float | None = None) -> bytes | None:
-        """Take the first item; wait if the queue is empty. Return None after `timeout` seconds; 0: do not wait."""
+        """Take the first item; wait if the queue is empty. Return None after `timeout` seconds, which may be 0."""
         require_optional_seconds(timeout=timeout)
         deadline = float("inf") if timeout is None else anyio.current_time() + timeout
         names = await self._entries() if timeout == 0 else []

@@ -1,14 +1,15 @@
-"""A queue of contenders for a right, such as a lock. The right is granted in the order of arrival.
+"""A queue of contenders for a lock or a similar grant. Contenders get the lock in the order of their arrival.
 
 Each contender has an ephemeral sequential znode below the queue's path, named `<unique><infix><number>`. Recipes differ
 in the infixes that a contender waits for: a lock waits for all contenders before it, a reader only for the writers
-before it. A contender watches only the last of those it waits for, so that a release notifies one contender, not all.
+before it. A contender watches only the last contender that it waits for, so that a release notifies one contender, not
+all.
 
 When that znode is deleted, the contender reads the queue again (one round trip). This read is necessary:
 
-- Contenders before the deleted one may still exist. The deleted one may only have stopped waiting.
-- Even if it was the only one before us, our own znode may be gone. One transaction can delete both, as `leave_to` does,
-  and the event for its znode arrives before the event for ours.
+- The owner of the deleted znode may only have stopped waiting, and contenders before it may still exist.
+- Even if the deleted znode was the only one before ours, our own znode may be gone. One transaction can delete both
+  znodes, as `leave_to` does, and the event for the other znode arrives before the event for our znode.
 
 No further request is needed then: each contender watches its own znode from the start, so it already knows its token
 and is notified at once if its znode is deleted.
@@ -20,9 +21,9 @@ There are two layouts, compatible with two libraries. Do not mix them on one pat
 
 kazoo ignores children with other names. Go's `zk.Lock` uses Curator's names. Curator (5.x) treats every child of the
 path as a contender, sorted by the part after the infix, or by the whole name if there is no infix: store nothing else
-there. Curator's readers watch the first writer before them and read the queue again after each; ours watch the last
-writer. Curator's locks are re-entrant within a thread, ours are not. Curator's `Revoker` requests a lock by changing
-the holder's znode, which ends our right at once.
+there. Curator's readers watch the first writer before them and read the queue again after each writer; our readers
+watch the last writer. Curator's locks are re-entrant within a thread, our locks are not. Curator's `Revoker` requests a
+lock by changing the holder's znode, which ends our lock at once.
 """
 
 import re
@@ -55,13 +56,13 @@ class Contender(NamedTuple):
 
     @property
     def is_reader(self) -> bool:
-        """Whether it requests the shared (read) side of a read/write lock."""
+        """Whether the contender requests the shared (read) side of a read/write lock."""
         _, name = split(self.znode)
         return any(infix in name for infix in READER_INFIXES)
 
 
 class Rules(NamedTuple):
-    """Naming scheme of contenders, and the infixes of those that they wait for."""
+    """Naming scheme of contenders, and the infixes of the contenders that they wait for."""
 
     layout: Layout
     infix: str
@@ -102,42 +103,42 @@ class ContenderQueue:
 
     # Waiting.
 
-    def new_claim(self, name: str, mark: str = "") -> ContenderNode:
+    def new_contender(self, name: str, mark: str = "") -> ContenderNode:
         """Create a contender that has not joined the queue yet. `mark`: the first hex digits of its unique name."""
         prefix = self._rules.new_prefix(mark + self._client.session.unique_name()[len(mark) :])
         return ContenderNode(self._client, self.path, prefix, name, leave_to=self.leave_to)
 
-    async def win(self, claim: ContenderNode, timeout: float | None) -> None:
-        """Join the queue and wait until we hold the right.
+    async def win(self, node: ContenderNode, timeout: float | None) -> None:
+        """Join the queue and wait until we hold the lock.
 
         `timeout`: seconds; 0: do not wait; None: no limit. Raises `LockTimeout`.
         """
         require_optional_seconds(timeout=timeout)
         is_won = False
         with anyio.move_on_after(timeout) if timeout else nullcontext():
-            is_won = await self.wait_for_turn(claim, is_patient=timeout != 0)
+            is_won = await self.wait_for_turn(node, may_wait=timeout != 0)
         if not is_won:
             raise LockTimeout(f"{self.path}: not won in {timeout:g} s")
 
-    async def wait_for_turn(self, claim: ContenderNode, *, is_patient: bool = True) -> bool:
-        """Wait until we hold the right. Without `is_patient`, do not wait: return False if it is not free."""
+    async def wait_for_turn(self, node: ContenderNode, *, may_wait: bool = True) -> bool:
+        """Wait until we hold the lock. Without `may_wait`, return False at once if the lock is not free."""
         while True:
-            _, ours = split(await claim.stand())
+            _, ours = split(await node.ensure_created())
             queue = await self._read()
             if ours not in queue:
-                claim.forget()  # our znode was deleted by another client: join the queue again
+                node.forget()  # our znode was deleted by another client: join the queue again
                 continue
             names = list(queue)
             ahead = [name for name in names[: names.index(ours)] if queue[name] in self._rules.waits_for]
             if not ahead:
                 return True
-            if not is_patient:
+            if not may_wait:
                 return False
             try:
                 _, change = await self._client.get_and_watch(join(self.path, ahead[-1]))
             except NoNode:
                 continue
-            await claim.wait_for(change)
+            await node.wait_for(change)
 
     async def _read(self) -> dict[str, str]:
         """Names of the contenders in queue order, with the infix of each."""
@@ -151,9 +152,10 @@ class ContenderQueue:
     async def leave_to(self, ours: str, successor: str) -> None:
         """Delete our znode `ours` so that the contender with the znode `successor` becomes the first.
 
-        One transaction deletes our znode and all znodes between. Their owners join the queue again when they notice it;
-        none of them has held the right. Contenders behind the successor keep their places. If the successor has left
-        the queue, or the transaction is refused, only our znode is deleted.
+        One transaction deletes our znode and all znodes between ours and the successor's. The skipped contenders join
+        the queue again when they notice the deletion; none of them has held the lock. Contenders behind the successor
+        keep their places. If the successor has left the queue, or the transaction is refused, only our znode is
+        deleted.
         """
         while True:
             znodes = [join(self.path, name) for name in await self._read()]
@@ -178,19 +180,19 @@ class ContenderQueue:
     # Observing.
 
     async def contenders(self) -> list[Contender]:
-        """All contenders, the holder first. Empty if the right is free."""
-        return await look_at(self._client, self.path, list(await self._read()))
+        """All contenders, the holder first. Empty if the lock is free."""
+        return await read_contenders(self._client, self.path, list(await self._read()))
 
     async def first(self) -> Contender | None:
         """Return the first contender, or None if the queue is empty."""
         for name in await self._read():
-            for contender in await look_at(self._client, self.path, [name]):
+            for contender in await read_contenders(self._client, self.path, [name]):
                 return contender
         return None
 
 
-async def look_at(client: BaseClient, path: str, names: list[str]) -> list[Contender]:
-    """Read the contenders with the znode names `names` below `path`. Skips those that no longer exist."""
+async def read_contenders(client: BaseClient, path: str, names: list[str]) -> list[Contender]:
+    """Read the contenders with the znode names `names` below `path`. Deleted znodes are skipped."""
     found = []
     for name in names:
         znode = join(path, name)

@@ -5,15 +5,15 @@
     async with files.write() as held: ...
 
 Fairness: all clients wait in one queue (`coord_client.recipes.queueing`). A reader waits for the writers before it, a
-writer for all clients before it. Readers that arrive after a waiting writer wait for it, so writers do not starve.
-kazoo's `ReadLock` and `WriteLock` use the same queue. With `layout="curator"`, Curator's `InterProcessReadWriteLock`
-does.
+writer for all clients before it. Readers that arrive after a waiting writer wait for that writer, so writers do not
+starve. kazoo's `ReadLock` and `WriteLock` use the same queue. With `layout="curator"`, the queue is shared with
+Curator's `InterProcessReadWriteLock` instead.
 
 If the session is lost, the body is cancelled before another client can get a conflicting lock, and `LockLost` is raised
 after it (`coord_client.recipes.holding`). If a reply is lost, the client checks whether its znode exists before it
-creates another (`coord_client.recipes.contenders`).
+creates another znode (`coord_client.recipes.contenders`).
 
-Tokens increase in queue order: a writer's token is higher than those of all readers and writers that held the lock
+Tokens increase in queue order: a writer's token is higher than the tokens of all readers and writers that held the lock
 before it.
 """
 
@@ -26,9 +26,10 @@ from coord_client.recipes.queueing import READ_RULES, WRITE_RULES, Contender, Co
 
 
 class ReadWriteLock:
-    """See the module docstring. Not re-entrant; a read lock cannot be upgraded to a write lock.
+    """A lock for several readers or one writer; see the module docstring.
 
-    `timeout` and `margin` as for `Lock`.
+    The lock is not re-entrant, and a read lock cannot be upgraded to a write lock. `timeout` and `margin` have the same
+    meaning as for `Lock`.
     """
 
     def __init__(
@@ -49,20 +50,20 @@ class ReadWriteLock:
         self._client = client
         self._readers = ContenderQueue(client, path, READ_RULES[layout])
         self._writers = ContenderQueue(client, path, WRITE_RULES[layout])
-        self._door: SingleEntry[Held] = SingleEntry(f"{path}: this ReadWriteLock")
+        self._entry: SingleEntry[Held] = SingleEntry(f"{path}: this ReadWriteLock")
 
     def read(self) -> AbstractAsyncContextManager[Held]:
         """Acquire the lock shared with other readers. Raises `LockTimeout`, `SessionExpired`, `ConnectionLost`."""
-        return self._door.through(self._hold(self._readers))
+        return self._entry.guard(self._hold(self._readers))
 
     def write(self) -> AbstractAsyncContextManager[Held]:
         """Acquire the lock exclusively. Raises `LockTimeout`, `SessionExpired`, `ConnectionLost`."""
-        return self._door.through(self._hold(self._writers))
+        return self._entry.guard(self._hold(self._writers))
 
     def _hold(self, queue: ContenderQueue) -> AbstractAsyncContextManager[Held]:
-        claim = queue.new_claim(self.name)
-        win = partial(queue.win, claim, self.timeout)
-        return holding(self._client, claim, win, partial(Held, self.path), margin=self.margin)
+        node = queue.new_contender(self.name)
+        win = partial(queue.win, node, self.timeout)
+        return holding(self._client, node, win, partial(Held, self.path), margin=self.margin)
 
     async def contenders(self) -> list[Contender]:
         """All clients in the queue, in order. `Contender.is_reader` is True for readers."""

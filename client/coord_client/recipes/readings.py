@@ -1,7 +1,8 @@
 """Concurrent reads of many znodes, with a limit. Reads of the same znode run one after the other.
 
-If a read is requested while another read of the same path is in progress, a new one starts after it: only a read that
-starts after a watch event is sure to include the change. At most one read per path waits to start.
+If a read is requested while another read of the same path is in progress, the new read starts after the current read
+has ended: only a read that starts after a watch event is sure to include the change. At most one read per path waits to
+start.
 """
 
 from collections import OrderedDict
@@ -16,19 +17,19 @@ class ReadOutcome:
     """The result of a read, for several waiting tasks."""
 
     def __init__(self) -> None:
-        self._known = new_event()
+        self._is_done = new_event()
         self._failure: Exception | None = None
 
     async def wait(self) -> None:
-        """Wait until the read is done. Raises its error if it failed."""
-        await self._known.wait()
+        """Wait until the read is done. Raises the read's error if it has failed."""
+        await self._is_done.wait()
         if self._failure is not None:
             raise self._failure
 
-    def tell(self, failure: Exception | None) -> None:
+    def set(self, failure: Exception | None) -> None:
         """Set the result and wake the waiting tasks."""
         self._failure = failure
-        self._known.set()
+        self._is_done.set()
 
 
 class Reading:
@@ -50,12 +51,16 @@ class Reading:
     def finish(self, failure: Exception | None = None) -> None:
         """Notify the tasks that wait for this read."""
         if self._outcome is not None:
-            self._outcome.tell(failure)
+            self._outcome.set(failure)
             self._outcome = None
 
 
 class Readings:
-    """See the module docstring. `read` reads one path; it must not raise, and must return only when it is done."""
+    """Runs the requested reads, at most `limit` at a time; see the module docstring.
+
+    `read` reads one path. It must not raise, and must return only when the read is done. `on_all_deep_done` is called
+    when no deep read is left.
+    """
 
     def __init__(
         self,
@@ -70,17 +75,18 @@ class Readings:
         self._limit = limit
         self._workers = 0
         self._waiting: OrderedDict[str, Reading] = OrderedDict()
-        self._under_way: dict[str, Reading] = {}
+        self._in_progress: dict[str, Reading] = {}
         self._again: dict[str, Reading] = {}
         """Reads to start when the current read of the same path is done."""
         self._deep = 0
+        """Number of deep reads that are requested or in progress."""
 
-    def want(self, path: str, *, is_deep: bool = False) -> Reading:
-        """Request a read of `path` that starts after this call. Return it."""
-        wanted = self._again if path in self._under_way else self._waiting
-        reading = wanted.get(path)
+    def request(self, path: str, *, is_deep: bool = False) -> Reading:
+        """Request a read of `path` that starts after this call, and return that read."""
+        queue = self._again if path in self._in_progress else self._waiting
+        reading = queue.get(path)
         if reading is None:
-            reading = wanted[path] = Reading()
+            reading = queue[path] = Reading()
         if is_deep and not reading.is_deep:
             reading.is_deep = True
             self._deep += 1
@@ -92,9 +98,9 @@ class Readings:
     async def _work(self) -> None:
         while self._waiting:
             path, reading = self._waiting.popitem(last=False)
-            self._under_way[path] = reading
+            self._in_progress[path] = reading
             await self._read(path, reading)
-            del self._under_way[path]
+            del self._in_progress[path]
             if path in self._again:
                 self._waiting[path] = self._again.pop(path)
             reading.finish()
@@ -106,6 +112,6 @@ class Readings:
 
     def fail(self, failure: Exception) -> None:
         """Report `failure` to all tasks that wait for a read. The requested reads stay requested."""
-        for readings in (self._waiting, self._under_way, self._again):
+        for readings in (self._waiting, self._in_progress, self._again):
             for reading in readings.values():
                 reading.finish(failure)

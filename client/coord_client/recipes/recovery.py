@@ -1,4 +1,4 @@
-"""Waits and deletions of recipes that continue through lost connections and expired sessions."""
+"""Helpers for recipes that repeat an operation through lost connections and expired sessions."""
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -29,7 +29,10 @@ _TEMPORARY: Final = (ConnectionLost, NotReadOnly, RequestTimeout, SessionExpired
 
 
 async def persistently(operation: Callable[[], Awaitable[T]]) -> T:
-    """Repeat the operation after each temporary error, without a time limit. It must be harmless if applied twice."""
+    """Repeat the operation after each temporary error, without a time limit.
+
+    The operation must be harmless if applied twice.
+    """
     while True:
         try:
             return await operation()
@@ -51,7 +54,7 @@ async def forever(operation: Callable[[], Awaitable[None]]) -> None:
 
 
 async def clean_up(client: BaseClient, delete: Callable[[], Awaitable[None]]) -> None:
-    """Run `delete` now if possible, otherwise in the background as soon as possible. Never raises.
+    """Run `delete` now if there is a connection, otherwise in the background as soon as possible. Never raises.
 
     A permanent error ends the attempts: the znode is deleted already, or this client may not delete it.
     """

@@ -3,10 +3,11 @@
     async with Semaphore(client, "/downloads", 4, name="worker 7", timeout=30) as permit:
         ...                                    # cancelled before another client can get our permit
 
-The layout is that of kazoo's `Semaphore`, and both can be mixed. Each permit in use is an ephemeral child of the path.
-Fairness: clients that want a permit wait in a queue at `<path>-__lock__`, and only the first of the queue may take one.
-Our client takes the permit and leaves the queue in one transaction. So a client that was delayed and has lost its place
-in the meantime cannot take a permit.
+The layout is the same as in kazoo's `Semaphore`, so kazoo's clients can use the same semaphore. Each permit in use is
+an ephemeral child of the path.
+Fairness: clients that want a permit wait in a queue at `<path>-__lock__`, and only the first client in the queue may
+take a permit. Our client takes the permit and leaves the queue in one transaction. So a client that was delayed and has
+lost its place in the meantime cannot take a permit.
 
 If the session is lost, the body is cancelled before another client can get the permit, and `LockLost` is raised after
 it (`coord_client.recipes.holding`). If the reply to the transaction is lost, we check whether the permit exists. A
@@ -28,7 +29,7 @@ from coord_client.base_client import BaseClient
 from coord_client.parents import create_in_containers
 from coord_client.recipes.contenders import ContenderNode
 from coord_client.recipes.holding import Held, SingleEntry, holding
-from coord_client.recipes.queueing import LOCK_RULES, Contender, ContenderQueue, look_at
+from coord_client.recipes.queueing import LOCK_RULES, Contender, ContenderQueue, read_contenders
 from coord_client.transaction import Create, Delete
 from coord_protocol.arguments import require_optional_seconds, require_type
 from coord_protocol.errors import (
@@ -47,7 +48,10 @@ QUEUE_SUFFIX: Final = "-__lock__"  # appended to the path for the queue, as in k
 
 
 class Semaphore:
-    """See the module docstring. An object holds one permit at a time: it is not re-entrant. `margin` as for `Lock`."""
+    """A limited number of permits; see the module docstring.
+
+    An object holds one permit at a time: it is not re-entrant. `margin` has the same meaning as for `Lock`.
+    """
 
     def __init__(
         self,
@@ -71,16 +75,16 @@ class Semaphore:
         self.margin = margin
         self._client = client
         self._queue = ContenderQueue(client, path + QUEUE_SUFFIX, LOCK_RULES["kazoo"])
-        self._door: SingleEntry[Held] = SingleEntry(f"{path}: this Semaphore")
+        self._entry: SingleEntry[Held] = SingleEntry(f"{path}: this Semaphore")
 
     async def __aenter__(self) -> Held:
         """Acquire a permit. Raises `PermitsDiffer`, `LockTimeout`, `SessionExpired`, `ConnectionLost`."""
-        return await self._door.enter(self._hold())
+        return await self._entry.enter(self._hold())
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> bool | None:
-        return await self._door.leave(kind, error, trace)
+        return await self._entry.leave(kind, error, trace)
 
     def _hold(self) -> AbstractAsyncContextManager[Held]:
         permit = ContenderNode(self._client, self.path, self._client.session.unique_name(), self.name)
@@ -97,25 +101,25 @@ class Semaphore:
 
     async def _acquire(self, permit: ContenderNode) -> bool:
         """Acquire a permit. Return False if none is free and `timeout` is 0."""
-        await self._agree()
-        place = self._queue.new_claim(self.name)
-        is_patient = self.timeout != 0
+        await self._ensure_permit_count()
+        place = self._queue.new_contender(self.name)
+        may_wait = self.timeout != 0
         try:
-            while await self._queue.wait_for_turn(place, is_patient=is_patient):
+            while await self._queue.wait_for_turn(place, may_wait=may_wait):
                 if await self._wait_for_permit(place):
                     if await self._take(place, permit):
                         return True
-                elif not is_patient:
+                elif not may_wait:
                     return False
             return False
         finally:
             await place.leave()
 
-    async def _agree(self) -> None:
-        """Ensure that the number of permits is stored in the znode, and that it equals ours."""
+    async def _ensure_permit_count(self) -> None:
+        """Ensure that the number of permits is stored in the znode, and that it equals `self.permits`."""
         while True:
             try:
-                await self._write_down(str(self.permits).encode())
+                await self._store_or_compare(str(self.permits).encode())
                 return
             except (NodeExists, BadVersion):
                 continue  # another client wrote it first
@@ -123,7 +127,7 @@ class Semaphore:
                 if error.definite:
                     raise
 
-    async def _write_down(self, number: bytes) -> None:
+    async def _store_or_compare(self, number: bytes) -> None:
         try:
             stored, stat = await self._client.get(self.path)
         except NoNode:
@@ -147,19 +151,19 @@ class Semaphore:
             try:
                 taken, change = await self._client.get_children_and_watch(self.path)
             except NoNode:
-                await self._agree()
+                await self._ensure_permit_count()
                 continue
             if len(taken) < self.permits or self.timeout == 0:
                 change.cancel()
                 if taken:
-                    await self._agree()  # their holders may have created the container again, with another number
+                    await self._ensure_permit_count()  # the znode may have been created again with another count
                 return len(taken) < self.permits
             if not await place.wait_for(change):
                 return False
 
     async def _take(self, place: ContenderNode, permit: ContenderNode) -> bool:
         """Exchange our place in the queue for a permit. Return False if our place or the path no longer exists."""
-        assert place.znode is not None, "not in the queue"
+        assert place.znode is not None, "the first contender of the queue has a znode"
         permit.session_id = place.session_id
         exchange = self._client.transaction(Delete(place.znode))
         try:
@@ -185,7 +189,7 @@ class Semaphore:
             names = await self._client.get_children(self.path)
         except NoNode:
             return []
-        return sorted(await look_at(self._client, self.path, names), key=lambda holder: holder.token)
+        return sorted(await read_contenders(self._client, self.path, names), key=lambda holder: holder.token)
 
     async def waiting(self) -> list[Contender]:
         """Clients that wait for a permit, in queue order."""

@@ -22,11 +22,11 @@ class ChangeKind(Enum):
     REMOVED = "removed"
     UNREADABLE = "unreadable"
     """The znode is left out, but not deleted: the client may not read it, or a map cannot decode it. ADDED follows
-    when it is readable, or REMOVED without an old value when it is deleted."""
+    when the znode becomes readable, or REMOVED without an old value when it is deleted."""
     LIVE = "live"
     """The cache is up to date from now on."""
     STALE = "stale"
-    """The cache may miss changes from now on. It reports them before the next LIVE."""
+    """The cache may miss changes from now on. The cache reports the missed changes before the next LIVE."""
 
 
 class TreeChange(NamedTuple):
@@ -39,13 +39,13 @@ class TreeChange(NamedTuple):
 
 
 class Subtree:
-    """See the module docstring."""
+    """The cached znodes at and below `root`; see the module docstring."""
 
     def __init__(self, root: str) -> None:
         self.root = root
         self._znodes: dict[str, Znode] = {}
         self._names: dict[str, set[str]] = {}
-        """Names of the children by parent path; no set is empty."""
+        """Names of the children by parent path; a parent without children has no entry."""
         self.unreadable: set[str] = set()
         """Paths that the client may not read. They and their descendants are not stored."""
 
@@ -69,8 +69,8 @@ class Subtree:
         return path == self.root or parent_of(path) in self._znodes
 
     def put(self, path: str, znode: Znode) -> TreeChange | None:
-        """Store a znode that was read. Return None if only the counters in its `Stat` are new."""
-        assert self.has_place_for(path), "a znode needs its parent"
+        """Store a znode that was read. Return the change, or None if the read shows no newer data."""
+        assert self.has_place_for(path), "a znode is stored only after its parent"
         self.unreadable.discard(path)
         old = self._znodes.get(path)
         if old is not None and _is_older(znode.stat, old.stat):
@@ -112,10 +112,10 @@ class Subtree:
             return []
         below = sorted(each for each in self.unreadable if each.startswith(join(path, "")))
         changes = [change for each in below for change in self.remove(each)]
-        doomed = [path]
-        for each in doomed:  # the list grows during the loop
-            doomed += [join(each, name) for name in sorted(self._names.pop(each, ()))]
-        changes += [TreeChange(ChangeKind.REMOVED, each, self._znodes.pop(each), None) for each in reversed(doomed)]
+        removed = [path]
+        for each in removed:  # the list grows during the loop
+            removed += [join(each, name) for name in sorted(self._names.pop(each, ()))]
+        changes += [TreeChange(ChangeKind.REMOVED, each, self._znodes.pop(each), None) for each in reversed(removed)]
         if path != self.root:
             parent, name = split(path)
             siblings = self._names[parent]
@@ -126,8 +126,9 @@ class Subtree:
 
 
 def _is_older(stat: Stat, other: Stat) -> bool:
-    """Return whether `stat` is of an earlier state of a path than `other`.
+    """Return whether `stat` shows an earlier state of a path than `other` does.
 
-    Neither number is enough: the version wraps around, and the mzxid can decrease when a CRDT policy is cleared.
+    Neither the version nor the mzxid is enough alone: the version wraps around, and the mzxid can decrease when a CRDT
+    policy is cleared.
     """
     return stat.mzxid < other.mzxid and (stat.czxid, stat.version) < (other.czxid, other.version)

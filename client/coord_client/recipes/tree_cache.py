@@ -13,19 +13,19 @@ states may be skipped. Different paths may show states of different times: store
 be consistent with each other.
 
 Staleness: while `is_live` is True, the cache lags behind by the time until an event arrives and the following read is
-answered. To see your own write of the same client, call `refresh`. A network partition is detected after two thirds of
+answered. To see a write of the same client at once, call `refresh`. A network partition is detected after two thirds of
 the session timeout, so until then the cache may be that old. When the connection or the session is lost, the cache
-keeps its content, with `is_live` False. After the reconnect, it reads everything again, and then it is live. It
-continues like this until the scope is left.
+keeps its content, with `is_live` False. After the reconnect, it reads everything again, and then the cache is live
+again. The cache recovers in this way until the scope is left.
 
 The cache uses a persistent recursive watch (ZooKeeper since 3.6, and coord). ZooKeeper 3.8 keeps only one watch per
 path and connection (ZOOKEEPER-4466): there, a `get_and_watch` of the cache's root path by the same client would remove
 the cache's watch. Several caches do not interfere, because all of them use this kind of watch, whatever their depth.
 
-A `Stat` is as of the last read of the znode's data: `cversion`, `pzxid`, `num_children` and `aversion` may be older
+A `Stat` is from the last read of the znode's data: `cversion`, `pzxid`, `num_children` and `aversion` may be older
 than the children in the cache, because the watch does not report these fields. Znodes that we may not read are left
-out, with their descendants: `unreadable` lists them, their change is UNREADABLE, and a lookup raises `NoAuth`. No data
-is stored on the servers.
+out, with their descendants: `unreadable` lists them, their change is UNREADABLE, and a lookup raises `NoAuth`. The
+cache stores no data on the servers.
 """
 
 from __future__ import annotations
@@ -65,10 +65,12 @@ UNREADABLE_PAUSE: Final = 10.0  # seconds between reads of an unreadable znode: 
 
 
 class TreeCache:
-    """See the module docstring. A cache can be entered repeatedly, but not while it is already entered.
+    """An in-memory copy of a subtree; see the module docstring.
+
+    A cache can be entered repeatedly, but not while it is already entered.
 
     `depth`: number of levels below `path` to include; None: all. `on_change` is called for each change before the
-    readers of `changes` receive it. It runs in the cache's own task, so it must neither raise nor block.
+    readers of `changes` receive it. `on_change` runs in the cache's own task, so it must neither raise nor block.
     """
 
     def __init__(
@@ -93,6 +95,7 @@ class TreeCache:
         self._is_interrupted = False
         """Whether the connection was lost since the last load started; another load will follow then."""
         self._synced_session = NO_SESSION
+        """Session in which `_catch_up` has last called `sync`."""
         self._opened: Event | None = None
         """Set when the first load is done; None after that."""
         self._failure: Exception | None = None
@@ -100,7 +103,7 @@ class TreeCache:
     # Reads.
 
     def get(self, path: str) -> Znode | None:
-        """Return the cached znode, or None if the cache has none. Raises `NoAuth` if it is unreadable."""
+        """Return the cached znode, or None if it is not cached. Raises `NoAuth` if the znode is unreadable."""
         self._subtree.require_readable(path)
         return self._subtree.get(path)
 
@@ -144,11 +147,11 @@ class TreeCache:
         """`async with cache.changes() as changes: async for change in changes: …`
 
         Yields one ADDED for each cached znode, in order, then LIVE or STALE, then the changes. A reader that is more
-        than `size` changes behind gets `WatchOverflow`; it can call `changes` again.
+        than `size` changes behind gets `WatchOverflow`; it can then call `changes` again.
         """
-        shown = [TreeChange(ChangeKind.ADDED, path, None, self._subtree.get(path)) for path in self._subtree]
-        shown += [TreeChange(ChangeKind.UNREADABLE, path, None, None) for path in self.unreadable]
-        async with self._feed.open([*shown, self._liveness()], size) as changes:
+        existing = [TreeChange(ChangeKind.ADDED, path, None, self._subtree.get(path)) for path in self._subtree]
+        existing += [TreeChange(ChangeKind.UNREADABLE, path, None, None) for path in self.unreadable]
+        async with self._feed.open([*existing, self._liveness()], size) as changes:
             yield changes
 
     async def refresh(self, *paths: str) -> None:
@@ -162,9 +165,9 @@ class TreeCache:
             if not self._covers(path):
                 raise LocalProtocolError(f"{path}: not in the cache of {self.path}")
             # A znode is only stored if its parent is. So missing ancestors have to be read first.
-            for ancestor in self._hidden_above(path):
-                await self._readings.want(ancestor).outcome().wait()
-        for outcome in [self._readings.want(path).outcome() for path in paths]:
+            for ancestor in self._missing_ancestors(path):
+                await self._readings.request(ancestor).outcome().wait()
+        for outcome in [self._readings.request(path).outcome() for path in paths]:
             await outcome.wait()
 
     # Scope.
@@ -190,10 +193,10 @@ class TreeCache:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         scope, self._scope = self._scope, None
-        assert scope is not None, "left without having been entered"
+        assert scope is not None, "only an entered cache can be left"
         await scope.__aexit__(None, None, None)
 
-    def _open(self, failure: Exception | None = None) -> None:
+    def _finish_entry(self, failure: Exception | None = None) -> None:
         """Let `__aenter__` return, or raise `failure`."""
         if self._opened is not None:
             self._failure = failure
@@ -210,27 +213,27 @@ class TreeCache:
                     tasks.start_soon(self._notice_interruptions, states)
                     tasks.start_soon(self._retry_unreadable)
                     while await self._follow():
-                        self._become(is_live=False)
+                        self._set_live(is_live=False)
                     tasks.cancel_scope.cancel()
         finally:
-            self._become(is_live=False)
+            self._set_live(is_live=False)
             self._feed.close()
             if self._readings is not None:
                 self._readings.fail(LocalProtocolError(f"{self.path}: the cache's scope was left"))
                 self._readings = None
-            self._open(ClientClosed())
+            self._finish_entry(ClientClosed())
 
     async def _notice_interruptions(self, states: Mailbox[SessionState]) -> None:
         async for state in states:
             if state is not SessionState.CONNECTED:
                 self._is_interrupted = True
-                self._become(is_live=False)
+                self._set_live(is_live=False)
 
     async def _retry_unreadable(self) -> None:
         while True:
             await anyio.sleep(UNREADABLE_PAUSE)
             for path in self.unreadable:
-                self._want(path)
+                self._request_read(path)
 
     async def _follow(self) -> bool:
         """Process the events of one watch until it ends. Return False if no new watch should be opened."""
@@ -241,40 +244,40 @@ class TreeCache:
                     if event.is_gap:
                         self._load()
                     elif self._covers(event.path):
-                        self._want(event.path)
+                        self._request_read(event.path)
         except (SessionExpired, WatchOverflow):
             return True  # the next watch starts with a full load
         except CoordError as error:
-            return await self._survive(error)
+            return await self._should_retry(error)
         return False
 
-    async def _survive(self, error: CoordError) -> bool:
+    async def _should_retry(self, error: CoordError) -> bool:
         """Handle a failed request. Return True to try again; False during entry or if the client is closed."""
         if self._opened is not None or isinstance(error, ClientClosed):
-            self._open(error)
+            self._finish_entry(error)
             return False
         await anyio.sleep(RETRY_PAUSE)
         return True
 
     def _load(self) -> None:
-        """Read everything. The watch is already active, so it reports all later changes."""
+        """Read everything. The watch is already active, and reports all later changes."""
         self._is_interrupted = False
-        self._want(self.path, is_deep=True)
+        self._request_read(self.path, is_deep=True)
 
     def _on_loaded(self) -> None:
         if not self._is_interrupted:
-            self._become(is_live=True)
-            self._open()
+            self._set_live(is_live=True)
+            self._finish_entry()
 
-    def _want(self, path: str, *, is_deep: bool = False) -> None:
-        assert self._readings is not None, "wanted outside of the scope"
-        self._readings.want(path, is_deep=is_deep)
+    def _request_read(self, path: str, *, is_deep: bool = False) -> None:
+        assert self._readings is not None, "reads are requested only while the cache is open"
+        self._readings.request(path, is_deep=is_deep)
 
     async def _read(self, path: str, reading: Reading) -> None:
         """Read `path`, store the result, and request the further reads that it makes necessary."""
         while True:
             try:
-                znode, names = await self._look(path, reading)
+                znode, names = await self._fetch(path, reading)
                 break
             except SessionExpired:
                 continue
@@ -282,15 +285,15 @@ class TreeCache:
                 # During entry, the caller gets the error of an unreadable root.
                 if isinstance(error, NoAuth) and (path != self.path or self._opened is None):
                     for change in self._subtree.deny(path):
-                        self._tell(change)
+                        self._publish(change)
                     return
-                assert self._readings is not None, "read outside of the scope"
+                assert self._readings is not None, "reads run only while the cache is open"
                 self._readings.fail(error)
-                if not await self._survive(error):
+                if not await self._should_retry(error):
                     await anyio.sleep_forever()  # `__aenter__` raises the error and cancels this task
         if znode is None:
             for change in self._subtree.remove(path):
-                self._tell(change)
+                self._publish(change)
             return
         if not self._subtree.has_place_for(path):
             return  # when its parent is read and stored, this path is read again
@@ -298,11 +301,11 @@ class TreeCache:
             names = sorted({*names, *self._subtree.children(path)})
         change_or_none = self._subtree.put(path, znode)
         if change_or_none is not None:
-            self._tell(change_or_none)
+            self._publish(change_or_none)
         for name in names:
-            self._want(join(path, name), is_deep=True)
+            self._request_read(join(path, name), is_deep=True)
 
-    async def _look(self, path: str, reading: Reading) -> tuple[Znode | None, list[str]]:
+    async def _fetch(self, path: str, reading: Reading) -> tuple[Znode | None, list[str]]:
         """Read the znode (None if it is missing) and, if needed, the names of its children."""
         await self._catch_up()
         try:
@@ -318,7 +321,7 @@ class TreeCache:
     async def _catch_up(self) -> None:
         """Call `sync` once per session, so that the server has all the changes that the cache may already show.
 
-        A server that continues a session has all changes that the session has seen. For a new session, it may lag
+        A server that continues a session has all changes that the session has seen. The server of a new session may lag
         behind.
         """
         session_id = self._client.session_id
@@ -327,6 +330,7 @@ class TreeCache:
             self._synced_session = session_id
 
     def _covers(self, path: str) -> bool:
+        """Return whether `path` is in the cache's subtree, and within `depth`."""
         if path == self.path:
             return True
         prefix = self.path.rstrip("/") + "/"
@@ -334,23 +338,23 @@ class TreeCache:
             return False
         return self.depth is None or path.count("/", len(prefix)) < self.depth
 
-    def _hidden_above(self, path: str) -> list[str]:
+    def _missing_ancestors(self, path: str) -> list[str]:
         """Ancestors of `path` within the cache's subtree that are not cached, from the top down."""
-        hidden: list[str] = []
+        missing: list[str] = []
         while path != self.path and self._subtree.get(path := parent_of(path)) is None:
-            hidden.insert(0, path)
-        return hidden
+            missing.insert(0, path)
+        return missing
 
-    def _become(self, *, is_live: bool) -> None:
+    def _set_live(self, *, is_live: bool) -> None:
         if is_live is not self._is_live:
             self._is_live = is_live
             self._since = anyio.current_time()
-            self._tell(self._liveness())
+            self._publish(self._liveness())
 
     def _liveness(self) -> TreeChange:
         return TreeChange(ChangeKind.LIVE if self._is_live else ChangeKind.STALE, self.path, None, None)
 
-    def _tell(self, change: TreeChange) -> None:
+    def _publish(self, change: TreeChange) -> None:
         if self._on_change is not None:
             self._on_change(change)
-        self._feed.tell(change)
+        self._feed.publish(change)

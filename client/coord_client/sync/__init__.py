@@ -9,8 +9,9 @@
             print(next(events))
 
 Functions block instead of being awaited, `async with` becomes `with`, `async for` becomes `for`. `facade` has the exact
-rule; `portal` and `scope` implement it. Any number of threads may use one client. It is open until `close()`, the end
-of its `with`, or the interpreter's exit, so a program, a notebook or a Django application may keep one:
+rule; `portal` and `scope` implement it. Any number of threads may use one client. A client is open until `close()`, the
+end of its `with`, or the interpreter's exit. So a program, a notebook or a Django application may keep one client for
+its whole life:
 
     @functools.cache
     def coordination() -> Client:                # one per process, opened at the first call
@@ -23,7 +24,7 @@ of its `with`, or the interpreter's exit, so a program, a notebook or a Django a
 Recipes: `from coord_client.sync.recipes import …`, or the client's methods.
 
 Threads cannot be cancelled. When a lock is lost inside its `with`, the async client cancels the body, but a thread that
-computes, or waits for something else, continues. It learns of the loss in these ways:
+computes, or waits for something else, continues. The thread learns of the loss in these ways:
 
     every blocking call        raises `ScopeEnded` at once, if it comes from the `with` block, also if it was waiting
                                already. Do not catch it: the `with` replaces it by the reason, `LockLost`
@@ -31,13 +32,13 @@ computes, or waits for something else, continues. It learns of the loss in these
     `held.check()`             raises `LockLost`. Call it before each step that must not be done twice
 
 Other threads that work for the holder have only `held.check()`, and `held.wait_lost()`, which waits for the loss. None
-of these stops a request that was sent already, but a fencing token does: `held.fence()` in transactions, `held.token`
-for resources outside of coord. Elections and leases work in the same way.
+of these checks stops a request that was sent already, but a fencing token does: `held.fence()` in transactions,
+`held.token` for resources outside of coord. Elections and leases work in the same way.
 
 Fork: a client belongs to the process that created it. In a child process, every call raises `LocalProtocolError`, and
 nothing is sent on the connection; call `connect` again there. A server that forks its workers (gunicorn with
-`preload_app`) must open its client in the worker. `coordination()` above does so unless it is called before the fork.
-If that can happen, clear its cache in `os.register_at_fork(after_in_child=…)`.
+`preload_app`) must open its client in the worker. `coordination()` above opens it there, unless it is called before the
+fork. If that can happen, clear its cache in `os.register_at_fork(after_in_child=…)`.
 
 Ctrl-C interrupts a blocking call, and cancels it. Callbacks that the client calls in its event loop's thread cannot
 make calls: these raise `LocalProtocolError`. In a coroutine of another event loop, a call works, but blocks that loop.
@@ -57,7 +58,7 @@ __all__ = coord_client.__all__ + ["ScopeEnded"]  # noqa: RUF005  (linters unders
 def connect(hosts: str, **options: Any) -> ClientFacade:
     """Open a client. Options are those of `coord_client.connect`.
 
-    It is closed by `close()`, at the end of `with connect(…) as client`, or at the interpreter's exit.
+    The client is closed by `close()`, at the end of `with connect(…) as client`, or at the interpreter's exit.
     """
     return ClientFacade.opened(coord_client.connect(hosts, **options), the_portal())
 

@@ -199,11 +199,11 @@ def connect(
 ) -> Client:
     """Open a client. Options are those of `coord_client.connect`.
 
-    It is closed by `close()`, at the end of `with connect(…) as client`, or at the interpreter's exit.
+    The client is closed by `close()`, at the end of `with connect(…) as client`, or at the interpreter's exit.
     """
 
 class Change:
-    """Next change of the data that was read together with it. One task may wait for it."""
+    """A one-shot watch: the next change after a read such as `Client.get_and_watch`. One task may wait for it."""
 
     is_cancelled: bool
 
@@ -224,7 +224,7 @@ class Change:
         """Stop waiting for the change. The watch stays on the server, and its event is ignored."""
 
     def armed(self, forget: Callable[[Change], None]) -> None:
-        """Report that the server watches. `forget` removes this object from the registry."""
+        """Report that the server has set the watch. `cancel` calls `forget` to remove this object from `Watches`."""
 
     def fire(self, event: WatchEvent) -> None:
         """Report the event to the waiting task and to the callbacks."""
@@ -241,30 +241,32 @@ class Client(_BaseClient):
     def head(self) -> HistoryHead:
         """Return the head of the cluster's history: a hash of everything committed before this call.
 
-        Store it outside of the cluster, and verify later with `prove` that this history was not changed."""
+        Store the head outside of the cluster, and verify later with `prove` that this history was not changed."""
 
     def prove(self, head: HistoryHead | None = None, *, zxid: int = 0) -> HistoryHead:
         """Verify that the cluster's history still begins with everything before `head`, and return the current head.
 
         `zxid`: a write (`Stat.mzxid`) that the history must contain. Raises `HistoryChanged` if the proof fails, and
-        `ProofUnavailable` if the log after `head` or that write is deleted. Servers keep the newest 64 MiB or more, so
-        store the returned head for the next call."""
+        `ProofUnavailable` if the log after `head` or that write is deleted. Servers keep at least the newest 64 MiB of
+        the log, so store the returned head for the next call."""
 
     def lease(self, ttl: float = ..., *, name: str | None = None, meta: bytes = b"") -> AbstractContextManager[Lease]:
         """Grant a lease: `with client.lease(ttl=10, name="nightly") as lease: …`; see `coord_client.leases`.
 
-        `ttl`: seconds, at least one. `name` (by default the client's) and `meta` are shown in the list of leases."""
+        `ttl`: time to live in seconds, at least 1. `name` (by default the client's name) and `meta` are shown in the
+        list of leases."""
 
     def resume_lease(self, key: LeaseKey) -> AbstractContextManager[Lease]:
         """Take over a lease: `with client.resume_lease(LeaseKey.parse(text)) as lease: …`.
 
-        It was detached, or its holder has died. Raises `NoLease` if it has ended."""
+        Use this for a lease that was detached, or whose holder has died. Raises `NoLease` if the lease has ended."""
 
     def leases(self, kind: Literal["", "lease", "session"] = "", *, with_znodes: bool = True) -> list[LeaseInfo]:
-        """List all leases and sessions, or one kind, with name, znodes and remaining time, read in pages.
+        """List the leases and sessions, or only those of one `kind`, with their names, znodes and remaining times.
 
-        `znodes` are paths on the server, without regard to the chroot, as some may be outside of it. ACLs may hide
-        paths and names: see `LeaseInfo`. Without `with_znodes`, the znodes are only counted."""
+        The list is read in pages. `LeaseInfo.znodes` has paths on the server, which include the chroot, because some
+        znodes may be outside of the chroot. ACLs may hide paths and names: see `LeaseInfo`. Without `with_znodes`, the
+        znodes are only counted."""
 
     def lease_info(self, lease_id: int, *, with_znodes: bool = True) -> LeaseInfo:
         """Return one lease or session, as `leases` does. Raises `NoLease`."""
@@ -272,22 +274,24 @@ class Client(_BaseClient):
     def revoke_lease(self, key: LeaseKey) -> None:
         """End a lease now and delete its znodes.
 
-        Raises `NoLease` if it has ended already, possibly by an earlier try of this call whose answer was lost."""
+        Raises `NoLease` if the lease has ended already. The cause may be an earlier attempt of this call whose answer
+        was lost."""
 
     def end_lease(self, lease_id: int) -> None:
         """End any lease or session and delete its znodes. Requires operator rights. Raises `NoLease`.
 
         Operators are clients with the credentials of `super`, and processes on the server's machine that run as the
-        server's user or as root. Others get `NotOperator`. The client of a session gets `SessionExpired` at once. The
-        holder of a lease learns of the end with its next keep-alive; until then it and a new owner may both rely on the
-        same znode."""
+        server's user or as root. Other clients get `NotOperator`.
+
+        The client of an ended session gets `SessionExpired` at once. The holder of an ended lease learns of the end
+        with its next keep-alive. Until then, the old holder and a new holder may both rely on the same path."""
 
     def snapshot(self) -> SnapshotResponse:
         """Tell the server to write a snapshot to its disk, and wait for it. Requires operator rights, see `end_lease`.
 
-        Without the credentials of `super`, a server on this machine writes it: the connected one, if possible. The
-        snapshot has everything applied before the request. Servers also write snapshots by themselves as their logs
-        grow."""
+        Without the credentials of `super`, a server on this machine writes the snapshot: the connected server, if
+        possible. The snapshot has everything applied before the request. Servers also write snapshots by themselves as
+        their logs grow."""
 
     def change_members(
         self,
@@ -299,18 +303,22 @@ class Client(_BaseClient):
     ) -> None:
         """Begin a change of the cluster's members; `status().change` reports its progress. Requires operator rights.
 
-        A joining member becomes a voter when it has caught up, unless it is to be a learner; at that moment members in
-        `leaving` lose their votes. A present member in `joining` gets the new address or role. `version`: index of the
-        configuration to change, or -1 for any. Raises `BadVersion`, `ChangeRefused`, `NotOperator`.
+        A joining member becomes a voter when it has caught up, unless it is to be a learner; at that moment, the
+        members in `leaving` lose their votes. If `joining` names an existing member, that member gets the new address
+        or role.
 
-        With CRDT subtrees, the change is given up if a leaving member is down. `force` removes it, and loses the
-        writes that only it has."""
+        `version`: index of the configuration to change, or -1 for any.
+
+        Raises `BadVersion`, `ChangeRefused`, `NotOperator`.
+
+        With CRDT subtrees, the change is given up if a leaving member is down. `force` removes that member anyway,
+        which loses the writes that no other member has."""
 
     def transfer_leadership(self, to: int = 0) -> None:
         """Tell the leader to transfer leadership to member `to`, or with 0 to any voter. Requires operator rights.
 
         The client must be connected to the leader. Returns when the transfer has begun; `status()` names the leader.
-        Raises `NotLeader`, `ChangeRefused` if a transfer is impossible, and `NotOperator`."""
+        Raises `NotLeader` or `NotOperator`, and `ChangeRefused` if a transfer is impossible."""
 
     def set_policy(
         self, path: str, policy: Policy | str, *, acl: Sequence[ACL] | None = None, timeout: float = ...
@@ -321,8 +329,8 @@ class Client(_BaseClient):
         as in `ensure_path`. A new CRDT subtree must be empty, or `NotEmpty` is raised. A policy that
         conflicts with a policy above or below `path` raises `BadArguments`.
 
-        The call waits for all members in a new cluster, and when it replaces a CRDT policy (see `clear_policy`). After
-        `timeout` seconds it raises `ExtensionError`, and the subtree keeps its old policy."""
+        The call waits for all members in a new cluster, and also when it replaces a CRDT policy (see `clear_policy`).
+        After `timeout` seconds it raises `ExtensionError`, and the subtree keeps its old policy."""
 
     def get_policy(self, path: str, *, inherited: bool = False) -> Policy | None:
         """Return the policy that was set for `path`, or None. `str(policy)` is its text.
@@ -398,14 +406,14 @@ class Lease:
     def deadline(self) -> float:
         """Time until which the lease is known to be alive, on the clock of `anyio.current_time()`.
 
-        Keep-alives extend it."""
+        Each confirmed keep-alive extends the deadline."""
 
     def remaining(self) -> float:
         """Return the seconds until the deadline; 0 if the lease has ended or its scope was left."""
 
     @property
     def lost(self) -> str | None:
-        """Reason why work under the lease must stop; None while it may continue."""
+        """Reason why work under the lease must stop; None while the work may continue."""
 
     def check(self) -> None:
         """Raise `LeaseLost` if work under the lease must stop."""
@@ -413,7 +421,8 @@ class Lease:
     def wait_lost(self) -> str:
         """Wait until work under the lease must stop, and return the reason.
 
-        For tasks outside of the body, as these are not cancelled with it. Also returns when the body ends normally."""
+        Use this in tasks outside of the body, which are not cancelled with the body. Also returns when the body ends
+        normally."""
 
     def detach(self) -> LeaseKey:
         """Keep the lease at the end of the scope, and return its key.
@@ -443,9 +452,9 @@ class Lease:
         include_stat: Literal[True],
     ) -> tuple[str, Stat]: ...
     def fence(self, path: str) -> Check:
-        """Return a check that refuses a transaction (`NoNode`) if our znode `path` was deleted. Put it first.
+        """Return a check to put first in a transaction, which then fails with `NoNode` if our znode `path` is gone.
 
-        Only for znodes created with `sequence`: at another path, another client may have created a new znode."""
+        The znode must have been created with `sequence`. At any other path, another client could create a new znode."""
 
 class Transaction:
     """List of operations that `commit` sends."""
@@ -479,7 +488,8 @@ class Transaction:
 class WatchStream:
     """Events of a persistent watch, for one reader: `for event in stream`.
 
-    It keeps `size` events for a slow reader. If there are more, the reader gets those and then `WatchOverflow`."""
+    The stream keeps `size` events for a slow reader. If more events arrive, the reader gets the kept events and then
+    `WatchOverflow`."""
 
     path: str
     mode: AddWatchMode
@@ -503,7 +513,8 @@ class _CrdtCounter:
     def add(self, amount: int = 1) -> int:
         """Add `amount`, which may be negative, and return the value on this server.
 
-        Raises `ExtensionError` if this client has begun 1,000 more additions since one that has no reply yet."""
+        Raises `ExtensionError` if this client has begun 1,000 further additions while an earlier addition still has no
+        reply."""
 
     def value(self) -> int:
         """Return the value on this server; 0 if no client has added to it."""
@@ -515,20 +526,21 @@ class _CrdtMaxRegister:
         """Raise the value to `number` unless it is higher already, and return the value on this server."""
 
     def value(self) -> int | None:
-        """Return the value on this server; None if no client has written one. Creating the znode without data, as
-        `Client.ensure_path` does, writes 0."""
+        """Return the value on this server, or None if no client has written a value.
+
+        Creating the znode without data, as `Client.ensure_path` does, writes 0."""
 
 class _CrdtRegister:
     """One line of text, or several texts if clients have written at the same time. `Client.register` returns it."""
 
     def read(self) -> Texts:
-        """Return the current texts; none if no client has written one."""
+        """Return the current texts, which are empty if no client has written a text."""
 
     def write(self, text: str, seen: bytes | None = None) -> Texts:
         """Replace the texts that were read with `seen`, or by default all texts that this server has.
 
-        A text that this server has not received yet is not replaced. An empty `text` clears the register: it reads as
-        no texts, unless another client has written one at the same time.
+        A text that this server has not received yet is not replaced. An empty `text` clears the register: a read then
+        returns no texts, unless another client has written a text at the same time.
 
         Returns the current texts. Raises `ConnectionLost` if the reply is lost: the write may have been applied."""
 
@@ -542,7 +554,7 @@ class _CrdtSet:
         """Return whether this server has the element."""
 
     def elements(self) -> frozenset[str]:
-        """Return the elements that this server has; none if no client has added one."""
+        """Return the elements that this server has. The set is empty if its znode does not exist."""
 
 class _BaseClient:
     """The state of a session, and its reads, writes, transactions and watches."""
@@ -557,11 +569,11 @@ class _BaseClient:
         """CONNECTED, SUSPENDED or LOST; see `coord_client.session`."""
 
     def states(self) -> AbstractContextManager[_Mailbox[SessionState]]:
-        """Iterate over the states from the current one on: `with client.states() as s: for state in s: …`."""
+        """Iterate over the current and later states: `with client.states() as s: for state in s: …`."""
 
     @property
     def session_id(self) -> int:
-        """Id of the session; 0 while there is none."""
+        """Id of the session; 0 between the expiry of a session and the start of the next session."""
 
     @property
     def session_deadline(self) -> float:
@@ -607,7 +619,9 @@ class _BaseClient:
         include_stat: Literal[True],
     ) -> tuple[str, Stat]: ...
     def ensure_path(self, path: str, *, acl: Sequence[ACL] | None = None) -> None:
-        """Create `path` and its missing parents. If a recipe has created it as a parent, it remains temporary."""
+        """Create `path` and its missing parents.
+
+        A znode that a recipe has created as a parent stays temporary: the servers delete it after its last child."""
 
     def delete(self, path: str, version: int = ...) -> None:
         """Delete a znode. Raises `NoNode`, `NotEmpty`, `BadVersion`."""
@@ -622,7 +636,7 @@ class _BaseClient:
         """Replace the ACL; `version` is compared with `Stat.aversion`. Raises `NoNode`, `BadVersion`, `InvalidAcl`."""
 
     def transaction(self, *first: Op) -> Transaction:
-        """Start a transaction: all of its operations are applied, or none. See `coord_client.transaction`."""
+        """Start a transaction: either all of its operations are applied, or none. See `coord_client.transaction`."""
 
     def multi(self, operations: list[Op]) -> list[OpResult]:
         """Apply all operations or none, and return one result for each.
@@ -630,10 +644,10 @@ class _BaseClient:
         Raises the error of the operation that was refused, with its `op_index`."""
 
     def get(self, path: str) -> Znode:
-        """Data and `Stat`. Raises `NoNode`."""
+        """Return the data and the `Stat` of a znode. Raises `NoNode`."""
 
     def get_and_watch(self, path: str) -> tuple[Znode, Change]:
-        """Like `get`, and watch for the next write or the deletion. Without a znode (`NoNode`), no watch is set."""
+        """Like `get`, and watch for the next write or the deletion. No watch is set if `NoNode` is raised."""
 
     def exists(self, path: str) -> Stat | None:
         """Return the `Stat` of a znode, or None if it does not exist."""
@@ -645,9 +659,9 @@ class _BaseClient:
         """Return the names of the children, in no defined order. Raises `NoNode`."""
 
     def list_children(self, path: str) -> list[str]:
-        """Like `get_children`, but in pages, for a list of any length. The names may come from several states.
+        """Like `get_children`, but read the names in pages, so that the list can have any length.
 
-        A ZooKeeper has no pages, and sends the whole list."""
+        The pages may show different states of the tree. A ZooKeeper has no pages, and sends the whole list at once."""
 
     def count_descendants(self, path: str) -> int:
         """Return the number of znodes below `path`, at any depth, without listing them. Raises `NoNode`."""
@@ -662,17 +676,18 @@ class _BaseClient:
         """Return ACL and `Stat` of a znode. Raises `NoNode`, `NoAuth`."""
 
     def reads(self, consistency: ReadConsistency = "session", *, max_age: float | None = None) -> _Reads:
-        """Return reads of a consistency: `client.reads("linearizable").get(path)`; see `coord_client.reads`.
+        """Choose a consistency for reads: `client.reads("linearizable").get(path)`; see `coord_client.reads`.
 
         `max_age`: highest accepted age of the server's state, in seconds. Requires a coord server."""
 
     def sync(self, path: str = "/", *, at_least: int | None = None) -> None:
         """Wait until the server has applied all writes committed before this call, so that later reads see them.
 
-        With `at_least`, the `token()` of another client, wait only if this one has not seen the same state yet."""
+        `at_least`: the `token()` of another client. The call then waits only if this client has not seen that state
+        yet."""
 
     def token(self) -> int:
-        """Return the zxid of the newest state that this client has seen. Other clients can `sync` with it."""
+        """Return the zxid of the newest state that this client has seen. Another client can pass it to `sync`."""
 
     def add_auth(self, scheme: str, auth: str | bytes) -> None:
         """Add an identity, such as ("digest", "user:password"), now and after each reconnect.
@@ -685,17 +700,19 @@ class _BaseClient:
     def watch(self, path: str, *, recursive: bool = False, size: int = ...) -> AbstractContextManager[WatchStream]:
         """`with client.watch(path) as events: for event in events: …`: watch `path` until the scope ends.
 
-        Reports events of `path` and of its list of children; if `recursive`, of the whole subtree, without lists of
-        children. `path` need not exist. After a reconnect, an event with `is_gap` says that events may be missing. The
-        iteration raises `WatchOverflow` if the reader is more than `size` events behind, and `SessionExpired`."""
+        The stream reports changes of the znode and of its list of children. With `recursive`, it reports changes of all
+        znodes in the subtree, but not of their lists of children. `path` need not exist.
+
+        After a reconnect, an event with `is_gap` says that events may be missing. The iteration raises `WatchOverflow`
+        if the reader is more than `size` events behind, and `SessionExpired` if the session expires."""
 
     def start_soon(self, function: Callable[..., Coroutine[Any, Any, None]], *args: object) -> None:
-        """Run a function in the background until the client is closed; do nothing if it is closed already.
+        """Run a function in the background until the client is closed. Do nothing if the client is closed already.
 
         The function must handle its own errors."""
 
 class _Mailbox(Generic[T]):
-    """Queue of at most `size` items for one reader. Iteration ends when it is closed, with an exception or without."""
+    """Queue of at most `size` items for one reader. After `close`, the iteration ends or raises the given error."""
 
     size: int
 
@@ -704,7 +721,7 @@ class _Mailbox(Generic[T]):
         """Add an item. Return False, without adding it, if the mailbox is full or closed."""
 
     def put_over_oldest(self, item: T) -> None:
-        """Add an item, and drop the oldest one if the mailbox is full."""
+        """Add an item, and drop the oldest item if the mailbox is full."""
 
     def close(self, failure: Exception | None = None) -> None:
         """Close the mailbox. The reader gets the remaining items, then `failure` is raised, if given.
@@ -718,10 +735,10 @@ class _Reads:
     """Reads of one consistency. `Client.reads` returns it."""
 
     def get(self, path: str) -> Answer[Znode]:
-        """Data and `Stat`. Raises `NoNode`, `StaleState`, `NotLeader`."""
+        """Return the data and the `Stat` of a znode. Raises `NoNode`, `StaleState`, `NotLeader`."""
 
     def exists(self, path: str) -> Answer[Stat | None]:
-        """`Stat` of a znode, or None if it does not exist. Raises `StaleState`, `NotLeader`."""
+        """Return the `Stat` of a znode, or None if it does not exist. Raises `StaleState`, `NotLeader`."""
 
     def get_children(self, path: str) -> Answer[list[str]]:
-        """Names of the children, in no defined order. Raises `NoNode`, `StaleState`, `NotLeader`."""
+        """Return the names of the children, in no defined order. Raises `NoNode`, `StaleState`, `NotLeader`."""

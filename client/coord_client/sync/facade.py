@@ -9,8 +9,8 @@
     value: str, Stat, NamedTuple, Enum, error, …    the same
 
 Objects of the API are: instances of classes defined in `coord_client`, except values; context managers and iterators
-that functions of the API return; and tuples or lists of such objects. Each facade class is generated once, from the
-class behind it, with its names, docstrings and signatures.
+that functions of the API return; and tuples or lists of such objects. Each facade class is generated once, from its
+async class, with the same names, docstrings and signatures.
 """
 
 from __future__ import annotations
@@ -28,16 +28,16 @@ from coord_client.sync.scope import Scope
 
 
 class Facade:
-    """Object of the API, for threads. The scopes entered with it are its only state."""
+    """Wraps an object of the async API for threads. Its only own state is the list of scopes entered with it."""
 
     __slots__ = ("__weakref__", "_portal", "_scopes", "_target")
 
     _api: type
-    """The async class behind this one."""
+    """The async class that this facade class wraps."""
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         portal = _portal_of(arguments, options)
-        self._bind(portal, portal.call(self._api, *map(_behind, arguments), **_options_behind(options)))
+        self._bind(portal, portal.call(self._api, *map(_to_async, arguments), **_options_to_async(options)))
 
     def _bind(self, portal: Portal, target: Any) -> None:
         self._portal = portal
@@ -45,10 +45,10 @@ class Facade:
         self._scopes: list[Scope] = []
 
     def __getattr__(self, name: str) -> Any:
-        """Return an attribute of the object; its methods and properties are members of the facade's class."""
+        """Return an attribute of the wrapped object. Methods and properties are members of the facade's class."""
         if name.startswith("_"):
             raise AttributeError(f"{type(self).__name__!r} object has no attribute {name!r}")
-        return in_front_of(getattr(self._target, name), self._portal)
+        return to_facade(getattr(self._target, name), self._portal)
 
     def __repr__(self) -> str:
         return repr(self._target)
@@ -61,7 +61,7 @@ class Facade:
 
 
 class ClientFacade(Facade):
-    """A client. It is open as soon as it exists, so that it can be used without `with`."""
+    """The facade of a client. The client is open as soon as it exists, so that it can be used without `with`."""
 
     __slots__ = ()
 
@@ -69,7 +69,7 @@ class ClientFacade(Facade):
     def opened(cls, manager: AbstractAsyncContextManager[Any], portal: Portal) -> Self:
         """Enter `manager` in the loop of `portal`, and return its client."""
         scope = Scope(portal, manager, is_client=True)
-        facade: Self = in_front_of(scope.enter(), portal)
+        facade: Self = to_facade(scope.enter(), portal)
         facade._scopes.append(scope)
         return facade
 
@@ -89,28 +89,25 @@ class ClientFacade(Facade):
         self.close()
 
 
-def in_front_of(value: Any, portal: Portal) -> Any:
+def to_facade(value: Any, portal: Portal) -> Any:
     """Return a facade for the value, or the value itself if it needs none."""
     kind = type(value)
     if kind is tuple or kind is list:
-        return kind(in_front_of(each, portal) for each in value)
-    try:
-        made = _made[kind]
-    except KeyError:
-        made = facade_of(kind)
-    if made is None:
+        return kind(to_facade(each, portal) for each in value)
+    facade_class = facade_of(kind)
+    if facade_class is None:
         return value
-    facade = made.__new__(made)
+    facade = facade_class.__new__(facade_class)
     facade._bind(portal, value)
     return facade
 
 
 def facade_of(kind: type) -> type[Facade] | None:
-    """Return the facade class for objects of this class; None if they are values."""
-    with _making:
-        if kind not in _made:
-            _made[kind] = _make(kind) if is_of_api(kind) else None
-        return _made[kind]
+    """Return the facade class for objects of this class; None if such objects are plain values."""
+    with _facade_lock:
+        if kind not in _facade_classes:
+            _facade_classes[kind] = _make(kind) if is_of_api(kind) else None
+        return _facade_classes[kind]
 
 
 def is_of_api(kind: type) -> bool:
@@ -123,8 +120,8 @@ def is_of_api(kind: type) -> bool:
     return kind.__module__ == "contextlib" or hasattr(kind, "__anext__")
 
 
-_made: dict[type, type[Facade] | None] = {}
-_making = threading.RLock()  # else two threads could generate two facades for one class
+_facade_classes: dict[type, type[Facade] | None] = {}
+_facade_lock = threading.RLock()  # else two threads could generate two facades for one class
 
 
 def _make(kind: type) -> type[Facade]:
@@ -155,15 +152,15 @@ def _forwarding(name: str, function: Callable[..., Any]) -> Callable[..., Any]:
     @_looks_like(function)
     def forward(self: Facade, *arguments: Any, **options: Any) -> Any:
         bound = getattr(self._target, name)
-        result = self._portal.call(bound, *map(_behind, arguments), **_options_behind(options))
-        return self if result is self._target else in_front_of(result, self._portal)
+        result = self._portal.call(bound, *map(_to_async, arguments), **_options_to_async(options))
+        return self if result is self._target else to_facade(result, self._portal)
 
     return forward
 
 
 def _forwarding_read(name: str) -> Callable[[Facade], Any]:
     def read(self: Facade) -> Any:
-        return in_front_of(self._portal.call(getattr, self._target, name), self._portal)
+        return to_facade(self._portal.call(getattr, self._target, name), self._portal)
 
     return read
 
@@ -172,7 +169,7 @@ def _forwarding_static(function: Callable[..., Any]) -> Callable[..., Any]:
     @_looks_like(function)
     def forward(*arguments: Any, **options: Any) -> Any:
         portal = _portal_of(arguments, options)
-        return in_front_of(portal.call(function, *map(_behind, arguments), **_options_behind(options)), portal)
+        return to_facade(portal.call(function, *map(_to_async, arguments), **_options_to_async(options)), portal)
 
     return forward
 
@@ -199,7 +196,7 @@ def _enter(self: Facade) -> Any:
     scope = Scope(self._portal, self._target)
     value = scope.enter()
     self._scopes.append(scope)
-    return self if value is self._target else in_front_of(value, self._portal)
+    return self if value is self._target else to_facade(value, self._portal)
 
 
 def _exit(self: Facade, kind: object, error: BaseException | None, trace: object) -> bool:
@@ -212,7 +209,7 @@ def _exit_plain(self: Facade, *error: Any) -> Any:
 
 def _next(self: Facade) -> Any:
     try:
-        return in_front_of(self._portal.call(self._target.__anext__), self._portal)
+        return to_facade(self._portal.call(self._target.__anext__), self._portal)
     except StopAsyncIteration:
         raise StopIteration from None
 
@@ -230,13 +227,13 @@ _FORWARDED: Final = frozenset({"__bool__", "__contains__", "__enter__", "__getit
 # Arguments.
 
 
-def _behind(given: Any) -> Any:
+def _to_async(given: Any) -> Any:
     """Convert an argument for the async API."""
     return given._target if isinstance(given, Facade) else given
 
 
-def _options_behind(options: dict[str, Any]) -> dict[str, Any]:
-    return {name: _behind(given) for name, given in options.items()} if options else options
+def _options_to_async(options: dict[str, Any]) -> dict[str, Any]:
+    return {name: _to_async(given) for name, given in options.items()}
 
 
 def _portal_of(arguments: tuple[Any, ...], options: dict[str, Any]) -> Portal:
@@ -248,5 +245,5 @@ def _portal_of(arguments: tuple[Any, ...], options: dict[str, Any]) -> Portal:
 
 def mirrored(exported: Any) -> Any:
     """Return the facade of an exported name of the API, or the name's value if it needs none."""
-    made = facade_of(exported) if isinstance(exported, type) else None
-    return exported if made is None else made
+    facade_class = facade_of(exported) if isinstance(exported, type) else None
+    return exported if facade_class is None else facade_class

@@ -15,7 +15,7 @@ from typing import Any, Protocol
 
 
 class Latch(Protocol):
-    """Signal from the loop to one thread. It is closed at first, and is released once."""
+    """Signal from the loop to one thread. A latch is closed at first, and is released once."""
 
     def acquire(self) -> object:
         """Block the calling thread until the latch is released."""
@@ -41,12 +41,12 @@ class Loop(Protocol):
 
 
 class AsyncioLoop:
-    """`Loop` in a daemon thread. Functions that are posted while it is busy share one wake-up."""
+    """`Loop` in a daemon thread. Functions that are posted while the loop is busy share one wake-up."""
 
     def __init__(self) -> None:
         self._posted: deque[Callable[[], object]] = deque()
         self._tasks: set[asyncio.Task[None]] = set()
-        """References to the running tasks, as asyncio itself keeps none."""
+        """References to the running tasks, as asyncio keeps only weak references."""
         self._last: Callable[[], Coroutine[Any, Any, None]] | None = None
         """Function that runs before the loop ends; None until `stop` is called."""
         self._is_awake = False
@@ -59,7 +59,7 @@ class AsyncioLoop:
     def post(self, function: Callable[[], object]) -> None:
         """See `Loop.post`."""
         self._posted.append(function)
-        # The loop clears the flag before it reads the queue: if the flag is set, it will see this function.
+        # The loop clears the flag before it reads the queue: if the flag is set, the loop will see this function.
         if not self._is_awake:
             try:
                 self._is_awake = True
@@ -70,7 +70,9 @@ class AsyncioLoop:
 
     def spawn(self, function: Callable[..., Coroutine[Any, Any, None]], *args: Any) -> None:
         """See `Loop.spawn`."""
-        self._tasks.add(self._loop.create_task(self._run_task(function, args)))
+        task = self._loop.create_task(function(*args))
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
 
     def new_latch(self) -> Latch:
         """See `Loop.new_latch`."""
@@ -88,7 +90,8 @@ class AsyncioLoop:
         self._thread.join(timeout)
 
     def _run(self, created: Future[asyncio.AbstractEventLoop]) -> None:
-        # The caller does not create the loop: on Windows, a loop of the main thread takes over the wake-up by signals.
+        # The loop is created in this thread: on Windows, a loop that the main thread creates takes over the wake-up by
+        # signals.
         runner = asyncio.Runner()
         try:
             created.set_result(runner.get_loop())
@@ -107,10 +110,3 @@ class AsyncioLoop:
             while self._posted:
                 self._posted.popleft()()
         await self._last()
-
-    async def _run_task(self, function: Callable[..., Coroutine[Any, Any, None]], args: tuple[Any, ...]) -> None:
-        # Not `add_done_callback`: it costs one more turn of the loop per call.
-        try:
-            await function(*args)
-        finally:
-            self._tasks.discard(asyncio.current_task(self._loop))

@@ -5,10 +5,10 @@
 
 The portal of a process starts at the first use and stops at the interpreter's exit, after all clients were closed.
 anyio's portal does the same at nearly twice the cost per call: it creates a cancel scope, a `concurrent.futures.Future`
-and a wake-up for each.
+and a wake-up for each call.
 
-An exception in a waiting thread (Ctrl-C, or one raised by a signal handler) cancels the call in the loop, waits until
-it has cleaned up, and is then raised. A second exception does not wait.
+An exception in a waiting thread (Ctrl-C, or one raised by a signal handler) cancels the call in the loop, and is raised
+when the call has cleaned up. A second exception is raised at once.
 
 Fork: a child process has a copy of its parent's memory, but not the thread with the loop; the sockets are shared. So
 the child does not use the parent's portal at all, nor its file descriptors: all calls raise `LocalProtocolError`, and
@@ -47,8 +47,9 @@ _INSIDE: Final = (
 class ScopeEnded(BaseException):
     """A `with` around this call has ended, for example because a lock was lost.
 
-    Do not catch it: the `with` replaces it by the reason, such as `LockLost`, or swallows it if there is none. It is
-    not an `Exception`, like other cancellations, so that a loop that catches errors and continues does not run forever.
+    Do not catch it: the `with` replaces it by the reason, such as `LockLost`, or swallows it if the scope was ended on
+    purpose. Like other cancellations, it is not an `Exception`, so that a loop that catches errors and continues does
+    not run forever.
     """
 
 
@@ -98,7 +99,7 @@ class Call:
         """Scope that this call leaves, if any. Such a call is started even if it is cancelled."""
         self._start = start
         self.cancel_scope: anyio.CancelScope | None = None
-        """Cancel scope of the task's work. Unlike `Task.cancel`, it respects shields, which protect clean-up."""
+        """Cancel scope of the task's work. Unlike `Task.cancel`, the scope respects shields, which protect clean-up."""
         self.is_begun = False
         self.is_cancelled = False
         self.is_done = False
@@ -137,13 +138,13 @@ class Call:
             self.fail(self._cancellation())
 
     def interrupt(self) -> None:
-        """Cancel the call after Ctrl-C, possibly before it was handed over."""
+        """Cancel the call after Ctrl-C, possibly before the call has reached the loop."""
         if self.leaves is not None:
             self.begin()
         self.cancel()
 
     def wait(self) -> None:
-        """Wait until the call is done. Only for the thread that made it."""
+        """Wait until the call is done. Only the thread that made the call may wait."""
         self._done.acquire()
 
     async def run(self, awaitable: Awaitable[Any]) -> None:
@@ -162,7 +163,7 @@ class Call:
 
 
 class Portal:
-    """Entry to an event loop for threads, see the module's docstring."""
+    """Runs the calls of threads in an event loop, see the module's docstring."""
 
     def __init__(self, loop: Loop) -> None:
         self.loop = loop
@@ -179,7 +180,7 @@ class Portal:
     # For threads.
 
     def call(self, function: Callable[..., Any], *args: Any, **options: Any) -> Any:
-        """Call a function in the loop, and wait for its result; if that is awaitable, await it."""
+        """Call a function in the loop, and wait for its result. An awaitable result is awaited in the loop."""
 
         def start(call: Call) -> None:
             result = function(*args, **options)
@@ -192,9 +193,9 @@ class Portal:
             else:
                 self.loop.spawn(call.run, result)
 
-        return self.ask(Call(self, start))
+        return self.submit(Call(self, start))
 
-    def ask(self, call: Call) -> Any:
+    def submit(self, call: Call) -> Any:
         """Submit a call of the current thread, and wait for its result."""
         self.check()
         try:
@@ -212,8 +213,8 @@ class Portal:
     def check(self) -> None:
         """Raise `LocalProtocolError` if this thread cannot use the portal.
 
-        At the interpreter's exit, daemon threads may still run: they get `SystemExit`, which ends them without a
-        message.
+        At the interpreter's exit, daemon threads may still run: these threads get `SystemExit`, which ends them without
+        a message.
         """
         if self._is_stopped and threading.current_thread() is not threading.main_thread():
             raise SystemExit(_STOPPED)
@@ -230,7 +231,7 @@ class Portal:
 
     @property
     def is_usable(self) -> bool:
-        """False in a child after a fork, and at the interpreter's exit."""
+        """Whether calls are accepted: False in a child process after a fork, and at the interpreter's exit."""
         return self._refusal is None
 
     def _submit_and_wait(self, call: Call) -> None:
@@ -254,7 +255,7 @@ class Portal:
         return None
 
     def cancel_calls_in(self, scope: OpenScope) -> None:
-        """Cancel the calls that the body of `scope` waits for, except those that close a client."""
+        """Cancel the calls that the body of `scope` waits for, except the calls that close a client."""
         for call, frame in self._calls.copy().items():
             # A call that has not begun checks `ended_scopes` itself, and only if it has to wait.
             if call.is_begun and scope.encloses(frame) and not (call.leaves is not None and call.leaves.is_client):
@@ -315,7 +316,7 @@ def _after_fork_in_child() -> None:
         _abandoned.append(_portal)
     _portal = None
     _process = os.getpid()
-    _starting = threading.RLock()  # the old one may be held by a thread that does not exist in the child
+    _starting = threading.RLock()  # the old lock may be held by a thread that does not exist in the child
 
 
 call_in_forked_children(_after_fork_in_child)

@@ -43,7 +43,9 @@ __all__ = [
 ]
 
 class Barrier:
-    """See the module docstring. Methods that do not wait raise `ConnectionLost` if no server is reached in time."""
+    """A znode for whose removal clients wait; see the module docstring.
+
+    Methods that do not wait for the barrier raise `ConnectionLost` if no server is reached in time."""
 
     path: str
 
@@ -52,16 +54,18 @@ class Barrier:
         """Create the barrier if it does not exist. Missing parents become containers."""
 
     def remove(self) -> bool:
-        """Remove the barrier. Return False if it did not exist.
+        """Remove the barrier. Return False if the barrier did not exist.
 
         If a reply was lost and the barrier does not exist at the next attempt, the result is True: we assume that our
         first attempt deleted it."""
 
     def wait(self, timeout: float | None = None) -> bool:
-        """Wait until the barrier is removed. Return False after `timeout` seconds; 0: do not wait."""
+        """Wait until the barrier is removed. Return False after `timeout` seconds, or at once if `timeout` is 0."""
 
 class ConfigCache(Generic[T]):
-    """See the module docstring. Without `parse`, the value is the data as bytes. `parse` may raise any exception.
+    """The parsed data of one znode, kept up to date; see the module docstring.
+
+    Without `parse`, the value is the data as bytes. `parse` may raise any exception.
 
     Without a `default`, the znode must have a valid value when the scope is entered."""
 
@@ -73,7 +77,7 @@ class ConfigCache(Generic[T]):
     def __init__(self, client: _BaseClient, path: str, *, parse: Callable[[bytes], T], default: T = ...) -> None: ...
     @property
     def value(self) -> T:
-        """Latest valid value. Raises `NoNode` if there is none and no default."""
+        """Latest valid value. Raises `NoNode` if there was no valid value yet, and there is no default."""
 
     @property
     def stat(self) -> Stat | None:
@@ -85,7 +89,7 @@ class ConfigCache(Generic[T]):
 
     @property
     def refused(self) -> RejectedData | None:
-        """Current znode data and the error, if `parse` rejected it; otherwise None."""
+        """Current znode data and the error, if `parse` has rejected the data; otherwise None."""
 
     @property
     def is_live(self) -> bool:
@@ -114,7 +118,9 @@ class ConfigCache(Generic[T]):
     ) -> None: ...
 
 class Counter(Generic[Number]):
-    """See the module docstring. `default` is the initial value; its type is the type of the number."""
+    """A number in a znode, with exactly-once additions; see the module docstring.
+
+    `default` is the initial value; its type is the type of the number."""
 
     path: str
     default: Number
@@ -130,13 +136,15 @@ class Counter(Generic[Number]):
     def value(self) -> Number:
         """Return the number, or the default if the znode does not exist.
 
-        Raises `MarshallingError` if its data is not a number."""
+        Raises `MarshallingError` if the znode's data is not a number."""
 
     def add(self, amount: Number) -> Added[Number]:
         """Add `amount`, which may be negative. Creates the znode and its parents if they are missing."""
 
 class DoubleBarrier:
-    """See the module docstring. One object per participant. `timeout`: seconds to wait for the start."""
+    """One participant of a computation that starts and ends together; see the module docstring.
+
+    `timeout`: seconds to wait for the start; None: no limit."""
 
     path: str
     count: int
@@ -149,14 +157,16 @@ class DoubleBarrier:
     def __enter__(self) -> None:
         """Return when `count` participants have entered.
 
-        Raises `LockTimeout`. After an error, we are not a participant."""
+        Raises `LockTimeout`. After any error, this client is not a participant."""
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> bool | None: ...
 
 class Election:
-    """See the module docstring. `timeout` and `margin` as for `Lock`."""
+    """A candidate in a leader election, or an observer of it; see the module docstring.
+
+    `timeout` and `margin` have the same meaning as for `Lock`."""
 
     path: str
     name: str
@@ -180,7 +190,7 @@ class Election:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> bool | None: ...
     def leader(self) -> Contender | None:
-        """Return the current leader, or None."""
+        """Return the current leader, or None if there is no candidate."""
 
     def candidates(self) -> list[Contender]:
         """All candidates, the leader first."""
@@ -188,11 +198,11 @@ class Election:
     def watch_leader(self) -> AbstractContextManager[Iterator[Contender | None]]:
         """`with election.watch_leader() as leaders: for leader in leaders: …`
 
-        Yields the current leader and then each new one; None while there is no leader. A leader that leads only for a
-        short time may be skipped. Continues through connection loss and session expiry."""
+        Yields the current leader and then each new leader; None while there is no leader. A leader that leads only for
+        a short time may be skipped. Continues through connection loss and session expiry."""
 
 class Held:
-    """A right that this client holds."""
+    """A lock, permit or leadership that this client holds."""
 
     path: str
     name: str
@@ -200,33 +210,34 @@ class Held:
     token: int
 
     def fence(self) -> Check:
-        """Return a check to put first in a transaction, which then fails if we no longer hold the right.
+        """Return a check to put first in a transaction, which then fails if we no longer hold the lock.
 
-        It fails with `NoNode`, or with `BadVersion` if another client has written to our znode."""
+        The transaction fails with `NoNode`, or with `BadVersion` if another client has written to our znode."""
 
     def release(self) -> None:
-        """Release the right: the body is cancelled, and then our znode is deleted. `LockLost` is not raised."""
+        """Release the lock: the body is cancelled, and then our znode is deleted. `LockLost` is not raised."""
 
     @property
     def deadline(self) -> float:
-        """Time until which the right is guaranteed, on the clock of `anyio.current_time()`.
+        """Time until which the lock is known to be held, on the clock of `anyio.current_time()`.
 
-        Each answered ping extends it. There is no guarantee if another client deletes our znode."""
+        Each answered ping extends the deadline. The lock ends earlier if another client deletes our znode."""
 
     def remaining(self) -> float:
-        """Seconds until the deadline; 0 if the right has ended or was released."""
+        """Seconds until the deadline; 0 if the lock was lost or was released."""
 
     @property
     def lost(self) -> str | None:
-        """Reason why work under the right must stop, also after `release`; None while we hold the right."""
+        """Reason why work under the lock must stop, also after `release`; None while we hold the lock."""
 
     def check(self) -> None:
-        """Raise `LockLost` if work under the right must stop."""
+        """Raise `LockLost` if work under the lock must stop."""
 
     def wait_lost(self) -> str:
-        """Wait until work under the right must stop, and return the reason.
+        """Wait until work under the lock must stop, and return the reason.
 
-        For tasks outside the body, which are not cancelled with it. Also returns when the body is left."""
+        Use this in tasks outside of the body, which are not cancelled with the body. Also returns when the body is
+        left."""
 
 class Item:
     """An item that this client holds."""
@@ -237,7 +248,7 @@ class Item:
     is_over: bool
 
     def check(self) -> None:
-        """Raise `LockLost` if work on the item must stop. For code that cancellation does not reach."""
+        """Raise `LockLost` if work on the item must stop. Use it in code that cancellation does not reach."""
 
     def consume(self, *operations: Op) -> None:
         """Delete the item now, in one transaction with `operations`. Leave the body after this.
@@ -249,7 +260,9 @@ class Item:
         """Return the item to the queue: the body is cancelled, and then the item is free. `LockLost` is not raised."""
 
 class KeyValueMap(Generic[V]):
-    """See the module docstring. Writes require an open scope (`with`). Do not modify values read from it."""
+    """A mapping that is stored in the children of a znode; see the module docstring.
+
+    Writes require an open scope (`with`). Do not modify values that were read from the map."""
 
     path: str
 
@@ -293,23 +306,23 @@ class KeyValueMap(Generic[V]):
         """`with map.changes() as changes: for change in changes: …`
 
         Yields one ADDED for each key, in order, then LIVE or STALE, then the changes. A reader that is more than `size`
-        changes behind gets `WatchOverflow`; it can call `changes` again."""
+        changes behind gets `WatchOverflow`; it can then call `changes` again."""
 
     def set(self, key: str, value: V) -> None:
-        """Write the entry. Creates it if it does not exist."""
+        """Write the entry, and create it if it does not exist."""
 
     def delete(self, key: str) -> bool:
         """Delete the entry. Return False if it did not exist."""
 
     def update(self, entries: Mapping[str, V]) -> None:
-        """Write all entries in one transaction, new or existing. Their total size must be below 1 MiB."""
+        """Create or overwrite all entries in one transaction. Their total size must be below 1 MiB."""
 
     def compare_and_set(
         self, key: str, expected: V | Literal[Absent.ABSENT], value: V | Literal[Absent.ABSENT]
     ) -> bool:
-        """Write `value` if the current value equals `expected` (compared with `==`). Return False if it does not.
+        """Write `value` if the current value equals `expected` (compared with `==`). Return False if it differs.
 
-        `ABSENT` means no entry, for both arguments. The comparison uses the value on the servers, not the one in the
+        `ABSENT` means no entry, for both arguments. The comparison uses the value on the servers, not the value in the
         map: False means that the value differed from `expected` at some time during this call."""
 
     def __enter__(self) -> KeyValueMap[V]:
@@ -320,9 +333,9 @@ class KeyValueMap(Generic[V]):
     ) -> None: ...
 
 class Leadership(Held):
-    """The leader's right, as `Held`, with two ways to end it.
+    """The leadership of an election: a `Held` that the leader can end with `resign` or `hand_over`.
 
-    The token is higher than that of every earlier leader. Refuse requests that carry an older token."""
+    The token is higher than the token of every earlier leader. Refuse requests that carry an older token."""
 
     def resign(self) -> None:
         """End the leadership: the body is cancelled, and then the next candidate leads. `LockLost` is not raised."""
@@ -334,9 +347,9 @@ class Leadership(Held):
         the successor has left the queue when the body ends, the next candidate leads."""
 
 class Lock:
-    """See the module docstring. The object can be entered repeatedly, but it is not re-entrant.
+    """A fair, exclusive lock; see the module docstring. The object can be entered repeatedly, but it is not re-entrant.
 
-    `margin`: seconds before the right ends at which the body is cancelled, for work that takes time to stop.
+    `margin`: seconds before the lock's deadline at which the body is cancelled, for work that takes time to stop.
     `extra_patterns`: further name parts before the number that mark a znode as a contender, as in kazoo's
     `extra_lock_patterns`. Example: "-lock-" of Go's `zk.Lock`, which in turn waits for kazoo's contenders."""
 
@@ -366,10 +379,10 @@ class Lock:
         """All clients in the queue, the holder first. Empty if the lock is free."""
 
     def holder(self) -> Contender | None:
-        """Return the current holder, or None."""
+        """Return the current holder, or None if the lock is free."""
 
 class LockingQueue:
-    """See the module docstring. One object can be used for several takes at the same time."""
+    """A queue with at-least-once delivery; see the module docstring. One object can serve several takes at once."""
 
     path: str
 
@@ -386,11 +399,13 @@ class LockingQueue:
     def take(self, *, timeout: float | None = None) -> AbstractContextManager[Item]:
         """`with queue.take() as item: …`: take the first free item.
 
-        Raises `LockTimeout` if no item was free for `timeout` seconds (0: do not wait, may raise `ConnectionLost`); we
-        hold nothing then. On exit, raises `LockLost` if we no longer hold the item."""
+        Raises `LockTimeout` if no item was free for `timeout` seconds; we hold nothing then. With a `timeout` of 0, the
+        call does not wait, and may raise `ConnectionLost`. On exit, raises `LockLost` if we no longer hold the item."""
 
 class Party:
-    """See the module docstring. `shallow`: store the member's name in the znode's name."""
+    """A group that clients join and watch; see the module docstring.
+
+    `shallow`: store the member's name in the znode's name."""
 
     path: str
     name: str
@@ -413,7 +428,7 @@ class Party:
         through connection loss and session expiry."""
 
 class Queue:
-    """See the module docstring."""
+    """A queue with priorities and at-most-once delivery; see the module docstring."""
 
     path: str
 
@@ -422,15 +437,16 @@ class Queue:
         """Add an item. Returns when it is committed. Creates missing parents."""
 
     def get(self, timeout: float | None = None) -> bytes | None:
-        """Take the first item; wait if the queue is empty. Return None after `timeout` seconds; 0: do not wait."""
+        """Take the first item; wait if the queue is empty. Return None after `timeout` seconds, which may be 0."""
 
     def size(self) -> int:
         """Number of items in the queue."""
 
 class ReadWriteLock:
-    """See the module docstring. Not re-entrant; a read lock cannot be upgraded to a write lock.
+    """A lock for several readers or one writer; see the module docstring.
 
-    `timeout` and `margin` as for `Lock`."""
+    The lock is not re-entrant, and a read lock cannot be upgraded to a write lock. `timeout` and `margin` have the same
+    meaning as for `Lock`."""
 
     path: str
     name: str
@@ -460,7 +476,9 @@ class ReadWriteLock:
         """Current holders: several readers, one writer, or none."""
 
 class Semaphore:
-    """See the module docstring. An object holds one permit at a time: it is not re-entrant. `margin` as for `Lock`."""
+    """A limited number of permits; see the module docstring.
+
+    An object holds one permit at a time: it is not re-entrant. `margin` has the same meaning as for `Lock`."""
 
     path: str
     permits: int
@@ -491,7 +509,7 @@ class Semaphore:
         """Clients that wait for a permit, in queue order."""
 
 class ServiceRegistry:
-    """See the module docstring. `base` is Curator's base path."""
+    """Registers and finds instances of services; see the module docstring. `base` is Curator's base path."""
 
     base: str
 
@@ -506,7 +524,9 @@ class ServiceRegistry:
         """Names of all services in the registry, sorted. A name stays for some time after its last instance."""
 
     def instances(self, name: str) -> list[Service]:
-        """All current instances, sorted by id, including disabled ones. One read per instance: to poll, use `watch`."""
+        """All current instances, sorted by id, including disabled ones.
+
+        This costs one read per instance, so use `watch` instead of polling."""
 
     def refused(self, name: str) -> dict[str, bytes]:
         """Data of the znodes that are not valid instances, by id."""
@@ -515,13 +535,15 @@ class ServiceRegistry:
         """`with registry.watch(name) as changes: for instances in changes: …`
 
         Yields the current instances, as `instances` returns them, and again after each change. Raises `ConnectionLost`
-        on entry; after that, it continues through connection loss and session expiry."""
+        on entry; after that, the watch continues through connection loss and session expiry."""
 
 class TreeCache:
-    """See the module docstring. A cache can be entered repeatedly, but not while it is already entered.
+    """An in-memory copy of a subtree; see the module docstring.
+
+    A cache can be entered repeatedly, but not while it is already entered.
 
     `depth`: number of levels below `path` to include; None: all. `on_change` is called for each change before the
-    readers of `changes` receive it. It runs in the cache's own task, so it must neither raise nor block."""
+    readers of `changes` receive it. `on_change` runs in the cache's own task, so it must neither raise nor block."""
 
     path: str
     depth: int | None
@@ -535,7 +557,7 @@ class TreeCache:
         on_change: Callable[[TreeChange], None] | None = None,
     ) -> None: ...
     def get(self, path: str) -> Znode | None:
-        """Return the cached znode, or None if the cache has none. Raises `NoAuth` if it is unreadable."""
+        """Return the cached znode, or None if it is not cached. Raises `NoAuth` if the znode is unreadable."""
 
     def children(self, path: str) -> list[str]:
         """Names of the readable children, sorted; empty if the cache has no such znode. Raises `NoAuth` as `get`."""
@@ -565,7 +587,7 @@ class TreeCache:
         """`with cache.changes() as changes: for change in changes: …`
 
         Yields one ADDED for each cached znode, in order, then LIVE or STALE, then the changes. A reader that is more
-        than `size` changes behind gets `WatchOverflow`; it can call `changes` again."""
+        than `size` changes behind gets `WatchOverflow`; it can then call `changes` again."""
 
     def refresh(self, *paths: str) -> None:
         """Read `paths` again: the cache then shows states that are at least as new as this call.

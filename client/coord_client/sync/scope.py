@@ -2,8 +2,8 @@
 
 In async code, the body of a scope runs in the scope's own task, and is cancelled there. A thread cannot be cancelled,
 but its blocking calls can. After the end of the scope, all blocking calls from its body raise `ScopeEnded` at once,
-until the scope is left. There, `ScopeEnded` is treated as the cancellation that caused it. Until then the context stays
-open: a lock's znode is not deleted while its body still runs.
+until the scope is left. The exit treats `ScopeEnded` as the cancellation that caused it. Until the exit, the context
+stays open: a lock's znode is not deleted while its body still runs.
 
 A scope belongs to no thread. A call comes from the body if one of the body's frames is on its call stack
 (`coord_client.body`). So other work of the entering thread is not affected, and a generator may change threads.
@@ -24,7 +24,7 @@ from coord_client.sync.portal import Call, Portal, ScopeEnded
 
 
 class Scope:
-    """Context that a thread is in, see the module's docstring.
+    """An async context manager that a thread has entered, see the module's docstring.
 
     A client's context has no body: all threads may use the client, and any may close it.
     """
@@ -40,11 +40,11 @@ class Scope:
         self._cancel_scope: anyio.CancelScope | None = None
         self._manager = manager
         self._stack = AsyncExitStack()
-        """Enters the manager. Unlike a call of `__aenter__`, this lets the manager cancel our task."""
+        """Exit stack that enters the manager. Unlike a call of `__aenter__`, this lets the manager cancel our task."""
         self._body: list[FrameType] = []
         self._value: Any = None
         self._error: BaseException | None = None
-        """Error with which the thread leaves."""
+        """Exception of the body with which the thread leaves the context, if any."""
         self._leaving: Call | None = None
         self._outcome: bool | BaseException = False
         """Result of the context's exit: whether it swallowed the error, or a new error that replaces it."""
@@ -56,7 +56,7 @@ class Scope:
         body = [] if self.is_client else thread_body()
         entering = Call(self._portal, self._start)
         try:
-            value = self._portal.ask(entering)
+            value = self._portal.submit(entering)
             self._body = body
             return value
         except BaseException:
@@ -67,14 +67,14 @@ class Scope:
     def leave(self, error: BaseException | None) -> bool:
         """Leave the context, with the error of the body, if any. Return True if the context swallows the error.
 
-        Does nothing after a fork, where the context belongs to the parent, and at the interpreter's exit, where it is
-        closed.
+        Does nothing after a fork, where the context belongs to the parent, and at the interpreter's exit, where the
+        portal closes all contexts.
         """
         if not self._portal.is_usable:
             return False
         self._body = []
         leaving = Call(self._portal, lambda call: self._leave(call, error), leaves=self)
-        is_swallowed: bool = self._portal.ask(leaving)
+        is_swallowed: bool = self._portal.submit(leaving)
         return is_swallowed
 
     # In the loop.
@@ -97,7 +97,7 @@ class Scope:
 
     def _leave(self, leaving: Call, error: BaseException | None) -> None:
         if self not in self._portal.scopes:
-            self._tell(leaving)
+            self._report_exit(leaving)
             return
         self._error = error
         self._leaving = leaving
@@ -118,14 +118,14 @@ class Scope:
                 entering.fail(error)
             else:
                 entering.finish(self._value)
-                await self._stay()
+                await self._wait_until_left()
                 self._outcome = await self._exit(await self._error_to_leave_with())
         del self._portal.scopes[self]
         self.closed.set()
         if self._leaving is not None:
-            self._tell(self._leaving)
+            self._report_exit(self._leaving)
 
-    async def _stay(self) -> None:
+    async def _wait_until_left(self) -> None:
         """Wait until the thread leaves; a client's context also ends when it is cancelled."""
         try:
             await self.left.wait()
@@ -156,7 +156,7 @@ class Scope:
         except BaseException as raised:
             return False if raised is error else raised
 
-    def _tell(self, leaving: Call) -> None:
+    def _report_exit(self, leaving: Call) -> None:
         if isinstance(self._outcome, BaseException):
             leaving.fail(self._outcome)
         else:

@@ -106,7 +106,7 @@ def first_in_the_queue_always_gets_a_permit(patch: pytest.MonkeyPatch) -> None:
     """The permits in use are not counted."""
 
     async def at_once(self: Semaphore, place: ContenderNode) -> bool:
-        await self._agree()
+        await self._ensure_permit_count()
         return True
 
     patch.setattr(Semaphore, "_wait_for_permit", at_once)

@@ -12,7 +12,7 @@ import trio
 from coord.sim.violation import Violation
 from coord_client.recipes import ReadWriteLock, Semaphore
 from coord_client.recipes.holding import Held
-from coord_client.sync.facade import in_front_of
+from coord_client.sync.facade import to_facade
 from coord_client.sync.portal import Portal
 from coord_protocol.errors import LockError, NodeExists, NoLease
 from tests.sim.checks.exclusivity import Belief, Claim
@@ -123,7 +123,7 @@ async def threads(program: Program) -> None:
     world = program.world
 
     def main() -> None:
-        client = in_front_of(program.client, Portal(loop))
+        client = to_facade(program.client, Portal(loop))
         while not world.is_stopping:
             loop.sleep(2 * world.think_time())
             program.disturb()
