@@ -54,8 +54,7 @@ class Host:
             yield client
 
     async def _add_background_tasks(self) -> None:
-        """Add the parent of the client's background tasks to `tasks`. This method must run as such a background
-        task."""
+        """Add the parent of the client's background tasks to `tasks`. Must run as one of those background tasks."""
         _, parent, *_ = with_parents(trio.lowlevel.current_task())
         self.tasks.add(parent)
 

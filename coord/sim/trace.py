@@ -23,8 +23,10 @@ class Trace:
         self._write = write
 
     def record(self, now: float, kind: str, first: int = 0, second: int = 0, data: bytes = b"") -> None:
-        """Add a frequent event, such as the arrival of `data`. `first` and `second` identify it, as two member ids
-        do."""
+        """Add a frequent event, such as the arrival of `data`.
+
+        `first` and `second` are numbers that describe the event, such as the ids of its sender and its receiver.
+        """
         self.count += 1
         self._hash.update(kind.encode() + _HEAD.pack(now, first, second) + data)
         if self._write is not None:

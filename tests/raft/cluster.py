@@ -354,7 +354,7 @@ class Cluster:
             assert answer.index <= self.committed, "a read of what is not committed"
 
     def _take(self, member: Member, raft: Raft, committed: list[EntryBatch]) -> None:
-        self.witness.took(raft, committed)
+        self.witness.applied(raft, committed)
         if committed:
             member.applied = committed[-1].last
         assert (member.applied < raft.commit_index) <= (raft.next_deadline() <= self.clock(raft.member))

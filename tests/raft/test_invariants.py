@@ -110,9 +110,9 @@ def test_state_machine_safety() -> None:
     witness.check(first, disks)
 
     with pytest.raises(AssertionError, match="member 2 applies another entry batch at 1"):
-        witness.took(other, list(runs("1/1")))
+        witness.applied(other, list(runs("1/1")))
     with pytest.raises(AssertionError, match="member 2 skips to 2"):
-        witness.took(other, list(runs("1/2")))
+        witness.applied(other, list(runs("1/2")))
 
 
 def test_commit_index_never_decreases() -> None:

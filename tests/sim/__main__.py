@@ -78,7 +78,7 @@ def main(
         )
         report.add(outcome, faults)
         if outcome.failure is not None and shrinks and faults is None:
-            kept, smaller = shrink(outcome, duration, report.tell, recipes_only=recipes_only)
+            kept, smaller = shrink(outcome, duration, report.on_progress, recipes_only=recipes_only)
             report.add_smaller(smaller, kept)
     report.finish()
     if report.failed:
@@ -132,7 +132,7 @@ class _Report:
             click.echo(f"    {fault}")
         click.echo(f"  breaks: {outcome.failure}")
 
-    def tell(self, line: str) -> None:
+    def on_progress(self, line: str) -> None:
         if not self._as_json:
             click.echo(f"  {line}")
 

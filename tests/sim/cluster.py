@@ -133,8 +133,8 @@ class CheckedCluster:
         self.invariants.on_disk(server, None if backup is None else backup.model)
 
     def mark_unmerged(self, server: Server) -> None:
-        """Mark that writes of this former member may be lost. The leader waits until a member has handed them over, but
-        not for one that is down or cut off."""
+        """Mark that writes of this former member may be lost. The leader waits until a member has handed
+        them over, but not for a member that is down or cut off."""
         replica = server.process.replica if server.process is not None else None
         if (
             replica is None

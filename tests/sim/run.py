@@ -205,7 +205,7 @@ class Simulation:
 
     beginning: Beginning = field(default_factory=Beginning.nothing)
     restored: "Simulation | None" = None
-    """Run of the cluster that was created from the remaining disks of this one."""
+    """Run of the cluster that was restored from the remaining disks of this cluster."""
 
     def __post_init__(self) -> None:
         profile = self.profile

@@ -25,9 +25,9 @@ def only(positions: Keep) -> Callable[[Sequence[Fault]], Sequence[Fault]]:
 
 
 def shrink(
-    outcome: RunResult, duration: float, tell: Callable[[str], None], *, recipes_only: bool = False
+    outcome: RunResult, duration: float, on_progress: Callable[[str], None], *, recipes_only: bool = False
 ) -> tuple[Keep, RunResult]:
-    """Return the positions of the faults that are sufficient, and the run with only these. `tell` is called with
+    """Return the positions of the faults that are sufficient, and the run with only these. `on_progress` is called with
     progress."""
     rule = rule_of(outcome)
     assert rule is not None, "only a failing seed can be made smaller"
@@ -43,7 +43,7 @@ def shrink(
             result = run_seed(outcome.seed, duration, keep=only(trial), recipes_only=recipes_only)
             if rule_of(result) == rule:
                 kept, best = trial, result
-                tell(f"{len(kept)} of {len(outcome.faults)} faults are enough")
+                on_progress(f"{len(kept)} of {len(outcome.faults)} faults are enough")
         if size == 1 and len(kept) == len(ordered):
             return kept, best
         size = max(1, size // 2)

@@ -44,16 +44,16 @@ def test_recovery_must_not_find_older_snapshot() -> None:
 def test_damaged_snapshot_is_ignored_only_with_an_older_one() -> None:
     durable = disk_with(RUNS, 4, 6)
 
-    assert durable.spare(Index(6))
+    assert durable.drop_snapshot(Index(6))
     durable.check_recovery(Stored(STATE, RUNS[2:], place(4), place(4)))
-    assert not durable.spare(Index(4)), "there is no other any more"
+    assert not durable.drop_snapshot(Index(4)), "there is no other any more"
 
 
 def test_snapshot_before_log_restart_cannot_replace_newer_one() -> None:
     durable = disk_with(RUNS, 4, 8)
     durable.begin(Persist(2, None, None, [], restart_at=place(8)))
 
-    assert not durable.spare(Index(8))
+    assert not durable.drop_snapshot(Index(8))
 
 
 def test_recovery_may_find_old_log_until_restart_is_confirmed() -> None:

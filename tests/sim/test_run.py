@@ -116,7 +116,7 @@ def test_failing_seed_is_reduced(monkeypatch: pytest.MonkeyPatch) -> None:
     outcomes = (run_seed(seed, 5.0) for seed in range(TRIES))
     outcome = next(one for one in outcomes if bug.rule_broken_in(one) and len(one.faults) > 5)
 
-    kept, smaller = shrink(outcome, outcome.profile.duration, tell=lambda line: None)
+    kept, smaller = shrink(outcome, outcome.profile.duration, on_progress=lambda line: None)
 
     assert rule_of(smaller) == rule_of(outcome)
     assert len(kept) == len(smaller.faults) < len(outcome.faults)

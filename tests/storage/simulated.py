@@ -11,7 +11,10 @@ _UNUSED_RNG = Random(0)
 
 
 class SimulatedFiles:
-    """Directory on a `DiskImage`. Each call reaches the disk at once."""
+    """Directory on a `DiskImage`. Each call reaches the disk at once.
+
+    `size`, `sync`, `remove` and the methods for the test also accept a path in a subdirectory, such as "snapshots/a".
+    """
 
     def __init__(self, image: DiskImage | None = None, root: "SimulatedFiles | None" = None) -> None:
         """`root`: top directory of a subdirectory. Its `operations`, `crash_at` and `errors` apply to both."""
@@ -33,7 +36,8 @@ class SimulatedFiles:
         return sorted(self._step("names").names)
 
     def size(self, name: str) -> int:
-        return len(self._step("size").names[name].cached)
+        self._step("size")
+        return len(self.content(name))
 
     def read(self, name: str, offset: int, length: int) -> bytes:
         return bytes(self._step("read").names[name].cached[offset : offset + length])
@@ -58,17 +62,24 @@ class SimulatedFiles:
         self._step("start_sync")
 
     def sync(self, name: str) -> None:
+        if self._root is not self:  # so that a test which overrides `sync` sees the syncs of all directories
+            self._root.sync(f"{self.directory.removeprefix(self._root.directory + '/')}/{name}")
+            return
+        image, name = self._locate(name)
         try:
-            self._step("sync").sync(name)
+            self._step("sync")
         except OSError:
-            self._image.fail_sync(name)
+            image.fail_sync(name)
             raise
+        image.sync(name)
 
     def rename(self, old: str, new: str) -> None:
         self._step("rename").rename(old, new)
 
     def remove(self, name: str) -> None:
-        self._step("remove").remove(name)
+        self._step("remove")
+        image, name = self._locate(name)
+        image.remove(name)
 
     def free_bytes(self) -> int:
         return 1 << 62

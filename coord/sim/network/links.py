@@ -211,8 +211,10 @@ class SimulatedLinks:
     # Faults.
 
     def cut(self, sender: MemberId, receiver: MemberId, holds: bool) -> None:
-        """Block frames from `sender` to `receiver` until `heal`. If `holds`, frames are delayed; otherwise the
-        connection breaks."""
+        """Block frames from `sender` to `receiver` until `heal`.
+
+        On a stream, the frames are delayed if `holds` is true, and otherwise the connection breaks. Packets are lost.
+        """
         self._link(sender, receiver).cuts += 1
         if self.network.is_stream and not holds:
             self.break_connection(sender, receiver)
@@ -226,8 +228,7 @@ class SimulatedLinks:
                 self._resume(link)
 
     def narrow(self, sender: MemberId, receiver: MemberId, max_bytes: int) -> None:
-        """Block the link at the first frame that is longer than `max_bytes`, until `widen`. This imitates a slow
-        link."""
+        """Imitate a slow link: block it at the first frame that is longer than `max_bytes`, until `widen`."""
         self._link(sender, receiver).max_bytes = max_bytes
 
     def widen(self, sender: MemberId, receiver: MemberId) -> None:
@@ -329,8 +330,7 @@ class SimulatedLinks:
                 port.on_frame(link.sender, frame)
 
     def _deliver_corrupted(self, link: Link, frame: bytes, port: Port) -> None:
-        """Deliver the frame with a changed bit, which the frame's checksum must reveal. The receiver then closes the
-        connection."""
+        """Deliver the frame with a changed bit. The receiver must refuse the frame, and then the connection breaks."""
         link.corrupts_next = False
         changed = bytearray(frame)
         changed[self._rng.randrange(LENGTH.size, len(frame))] ^= 1 << self._rng.randrange(8)

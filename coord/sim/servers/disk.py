@@ -24,8 +24,10 @@ from coord.storage.records import SECTOR_BYTES
 
 
 class PowerLost(BaseException):
-    """The machine loses power in the middle of a disk call. Not an `Exception`, so that no handler in the server
-    catches it."""
+    """The machine loses power in the middle of a disk call.
+
+    This is not an `Exception`, so that no handler in the server catches it.
+    """
 
 
 @dataclass(slots=True, eq=False)
@@ -71,8 +73,7 @@ class DiskImage:
     def __init__(self, rng: Random) -> None:
         self.rng = rng
         self.id = 1
-        """Number that `Files.lock` returns. It identifies the directory, so a copy of the directory needs another
-        number."""
+        """Identity of the directory, which `Files.lock` returns. A copy of the directory needs a different number."""
         self.names: dict[str, Inode] = {}
         """Directory entries as the running machine sees them."""
         self.is_locked = False

@@ -58,8 +58,7 @@ def _draw_delay(process: TurnLoop, files: VirtualFiles) -> float:
 
 
 class VirtualDisk:
-    """Disk that writes one batch to the log at a time. Writes that are submitted in the meantime form the next
-    batch."""
+    """Disk that writes one batch to the log at a time. Writes that arrive in the meantime form the next batch."""
 
     def __init__(
         self,

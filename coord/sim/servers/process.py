@@ -83,8 +83,10 @@ class Process(TurnLoop):
         observer: ProcessObserver | None,
         start_readers: StartReaders | None,
     ) -> None:
-        """Run the first turn, and connect to the network. `kill` and `start_again`: `Server.kill` and
-        `Server.start`."""
+        """Build the replica, run its first turn, and connect to the network.
+
+        `kill` and `start_again` are the methods `kill` and `start` of the `Server` on which the process runs.
+        """
         super().__init__(config.raft.member, environment, clock, observer)
         self.frozen_seconds = 0.0
         """Total seconds of freezes that the lease clock must not count. The lease clock does count the first

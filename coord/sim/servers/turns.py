@@ -17,8 +17,10 @@ from coord.sim.timing.clock import MachineClock
 
 
 class Killed(BaseException):
-    """A fault kills the process in the middle of a turn. Not an `Exception`, so that no handler in the server catches
-    it."""
+    """A fault kills the process in the middle of a turn.
+
+    This is not an `Exception`, so that no handler in the server catches it.
+    """
 
 
 class TurnLoop(ABC):

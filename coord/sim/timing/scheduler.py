@@ -111,8 +111,7 @@ class Scheduler(trio.abc.Clock):
         """Seconds since the end of the simulation. The servers have stopped, and tasks wait for their timeouts."""
 
     def start_soon(self, function: Callable[..., Awaitable[object]], *arguments: object) -> None:
-        """Call `function` in a background task. An error of the task ends the simulation, whose end cancels the
-        task."""
+        """Call `function` in a task that is cancelled when the simulation ends. Its error ends the simulation."""
         self.nursery.start_soon(self.run_guarded, function, *arguments, name=function)
 
     async def run_guarded(self, function: Callable[..., Awaitable[object]], *arguments: object) -> None:

@@ -53,13 +53,13 @@ class _Seen:
     commit_index: Index
     applied_index: Index
     configuration: Configuration
-    """Newest configuration in its log at the last check."""
+    """Newest configuration in the member's log at the last check."""
     led: Term | None = None
-    """Term that it led at the last check; None if it was not the leader."""
+    """Term that the member led at the last check; None if it was not the leader."""
     last: EntryBatch | None = None
-    """Last entry batch of its log that was checked."""
+    """Last entry batch of the member's log that was checked."""
     log_ids: tuple[LogId, ...] = ()
-    """Starts of its log and positions of its snapshots, in memory and on disk, at the last check."""
+    """Starts of the member's log and positions of its snapshots, in memory and on disk, at the last check."""
 
 
 class InvariantChecker:
@@ -70,8 +70,10 @@ class InvariantChecker:
         self._lives: dict[MemberId, _Seen] = {}
         self.leaders: dict[Term, Raft] = {}
         self._votes: dict[tuple[MemberId, Term], dict[MemberId, Integrity]] = {}
-        """Candidates for which each member voted in each term, and the member's integrity at that time. More than one
-        only if the member has lost data."""
+        """Candidates for which each member voted in each term, and the member's integrity at that time.
+
+        A member has more than one candidate in a term only if it has lost data.
+        """
         self._voted_before: dict[MemberId, Term] = {}
         """Last term in which an earlier process of each member has voted."""
         self._losses: dict[MemberId, Term] = {}
@@ -91,8 +93,11 @@ class InvariantChecker:
         """Index and term of the configurations that were seen before they were committed."""
 
     def started(self, raft: Raft) -> None:
-        """Record that a member starts. Whether it has forgotten a promise is checked when it sends messages. It may
-        have, if it knows that it has lost data."""
+        """Record that a member starts.
+
+        `sent` checks whether the member has forgotten a promise. That is allowed only if it knows that it has lost
+        data.
+        """
         self._check_log_id(raft.member, raft.snapshot)
         terms = [term for member, term in self._votes if member == raft.member]
         self._voted_before[raft.member] = max(terms, default=Term(0))
@@ -134,7 +139,7 @@ class InvariantChecker:
         seen.commit_index = raft.commit_index
         seen.led = raft.term if raft.is_leader else None
 
-    def took(self, raft: Raft, batches: list[EntryBatch]) -> None:
+    def applied(self, raft: Raft, batches: list[EntryBatch]) -> None:
         """Check State Machine Safety when a member applies these entry batches, after `check`."""
         seen = self._lives[raft.member]
         for batch in batches:
@@ -151,7 +156,7 @@ class InvariantChecker:
             raise Violation("State Machine Safety", f"member {raft.member} applies what is not committed")
 
     def installed(self, raft: Raft, log_id: LogId) -> None:
-        """Check State Machine Safety when a member installs a snapshot: it must not go back."""
+        """Check State Machine Safety when a member installs a snapshot: its state must not go back."""
         seen = self._lives[raft.member]
         self._check_log_id(raft.member, log_id)
         if raft.is_leader:
@@ -207,7 +212,7 @@ class InvariantChecker:
             raise Violation("durable promises", f"the vote of {voter} in term {term} is not durable")
         given = self._votes.setdefault((voter, term), {})
         given.setdefault(candidate, integrity)
-        if integrity:  # it may have learned of the loss only after its start
+        if integrity:  # the member may have learned of the loss only after its start
             self._losses[voter] = self._voted_before[voter]
         if term > self._losses.get(voter, 0) and len(given) > 1:
             candidates = " and ".join(map(str, sorted(given)))
@@ -260,7 +265,7 @@ class InvariantChecker:
         batches, start = raft.log.batches, raft.log.start
         known = 0
         if batches and batches[-1] is seen.last:
-            return  # as in most turns
+            return  # the log has not changed, as in most turns
         if seen.last is not None and seen.last.last > start.index:
             known = bisect_right(batches, seen.last.last, key=lambda batch: batch.last)
             if not known or batches[known - 1] is not seen.last:

@@ -85,7 +85,7 @@ class Durable:
         kept = {one.index: one for one in (*self.snapshots, log_id) if one.index >= keeps_from.index}
         self.snapshots = [kept[index] for index in sorted(kept)]
 
-    def spare(self, newest: Index) -> bool:
+    def drop_snapshot(self, newest: Index) -> bool:
         """Return whether the member can recover without the snapshot at `newest`, from an older one and the log after
         it.
 

@@ -25,13 +25,13 @@ class Claim:
     believes: Callable[[], bool]
     """Returns whether the holder still believes that it holds the lock."""
     limit: float = 1
-    """Number of clients that may hold it together with this claim: infinite for a reader."""
+    """Number of clients that may hold the lock together with this claim: infinite for a reader."""
 
 
 @dataclass(slots=True)
 class Exclusivity:
     is_promised: bool
-    """False in runs whose clocks drift by more than leases allow."""
+    """Whether exclusivity is promised. It is not in runs whose clocks drift by more than leases allow."""
 
     claims: dict[str, list[Claim]] = field(default_factory=dict)
     """Claims that may still be valid, by lock."""

@@ -239,7 +239,7 @@ class Invariants:
             return ready
 
         def observed_steps(batch: EntryBatch, origin: Origin, on_outcome: OnOutcome) -> Iterator[None]:
-            self.consensus.took(raft, [batch])
+            self.consensus.applied(raft, [batch])
             level = machine.feature_levels.in_force
             yield from meter.timed(steps(batch, origin, self._observed(server, machine, on_outcome)))
             if machine.feature_levels.in_force != level:
@@ -285,7 +285,7 @@ class Invariants:
 
     def may_lose_snapshot(self, member: MemberId, newest: Index) -> bool:
         """Return whether a stopped member can recover without its snapshot at `newest`. If so, the model drops it."""
-        return self._durable[member].spare(newest)
+        return self._durable[member].drop_snapshot(newest)
 
     def surplus(self, server: Server, profile: Profile) -> str:
         """Return which obsolete data the server has not deleted, or ""."""

@@ -68,7 +68,7 @@ class Quorums:
                 pass
 
     def check_commit(self, leader: MemberId, term: Term, index: int, configurations: Collection[Configuration]) -> None:
-        """Check a new commit index. `configurations`: those that the leader has used in this turn."""
+        """Check a new commit index. `configurations`: the configurations that the leader has used in this turn."""
         peers = self._sent[leader, term].items()
         intact = {leader, *[member for member, sent in peers if sent.acknowledged_intact >= index]}
         holders = {leader, *[member for member, sent in peers if sent.acknowledged >= index]}

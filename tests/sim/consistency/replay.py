@@ -4,11 +4,11 @@ An answer carries the zxid up to which its server had applied the log. The repla
 through all answers of a run by this zxid, and compares each one with the model at that point. No code of the servers
 takes part.
 
-Other things than acknowledged writes also change the tree. They are accepted as an explanation only where they were
+Lost writes and expiry also change the tree. They are accepted as an explanation only where they were
 possible:
 
     lost writes   Requests without an answer may have been applied, each at most once. The zxid at which this happened
-                  is known when an answer shows the effect. All operations of a multi have the same one.
+                  is known when an answer shows the effect. All operations of a multi have the same zxid.
     expiry        Ephemeral znodes and znodes with a TTL may disappear at any time.
 """
 
@@ -61,8 +61,8 @@ READS: dict[int, type[GetDataRequest | ExistsRequest | GetChildrenRequest]] = {
     OpCode.EXISTS: ExistsRequest,
     OpCode.GET_CHILDREN2: GetChildrenRequest,
 }
-is_apart = re.compile(r"/zookeeper|/[st](/|$)").match
-"""Tells whether the replay ignores a path. The writes of the CRDT counter and set have no order."""
+is_ignored = re.compile(r"/zookeeper|/[st](/|$)").match
+"""Returns whether the replay ignores a path. The writes of the CRDT counter and set have no order."""
 
 PERMANENT = (CreateMode.PERSISTENT, CreateMode.PERSISTENT_SEQUENTIAL)
 SUFFIX_DIGITS = 10
@@ -100,7 +100,7 @@ class Replay:
     """Zxid of a lost multi whose effect on another path was seen. The mzxid of this path cannot be lower any more."""
 
     lost: defaultdict[str, list[LostWrite]] = field(default_factory=lambda: defaultdict(list))
-    """By path, or by the prefix of a sequential znode."""
+    """Lost writes by path, or by the prefix of a sequential znode."""
 
     def check(self, calls: Iterable[SimulatedRequest]) -> int:
         """Check all answers. Return how many there were. Raises `Violation`."""
@@ -142,7 +142,7 @@ class Replay:
 
     def _on_result(self, zxid: int, operation: Record, error: int, result: Record | None) -> None:
         path = _path(operation)
-        if is_apart(path):
+        if is_ignored(path):
             return
         if error:
             self._on_refusal(zxid, operation, error)
@@ -179,7 +179,7 @@ class Replay:
         request = READS[call.opcode].decode(call.body)
         path, zxid = request.path, call.zxid
         assert path is not None
-        if is_apart(path):
+        if is_ignored(path):
             return
         if call.error == Code.NO_NODE:
             self._compare(zxid, path, None)
@@ -201,7 +201,7 @@ class Replay:
         for child in sorted(known - found):
             self._compare(zxid, child, None)
         for child in sorted(found - known):
-            if not is_apart(child):
+            if not is_ignored(child):
                 self._expect(zxid, child)
 
     # -- the model

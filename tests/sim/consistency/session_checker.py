@@ -49,16 +49,16 @@ class SessionChecker:
 
     def on_write(self, path: str, stat: Stat) -> None:
         """Check the acknowledgement of the client's own write. It triggers watches as any other change does."""
-        self._see(path, stat)
-        self._check_told(path, stat.mzxid)
+        self._record_mzxid(path, stat)
+        self._check_notified(path, stat.mzxid)
         for counter in self._counters(path):
             counter.check(self.who, path, stat)
 
     def on_read(self, path: str, stat: Stat | None, watch: bool) -> None:
         """Check an answer to getData or exists. `stat` is None if the znode does not exist."""
         mark = MISSING if stat is None else stat.mzxid
-        self._see(path, stat)
-        self._check_told(path, mark)
+        self._record_mzxid(path, stat)
+        self._check_notified(path, mark)
         if watch:
             self.data_watches[path] = mark
         if stat is not None:
@@ -67,7 +67,7 @@ class SessionChecker:
 
     def on_counter(self, path: str, count: int) -> None:
         """Check a read with a watch of a CRDT counter. Its value is the mark: its mzxid differs between servers."""
-        self._check_told(path, count)
+        self._check_notified(path, count)
         self.data_watches[path] = count
 
     def on_children(self, path: str, stat: Stat, watch: bool) -> None:
@@ -116,7 +116,7 @@ class SessionChecker:
             counters.append(self.persistent[path])
         return counters
 
-    def _check_told(self, path: str, mark: int) -> None:
+    def _check_notified(self, path: str, mark: int) -> None:
         armed = self.data_watches.get(path)
         if armed is not None and armed != mark:
             raise Violation(
@@ -124,7 +124,7 @@ class SessionChecker:
                 f"{self.who} sees {path} at mzxid {mark}; its watch was set at {armed} and has not fired",
             )
 
-    def _see(self, path: str, stat: Stat | None) -> None:
+    def _record_mzxid(self, path: str, stat: Stat | None) -> None:
         if stat is None:
             return
         seen = self.marks.get(path, 0)

@@ -200,7 +200,7 @@ class FaultInjector:
         self._trace.mark("volume rolled back")
 
     def _is_known_without(self, raft: Raft) -> bool:
-        """Return whether a majority of the other members has the whole log of this one."""
+        """Return whether a majority of the other members has the whole log of `raft`."""
         others = [
             server
             for server in self._cluster.present()

@@ -95,7 +95,7 @@ async def election(program: Program) -> None:
 
 
 async def lease(program: Program) -> None:
-    """Elect a leader with leases: it is the client that creates a znode under its own."""
+    """Elect a leader with leases: the leader is the client that creates a znode under its own lease."""
     client, rng, path = program.client, program.world.rng, "/leased"
 
     async def step() -> None:
@@ -111,7 +111,7 @@ async def lease(program: Program) -> None:
                 await trio.sleep(rng.random())
                 return
             if rng.random() < 0.3:
-                held.detach()  # the other clients wait until it expires
+                held.detach()  # the other clients wait until the lease expires
             await trio.lowlevel.checkpoint()  # after a pause, the answer can come before the cancellation
             await work(program, path, stat.czxid, believes)
 

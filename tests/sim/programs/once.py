@@ -22,7 +22,7 @@ class Effects:
     attempts: int = 0
     certain: set[str] = field(default_factory=set)
     possible: set[str] = field(default_factory=set)
-    """Those that may have taken effect, including the certain ones."""
+    """Operations that may have taken effect, including the operations that certainly have."""
     delivered: list[str] = field(default_factory=list)
     lost_deliveries: int = 0
     """Number of reads from a queue that may have removed an item without returning it."""
@@ -91,7 +91,7 @@ async def jobs(program: Program) -> None:
     async def put() -> None:
         with effects.attempt(program.new_value()) as value:
             await queue.put(value)
-        await trio.sleep(0.5)  # or the consumers fall behind
+        await trio.sleep(0.5)  # otherwise the consumers fall behind
 
     async def take() -> None:
         async with queue.take() as item:

@@ -58,7 +58,7 @@ class Text:
     seen: set[str]
     """Texts that the client had seen."""
     replaced: set[str]
-    """Those that the server also had."""
+    """Texts that the client had seen, and that the server also had."""
     is_answered: bool = False
 
 
@@ -79,7 +79,7 @@ class Tally:
 
 
 def judge(world: "World", machine: Machine, marks: Container[str]) -> None:
-    """Check the final state of a member. `marks`: those in the trace."""
+    """Check the final state of a member. `marks`: the situations that the trace has marked."""
     may_lack = any(loss in marks for loss in LOSSES)
     world.tally.judge(count_in(machine.znodes), may_lack=may_lack)
     world.rounds.judge(_rounds_in(machine.znodes), may_lack=may_lack)

@@ -7,7 +7,7 @@
     ephemeral  ephemeral znodes of sessions that are closed or expire; znodes with a TTL, under a quota
     audit      runs last, and reads the final data
 
-`registers` contains one more. Workloads report their requests and answers to the checkers, and check only
+`registers` contains one more workload. Workloads report their requests and answers to the checkers, and check only
 what the checkers cannot know.
 """
 
@@ -149,7 +149,7 @@ def watch_for_ever(client: CheckedSession, path: str, mode: AddWatchMode) -> Sim
     def on_answer(call: SimulatedRequest) -> None:
         if not call.is_ok:
             return
-        client.session.watches.add_stream(path, WatchStream(path, mode, 0))  # it is set again after reconnects
+        client.session.watches.add_stream(path, WatchStream(path, mode, 0))  # the watch is set again after reconnects
         if mode is AddWatchMode.PERSISTENT:
             client.checker.on_persistent_watch(path)
         else:
@@ -238,7 +238,7 @@ async def _read_queue(client: CheckedSession, world: World) -> dict[str, str] | 
         return None
     paths = [f"/q/{name}" for name in GetChildren2Response.decode(listing.answer).children]
     found: dict[str, str] = {}
-    for start in range(0, len(paths), MANY_CALLS):  # more at once would delay the pings too much
+    for start in range(0, len(paths), MANY_CALLS):  # more requests at once would delay the pings too much
         calls = {path: read(client, world, path) for path in paths[start : start + MANY_CALLS]}
         for call in calls.values():
             await call

@@ -54,7 +54,7 @@ async def chain_switch(client: CheckedSession, world: World) -> None:
 
 
 async def chain_end(client: CheckedSession, world: World) -> None:
-    """While a chain subtree exists, the members renew their leases, so the cluster would never be idle."""
+    """Clear all chain policies. Otherwise the members would renew their leases, and the cluster would never be idle."""
     paths = [policy_path(root) for root in (CHAIN_ROOT, *SUBTREES)]
     while paths:
         await client.connected()
