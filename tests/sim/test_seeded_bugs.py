@@ -1,15 +1,16 @@
 """Tests that the simulator finds known bugs. `python -m tests.sim.bugs` also searches for the slow ones."""
 
+import sys
 from pathlib import Path
 
 import pytest
 
-import coord.sim
 from coord.tree.watches import Watches
 from tests.sim.bugs import BUGS
 from tests.sim.bugs.registry import Patch
 from tests.sim.bugs.search import SearchFailed, search
 from tests.sim.checks.invariants import Invariants
+from tests.sim.generator.limits import HARNESS
 
 EXAMPLE = BUGS["one_shot_watch_stays"]
 
@@ -20,7 +21,8 @@ def test_simulator_finds_bug(name: str) -> None:
 
 
 def test_bugs_name_rules_of_the_simulator() -> None:
-    source = "".join(path.read_text(encoding="utf-8") for path in Path(coord.sim.__file__).parent.rglob("*.py"))
+    modules = [module for name, module in sys.modules.items() if name.startswith(("coord.sim", *HARNESS))]
+    source = "".join(Path(str(module.__file__)).read_text(encoding="utf-8") for module in modules)
     rules = {rule for bug in BUGS.values() for rule in bug.rules if isinstance(rule, str)}
 
     assert {rule for rule in rules if f'"{rule}"' not in source} == set()
