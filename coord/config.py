@@ -5,7 +5,6 @@ from dataclasses import dataclass, field
 
 from coord.raft.config import Config as RaftConfig
 from coord.raft.types import MemberId
-from coord.replica.snapshots.disk_work import PIECE_BYTES
 from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
 from coord.tree.tree import MAX_STATE_BYTES
 from coord.tree.watches import MAX_WATCH_BYTES
@@ -35,6 +34,9 @@ SNAPSHOT_LOG_BYTES = 64 * 1024 * 1024
 # Bytes of the log before the newest snapshot that stay in memory. A follower that lags by no more than this receives
 # the missing entries instead of a snapshot.
 RETAINED_LOG_BYTES = 16 * 1024 * 1024
+
+PIECE_BYTES = 256 * 1024
+"""Approximate size of a piece of a snapshot, and of the chunks that are read and sent: a millisecond of work."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,5 +1,6 @@
-"""Kinds of subtrees that need more than the tree and the log. A policy (`coord.tree.policies`) chooses the kind.
+"""The kinds of subtrees that a policy can choose (`coord.tree.policies`). Each is a `coord.frontend.backend.Backend`.
 
-chain   `kind=chain`: every member answers linearizable reads from memory
-crdt    `kind=crdt`: every member accepts writes alone, and the log merges them later
+linearizable   `reads=linearizable`: each read waits for a quorum round
+chain          `kind=chain`: every member answers linearizable reads from memory
+crdt           `kind=crdt`: every member accepts writes alone, and the log merges them later
 """

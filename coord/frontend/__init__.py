@@ -1,18 +1,27 @@
-"""The server side of the ZooKeeper protocol, without sockets.
+"""The server side of the ZooKeeper protocol, without sockets and without Raft.
 
-connections          all connections: handshakes, sessions, heartbeats, replies that are sent at the end of a turn
-connection           the state of one connection, and of each request that has no reply yet
-intake               splits bytes from clients into frames and serves them within the time budget of a turn
-requests             dispatches each request
-replica_requests     requests that need Raft, the disk, or CRDT subtrees
-replies              keeps the replies in request order
-gates                holds back output that shows a change of a chain subtree, until the change is stable
-audit                pairs each change with its reply, for the audit log
-writes               requests that become a command of the log
-reads, listings      requests that are answered from the local tree
-lease_requests       coord's leases
-authentication       `auth` and SASL; their formats are in digest_md5 and passwords
-operators            requests that only operators may send: member_requests, reconfig, backup_requests
-read_only            clients of a server without a quorum
-reply_encoding       frames of replies and watch events
+`frontend.Frontend` is the entry point. Each process that has clients creates one. Other packages extend it through the
+interfaces in `request`, `reply`, `backend` and `gates`; `coord.assembly` connects them.
+
+A request passes these modules:
+
+    intake           splits the bytes of a client into frames, and serves them within the time budget of a turn
+    dispatcher       looks up the opcode in `operations`, the table of all request types
+    router           finds the backend that is mounted for the request's path, if there is one
+    mounted          applies the rules for order and ACLs to the requests of backends
+    reads, writes    the handlers for the plain tree; more are in `lease_requests`, `control` and `authentication`
+    replies          keeps the replies of each connection in the order of its requests
+    output           collects the bytes for each client until the end of the turn
+
+These modules keep the state of connections:
+
+    connection       the state of one connection
+    connections      the table of all connections, and their watches
+    handshakes       attaches a new connection to a session
+    keep_alives      tells the log which clients are alive
+    backlog          limits the requests that wait for a later turn
+    read_only        serves clients while the server has no quorum
+    proxies          connections whose sockets belong to another process
+
+Two objects lead from the frontend to the log: `command_queue` for writes, and `read_index` for linearizable reads.
 """

@@ -1,75 +1,76 @@
 """Authentication of clients: `auth` requests and SASL add identities to a connection. A client certificate or the
-operator socket adds one during the handshake (`Connections`).
+operator socket adds an identity during the handshake (`coord.frontend.handshakes`).
 
 Identities are replicated, because every member checks ACLs when it applies a command. Each identity therefore goes
 through the log, and the client receives the reply when it is applied. Identities belong to the connection; the client
-sends them again on its next one.
+sends them again on its next connection.
 """
 
 import base64
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from functools import partial
 
 from coord.config import ReplicaConfig
 from coord.frontend import digest_md5, reply_encoding
-from coord.frontend.connection import BODY, Connection, Phase, Slot
-from coord.frontend.connections import Connections
-from coord.frontend.replies import ReplyQueue
+from coord.frontend.clock import TurnClock
+from coord.frontend.connection import Connection, Phase, Slot
+from coord.frontend.control import ConnectionHandler
+from coord.frontend.reply import ReplyFactory
+from coord.frontend.request import BODY
 from coord.tree import commands
 from coord.tree.acl import SUPER, Identity, digest_of
 from coord.tree.leases import MAX_IDENTITIES, MAX_SESSIONS_BYTES
-from coord.tree.machine import Machine, Outcome
+from coord.tree.machine import Outcome
 from coord_protocol.errors import Code
-from coord_protocol.requests import AuthPacket, GetSASLRequest, SetSASLResponse
+from coord_protocol.requests import AuthPacket, GetSASLRequest, OpCode, SetSASLResponse
 
 _NONCE_BYTES = 24
 
 
 class Authentication:
+    """The handlers of `auth` and of SASL."""
+
     def __init__(
-        self,
-        config: ReplicaConfig,
-        machine: Machine,
-        connections: Connections,
-        replies: ReplyQueue,
-        entropy: Callable[[int], bytes],
+        self, config: ReplicaConfig, clock: TurnClock, parts: ReplyFactory, entropy: Callable[[int], bytes]
     ) -> None:
         self._super_digest = config.super_digest
         self._users = config.sasl_users
-        self._machine = machine
-        self._connections = connections
-        self._replies = replies
+        self._clock = clock
+        self._machine = parts.machine
+        self._connections = parts.connections
+        self._output = parts.output
+        self._replies = parts.replies
         self._entropy = entropy
+        self.handlers: Mapping[int, ConnectionHandler] = {OpCode.AUTH: self._auth, OpCode.SASL: self._sasl}
 
-    def auth(self, connection: Connection, xid: int, frame: bytes) -> None:
-        """Handle an `auth` request. The scheme `digest` accepts any name and password: it only proves that the client
+    def _auth(self, connection: Connection, xid: int, frame: bytes) -> None:
+        """Serve an `auth` request. The scheme `digest` accepts any name and password: it only proves that the client
         knows them."""
-        request = AuthPacket.decode(frame, BODY)
+        request, caller = AuthPacket.decode(frame, BODY), connection.caller
         if request.scheme == "digest":
-            identities = [("digest", digest_of(request.auth or b""))]
-            if self._super_digest and identities[0][1] == self._super_digest:
+            digest = digest_of(request.auth or b"")
+            identities = [("digest", digest)]
+            if self._super_digest and digest == self._super_digest:
                 identities.insert(0, SUPER)
-                connection.is_operator = True
+                caller.is_operator = True
         elif request.scheme == "ip":
-            identities = [("ip", connection.address)]
-        elif request.scheme == "x509" and connection.subject:
-            identities = [("x509", connection.subject)]
+            identities = [("ip", caller.address)]
+        elif request.scheme == "x509" and caller.subject:
+            identities = [("x509", caller.subject)]
         else:
-            self._replies.end(connection, xid, reply_encoding.error(xid, 0, int(Code.AUTH_FAILED)))
+            self._replies.end(connection, xid, lambda xid, zxid: reply_encoding.error(xid, 0, Code.AUTH_FAILED))
             return
         self._add(connection, xid, identities)
 
-    def sasl(self, connection: Connection, xid: int, frame: bytes) -> None:
-        """Handle one token of a SASL exchange. A token that does not answer our challenge starts a new exchange."""
+    def _sasl(self, connection: Connection, xid: int, frame: bytes) -> None:
+        """Serve one token of a SASL exchange. An empty token starts a new exchange."""
         token = GetSASLRequest.decode(frame, BODY).token or b""
         if not self._users:
-            # ZooKeeper without SASL answers the same; its clients then continue without SASL.
-            self._replies.settle_at_once(connection, xid, SetSASLResponse(None).encode())
+            self._send_token(connection, xid, None)  # as ZooKeeper without SASL does; its clients then do without it
             return
         if not token:
             connection.nonce = base64.b64encode(self._entropy(_NONCE_BYTES)).decode()
-            self._replies.settle_at_once(
-                connection, xid, SetSASLResponse(digest_md5.challenge(connection.nonce)).encode()
-            )
+            self._send_token(connection, xid, digest_md5.challenge(connection.nonce))
             return
         nonce, connection.nonce = connection.nonce, ""
         try:
@@ -77,41 +78,45 @@ class Authentication:
                 raise digest_md5.InvalidProof
             user, proof = digest_md5.check(token, nonce, self._users)
         except digest_md5.InvalidProof:
-            self._replies.end(connection, xid, reply_encoding.sasl_failed(xid))
+            self._replies.end(connection, xid, lambda xid, zxid: reply_encoding.sasl_failed(xid))
             return
         self._add(connection, xid, [("sasl", user)], SetSASLResponse(proof).encode())
 
+    def _send_token(self, connection: Connection, xid: int, token: bytes | None) -> None:
+        self._replies.answer_in_order(connection, xid, partial(reply_encoding.ok, body=SetSASLResponse(token).encode()))
+
     def _add(self, connection: Connection, xid: int, identities: list[Identity], body: bytes = b"") -> None:
-        """Add identities, and answer with `body` when they are applied. Raises `MarshallingError` if one is too
-        long."""
-        additions = [commands.add_auth(connection.session, connection.epoch, *identity) for identity in identities]
-        if connection.phase is Phase.READ_ONLY:  # there is no log, and no other member checks its requests
-            connection.identities = tuple(dict.fromkeys((*connection.identities, *identities)))
-            if len(connection.identities) > MAX_IDENTITIES:
+        """Add identities, and reply with `body` when the log has applied them. Raises `MarshallingError` if an identity
+        is too long."""
+        caller, reply = connection.caller, reply_encoding.ok(xid, 0, body)
+        *earlier, last = [commands.add_auth(caller.session, caller.epoch, *identity) for identity in identities]
+        if connection.phase is Phase.READ_ONLY:  # there is no log, and no other member checks this client's requests
+            caller.identities = tuple(dict.fromkeys((*caller.identities, *identities)))
+            if len(caller.identities) > MAX_IDENTITIES:
                 self._connections.close_at_limit(connection, f"MAX_IDENTITIES = {MAX_IDENTITIES}")
-                return
-            self._connections.say(connection, reply_encoding.ok(xid, 0, body))
+            else:
+                self._output.enqueue(connection, reply)
             return
+        slot = Slot(connection, xid, self._clock.now)
+        connection.queue.pending.append(slot)
+        for command in earlier:
+            self._replies.propose(slot, command, partial(self._on_added, slot, None))
+        self._replies.propose(slot, last, partial(self._on_added, slot, reply))
 
-        def added(slot: Slot, zxid: int, outcome: Outcome) -> None:
-            if slot.connection is connection and connection.is_open:
-                self._added(connection, slot, outcome, body)
-
-        slots = [Slot(connection, xid, self._connections.now, finish=added) for _ in identities]
-        connection.pending.append(slots[-1])  # the first of two identities has no answer of its own
-        for slot, addition in zip(slots, additions, strict=True):
-            self._replies.submit(slot, addition)
-
-    def _added(self, connection: Connection, slot: Slot, outcome: Outcome, body: bytes) -> None:
-        if outcome == Code.QUOTA_EXCEEDED:
+    def _on_added(self, slot: Slot, reply: bytes | None, zxid: int, outcome: Outcome) -> None:
+        """Take over an identity that the log has added. `reply` is None if the request adds another identity."""
+        connection = slot.connection
+        if connection.phase is not Phase.OPEN:
+            return
+        if outcome is Code.QUOTA_EXCEEDED:
             limits = f"MAX_IDENTITIES = {MAX_IDENTITIES}, or MAX_SESSIONS_BYTES = {MAX_SESSIONS_BYTES}"
             self._connections.close_at_limit(connection, limits)
             return
         if outcome is not None:
             self._connections.close(connection)
             return
-        session = self._machine.leases.session(connection.session)
-        assert session is not None, "the command has just found it alive"
-        connection.identities = session.identities
-        if connection.pending[0] is slot:
-            self._replies.settle(slot, lambda connection, xid, frame: reply_encoding.ok(xid, 0, body))
+        session = self._machine.leases.session(connection.caller.session)
+        assert session is not None, "the command has just found the session alive"
+        connection.caller.identities = session.identities
+        if reply is not None:
+            self._replies.settle(slot, lambda caller, xid, frame: reply)

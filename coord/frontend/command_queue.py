@@ -20,12 +20,13 @@ import msgspec
 
 from coord.frontend.connection import SLOT_BYTES, Slot
 from coord.tree import commands
+from coord.tree.machine import OnOutcome, Outcome
 
 MAX_SEALED_BYTES: Final = 512 * 1024
 """Bytes of commands after which no more are sealed in a turn. A megabyte takes 10 ms to encode, send and write."""
 
 EncodeBlock = Callable[[int, int, int, list[bytes]], bytes]
-"""Arguments: member, incarnation, number of the first command, commands."""
+"""Encodes a block: (member, incarnation, number of the first command, commands) → bytes."""
 
 
 class Sealed(msgspec.Struct, frozen=True, gc=False):
@@ -36,44 +37,60 @@ class Sealed(msgspec.Struct, frozen=True, gc=False):
     size: int
     """Memory of the block in bytes, including the slots of its commands."""
 
+    sealed_at: float
+
+
+def ignore_outcome(zxid: int, outcome: Outcome) -> None:
+    """The receiver for a command whose outcome does not matter."""
+
 
 class CommandQueue:
+    """The commands of one process that are not applied yet, and the receivers of their outcomes."""
+
     def __init__(self, member: int, incarnation: int, max_bytes: int, encode: EncodeBlock = commands.block) -> None:
         self._encode = encode
         self.member = member
         self.incarnation = incarnation
-        self.slots: deque[Slot] = deque()
-        """One slot per command that is not applied yet, in order of the command numbers."""
+        self.receivers: deque[Slot | OnOutcome] = deque()
+        """The receiver of each command that is not applied yet, in the order of the commands."""
         self.outstanding_bytes = 0
         """Memory of all sealed blocks in bytes, including the slots of their commands."""
         self.is_full = False
         """Whether `outstanding_bytes` is above `max_bytes`."""
         self._max_bytes = max_bytes
         self._fresh: list[bytes] = []
+        """Commands that are not sealed yet."""
         self._sealed: deque[Sealed] = deque()
         self.has_rest = False
-        """Whether the latest call of `seal` has left commands."""
+        """Whether the latest call of `seal` has left commands unsealed."""
         self._next = 1
+        """Number of the first command in `_fresh`."""
         self.applied = 0
         """Number of the last applied command."""
 
-    def add(self, command: bytes, slot: Slot) -> None:
+    def add(self, command: bytes, receiver: Slot | OnOutcome = ignore_outcome) -> None:
+        """Add a command. Its outcome is the reply to the write in a `Slot`, or is passed to a function."""
         self._fresh.append(command)
-        self.slots.append(slot)
+        self.receivers.append(receiver)
 
-    def add_all(self, added: list[bytes], slot: Slot) -> int:
-        """Add commands that share a slot. Return the number of the first one."""
+    def add_all(self, added: list[bytes], receiver: OnOutcome = ignore_outcome) -> int:
+        """Add commands with the same receiver. Return the number of the first command."""
         first = self._next + len(self._fresh)
         self._fresh += added
-        self.slots += [slot] * len(added)
+        self.receivers += [receiver] * len(added)
         return first
 
     @property
-    def is_fresh(self) -> bool:
-        """Whether `seal` has something to do."""
+    def can_seal(self) -> bool:
+        """Whether `seal` would return a block."""
         return bool(self._fresh) and not self.is_full
 
-    def seal(self) -> list[bytes]:
+    @property
+    def is_congested(self) -> bool:
+        """Whether so many commands are not applied yet that no more requests should be read from clients."""
+        return self.is_full or self.has_rest
+
+    def seal(self, now: float) -> list[bytes]:
         """Seal the added commands into blocks, as far as there is room, and return the new blocks. They are kept until
         applied. After `MAX_SEALED_BYTES`, the rest follows in the next turn."""
         blocks: list[bytes] = []
@@ -85,13 +102,13 @@ class CommandQueue:
             block = self._encode(self.member, self.incarnation, self._next, fresh)
             count = len(fresh)
             self._next += count
-            sealed = Sealed(block, self._next - 1, len(block) + SLOT_BYTES * count)
+            sealed = Sealed(block, self._next - 1, len(block) + SLOT_BYTES * count, now)
             self._sealed.append(sealed)
             self.outstanding_bytes += sealed.size
             self.is_full = self.outstanding_bytes > self._max_bytes
             blocks.append(block)
         self.has_rest = bool(self._fresh)
-        assert len(self.slots) == self._next - 1 - self.applied + len(self._fresh), "each command has a slot"
+        assert len(self.receivers) == self._next - 1 - self.applied + len(self._fresh), "each command has a receiver"
         return blocks
 
     def _take_fresh(self) -> list[bytes]:
@@ -110,17 +127,21 @@ class CommandQueue:
         self._fresh = fresh[count:]
         return fresh[:count]
 
+    def longest_wait(self, now: float) -> float:
+        """Return the seconds for which the oldest unapplied block has waited; 0 if all blocks are applied."""
+        return now - self._sealed[0].sealed_at if self._sealed else 0.0
+
     def unapplied(self) -> list[bytes]:
         """Return all blocks that may have to be sent again, oldest first."""
         return [sealed.block for sealed in self._sealed]
 
-    def take_applied(self) -> Slot:
-        """Remove and return the slot of the command that was just applied, which is always the oldest."""
+    def take_applied(self) -> Slot | OnOutcome:
+        """Remove and return the receiver of the command that was just applied, which is always the oldest command."""
         self.applied += 1
-        return self.slots.popleft()
+        return self.receivers.popleft()
 
     def skip(self, last_seq: int) -> None:
-        """Drop the slots of all commands up to `last_seq`. They were applied as part of a snapshot, so their outcomes
+        """Drop all commands up to the number `last_seq`. They were applied as part of a snapshot, so their outcomes
         are unknown."""
         assert last_seq < self._next, "only commands that were sent can be applied"
         while self.applied < last_seq:

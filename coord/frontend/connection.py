@@ -1,223 +1,303 @@
-"""State of one client connection: its requests, replies and session.
+"""State of one client connection.
 
-Requests are answered in order, and each sees the state that its predecessors left: a read sees the writes before it and
-none after it. A write takes a slot in `pending` and waits for the log. A read after it waits in its own slot and is
-answered at the moment when the write is applied, even if the client has not yet read earlier replies. If nothing is
-pending, a read is answered at once without a slot. Some requests, such as `sync`, are answered neither by the log nor
-from the state; writes after them enter the log when they are answered (`held`).
+The requests of a connection are answered in order, and each request sees the state that its predecessors have left: a
+read sees the writes before it, and no write after it. `RequestQueue` has the requests that wait for their replies:
 
-ZooKeeper clients take any reply as proof that their session is alive, and give up by themselves only two thirds of the
-timeout later. So a reply is sent only if a message that the client sent within the last third of the timeout (plus the
-grace period of every deadline) is known to be committed as a keep-alive: see `is_covered`. kazoo does not give up while
-it sends requests, so the server also closes the connection before the session can expire (`close_unconfirmed`).
+* A write takes a slot, and waits for the log.
+* A read behind a write waits in a slot of its own. It is answered at the moment when the write is applied.
+* A read that has no request before it is answered at once, without a slot.
+* Some requests, such as `sync`, are answered neither by the log nor from the state. The writes behind such a request
+  enter the log only when that request is answered.
 """
 
 from collections import deque
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Generator, Hashable, Iterator
 from dataclasses import dataclass, field
-from enum import Enum
+from enum import Enum, auto
+from typing import Final, NamedTuple, Protocol
 
 import msgspec
 
 from coord.frontend.inputs import ConnectionId
-from coord.tree.acl import Identity
-from coord.tree.machine import Outcome
-
-BODY = 8  # offset of the record in a request frame, after xid and opcode
+from coord.frontend.operations import Operation
+from coord.frontend.reply_encoding import EncodeOutcome
+from coord.frontend.request import Caller
+from coord.tree.machine import OnOutcome
 
 MAX_LARGE_BYTES = 1024 * 1024
-"""Bytes of large answers that a client is sent before it must read them. Some thirty bytes of request can ask for a
-megabyte: if all requests of one packet were answered in the same turn, the answers could take gigabytes."""
+"""Bytes of large replies that a client is sent before it must read them. A request of thirty bytes can ask for a
+megabyte. If all requests of one packet were answered in the same turn, the replies could take gigabytes."""
 
 SMALL_BYTES = 512
-"""Answers up to this length are not counted as large. Such answers to one packet of requests take a megabyte or two."""
+"""Length up to which a reply does not count as large. The small replies to one packet take a megabyte or two."""
 
 MAX_QUEUED_BYTES = 1024 * 1024
-"""Limit for the total weight of a connection's requests that wait for earlier answers: see `Slot.weight`."""
+"""Limit for the total weight of a connection's requests that wait for earlier replies: see `Slot.weight`."""
 
-MAX_OWED_BYTES = 32 * 1024 * 1024
-"""Bytes of large answers that a client has not read, above which it is disconnected. Only reads after a write can reach
-this limit, if other clients have enlarged the znodes since: these reads must be answered when the write is applied."""
+MAX_UNSENT_BYTES = 32 * 1024 * 1024
+"""Bytes of large replies that a client has not read, above which the client is disconnected. Only reads behind a write
+can reach this limit, if other clients have enlarged the znodes since: these reads cannot be put off."""
 
 MAX_ANSWERED_BYTES = 4 * 1024 * 1024
-"""The same limit for reads after a single write, which are all answered at once."""
+"""Bytes of the replies to the reads behind a single write, above which the client is disconnected."""
 
 LONG_WRITE_BYTES = 4096
-"""Length of a write from which on the reads after it are weighed as if they returned the written data."""
+"""Length of a write from which on the reads behind it are weighed as if they returned the written data."""
 
 SLOT_BYTES = 512
-"""Memory of a request in `pending` in bytes, without its frame."""
+"""Memory of a `Slot` in bytes, without its frame."""
 
 
 class Phase(Enum):
-    HANDSHAKE = "nothing understood yet"
-    ATTACHING = "its session is on its way through the log; later bytes wait"
-    OPEN = "served"
-    READ_ONLY = "served what this server has; see `coord.frontend.read_only`"
-    CLOSING = "what it is owed is sent, then it is closed"
+    HANDSHAKE = auto()
+    """The client has not sent its handshake yet."""
+
+    ATTACHING = auto()
+    """The command that creates or attaches the session is on its way through the log."""
+
+    OPEN = auto()
+
+    READ_ONLY = auto()
+    """The server has no quorum, and serves the client from its own state (`coord.frontend.read_only`)."""
+
+    CLOSING = auto()
+    """The remaining output is sent, and then the socket is closed."""
 
 
-@dataclass(slots=True, eq=False)
-class Connection:
-    id: ConnectionId
-    address: str
-    opened_at: float
+class Pause(Enum):
+    """Reasons for which the next request of a connection is not served."""
 
-    subject: str = ""
-    """Subject of the client's certificate; "" if it has presented none, or one without a name."""
+    ATTACHING = auto()
+    """The connection has no session yet."""
 
-    is_operator: bool = False
-    """Whether the client may send the requests of `coord.frontend.operators`: it connected through the server's
-    operator socket, or has proved the identity `super`. The latter may not be applied yet, because clients do not wait
-    for the answer to `auth`."""
+    BLOCKED = auto()
+    """The next request must wait until all earlier requests are answered."""
 
-    phase: Phase = Phase.HANDSHAKE
-    unread: bytearray = field(default_factory=bytearray)
-    """Bytes that are not served yet: see `coord.frontend.intake`."""
+    IN_STEPS = auto()
+    """The current request is served over several turns."""
 
-    needed: int = 0
-    """Length that `unread` must have to contain a complete first frame."""
+    OUTPUT_FULL = auto()
+    """The client must read its replies first (`MAX_LARGE_BYTES`)."""
 
-    session: int = 0
-    """Session id. Negative for a session of a read-only server, which owns nothing and is unknown to other servers."""
+    SINK_FULL = auto()
+    """The connection's `Sink` has too much output that it has not passed on."""
 
-    epoch: int = 0
-    """Zxid of the session's creation or latest attach. Commands of an older connection have an older epoch."""
+    ENDING = auto()
+    """The last request was served. The connection is closed when all its requests are answered."""
 
-    timeout_ms: int = 0
-    patience: float = 0.0
-    """Seconds after a committed keep-alive during which replies may be sent: a third of the timeout plus the grace
-    period."""
-
-    covered_at: float = 0.0
-    """Arrival time of the newest request that is known to be committed as a keep-alive."""
-
-    touched_at: float = 0.0
-    """Arrival time of the newest request."""
-
-    is_touched: bool = False
-    """Whether the connection is on the list for the next keep-alive."""
-
-    is_halted: bool = False
-    """Whether its next frame must wait: one of the next three fields is true, it has `steps`, or it is attaching or
-    closed."""
-
-    is_ending: bool = False
-    """Whether its last request was served. It is closed once everything is answered."""
-
-    is_full: bool = False
-    """Whether the client must read its replies first (`MAX_LARGE_BYTES`)."""
-
-    is_blocked: bool = False
-    """Whether its next request must wait until nothing is pending."""
-
-    confirmed_xid: int | None = None
-    """Xid of a blocked linearizable read for which this server's state is recent enough."""
-
-    steps: Iterator[None] | None = None
-    """Remaining steps of a request that is served over several turns. The next request is served after that."""
-
-    is_waiting: bool = False
-    """Whether it is in `Connections.waiting`."""
-
-    is_stopped: bool = False
-    """Whether reading from its socket is stopped."""
-
-    large_bytes: int = 0
-    """Bytes of large answers since the client had last read everything."""
-
-    held_bytes: int = 0
-    """Bytes of its output while it is in `Connections.held`."""
-
-    pings: int = 0
-    """Number of pings that no keep-alive covers yet."""
-
-    identities: tuple[Identity, ...] = ()
-    """Identities that are applied."""
-
-    pending: deque["Slot"] = field(default_factory=deque)
-    """Requests without an answer, in order."""
-
-    queued_bytes: int = 0
-    """Sum of the weights of `pending`."""
-
-    longest_write: int = 0
-    """Length of the longest write request in `pending`, if any is longer than `LONG_WRITE_BYTES`."""
-
-    held: deque[tuple["Slot", bytes | None]] = field(default_factory=deque)
-    """Requests that the log does not answer (with None), and the writes after them that wait for their answers (with
-    their commands), in order. The first one is always such a request."""
-
-    last_outside_log: tuple[object, "Slot"] | None = None
-    """Handler and slot of its newest request outside of the command queue, such as a write to a CRDT subtree."""
-
-    out: list[bytes] = field(default_factory=list)
-    is_speaking: bool = False
-    """Whether it has output in this turn."""
-
-    received: int = 0
-    """Number of requests."""
-
-    sent: int = 0
-    """Number of replies and notifications."""
-
-    knows_read_only: bool = False
-    """Whether its handshake had the `readOnly` byte. The answer must then have it, too."""
-
-    has_extensions: bool = False
-
-    nonce: str = ""
-    """Nonce of the SASL challenge that the client has not answered yet."""
-
-    def owe(self, size: int) -> None:
-        """Count an answer that is longer than `SMALL_BYTES`."""
-        self.large_bytes += size
-        if self.large_bytes > MAX_LARGE_BYTES:
-            self.is_full = self.is_halted = True
-
-    @property
-    def is_open(self) -> bool:
-        return self.phase is Phase.OPEN
-
-    def is_covered(self, now: float) -> bool:
-        return now - self.covered_at <= self.patience or self.session <= 0
+    CLOSED = auto()
 
 
-Encode = Callable[[int, int, Outcome], bytes]
-"""Function that encodes the reply frame of a write: (xid, zxid, outcome) → frame."""
+class Served(Enum):
+    """Result of an attempt to serve a request."""
 
-Steps = Generator[None, None, bytes]
-"""A read in steps: yields after each step, and returns the reply frame."""
+    CHEAPLY = auto()
+    """The request took only microseconds."""
 
-Local = Callable[[Connection, int, bytes], bytes | Steps]
-"""Function that answers a request from local state: (connection, xid, frame) → the reply frame, or steps if it may take
-long."""
+    AT_A_COST = auto()
+    """The request may have taken long, so the turn's time budget must be checked."""
+
+    NOT_YET = auto()
+    """The connection is blocked, and the same request must be served again later."""
+
+
+# In Python 3.11, each access to a member of an Enum costs about 3 % of a read, and each read needs four accesses.
+OPEN: Final = Phase.OPEN
+CHEAPLY: Final = Served.CHEAPLY
+AT_A_COST: Final = Served.AT_A_COST
+NOT_YET: Final = Served.NOT_YET
+
+ReplySteps = Generator[None, None, bytes]
+"""A read that takes long: it yields after each step, and returns the frame of its reply."""
+
+Answer = Callable[[Caller, int, bytes], bytes | ReplySteps]
+"""Answers a request from the present state: (caller, xid, frame) → the frame of the reply, or steps that return it."""
+
+Observer = Callable[[bytes, int], None]
+"""Is called when the reply to a request is decided, also if its client has disconnected. The arguments are the frame of
+the reply, and the zxid of the log entry that has decided it, or 0 if no entry has."""
 
 
 class Slot(msgspec.Struct, eq=False):
     """Place of one request in its connection's order of replies."""
 
-    connection: Connection | None
-    """None for commands of the server itself (keep-alives, its announcement)."""
-
+    connection: "Connection"
     xid: int
     received_at: float
-    encode: Encode | None = None
-    """Encodes the answer to a write. None if `finish` answers it, or if this is a read."""
 
-    finish: Callable[["Slot", int, Outcome], None] | None = None
-    """Handles a write's outcome in another way (sessions, keep-alives)."""
+    encode: EncodeOutcome | None = None
+    """Encodes the reply of a write when its command is applied. None for all other requests."""
 
-    local: Local | None = None
-    """Answers the request once everything before it is answered. None while it waits for the log or for a sync."""
+    observer: Observer | None = None
+    """Receives the reply that `encode` returns."""
+
+    answer: Answer | None = None
+    """Answers the request as soon as all earlier requests are answered. None while the reply is not known."""
 
     frame: bytes = b""
-    """The part of the request that `local` needs."""
+    """The part of the request that `answer` needs."""
 
     weight: int = 0
-    """Bytes of the request and its expected answer. 0 for a write that was sent to the log, which
-    `ReplicaConfig.max_outstanding_bytes` limits."""
+    """Bytes of the request and of its expected reply. A write that is in the command queue has no weight, because
+    `ReplicaConfig.max_outstanding_bytes` limits these writes."""
+
+    read: Operation | None = None
+    """Type of the request if it is a read, whose reply may have to wait at a gate (`coord.frontend.gates`)."""
+
+    lane: Hashable | None = None
+    """The way of a request that does not pass the command queue (`coord.frontend.mounted.Lane`)."""
 
 
-def ignore_outcome(slot: Slot, zxid: int, outcome: Outcome) -> None:
-    """A `Slot.finish` that does nothing."""
+class HeldCommand(NamedTuple):
+    """A command that enters the log when the earlier requests of its connection are answered."""
+
+    command: bytes
+    receiver: Slot | OnOutcome
+    """Gets the outcome: see `CommandQueue.add`."""
+
+
+class Sink(Protocol):
+    """Receives the output of a connection whose socket belongs to another process (`coord.frontend.proxies`)."""
+
+    def send(self, data: bytes, gate: int, *, is_full: bool) -> None:
+        """Pass on a reply. The client must not get it before the index `gate` is stable. If `is_full`, no further
+        request is served until the frontend gets `Drained`."""
+
+    def add_watch(self, table: int, path: str) -> None:
+        """Pass on a watch that a request has set. The arguments are the same as for `Watches.add`."""
+
+    def close(self) -> None:
+        """Disconnect the client."""
+
+
+@dataclass(slots=True)
+class Inbox:
+    """Bytes from the client that are not served yet (`coord.frontend.intake`)."""
+
+    unread: bytearray = field(default_factory=bytearray)
+
+    needed: int = 0
+    """Length that `unread` must have to contain a complete first frame."""
+
+    steps: Iterator[None] | None = None
+    """Remaining steps of a request that is served over several turns."""
+
+    is_scheduled: bool = False
+    """Whether the connection is in `Backlog.scheduled`."""
+
+    is_stopped: bool = False
+    """Whether the hub has stopped reading from the socket."""
+
+    received: int = 0
+    """Number of requests that were served."""
+
+
+@dataclass(slots=True)
+class RequestQueue:
+    """Requests that were served, and wait for their replies (`coord.frontend.replies`)."""
+
+    pending: deque[Slot] = field(default_factory=deque)
+    """One slot for each request, the oldest first."""
+
+    weight: int = 0
+    """Sum of the weights of `pending`, or the memory of the request that is served in steps."""
+
+    longest_write: int = 0
+    """Length of the longest write in `pending`; 0 if no write is longer than `LONG_WRITE_BYTES`."""
+
+    held: deque[Slot | HeldCommand] = field(default_factory=deque)
+    """Slots of the requests that the log does not answer, and the commands that wait behind them, in the order of the
+    requests. The first item is always a slot."""
+
+    confirmed_xid: int | None = None
+    """Xid of a blocked linearizable read for which this server's state is known to be recent enough."""
+
+
+@dataclass(slots=True)
+class Outbox:
+    """Replies and watch events that are not sent yet (`coord.frontend.output`)."""
+
+    frames: list[bytes] = field(default_factory=list)
+
+    is_listed: bool = False
+    """Whether `Output` has the connection on its list of ready connections, or holds it."""
+
+    large_bytes: int = 0
+    """Bytes of large replies since the client had last read all its output."""
+
+    held_bytes: int = 0
+    """Bytes of `frames` while the connection is in `Output.held`."""
+
+    sent: int = 0
+    """Number of replies and watch events."""
+
+    sink: Sink | None = None
+    """Receives the output instead of `frames` if the connection is a proxy."""
+
+
+@dataclass(slots=True)
+class Liveness:
+    """What the server knows about the life of the client's session (`coord.frontend.keep_alives`)."""
+
+    timeout_ms: int = 0
+    """The session timeout that the handshake has negotiated."""
+
+    reply_window: float = 0.0
+    """Seconds after `covered_at` in which replies may be sent: a third of the timeout, plus the grace period."""
+
+    covered_at: float = 0.0
+    """Arrival time of the newest request that the log is known to have recorded as a sign of life."""
+
+    touched_at: float = 0.0
+    """Arrival time of the newest request."""
+
+    is_touched: bool = False
+    """Whether the connection is on the list for the next keep-alive command."""
+
+    pings: int = 0
+    """Number of the SDK's pings that wait for the next keep-alive command."""
+
+
+@dataclass(slots=True, eq=False)
+class Connection:
+    """One connection of a client. Each of its parts is changed by the module that the part's docstring names."""
+
+    id: ConnectionId
+    caller: Caller
+    opened_at: float
+    phase: Phase = Phase.HANDSHAKE
+
+    pauses: set[Pause] = field(default_factory=set)
+    """The next request is served only while this set is empty. Only `Backlog.resume` removes a reason."""
+
+    inbox: Inbox = field(default_factory=Inbox)
+    queue: RequestQueue = field(default_factory=RequestQueue)
+    outbox: Outbox = field(default_factory=Outbox)
+    liveness: Liveness = field(default_factory=Liveness)
+
+    knows_read_only: bool = False
+    """Whether the client's handshake had the byte `readOnly`. The answer must then have that byte too."""
+
+    nonce: str = ""
+    """Nonce of the SASL challenge that the client has not answered yet."""
+
+    def pause(self, reason: Pause) -> None:
+        """Serve no further request until `Backlog.resume` is called with the same reason."""
+        self.pauses.add(reason)
+
+    def block(self) -> Served:
+        """Leave the current request and all later requests unserved until all earlier requests are answered."""
+        assert self.queue.pending, "a blocked connection is resumed by the reply to an earlier request"
+        self.inbox.received -= 1  # the request is counted again when it is served
+        self.pause(Pause.BLOCKED)
+        return NOT_YET
+
+    def count_unsent(self, size: int) -> None:
+        """Count bytes of output that the client must read before it may cause much more."""
+        self.outbox.large_bytes += size
+        if self.outbox.large_bytes > MAX_LARGE_BYTES:
+            self.pause(Pause.OUTPUT_FULL)
+
+    def is_covered(self, now: float) -> bool:
+        """Return whether the session is certain to live long enough for the client to be sent a reply now."""
+        return now - self.liveness.covered_at <= self.liveness.reply_window or not self.caller.has_session

@@ -4,7 +4,7 @@ import msgspec
 
 
 class FrameTooLong(msgspec.Struct, frozen=True, gc=False):
-    """Event: a client was disconnected because its request was too long."""
+    """A client was disconnected because its request was too long."""
 
     address: str
     length: int
@@ -12,7 +12,7 @@ class FrameTooLong(msgspec.Struct, frozen=True, gc=False):
 
 
 class LimitReached(msgspec.Struct, frozen=True, gc=False):
-    """Event: a connection was closed, or a request refused, because of a limit."""
+    """A connection was closed, or a request refused, because of a limit."""
 
     address: str
     what: str
@@ -22,7 +22,7 @@ class LimitReached(msgspec.Struct, frozen=True, gc=False):
 
 
 class RequestFailed(msgspec.Struct, frozen=True, gc=False):
-    """Event: serving a request raised an exception, which is a bug in the server. The connection was closed; other
+    """Serving a request raised an exception, which is a bug in the server. The connection was closed; other
     clients are not affected."""
 
     address: str
@@ -30,10 +30,13 @@ class RequestFailed(msgspec.Struct, frozen=True, gc=False):
 
 
 class ReplyTooLong(msgspec.Struct, frozen=True, gc=False):
-    """Event: a reply is longer than ZooKeeper's own clients accept by default; they disconnect."""
+    """A reply is longer than ZooKeeper's own clients accept by default. These clients disconnect."""
 
     address: str
     path: str
     """Path that the client requested."""
     length: int
     limit: int
+
+
+ClientEvent = FrameTooLong | LimitReached | RequestFailed | ReplyTooLong

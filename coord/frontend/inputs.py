@@ -12,7 +12,7 @@ ConnectionId = NewType("ConnectionId", int)
 
 
 class Opened(msgspec.Struct, frozen=True, gc=False):
-    """A client connected; nothing was read yet."""
+    """A client has connected. The hub has read nothing from it yet."""
 
     connection: ConnectionId
     address: str
@@ -28,17 +28,25 @@ class Opened(msgspec.Struct, frozen=True, gc=False):
 
 @final
 class Received(msgspec.Struct, frozen=True, gc=False):
-    """Bytes from a client, in order, split at any position. Empty if the client has read everything that it was sent
-    (`Replies.full`)."""
+    """Bytes from a client, in order, split at any position."""
 
     connection: ConnectionId
     data: bytes
+
+
+class Drained(msgspec.Struct, frozen=True, gc=False):
+    """The client of a connection in `Replies.full` has read all its output."""
+
+    connection: ConnectionId
 
 
 class Closed(msgspec.Struct, frozen=True, gc=False):
     """The connection was closed. Its session continues until the client closes it or it expires."""
 
     connection: ConnectionId
+
+
+ClientInput = Opened | Received | Drained | Closed
 
 
 class Replies(msgspec.Struct, gc=False):
@@ -48,6 +56,6 @@ class Replies(msgspec.Struct, gc=False):
     chunks: list[tuple[ConnectionId, bytes]]
     closing: list[ConnectionId] = []
     full: list[ConnectionId] = []
-    """Connections among `chunks` whose next requests wait until the client has read its replies."""
+    """Connections among `chunks` whose next requests wait until the hub reports `Drained`."""
     reading: dict[ConnectionId, bool] = {}
-    """Connections whose reading starts (True) or stops (False)."""
+    """Connections from which the hub starts (True) or stops (False) reading."""

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Any, Final
 
-from coord.frontend.connection import Connection
+from coord.frontend.request import Caller
 from coord.frontend.visibility import Viewer
 from coord.tree.leases import Lease
 from coord.tree.machine import Machine
@@ -28,10 +28,10 @@ lease, a page is still shorter than the 1 MiB that all clients accept."""
 class Page:
     """One reply to a client. The page ends at a limit, but has at least one item unless the list is empty."""
 
-    def __init__(self, machine: Machine, connection: Connection) -> None:
+    def __init__(self, machine: Machine, caller: Caller) -> None:
         self._machine = machine
-        self._session = connection.session
-        self._viewer = Viewer.of(connection, machine.znodes)
+        self._session = caller.session
+        self._viewer = Viewer.of(caller, machine.znodes)
         self._items = 0
         self._characters = 0
 

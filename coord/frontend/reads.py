@@ -1,6 +1,6 @@
 """Requests that are answered from this server's state alone: reads, and requests about the client's own watches.
 
-Each handler takes (connection, xid, frame) and returns the reply frame. It is called when all earlier requests of the
+Each handler takes (caller, xid, frame) and returns the reply frame. It is called when all earlier requests of the
 connection are answered, so a session sees its own writes. It sees other clients' writes when this server has applied
 them; a client that needs them all sends `sync` first. A watch is set only if the request succeeds, except for `exists`
 of a missing znode.
@@ -14,24 +14,23 @@ from struct import error as struct_error
 from typing import Final
 
 from coord.frontend import reply_encoding
-from coord.frontend.connection import BODY, MAX_QUEUED_BYTES, Connection, Local, Steps
-from coord.frontend.events import ReplyTooLong
+from coord.frontend.connection import MAX_QUEUED_BYTES, Answer, ReplySteps
+from coord.frontend.events import ClientEvent, ReplyTooLong
 from coord.frontend.listings import MIN_CACHED_CHILDREN, Listings, encode_names
+from coord.frontend.operations import Operation, ReplySize
 from coord.frontend.pages import Page
 from coord.frontend.reply_encoding import HEAD_BYTES, pack_head
-from coord.frontend.visibility import Viewer
-from coord.replica.events import Event
+from coord.frontend.request import BODY, Caller
+from coord.frontend.view import View
 from coord.tree.acl import ADMIN, OPEN, READ, permits, shown_to
 from coord.tree.machine import Machine
 from coord.tree.watches import Watches
 from coord.tree.znode import Znode
 from coord_protocol.errors import Code, MarshallingError
 from coord_protocol.extensions import (
-    ChildrenPage,
     ChildrenPageRequest,
     LeaseInfoRequest,
     LeaseListRequest,
-    StatusResponse,
 )
 from coord_protocol.frames import LENGTH
 from coord_protocol.jute import Record, encode_texts
@@ -54,18 +53,17 @@ from coord_protocol.requests import (
     RemoveWatchesRequest,
     SetWatches,
     SetWatches2,
-    SyncRequest,
     WatcherType,
     WhoAmIResponse,
 )
-from coord_protocol.status import ServerStatus, encode_json
-
-_NO_NODE = int(Code.NO_NODE)
-_NO_AUTH = int(Code.NO_AUTH)
 
 _unpack_size = Struct(">I").unpack_from
 
-_NO_ZXID = -1
+_PATH: Final = BODY + 4
+"""Offset of the text of a path that is the first field of its record."""
+
+_NO_ZXID: Final = -1
+"""Zxid of the events that setWatches finds, as in ZooKeeper."""
 
 _WATCHES_IN_STEP: Final = 200
 """Number of watches of a setWatches request that are set between two checks of the budget."""
@@ -86,70 +84,48 @@ MAX_QUEUED_CHILDREN: Final = 1000
 """Number of children above which a listing after a write waits until everything before it is answered: encoding it
 takes more than 0.1 ms."""
 
-_NAME_BYTES: Final = 32  # typical size of a child's name in a listing
+_NAME_BYTES: Final = 32
+"""Typical length of a child's name in a listing."""
 
 _SMALL_DATA: Final = 1024
 """While no znode has more data than this, reads after a write are weighed without looking up their znodes."""
 
-_GET_DATA: Final = int(OpCode.GET_DATA)
-_SMALL: Final = frozenset(map(int, (OpCode.EXISTS, OpCode.ADD_WATCH, OpCode.REMOVE_WATCHES, OpCode.CHECK_WATCHES)))
-
 _MIN_NAME_BYTES: Final = LENGTH.size + 1
 """Minimum length of a name or path in a reply."""
 
-_OF_ONE_ZNODE: Final = frozenset(
-    map(
-        int,
-        (
-            OpCode.GET_DATA,
-            OpCode.EXISTS,
-            OpCode.GET_CHILDREN,
-            OpCode.GET_CHILDREN2,
-            OpCode.CHILDREN_PAGE,
-            OpCode.GET_ACL,
-            OpCode.GET_ALL_CHILDREN_NUMBER,
-        ),
-    )
-)
-"""Reads whose body begins with the path of a znode."""
 
-_LISTINGS: Final = frozenset(map(int, (OpCode.GET_CHILDREN, OpCode.GET_CHILDREN2)))
-
-
-Find = Callable[[str], Znode | None]
-
-
-class TooMuch(Exception):
-    """The request is refused because of a limit."""
+class ReplyTooLarge(Exception):
+    """A read is refused, because its reply would be longer than clients accept."""
 
     def __init__(self, what: str, limit: str) -> None:
+        """`what` describes the request, and `limit` has the name and the value of the limit."""
         super().__init__(f"{what}: {limit}")
         self.what = what
         self.limit = limit
 
 
 class Reads:
-    """Read requests. `handlers` has one function per opcode."""
+    """The handlers of all reads, for one view."""
 
     def __init__(
         self,
         machine: Machine,
+        view: View,
         watches: Watches,
-        status: Callable[[Viewer], ServerStatus],
         max_reply_bytes: int,
-        on_event: Callable[[Event], None],
+        on_event: Callable[[ClientEvent], None],
     ) -> None:
-        """`status` returns the JSON document about this server. `max_reply_bytes` is the reply length that clients
-        accept by default; longer replies are sent, but also reported to `on_event`."""
+        """`max_reply_bytes` is the length of a reply that clients accept by default. A longer reply about one znode is
+        sent, but also reported to `on_event`."""
         self._machine = machine
+        self._view = view
         self._watches = watches
-        self.status = status
         self._max_reply = max_reply_bytes
         self._on_event = on_event
         self._listings = Listings()
         self.long_replies = 0
-        """Number of replies longer than `max_reply_bytes`."""
-        self.handlers: dict[int, Local] = {
+        """Number of replies that were longer than `max_reply_bytes`."""
+        self.handlers: dict[int, Answer] = {
             OpCode.GET_DATA: self._get_data,
             OpCode.EXISTS: self._exists,
             OpCode.GET_CHILDREN: partial(self._list, has_stat=False),
@@ -163,101 +139,100 @@ class Reads:
             OpCode.ADD_WATCH: self._add_watch,
             OpCode.REMOVE_WATCHES: self._remove_watches,
             OpCode.CHECK_WATCHES: self._check_watches,
-            OpCode.STATUS: self._tell_status,
             OpCode.LEASE_INFO: self._lease_info,
             OpCode.LEASE_LIST: self._lease_list,
         }
 
-    def weigh(self, op: int, frame: bytes) -> int:
-        """Estimate the length of the answer if the state does not change before. Return `MAX_QUEUED_BYTES` if it cannot
-        be estimated."""
-        longest = self._machine.tree.longest_data
-        if op == _GET_DATA and longest <= _SMALL_DATA:
+    def weigh(self, operation: Operation, frame: bytes) -> int:
+        """Estimate the length of a read's reply in the present state. Return `MAX_QUEUED_BYTES` if it is unknown."""
+        size = operation.reply_size
+        if size is ReplySize.DATA and (longest := self._view.longest_data()) <= _SMALL_DATA:
             return longest  # five times as fast as looking up the znode
-        if op != _GET_DATA and op not in _LISTINGS:
-            return 0 if op in _SMALL else MAX_QUEUED_BYTES
+        if size is ReplySize.SMALL:
+            return 0
+        if size is ReplySize.UNKNOWN:
+            return MAX_QUEUED_BYTES
         try:
-            znode = self._machine.znodes.get(frame[12:-1].decode() or "/")
+            znode = self._view.find(frame[_PATH:-1].decode() or "/")  # the record has a path and the flag `watch`
         except UnicodeDecodeError:
             return MAX_QUEUED_BYTES
         if znode is None:
             return 0
-        if op == _GET_DATA:
-            return 0 if znode.data is None else len(znode.data)
+        if size is ReplySize.DATA:
+            return len(znode.data or b"")
         return znode.child_count * _NAME_BYTES if znode.child_count <= MAX_QUEUED_CHILDREN else MAX_QUEUED_BYTES
 
     # Znodes
 
-    def _get_data(self, connection: Connection, xid: int, frame: bytes, find: Find | None = None) -> bytes:
-        """`find`: returns the znode, if it is not in the main tree."""
-        # The most frequent request: decoded by hand, in half the time that its record takes.
+    def _get_data(self, caller: Caller, xid: int, frame: bytes) -> bytes:
+        # The most frequent request is decoded by hand. Its record would FIGURE
         try:
-            end = 12 + _unpack_size(frame, 8)[0]
-            path, watch = frame[12:end].decode(), frame[end]
-        except (struct_error, IndexError, UnicodeDecodeError):  # a null path, a truncated one, or invalid UTF-8
+            end = _PATH + _unpack_size(frame, BODY)[0]
+            path, watch = frame[_PATH:end].decode(), frame[end]
+        except (struct_error, IndexError, UnicodeDecodeError):  # the path is null, truncated, or not UTF-8
             request = GetDataRequest.decode(frame, BODY)
             path, watch = request.path, request.watch
-        znode = self._machine.znodes.get(path or "/") if find is None else find(path or "/")
+        znode = self._view.find(path or "/")
         zxid = self._machine.applied_index
         if znode is None:
-            return reply_encoding.error(xid, zxid, _NO_NODE)
-        if znode.acl is not OPEN and not permits(znode.acl, READ, connection.identities):
-            return reply_encoding.error(xid, zxid, _NO_AUTH)
+            return reply_encoding.error(xid, zxid, Code.NO_NODE)
+        if znode.acl is not OPEN and not permits(znode.acl, READ, caller.identities):
+            return reply_encoding.error(xid, zxid, Code.NO_AUTH)
         if watch:
-            self._watches.add_data(connection.id, path)
+            self._watches.add_data(caller.connection, path)
         body = znode.body
         if body is None:
-            return self._maybe_long(connection, path, reply_encoding.ok(xid, zxid, znode.get_data_body()))
-        return pack_head(HEAD_BYTES + len(body), xid, zxid, 0) + body  # as `reply_encoding.ok`, without a call
+            return self._maybe_long(caller, path, reply_encoding.ok(xid, zxid, znode.get_data_body()))
+        return pack_head(HEAD_BYTES + len(body), xid, zxid, 0) + body  # a call of `reply_encoding.ok` FIGURE
 
-    def _exists(self, connection: Connection, xid: int, frame: bytes) -> bytes:
+    def _exists(self, caller: Caller, xid: int, frame: bytes) -> bytes:
         request = ExistsRequest.decode(frame, BODY)
         path = request.path
-        znode = self.find(path or "/")
+        znode = self._view.find(path or "/")
         zxid = self._machine.applied_index
         if znode is None:
             if "\0" in path:
-                return reply_encoding.error(xid, zxid, int(Code.BAD_ARGUMENTS))
+                return reply_encoding.error(xid, zxid, Code.BAD_ARGUMENTS)
             if request.watch:
-                self._watches.add_data(connection.id, path)
-            return reply_encoding.error(xid, zxid, _NO_NODE)
-        if not permits(znode.acl, READ, connection.identities):
-            return reply_encoding.error(xid, zxid, _NO_AUTH)
+                self._watches.add_data(caller.connection, path)
+            return reply_encoding.error(xid, zxid, Code.NO_NODE)
+        if not permits(znode.acl, READ, caller.identities):
+            return reply_encoding.error(xid, zxid, Code.NO_AUTH)
         if request.watch:
-            self._watches.add_data(connection.id, path)
+            self._watches.add_data(caller.connection, path)
         return reply_encoding.ok(xid, zxid, znode.stat_bytes())
 
-    def _list(self, connection: Connection, xid: int, frame: bytes, *, has_stat: bool) -> bytes | Steps:
+    def _list(self, caller: Caller, xid: int, frame: bytes, *, has_stat: bool) -> bytes | ReplySteps:
         request = GetChildrenRequest.decode(frame, BODY)
         path = request.path or "/"
-        found = self._look_up(connection, path, READ)
-        if isinstance(found, int):
+        found = self._look_up(caller, path, READ)
+        if isinstance(found, Code):
             return self._error(xid, found)
         if found.child_count < MIN_CACHED_CHILDREN:
             names = encode_names(path, found)
-            return self._answer_list(connection, xid, path, found, names, watch=request.watch, has_stat=has_stat)
-        return self._list_many(connection, xid, path, watch=request.watch, has_stat=has_stat)
+            return self._answer_list(caller, xid, path, found, names, watch=request.watch, has_stat=has_stat)
+        return self._list_many(caller, xid, path, watch=request.watch, has_stat=has_stat)
 
-    def _list_many(self, connection: Connection, xid: int, path: str, *, watch: bool, has_stat: bool) -> Steps:
-        found = yield from self._find_names(connection, path)
-        if isinstance(found, int):
+    def _list_many(self, caller: Caller, xid: int, path: str, *, watch: bool, has_stat: bool) -> ReplySteps:
+        found = yield from self._find_names(caller, path)
+        if isinstance(found, Code):
             return self._error(xid, found)
-        return self._answer_list(connection, xid, path, *found, watch=watch, has_stat=has_stat)
+        return self._answer_list(caller, xid, path, *found, watch=watch, has_stat=has_stat)
 
     def _answer_list(
-        self, connection: Connection, xid: int, path: str, znode: Znode, names: bytes, *, watch: bool, has_stat: bool
+        self, caller: Caller, xid: int, path: str, znode: Znode, names: bytes, *, watch: bool, has_stat: bool
     ) -> bytes:
         if watch:
-            self._watches.add_child(connection.id, path)
+            self._watches.add_child(caller.connection, path)
         reply = reply_encoding.ok(xid, self._machine.applied_index, names, znode.stat_bytes() if has_stat else b"")
-        return self._maybe_long(connection, path, reply)
+        return self._maybe_long(caller, path, reply)
 
-    def _find_names(self, connection: Connection, path: str) -> Generator[None, None, tuple[Znode, bytes] | int]:
+    def _find_names(self, caller: Caller, path: str) -> Generator[None, None, tuple[Znode, bytes] | Code]:
         """Return a znode and the encoded names of its children, both as of the last step, or an error code."""
         listing = None
         for attempt in count():
-            found = self._look_up(connection, path, READ)
-            if isinstance(found, int):
+            found = self._look_up(caller, path, READ)
+            if isinstance(found, Code):
                 return found
             if found.child_count < MIN_CACHED_CHILDREN:
                 return found, encode_names(path, found)
@@ -267,33 +242,30 @@ class Reads:
             yield
         raise AssertionError("unreachable")
 
-    def _list_page(self, connection: Connection, xid: int, frame: bytes) -> bytes:
+    def _list_page(self, caller: Caller, xid: int, frame: bytes) -> bytes:
         request = ChildrenPageRequest.decode(frame, BODY)
         path = request.path or "/"
-        found = self._look_up(connection, path, READ)
-        if isinstance(found, int):
+        found = self._look_up(caller, path, READ)
+        if isinstance(found, Code):
             return self._error(xid, found)
-        return self._ok(xid, self._page(Page(self._machine, connection), path, found, request.before))
+        return self._ok(xid, self._view.list_page(Page(self._machine, caller), path, found, request.before))
 
-    def _page(self, page: Page, path: str, znode: Znode, before: int) -> ChildrenPage:
-        return page.children(path, znode.children or {}, before)
-
-    def _get_acl(self, connection: Connection, xid: int, frame: bytes) -> bytes:
-        found = self._look_up(connection, GetACLRequest.decode(frame, BODY).path, READ | ADMIN)
-        if isinstance(found, int):
+    def _get_acl(self, caller: Caller, xid: int, frame: bytes) -> bytes:
+        found = self._look_up(caller, GetACLRequest.decode(frame, BODY).path, READ | ADMIN)
+        if isinstance(found, Code):
             return self._error(xid, found)
-        return self._ok(xid, GetACLResponse(shown_to(found.acl, connection.identities), found.stat()))
+        return self._ok(xid, GetACLResponse(shown_to(found.acl, caller.identities), found.stat()))
 
-    def _get_all_children_number(self, connection: Connection, xid: int, frame: bytes) -> bytes:
+    def _get_all_children_number(self, caller: Caller, xid: int, frame: bytes) -> bytes:
         path = GetAllChildrenNumberRequest.decode(frame, BODY).path or "/"
-        found = self._look_up(connection, path, READ)
-        if isinstance(found, int):
+        found = self._look_up(caller, path, READ)
+        if isinstance(found, Code):
             return self._error(xid, found)
-        return self._ok(xid, GetAllChildrenNumberResponse(self._descendants(path)))
+        return self._ok(xid, GetAllChildrenNumberResponse(self._view.descendants(path)))
 
-    def _get_ephemerals(self, connection: Connection, xid: int, frame: bytes) -> Steps:
+    def _get_ephemerals(self, caller: Caller, xid: int, frame: bytes) -> ReplySteps:
         prefix = GetEphemeralsRequest.decode(frame, BODY).prefix_path
-        session = self._machine.leases.session(connection.session)
+        session = self._machine.leases.session(caller.session)
         paths = list(session.znodes) if session is not None else []
         found: list[bytes] = []
         number = size = 0
@@ -307,7 +279,7 @@ class Reads:
             self._check_length(size, "getEphemerals")
         return reply_encoding.ok(xid, self._machine.applied_index, LENGTH.pack(number), b"".join(found))
 
-    def _multi_read(self, connection: Connection, xid: int, frame: bytes) -> Steps:
+    def _multi_read(self, caller: Caller, xid: int, frame: bytes) -> ReplySteps:
         """Answer all reads from the same state, as ZooKeeper does. If the state changes during a pause, all reads are
         repeated."""
         reads = list(decode_multi_read_request(frame, BODY))
@@ -317,16 +289,16 @@ class Reads:
             size = work = 0
             for opcode, request in reads:
                 assert isinstance(request, GetDataRequest | GetChildrenRequest)
-                found = self._look_up(connection, request.path, READ)
-                if isinstance(found, int):
+                found = self._look_up(caller, request.path, READ)
+                if isinstance(found, Code):
                     result = encode_error_result(found)
                 elif opcode is OpCode.GET_DATA:
                     result = encode_result(opcode, found.get_data_body())
                 else:
                     self._check_length(size + _MIN_NAME_BYTES * found.child_count, "multiRead")
                     work += found.child_count // _NAMES_LIKE_A_READ
-                    listed = yield from self._find_names(connection, request.path or "/")
-                    result = b"" if isinstance(listed, int) else encode_result(opcode, listed[1])
+                    listed = yield from self._find_names(caller, request.path or "/")
+                    result = b"" if isinstance(listed, Code) else encode_result(opcode, listed[1])
                 size += len(result)
                 self._check_length(size, "multiRead")
                 results.append(result)
@@ -340,27 +312,23 @@ class Reads:
                 return reply_encoding.ok(xid, index, b"".join(results), END)
         raise AssertionError("unreachable")
 
-    def _descendants(self, path: str) -> int:
-        return self._machine.tree.descendants(path)
-
-    def find(self, path: str) -> Znode | None:
-        return self._machine.znodes.get(path)
-
-    def _look_up(self, connection: Connection, path: str, perms: int) -> Znode | int:
+    def _look_up(self, caller: Caller, path: str, perms: int) -> Znode | Code:
         """Return the znode, or an error code."""
-        znode = self.find(path or "/")
+        znode = self._view.find(path or "/")
         if znode is None:
-            return _NO_NODE
-        return znode if permits(znode.acl, perms, connection.identities) else _NO_AUTH
+            return Code.NO_NODE
+        return znode if permits(znode.acl, perms, caller.identities) else Code.NO_AUTH
 
     # Watches
 
-    def watch_again(self, connection: Connection, op: int, frame: bytes, find: Find) -> Iterator[bytes]:
-        """Serve setWatches or setWatches2 in steps. Each step returns the events that the client missed.
+    def restore_watches(
+        self, caller: Caller, opcode: int, frame: bytes, find: Callable[[str], Znode | None]
+    ) -> Iterator[bytes]:
+        """Serve setWatches or setWatches2 in steps. Each step yields the events that the client has missed.
 
-        `find`: returns a znode of any subtree, or None. Raises `MarshallingError` or `TooManyWatches`.
+        `find` returns a znode of any subtree, or None. Raises `MarshallingError` or `TooManyWatches`.
         """
-        request = (SetWatches if op == OpCode.SET_WATCHES else SetWatches2).decode(frame, BODY)
+        request = (SetWatches if opcode == OpCode.SET_WATCHES else SetWatches2).decode(frame, BODY)
         kinds = [request.data, request.exist, request.child]
         if isinstance(request, SetWatches2):
             kinds += [request.persistent, request.persistent_recursive]
@@ -368,37 +336,37 @@ class Reads:
             for start in range(0, len(paths), _WATCHES_IN_STEP):
                 step: list[Sequence[str]] = [()] * len(kinds)
                 step[kind] = paths[start : start + _WATCHES_IN_STEP]
-                missed = self._watches.set_watches(connection.id, request.relative_zxid, find, *step)
+                missed = self._watches.set_watches(caller.connection, request.relative_zxid, find, *step)
                 yield b"".join(
                     reply_encoding.notification(_NO_ZXID, event_type, path)
                     for event_type, path in missed
-                    if (znode := find(path)) is None or permits(znode.acl, READ, connection.identities)
+                    if (znode := find(path)) is None or permits(znode.acl, READ, caller.identities)
                 )
 
-    def _add_watch(self, connection: Connection, xid: int, frame: bytes) -> bytes:
+    def _add_watch(self, caller: Caller, xid: int, frame: bytes) -> bytes:
         request = AddWatchRequest.decode(frame, BODY)
         match request.mode:
             case AddWatchMode.PERSISTENT:
-                self._watches.add_persistent(connection.id, request.path)
+                self._watches.add_persistent(caller.connection, request.path)
             case AddWatchMode.PERSISTENT_RECURSIVE:
-                self._watches.add_recursive(connection.id, request.path)
+                self._watches.add_recursive(caller.connection, request.path)
             case _:
                 raise MarshallingError(request.path, f"no watch has mode {request.mode}")
         return self._ok(xid, ErrorResponse(0))
 
-    def _remove_watches(self, connection: Connection, xid: int, frame: bytes) -> bytes:
+    def _remove_watches(self, caller: Caller, xid: int, frame: bytes) -> bytes:
         request = RemoveWatchesRequest.decode(frame, BODY)
-        had_one = self._watches.remove(connection.id, request.path, _watcher_type(request))
-        return self._error(xid, 0 if had_one else int(Code.NO_WATCHER))
+        had_one = self._watches.remove(caller.connection, request.path, _watcher_type(request))
+        return self._done(xid) if had_one else self._error(xid, Code.NO_WATCHER)
 
-    def _check_watches(self, connection: Connection, xid: int, frame: bytes) -> bytes:
+    def _check_watches(self, caller: Caller, xid: int, frame: bytes) -> bytes:
         request = CheckWatchesRequest.decode(frame, BODY)
-        is_there = self._watches.contains(connection.id, request.path, _watcher_type(request))
-        return self._error(xid, 0 if is_there else int(Code.NO_WATCHER))
+        is_there = self._watches.contains(caller.connection, request.path, _watcher_type(request))
+        return self._done(xid) if is_there else self._error(xid, Code.NO_WATCHER)
 
-    # The connection and the server
+    # The client
 
-    def _who_am_i(self, connection: Connection, xid: int, frame: bytes) -> bytes:
+    def _who_am_i(self, caller: Caller, xid: int, frame: bytes) -> bytes:
         """Return the client's identities. Of a digest only the user name is shown, which is the part before the
         colon."""
         return self._ok(
@@ -406,59 +374,49 @@ class Reads:
             WhoAmIResponse(
                 [
                     ClientInfo(scheme, name.partition(":")[0] if scheme == "digest" else name)
-                    for scheme, name in connection.identities
+                    for scheme, name in caller.identities
                 ]
             ),
         )
 
-    def _tell_status(self, connection: Connection, xid: int, frame: bytes) -> bytes:
-        return self._ok(xid, StatusResponse(encode_json(self.status(Viewer.of(connection, self._machine.znodes)))))
-
     # Leases
 
-    def _lease_info(self, connection: Connection, xid: int, frame: bytes) -> bytes:
+    def _lease_info(self, caller: Caller, xid: int, frame: bytes) -> bytes:
         request = LeaseInfoRequest.decode(frame, BODY)
         lease = self._machine.leases.table.get(request.lease_id)
         if lease is None:
-            return self._error(xid, int(Code.NO_LEASE))
-        page = Page(self._machine, connection)
+            return self._error(xid, Code.NO_LEASE)
+        page = Page(self._machine, caller)
         return self._ok(xid, page.lease(lease, request.before, with_znodes=not request.omits_znodes))
 
-    def _lease_list(self, connection: Connection, xid: int, frame: bytes) -> bytes:
+    def _lease_list(self, caller: Caller, xid: int, frame: bytes) -> bytes:
         request = LeaseListRequest.decode(frame, BODY)
         if request.kind not in ("", "lease", "session"):
             raise MarshallingError(detail=f'kind {request.kind!r}: expected "lease", "session" or "" for both')
-        page = Page(self._machine, connection)
+        page = Page(self._machine, caller)
         return self._ok(xid, page.leases(request.kind, request.after, with_znodes=not request.omits_znodes))
 
     def _check_length(self, size: int, request: str) -> None:
         """Refuse a request as soon as its answer is longer than clients accept."""
         if size > self._max_reply:
-            raise TooMuch(f"a {request} with a longer answer", f"limits.max_frame_bytes = {self._max_reply}")
+            raise ReplyTooLarge(f"a {request} with a longer answer", f"limits.max_frame_bytes = {self._max_reply}")
 
-    def _maybe_long(self, connection: Connection, path: str, reply: bytes) -> bytes:
-        """Return the reply, and report it if it is too long. A client that does not accept it disconnects and asks
-        again, endlessly."""
+    def _maybe_long(self, caller: Caller, path: str, reply: bytes) -> bytes:
+        """Return the reply, and report it if it is too long. A client that does not accept such a reply disconnects,
+        and then asks again, endlessly."""
         if len(reply) - LENGTH.size > self._max_reply:
             self.long_replies += 1
-            self._on_event(ReplyTooLong(connection.address, path, len(reply) - LENGTH.size, self._max_reply))
+            self._on_event(ReplyTooLong(caller.address, path, len(reply) - LENGTH.size, self._max_reply))
         return reply
 
     def _ok(self, xid: int, record: Record) -> bytes:
         return reply_encoding.ok(xid, self._machine.applied_index, record.encode())
 
-    def _error(self, xid: int, code: int) -> bytes:
+    def _done(self, xid: int) -> bytes:
+        return reply_encoding.ok(xid, self._machine.applied_index)
+
+    def _error(self, xid: int, code: Code) -> bytes:
         return reply_encoding.error(xid, self._machine.applied_index, code)
-
-
-def paths_read(op: int, frame: bytes) -> list[str]:
-    """Return the paths of the znodes that a request reads; none if it reads no znodes, or cannot be decoded."""
-    try:
-        if op == OpCode.MULTI_READ:
-            return [request.path or "/" for _, request in decode_multi_read_request(frame, BODY)]  # type: ignore[attr-defined]
-        return [SyncRequest.decode_from(frame, BODY)[0].path or "/"] if op in _OF_ONE_ZNODE else []
-    except MarshallingError:
-        return []
 
 
 def _watcher_type(request: CheckWatchesRequest | RemoveWatchesRequest) -> WatcherType:

@@ -1,329 +1,329 @@
-"""Replies leave each connection in the order of its requests.
+"""Keeps the replies of each connection in the order of its requests.
 
-Requests without a reply are in `Connection.pending`, one `Slot` each. The reply of a slot comes from
+Each request that has no reply yet has a `Slot` in its connection's `RequestQueue`. The reply has one of three sources:
 
-    the log          writes: `on_outcome` replies when the command is applied
-    the local tree   reads behind a write: answered right after it, before the next write is applied
-    elsewhere        `sync`, snapshots, membership changes: `expect` registers the slot, `settle` sets its reply
+    the log          for a write: `on_outcome` replies when the command is applied
+    the local state  for a read behind a write: it is answered after that write, and before the next write is applied
+    a handler        for `sync`, snapshots and other requests: `reserve` takes the slot, and `settle` sets its reply
 
-A reply that is available too early waits for those before it. Hence a read never shows a later write of its connection.
+A reply that is available too early waits for the replies before it. So a read never shows a later write of its own
+connection.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Hashable, Iterator
 from typing import Final
 
 from coord.frontend import reply_encoding
+from coord.frontend.backlog import Backlog
+from coord.frontend.clock import TurnClock
 from coord.frontend.command_queue import CommandQueue
 from coord.frontend.connection import (
     MAX_ANSWERED_BYTES,
-    MAX_OWED_BYTES,
+    MAX_UNSENT_BYTES,
+    OPEN,
     SLOT_BYTES,
+    Answer,
     Connection,
-    Local,
+    HeldCommand,
+    Pause,
     Phase,
+    ReplySteps,
     Slot,
-    Steps,
 )
 from coord.frontend.connections import Connections
-from coord.frontend.durations import Durations
-from coord.frontend.events import LimitReached
-from coord.frontend.intake import Intake
-from coord.frontend.reads import TooMuch
-from coord.replica.events import Event
-from coord.tree.machine import Machine, Outcome
+from coord.frontend.events import ClientEvent, LimitReached
+from coord.frontend.operations import Operation
+from coord.frontend.output import Output
+from coord.frontend.reads import ReplyTooLarge
+from coord.frontend.request import Caller, RequestRefused, explained
+from coord.tree.machine import Machine, OnOutcome, Outcome
 from coord.tree.outcomes import MAX_EVENTS_PER_STEP
 from coord.tree.watches import TooManyWatches
 from coord_protocol.errors import Code, MarshallingError, TooManyItems
 
 COUNTED_BYTES: Final = 8192
-"""Requests that wait are counted against `limits.max_waiting_bytes` in steps of this size."""
+"""Pending requests are counted against `limits.max_waiting_bytes` in steps of this many bytes."""
 
-_OPEN: Final = Phase.OPEN
-_CLOSING: Final = Phase.CLOSING
-_SERVED: Final = (Phase.OPEN, Phase.READ_ONLY)
-_MARSHALLING_ERROR = int(Code.MARSHALLING_ERROR)
-_SESSION_MOVED = int(Code.SESSION_MOVED)
-_SESSION_EXPIRED = int(Code.SESSION_EXPIRED)
+Encode = Callable[[int, int], bytes]
+"""Encodes a reply when all earlier replies are sent: (xid, the applied index at that time) → frame."""
+
+REFUSALS: Final = (RequestRefused, MarshallingError, ReplyTooLarge, TooManyWatches)
+"""Errors of a handler that its client gets as a reply. Any other error is a defect, and closes the connection."""
 
 
 class ReplyQueue:
-    """Replies of all connections, each in request order."""
+    """The replies of all connections."""
 
     def __init__(
         self,
+        clock: TurnClock,
         machine: Machine,
-        commands: CommandQueue,
+        command_queue: CommandQueue,
         connections: Connections,
-        intake: Intake,
-        on_event: Callable[[Event], None],
+        output: Output,
+        backlog: Backlog,
+        on_event: Callable[[ClientEvent], None],
     ) -> None:
+        self._clock = clock
         self._machine = machine
-        self._commands = commands
+        self._command_queue = command_queue
         self._connections = connections
-        self._intake = intake
+        self._output = output
+        self._gates = output.gates
+        self._backlog = backlog
         self._on_event = on_event
-        self.latency = Durations()
-        """Latency of writes, from the request to the turn that replies. One sample for each entry batch."""
-        self._newest: Slot | None = None
-        """The write that was answered last since `sample_latency`."""
+        self._newest_write: Slot | None = None
+        """The write that was answered last since `take_latency`."""
 
-    def refuse_undecodable(self, connection: Connection, xid: int, error: MarshallingError) -> None:
-        """Reply with MarshallingError. If the request exceeds a limit, the log names it: the reply has no room for
-        that."""
-        self._report_limit(connection, error)
-        self.refuse(connection, xid, _MARSHALLING_ERROR)
+    # Requests that the log answers
 
-    def _report_limit(self, connection: Connection, error: MarshallingError) -> None:
-        if isinstance(error, TooManyItems):
-            self._on_event(LimitReached(connection.address, "refused a request", error.limit))
+    def propose(self, slot: Slot, command: bytes, receiver: Slot | OnOutcome) -> None:
+        """Propose the command of a pending request, after all earlier reserved slots of its connection are settled.
 
-    def count_queued(self, connection: Connection, weight: int) -> None:
-        """Count the memory of a request that waits in `pending`. Above `limits.max_waiting_bytes` connections are
-        closed."""
-        before = connection.queued_bytes
-        connection.queued_bytes = queued = before + weight
-        if queued // COUNTED_BYTES > before // COUNTED_BYTES:
-            self._intake.count_kept(max(weight, COUNTED_BYTES))
-
-    def submit(self, slot: Slot, command: bytes) -> None:
-        """Propose the command of a write. It waits for earlier requests of the connection that `expect` has
-        registered."""
+        `receiver` gets the outcome: see `CommandQueue.add`.
+        """
         connection = slot.connection
-        assert connection is not None
-        if not connection.held:
-            self._commands.add(command, slot)
+        if not connection.queue.held:
+            self._command_queue.add(command, receiver)
             return
         weight = SLOT_BYTES + len(command)
-        connection.held.append((slot, command))
+        connection.queue.held.append(HeldCommand(command, receiver))
         slot.weight += weight
-        self.count_queued(connection, weight)
+        self._count(connection, weight)
 
-    def expect(
+    def on_outcome(self, zxid: int, outcome: Outcome) -> None:
+        """Handle the outcome of the oldest command in the command queue. For a write, this sends the reply."""
+        slot = self._command_queue.take_applied()
+        if not isinstance(slot, Slot):
+            slot(zxid, outcome)
+            return
+        assert slot.encode is not None, "only the slot of a write is in the command queue"
+        if slot.observer is not None:
+            slot.observer(slot.encode(slot.xid, zxid, outcome), zxid)
+        connection = slot.connection
+        if connection.phase is not OPEN:
+            return
+        if type(outcome) is Code and outcome in (Code.SESSION_MOVED, Code.SESSION_EXPIRED):
+            self._connections.close(connection)
+            return
+        self._newest_write = slot
+        if slot.received_at > connection.liveness.covered_at:  # each command is a sign of life of its session
+            connection.liveness.covered_at = slot.received_at
+            if self._output.held:
+                self._output.release(connection)
+        queue = connection.queue
+        pending = queue.pending
+        first = pending.popleft()
+        assert first is slot, "the requests before a write are answered before the write is applied"
+        queue.weight -= slot.weight
+        if gate := self._gates.keeper.gate_for_write(zxid):
+            self._gates.close(connection, gate)
+        self._output.enqueue(connection, slot.encode(slot.xid, zxid, outcome))
+        # Most writes are followed by another write of their connection, or by no request. `_drain` then has no work.
+        if pending[0].answer is not None if pending else connection.pauses or queue.longest_write:
+            self._drain(connection)
+
+    def take_latency(self) -> float | None:
+        """Return the seconds from the request to this turn for the write that was answered last; None if no write was
+        answered since the last call."""
+        slot, self._newest_write = self._newest_write, None
+        return None if slot is None else self._clock.now - slot.received_at
+
+    # Requests that a handler answers later
+
+    def reserve(
         self,
         connection: Connection,
         xid: int,
-        command: bytes | None = None,
-        finish: Callable[[Slot, int, Outcome], None] | None = None,
         *,
         frame: bytes = b"",
         weight: int = 0,
+        lane: Hashable | None = None,
+        proposal: tuple[bytes, OnOutcome] | None = None,
     ) -> Slot:
-        """Return the slot of a request whose reply is given to `settle` later. Writes behind it wait until then.
+        """Return a slot whose reply is given to `settle` later. The writes behind the slot wait until then.
 
-        If there is a `command`, it is proposed, and `finish` is called with its outcome. `frame`, `weight`: see
-        `Slot`.
+        `proposal` is a command of this request, and the receiver of its outcome. For the other arguments, see `Slot`.
         """
-        assert connection.phase in _SERVED, "other connections have no pending requests"
-        slot = Slot(connection, xid, self._connections.now, None, finish, None, frame, SLOT_BYTES + weight)
-        connection.pending.append(slot)
-        if command is not None:
-            self.submit(slot, command)
-        connection.held.append((slot, None))
-        self.count_queued(connection, slot.weight)
+        slot = Slot(connection, xid, self._clock.now, frame=frame, lane=lane)
+        if proposal is not None:
+            self.propose(slot, *proposal)
+        if connection.phase is not Phase.CLOSING:  # a limit can close a connection while its request is served
+            slot.weight += SLOT_BYTES + weight
+            connection.queue.pending.append(slot)
+            connection.queue.held.append(slot)
+            self._count(connection, SLOT_BYTES + weight)
         return slot
 
-    def on_outcome(self, zxid: int, outcome: Outcome) -> None:
-        """Reply to a write. The applied command is the oldest in the command queue."""
-        slot = self._commands.take_applied()
-        connection = slot.connection
-        if connection is None or slot.encode is None:
-            assert slot.finish is not None
-            slot.finish(slot, zxid, outcome)
-            return
-        if connection.phase is not _OPEN:
-            return
-        if type(outcome) is Code and outcome in (_SESSION_MOVED, _SESSION_EXPIRED):
-            self._connections.close(connection)
-            return
-        self._newest = slot
-        if slot.received_at > connection.covered_at:
-            connection.covered_at = slot.received_at
-            if self._connections.held:
-                self._connections.release(connection)
-        pending = connection.pending
-        first = pending.popleft()
-        assert first is slot, "what is before a write is answered before it is applied"
-        if slot.weight:
-            connection.queued_bytes -= slot.weight
-        if self._machine.tree.touches_chain:
-            self._connections.gates.close(connection, zxid)
-        self._connections.say(connection, slot.encode(slot.xid, zxid, outcome))
-        # Not always: most writes are followed by other writes of the same connection, or by none.
-        if pending[0].local is not None if pending else connection.is_halted or connection.longest_write:
+    def settle(self, slot: Slot, answer: Answer) -> None:
+        """Set the reply of a pending slot. The reply is encoded and sent when all earlier replies are sent."""
+        assert slot.answer is None, "a request is answered once"
+        if slot.connection.phase is not Phase.CLOSING:
+            slot.answer = answer
+            self._propose_held(slot.connection)
+            self._drain(slot.connection)
+
+    def withdraw(self, slot: Slot) -> None:
+        """Remove a reserved slot without a reply. No other request of its connection may be pending before it."""
+        connection, queue = slot.connection, slot.connection.queue
+        if connection.phase is not Phase.CLOSING:
+            assert queue.pending[0] is slot, "the earlier requests are answered"
+            assert queue.held[0] is slot, "the slot is reserved"
+            queue.pending.popleft()
+            queue.held.popleft()
+            queue.weight -= slot.weight
+            self._propose_held(connection)
             self._drain(connection)
 
-    def sample_latency(self) -> None:
-        """Add the latency of the newest write that was answered since the last call."""
-        if self._newest is not None:
-            self.latency.add(self._connections.now - self._newest.received_at)
-            self._newest = None
-
-    def settle(self, slot: Slot, answer: Local) -> None:
-        """Set the reply of a slot from `expect`. It is encoded and sent in request order, unless the client has
-        disconnected."""
-        assert slot.local is None, "a request is answered once"
-        connection = slot.connection
-        assert connection is not None
-        if connection.phase is _CLOSING:
-            return
-        slot.local = answer
-        held = connection.held
+    def _propose_held(self, connection: Connection) -> None:
+        """Propose the commands that have no unsettled slot before them."""
+        held = connection.queue.held
         while held:
-            first, command = held[0]
-            if command is not None:
-                self._commands.add(command, first)
-            elif first.local is None:
+            first = held[0]
+            if isinstance(first, HeldCommand):
+                self._command_queue.add(*first)
+            elif first.answer is None:
                 break
             held.popleft()
-        self._drain(connection)
 
-    def lose(self, slot: Slot) -> None:
-        """Disconnect the client of a slot from `expect`, because the outcome of its request is unknown."""
-        if slot.connection is not None:
-            self._connections.close(slot.connection)
+    # Requests whose reply is known
 
-    def succeed(self, slot: Slot, body: bytes = b"") -> None:
-        """Reply with success to a slot from `expect`."""
-        self.settle(slot, lambda _, xid, __: reply_encoding.ok(xid, self._zxid, body))
+    def answer_of(self, encode: Encode) -> Answer:
+        """Return the `Answer` for a reply that depends only on its xid and on the applied index."""
+        return lambda caller, xid, frame: encode(xid, self._machine.applied_index)
 
-    def echo(self, connection: Connection, xid: int, body: bytes) -> bytes:
-        """Return a successful reply with the frame of its slot as the body; an answer for `settle`."""
-        return reply_encoding.ok(xid, self._zxid, body)
+    def answer_in_order(self, connection: Connection, xid: int, encode: Encode, lane: Hashable | None = None) -> None:
+        """Send a reply now, or as soon as all earlier requests of the connection are answered."""
+        if connection.queue.pending:
+            answer = self.answer_of(encode)
+            self.append(Slot(connection, xid, self._clock.now, answer=answer, weight=SLOT_BYTES, lane=lane))
+        else:
+            self._output.enqueue(connection, encode(xid, self._machine.applied_index))
 
-    def fail(self, slot: Slot, code: int, text: str = "") -> None:
-        """Reply with an error to a slot from `expect`."""
-        self.settle(slot, lambda _, xid, __: reply_encoding.error(xid, self._zxid, code, text))
+    def end(self, connection: Connection, xid: int, encode: Encode) -> None:
+        """Send the last reply of a connection after all earlier replies, and then close the connection."""
+        assert Pause.ENDING not in connection.pauses, "no request is served after the last request"
+        connection.pause(Pause.ENDING)
+        self.answer_in_order(connection, xid, encode)
+        self._connections.close_if_finished(connection)
+
+    def append(self, slot: Slot) -> None:
+        """Add a slot with an `answer` behind the pending requests of its connection."""
+        slot.connection.queue.pending.append(slot)
+        self._count(slot.connection, slot.weight)
+
+    def answer_read(self, connection: Connection, read: Operation, answer: Answer, xid: int, frame: bytes) -> None:
+        """Answer a read of a connection that has no pending request. A long read takes several turns."""
+        steps = self._answer(connection, read, answer, xid, frame)
+        if steps is not None:
+            for _ in steps:  # the first step is taken at once, and is often the only step
+                self._backlog.serve_in_steps(connection, steps, len(frame))
+                break
+
+    def _answer(
+        self, connection: Connection, read: Operation | None, answer: Answer, xid: int, frame: bytes
+    ) -> Iterator[None] | None:
+        """Call `answer`, and send its reply. If it works in steps, return the steps, which the caller must take."""
+        try:
+            reply = answer(connection.caller, xid, frame)
+        except Exception as error:
+            self.send_failure(connection, xid, error)
+            return None
+        if not isinstance(reply, bytes):
+            return self._answer_in_steps(connection, read, reply, xid, frame)
+        self._send(connection, read, frame, reply)
+        return None
+
+    def _answer_in_steps(
+        self, connection: Connection, read: Operation | None, steps: ReplySteps, xid: int, frame: bytes
+    ) -> Iterator[None]:
+        try:
+            reply = yield from steps
+        except Exception as error:
+            self.send_failure(connection, xid, error)
+        else:
+            self._send(connection, read, frame, reply)
+
+    def _send(self, connection: Connection, read: Operation | None, frame: bytes, reply: bytes) -> None:
+        # A read of a plain znode may need a gate too: its subtree can have got a policy while the read waited.
+        if read is not None and (gate := self._gates.keeper.gate_for_read(read, frame)):
+            self._gates.close(connection, gate)
+        self._output.enqueue(connection, reply)
 
     def _drain(self, connection: Connection) -> None:
-        """Send the replies at the head of the queue that are available."""
-        pending = connection.pending
-        before = connection.large_bytes
-        while pending and (local := pending[0].local) is not None:
-            first = pending.popleft()
-            connection.queued_bytes -= first.weight
-            try:  # as `answer_locally`; see `_serve`
-                reply = local(connection, first.xid, first.frame)
-            except Exception as error:
-                self.answer_failed(connection, first.xid, error)
-            else:
-                if isinstance(reply, bytes):
-                    if reply:  # empty after `Requests._follow` and `ReaderRequests.on_answer`
-                        self._connections.say(connection, reply)
-                else:  # before the next write changes what it reads
-                    for _ in self._answer_in_steps(connection, first.xid, reply):
-                        pass
-            if connection.large_bytes > before:
-                large = connection.large_bytes - before
-                # Pause after a megabyte, as after 1,000 watch events.
+        """Send the replies at the head of a connection's queue that are available."""
+        queue, outbox = connection.queue, connection.outbox
+        pending, large_before = queue.pending, outbox.large_bytes
+        while pending and (answer := pending[0].answer) is not None:
+            slot = pending.popleft()
+            queue.weight -= slot.weight
+            for _ in self._answer(connection, slot.read, answer, slot.xid, slot.frame) or ():
+                pass  # all steps are taken now, before the next write changes the state
+            if outbox.large_bytes > large_before:
+                large = outbox.large_bytes - large_before
+                # The machine pauses after a megabyte of replies, as it does after 1,000 watch events.
                 self._machine.watches.events_since_pause += large // MAX_EVENTS_PER_STEP
-                if large > MAX_ANSWERED_BYTES or connection.large_bytes > MAX_OWED_BYTES:
+                if large > MAX_ANSWERED_BYTES or outbox.large_bytes > MAX_UNSENT_BYTES:
                     self._cut_off(connection)
                     return
         if pending:
             return
-        assert not connection.held, "a write waits only for requests that are not answered"
-        connection.longest_write = connection.queued_bytes = 0
-        if connection.is_ending:
+        assert not queue.held, "a command is held only behind a request without a reply"
+        queue.longest_write = queue.weight = 0
+        if not connection.pauses:
+            return
+        if Pause.ENDING in connection.pauses:
             self._connections.close_if_finished(connection)
-        elif connection.is_blocked:
-            connection.is_blocked = False
-            self._connections.resume(connection)
+        elif Pause.BLOCKED in connection.pauses:
+            self._backlog.resume(connection, Pause.BLOCKED)
+
+    def _count(self, connection: Connection, weight: int) -> None:
+        """Count the memory of a pending request. Above `limits.max_waiting_bytes`, this closes connections."""
+        before = connection.queue.weight
+        connection.queue.weight = after = before + weight
+        if after // COUNTED_BYTES > before // COUNTED_BYTES:
+            self._backlog.count(max(weight, COUNTED_BYTES))
+
+    # Errors
+
+    def encode_refusal(self, caller: Caller, error: Exception) -> Encode:
+        """Return the reply for one of the `REFUSALS`. If the cause is a limit, report it for the server's log."""
+        match error:
+            case RequestRefused():
+                refused = error
+            case MarshallingError():
+                if isinstance(error, TooManyItems):  # the reply has no room for the name of the limit
+                    self._on_event(LimitReached(caller.address, "refused a request", error.limit))
+                refused = RequestRefused(Code.MARSHALLING_ERROR)
+            case ReplyTooLarge():
+                refused = self._at_limit(caller, error.what, error.limit)
+            case TooManyWatches():
+                refused = self._at_limit(caller, "one more watch", f"limits.max_watch_bytes = {error.limit}")
+            case _:
+                raise AssertionError(f"{error!r} is not a refusal")
+        code, text, leader_hint = refused.code, refused.text, refused.leader_hint
+        return lambda xid, zxid: reply_encoding.error(xid, zxid, code, text, leader_hint)
+
+    def _at_limit(self, caller: Caller, what: str, limit: str) -> RequestRefused:
+        self._on_event(LimitReached(caller.address, f"refused {what}", limit))
+        return explained(caller, f"refused {what}: {limit}")
+
+    def send_failure(self, connection: Connection, xid: int, error: Exception) -> None:
+        """Reply at once to a request whose handler has raised `error`, or close the connection if that is a defect."""
+        if isinstance(error, REFUSALS):
+            encode = self.encode_refusal(connection.caller, error)
+            self._output.enqueue(connection, encode(xid, self._machine.applied_index))
+        else:
+            self._connections.close_failed(connection, error)
 
     def _cut_off(self, connection: Connection) -> None:
         """Disconnect a client whose replies to reads behind a write are too large."""
         self._on_event(
             LimitReached(
-                connection.address,
-                f"disconnected, with {connection.large_bytes} bytes of answers at once",
-                f"MAX_ANSWERED_BYTES = {MAX_ANSWERED_BYTES}, or MAX_OWED_BYTES = {MAX_OWED_BYTES}",
+                connection.caller.address,
+                f"disconnected, with {connection.outbox.large_bytes} bytes of answers at once",
+                f"MAX_ANSWERED_BYTES = {MAX_ANSWERED_BYTES}, or MAX_UNSENT_BYTES = {MAX_UNSENT_BYTES}",
             )
         )
-        connection.out.clear()
+        connection.outbox.frames.clear()
         self._connections.close(connection)
-
-    def answer_locally(self, connection: Connection, local: Local, xid: int, frame: bytes) -> None:
-        """Reply to a read from the local tree. A long reply takes several turns."""
-        try:
-            reply = local(connection, xid, frame)
-        except Exception as error:
-            self.answer_failed(connection, xid, error)
-            return
-        if isinstance(reply, bytes):
-            self._connections.say(connection, reply)
-            return
-        steps = self._answer_in_steps(connection, xid, reply)
-        for _ in steps:
-            self._intake.serve_in_steps(connection, steps, len(frame))
-            break
-
-    def _answer_in_steps(self, connection: Connection, xid: int, steps: Steps) -> Iterator[None]:
-        try:
-            reply = yield from steps
-        except Exception as error:
-            self.answer_failed(connection, xid, error)
-        else:
-            self._connections.say(connection, reply)
-
-    def answer_failed(self, connection: Connection, xid: int, failure: Exception) -> None:
-        """Reply to a request whose handler raised `failure`."""
-        match failure:
-            case MarshallingError():
-                self._report_limit(connection, failure)
-                reply = reply_encoding.error(xid, self._zxid, _MARSHALLING_ERROR)
-            case TooMuch():
-                reply = self.limit_reached(connection, xid, failure.what, failure.limit)
-            case TooManyWatches():
-                limit = f"limits.max_watch_bytes = {failure.limit}"
-                reply = self.limit_reached(connection, xid, "one more watch", limit)
-            case _:  # as in `Intake`
-                self._connections.close_failed(connection, failure)
-                return
-        self._connections.say(connection, reply)
-
-    def limit_reached(self, connection: Connection, xid: int, what: str, limit: str) -> bytes:
-        """Encode the error of a reached limit. ZooKeeper has no code for it: its clients get BAD_ARGUMENTS."""
-        self._on_event(LimitReached(connection.address, f"refused {what}", limit))
-        if connection.has_extensions:
-            return reply_encoding.error(xid, self._zxid, int(Code.EXTENSION_ERROR), f"refused {what}: {limit}")
-        return reply_encoding.error(xid, self._zxid, int(Code.BAD_ARGUMENTS))
-
-    def refuse(self, connection: Connection, xid: int, code: int, text: str = "", leader_hint: str = "") -> None:
-        """Reply with an error, in request order."""
-        self.answer_in_turn(
-            connection, xid, lambda _, xid, __: reply_encoding.error(xid, self._zxid, code, text, leader_hint)
-        )
-
-    def settle_at_once(self, connection: Connection, xid: int, body: bytes = b"") -> None:
-        """Reply with success, in request order."""
-        self.answer_in_turn(connection, xid, lambda _, xid, __: reply_encoding.ok(xid, self._zxid, body))
-
-    def end(self, connection: Connection, xid: int, reply: bytes) -> None:
-        """Send the last reply, after all earlier ones, and close the connection."""
-        assert not connection.is_ending, "nothing is served after the last request"
-        connection.is_ending = connection.is_halted = True
-        self.answer_in_turn(connection, xid, lambda *_: reply)
-        self._connections.close_if_finished(connection)
-
-    def send_away(self, connection: Connection, xid: int) -> None:
-        """Close a connection whose request this member cannot serve now. The client then tries another server."""
-        self.end(connection, xid, reply_encoding.error(xid, self._zxid, int(Code.CONNECTION_LOSS)))
-
-    @property
-    def now(self) -> float:
-        """Time of the turn."""
-        return self._connections.now
-
-    @property
-    def _zxid(self) -> int:
-        return self._machine.applied_index
-
-    def answer_in_turn(self, connection: Connection, xid: int, answer: Local, frame: bytes = b"") -> None:
-        """Reply from local state as soon as all earlier requests are answered."""
-        if connection.pending:
-            weight = SLOT_BYTES + len(frame)
-            connection.pending.append(
-                Slot(connection, xid, self._connections.now, local=answer, frame=frame, weight=weight)
-            )
-            self.count_queued(connection, weight)
-        else:
-            self.answer_locally(connection, answer, xid, frame)

@@ -6,6 +6,7 @@ which are followed by an explanation.
 """
 
 import struct
+from collections.abc import Callable
 from functools import lru_cache
 
 from coord.tree.outcomes import Created, MultiDone, MultiFailed, Outcome
@@ -16,19 +17,20 @@ from coord_protocol.multi import END, encode_multi_failure, encode_result
 from coord_protocol.records import STAT_STRUCT, KeeperState, WatcherEvent
 from coord_protocol.requests import OpCode, SetSASLResponse
 
+EncodeOutcome = Callable[[int, int, Outcome], bytes]
+"""Encodes the reply to a write: (xid, zxid, outcome of the command) → frame."""
+
 _HEAD = struct.Struct(">iiqi")  # frame length, then the reply header: xid, zxid, err
 pack_head = _HEAD.pack
 HEAD_BYTES = 16  # the reply header alone, without a body, as in most error replies
 _STAT_REPLY_BYTES = HEAD_BYTES + STAT_STRUCT.size
 _pack_length = struct.Struct(">i").pack
 
-_CREATE, _CREATE2, _SET_DATA = int(OpCode.CREATE), int(OpCode.CREATE2), int(OpCode.SET_DATA)
-
 _FIRST_OF_OURS = -1000
-"""Codes below this one are followed by an `ExtensionFailure`."""
+"""Highest of coord's own error codes. A reply with such a code has an `ExtensionFailure` as its body."""
 
 _TEXTS = {
-    Code.NO_LEASE: "it has ended, was revoked or never was, or the secret is not its own; grant a new one",
+    Code.NO_LEASE: "the lease has ended, was revoked or does not exist, or the secret is wrong; grant a new lease",
 }
 
 
@@ -39,11 +41,11 @@ def ok(xid: int, zxid: int, body: bytes = b"", rest: bytes = b"") -> bytes:
     return pack_head(HEAD_BYTES + len(body), xid, zxid, 0) + body
 
 
-def error(xid: int, zxid: int, code: int, text: str = "", leader_hint: str = "") -> bytes:
-    """Encode an error reply. `text` is used only with coord's own error codes; the others have no room for it."""
+def error(xid: int, zxid: int, code: Code, text: str = "", leader_hint: str = "") -> bytes:
+    """Encode an error reply. Only a reply with one of coord's own error codes has room for `text`."""
     if code > _FIRST_OF_OURS:
         return pack_head(HEAD_BYTES, xid, zxid, code)
-    failure = ExtensionFailure(code, text or _TEXTS.get(Code(code), ""), leader_hint, zxid).encode()
+    failure = ExtensionFailure(code, text or _TEXTS.get(code, ""), leader_hint, zxid).encode()
     return pack_head(HEAD_BYTES + len(failure), xid, zxid, code) + failure
 
 
@@ -78,6 +80,7 @@ def stat(xid: int, zxid: int, outcome: Outcome) -> bytes:
 
 
 def created(xid: int, zxid: int, outcome: Outcome) -> bytes:
+    """Encode the reply to create."""
     if type(outcome) is Code:
         return error(xid, zxid, outcome)
     assert isinstance(outcome, Created)
@@ -107,11 +110,11 @@ def multi(xid: int, zxid: int, outcome: Outcome) -> bytes:
 def _multi_result(opcode: int, result: Outcome) -> bytes:
     """Encode the result of one operation with this opcode (`coord.frontend.writes`)."""
     if type(result) is Znode:
-        return encode_result(_SET_DATA, result.stat_bytes())
+        return encode_result(OpCode.SET_DATA, result.stat_bytes())
     if type(result) is not Created:
         return encode_result(opcode)
     path = result.path.encode()
     body = _pack_length(len(path)) + path
-    if opcode == _CREATE:
-        return encode_result(_CREATE, body)
-    return encode_result(_CREATE2, body + result.znode.stat_bytes())
+    if opcode == OpCode.CREATE:
+        return encode_result(OpCode.CREATE, body)
+    return encode_result(OpCode.CREATE2, body + result.znode.stat_bytes())

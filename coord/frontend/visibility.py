@@ -10,7 +10,7 @@ see everything.
 from collections.abc import Mapping
 from typing import Final, Self
 
-from coord.frontend.connection import Connection
+from coord.frontend.request import Caller
 from coord.tree.acl import READ, Identity, permits
 from coord.tree.tree import ROOT
 from coord.tree.znode import Znode
@@ -38,8 +38,8 @@ class Viewer:
         """Number of times that `sees` or `sees_leases` has returned False."""
 
     @classmethod
-    def of(cls, connection: Connection, znodes: Mapping[str, Znode]) -> Self:
-        return cls(znodes, connection.identities, is_operator=connection.is_operator)
+    def of(cls, caller: Caller, znodes: Mapping[str, Znode]) -> Self:
+        return cls(znodes, caller.identities, is_operator=caller.is_operator)
 
     @property
     def is_spent(self) -> bool:

@@ -1,31 +1,40 @@
 """Reader processes, without I/O: a server's additional processes for clients. `coord.server.readers` runs them.
 
-*Member* means the server's main process here, which runs Raft. A reader has a copy of its state, no vote and no disk.
-It runs the same frontend. Its link to the member is an ordered stream that loses nothing. After any failure, and when
-the member installs a snapshot, the reader is replaced by a new copy.
+The server's *main process* runs Raft. A *reader* has a copy of the main process's state, but no vote and no disk. It
+runs the same frontend. Its link to the main process is an ordered stream that loses nothing. After any failure, and
+when the main process installs a snapshot, the reader is replaced by a new copy.
 
-  log         The member sends each entry batch when it begins to apply it. The reader applies it too, fires the watches
-              of its clients, and answers their reads.
-  commands    Writes, sessions, leases and keep-alives become commands in the reader. The member adds them to its own
-              command queue, and returns their numbers. The reader replies when it applies the commands with these
-              numbers. So other members do not know that there are readers.
-  sync        The member obtains the read index, and returns it after the entries up to there.
-  delegation  The member serves requests that need more than tree and log, on a *proxy* of the client's connection.
-              Their replies and watches, and the events of CRDT subtrees, are part of the stream. So they
-              have the same order in the reader as in the member. All watches of a connection are in its reader.
-              The member may answer in the middle of a batch. The reader must send that reply at the same index, or it
-              would overtake watch events. So it buffers the stream from `Apply` to `Applied`, and then handles the
-              batch and these replies in index order.
-  barrier     Before the member sends batches or replies, it publishes the last index in shared memory. A reader that
-              has received requests applies up to that index first. So a client sees all that another client of the same
-              server has seen, as with one process.
-  chain       The member sends its read lease and the stable index. The reader answers reads of chain subtrees itself:
-              the barrier makes it as recent as the member.
-  probes      The reader answers a probe when it has handled the stream up to there. A reader that hangs or lags gets
-              no new clients, and is then replaced.
-  flow        While a reader lags because of its work, each batch waits up to 0.5 s in the member. While it lags behind
-              large answers, its proxies are not served. So clients slow down as they would with one process.
+Log
+    The main process sends each entry batch when it begins to apply the batch. The reader applies the batch too, fires
+    the watches of its own clients, and answers their reads.
+Commands
+    Writes, sessions, leases and keep-alives become commands in the reader. The main process adds them to its own
+    command queue, and returns their numbers. The reader replies when it applies the commands with these numbers. So
+    other members do not know that there are readers.
+Quorum rounds
+    The main process obtains the read index, and returns it behind the entries up to that index.
+Delegation
+    The main process serves the requests that need more than the tree and the log, on a *proxy* of the client's
+    connection (`coord.frontend.proxies`). Their replies and watches, and the changes that backends make to their own
+    data, are part of the stream. So they have the same order in the reader as in the main process. All watches of a
+    connection are kept by its reader.
 
-Modules: `messages`; `member` and `link` run in the member's process, `reader` and `requests` in the reader's. They
-subclass the replica and the frontend, so that a server without readers makes no additional call in its hot path.
+    The main process may answer in the middle of a batch. The reader must send that reply at the same index, or the
+    reply would overtake watch events. So the reader buffers the stream from `Apply` to `Applied`, and then handles the
+    batch and these replies in the order of their indexes.
+Barrier
+    Before the main process sends batches or replies, it publishes their last index in shared memory. A reader that has
+    received requests first applies the log up to that index. So a client sees everything that another client of the
+    same server has seen, as it would with one process.
+Shared state
+    A backend that answers reads in the reader may need a small state that the log does not contain, such as a read
+    lease. The main process sends each change of that state.
+Probes
+    The reader answers a probe when it has handled the stream up to the probe. A reader that hangs or lags gets no new
+    clients, and is then replaced.
+Flow control
+    While a reader lags because of its work, each batch waits in the main process for up to 0.5 s. While a reader lags
+    behind large replies, its proxies are not served. So clients slow down as they would with one process.
+
+`feed` and `link` run in the main process, `reader` and `remote` in the reader. `messages` defines the stream.
 """

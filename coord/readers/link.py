@@ -1,40 +1,45 @@
-"""The member's end of the link to one reader: what it sends, and how far the reader lags."""
+"""The main process's end of the links to its readers: what it sends, and how far each reader lags."""
 
 from collections import deque
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from coord.readers.messages import Congested, Delegate, Probe, ProbeReply, ToMember
+from coord.readers.messages import Congested, Delegate, Fire, Probe, ProbeReply, ToMain, ToReader
+from coord.tree.watches import Change
 
-PROBE_INTERVAL: Final = 0.25  # seconds
+PROBE_INTERVAL: Final = 0.25
+"""Seconds between two probes."""
 PROBE_BYTES: Final = 1024 * 1024
 """Bytes of the stream after which there is an additional probe."""
 
-# Lag is counted in probe intervals in which the member ran, so a pause of the whole machine replaces no reader.
+# Lag is counted in probe intervals in which the main process ran. So a pause of the machine replaces no reader.
 SLOW_TICKS: Final = 2
 """Lag from which a reader gets no new clients."""
 MAX_LAG_TICKS: Final = 20
 """Lag at which a reader is replaced: 5 s."""
 
 WINDOW_BYTES: Final = 4 * PROBE_BYTES
-"""Unhandled bytes of answers above which proxies are halted. The same number of other bytes overloads a reader. The
-two windows are separate, so that neither kind starves the other."""
+"""Unhandled bytes of delegated replies above which proxies are paused. The same number of other unhandled bytes marks a
+reader as overloaded. The two windows are separate, so that neither kind of bytes starves the other kind."""
 WORKING_TICKS: Final = 3
-"""Probe intervals after an answer in which a reader counts as working. After them, no batch waits for it."""
+"""Probe intervals after its answer to a probe in which a reader counts as working. Later, no batch waits for it."""
 
 MAX_LAG_BYTES: Final = 128 * 1024 * 1024
 """Unhandled bytes of the stream at which a reader is replaced. The longest entry batch has half as many."""
 
 MAX_DELEGATED_BYTES: Final = 4 * 1024 * 1024
-"""Delegated requests after which a reader takes nothing from its clients until the member has emptied its inbox."""
+"""Bytes of delegated requests after which a reader takes nothing from its clients, until the main process has
+emptied the reader's inbox."""
 
 MESSAGE_BYTES: Final = 256
-"""Bytes that a message of a reader counts as, in addition to its commands or its request."""
+"""Bytes that are counted for each message of a reader, in addition to its commands or its request."""
 
 _PROBE: Final = Probe().encode()
 
 
 class _Unanswered(NamedTuple):
+    """A probe that the reader has not answered yet."""
+
     tick: int
     position: int
     """Bytes of the stream before the probe."""
@@ -45,6 +50,8 @@ class _Unanswered(NamedTuple):
 
 
 class ReaderLink:
+    """The stream to one reader, and the messages from that reader."""
+
     def __init__(self, send: Callable[[bytes], None], stop: Callable[[str], None]) -> None:
         """`send` sends whole frames. `stop` ends the reader; it is called at most once, with the reason."""
         self._send = send
@@ -53,11 +60,18 @@ class ReaderLink:
         self.has_clients = False
         """Whether the stream is sent after each turn. Otherwise it is sent with the probes, so that an unused reader
         delays no write. The owner of the sockets sets it, and then calls `flush`."""
-        self.inbox: deque[ToMember] = deque()
-        """Messages of the reader's clients. They wait here while the member is congested."""
+        self.inbox: deque[ToMain] = deque()
+        """Messages of the reader's clients. They wait here while the main process is congested."""
         self._unsent: list[bytes] = []
         self._probes: deque[_Unanswered] = deque()
-        self._tick = self._answered_tick = self._excused_until = self._extensions = 0
+        self._tick = 0
+        """Number of probe intervals so far."""
+        self._answered_tick = 0
+        """Value of `_tick` when the reader last answered a probe."""
+        self._excused_until = 0
+        """Value of `_tick` from which the reader's lag counts, if `extend_deadline` has moved it."""
+        self._extensions = 0
+        """Number of calls of `extend_deadline`."""
         self._has_backlog = False
         """`ProbeReply.has_backlog` of the newest answer."""
         self._delegated = 0
@@ -66,8 +80,9 @@ class ReaderLink:
         self.answer_bytes = 0
         """Bytes of all answers so far."""
         self._answers_handled = 0
-        # Positions in the stream, in bytes:
+        """The part of `answer_bytes` that the reader has confirmed."""
         self._added = self._probed = self._handled = 0
+        """Positions in the stream, in bytes: its end, the newest probe, and the newest answered probe."""
 
     @property
     def lag_bytes(self) -> int:
@@ -89,12 +104,12 @@ class ReaderLink:
 
     @property
     def is_overloaded(self) -> bool:
-        """Whether the reader works, but more slowly than the member: because of large writes, or many watch events."""
+        """Whether the reader works, but more slowly than the main process, because of large writes or many events."""
         is_full = self.lag_bytes - (self.answer_bytes - self._answers_handled) > WINDOW_BYTES
         is_behind = is_full or (self._has_backlog and self.lag_ticks >= SLOW_TICKS)
         return is_behind and not self.is_closed and self._tick - self._answered_tick < WORKING_TICKS
 
-    def receive(self, message: ToMember) -> None:
+    def receive(self, message: ToMain) -> None:
         """Take a message of the reader. A turn of the replica must follow."""
         if type(message) is ProbeReply:
             probe = self._probes.popleft()
@@ -121,6 +136,7 @@ class ReaderLink:
         self.add(frame)
 
     def end_turn(self) -> None:
+        """Send what the turn has added to the stream, if the reader needs it now."""
         if self._delegated:
             self._limit_inbox()
         if self._added - self._probed >= PROBE_BYTES:
@@ -129,8 +145,8 @@ class ReaderLink:
             self.flush()
 
     def extend_deadline(self) -> None:
-        """Give the reader one more probe interval, because the member has spent this one on a single batch. The reader
-        may begin it only after the member (`Apply.has_answers`)."""
+        """Give the reader one more probe interval, because the main process has spent this interval on a single batch.
+        The reader may be able to begin that batch only afterwards (`Apply.has_answers`)."""
         self._extensions += 1
         self._excused_until = max(self._excused_until, self._tick) + 1
 
@@ -143,13 +159,13 @@ class ReaderLink:
             self.close(f"it hung or lagged for {MAX_LAG_TICKS * PROBE_INTERVAL:g} s")
 
     def flush(self) -> None:
-        """Send the stream. Not allowed within a turn of the replica: the index of the batches is not published yet."""
+        """Send the stream. Within a turn, this is allowed only after the index of its batches is published."""
         if self._unsent:
             unsent, self._unsent = self._unsent, []
             self._send(b"".join(unsent))
 
     def close(self, reason: str) -> None:
-        """End the reader. Its commands in the member's command queue are still applied."""
+        """End the reader. Its commands in the main process's command queue are still applied."""
         if not self.is_closed:
             self.is_closed = True
             self._unsent.clear()
@@ -168,3 +184,27 @@ class ReaderLink:
         self._probed = self._added
         self.add(_PROBE)
         self.flush()
+
+
+class ReaderLinks:
+    """The links to all readers of a server."""
+
+    def __init__(self) -> None:
+        self.open: list[ReaderLink] = []
+        """The links in the order in which they were attached. A closed link stays here until `remove_closed`."""
+
+    def broadcast(self, message: ToReader) -> None:
+        """Add a message to the stream of each reader."""
+        frame = message.encode()
+        for link in self.open:
+            link.add(frame)
+
+    def fire(self, change: Change) -> None:
+        """Tell each reader to fire its watches for a change outside of the log."""
+        self.broadcast(Fire(change))
+
+    def remove_closed(self) -> list[ReaderLink]:
+        """Remove and return the closed links."""
+        closed = [link for link in self.open if link.is_closed]
+        self.open = [link for link in self.open if not link.is_closed]
+        return closed

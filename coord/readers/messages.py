@@ -1,20 +1,20 @@
-"""Messages between a member and its reader, each a frame of msgpack. Both processes run the same code, so the format
-has no version."""
+"""Messages between the main process of a server and a reader. Each message is a frame of msgpack. Both processes run
+the same code, so the format has no version."""
 
-from typing import Final, Literal
+from typing import Final
 
 import msgspec
 
 from coord.frontend.inputs import ConnectionId
+from coord.frontend.request import Caller
 from coord.raft.types import EntryBatch, Index, MemberId
-from coord.tree.acl import Acl, Identity
-from coord.tree.outcomes import MAX_EVENTS_PER_STEP
-from coord.tree.watches import Watches
+from coord.tree.watches import Change
 from coord_protocol.frames import frame
-from coord_protocol.paths import parent_of
 
 
 class Message(msgspec.Struct, frozen=True, gc=False, array_like=True, tag=True):
+    """Common settings and the encoding of all messages. It is never sent itself."""
+
     def encode(self) -> bytes:
         """Return the message's frame, with its length."""
         return frame(_encode(self))
@@ -23,41 +23,38 @@ class Message(msgspec.Struct, frozen=True, gc=False, array_like=True, tag=True):
 _encode: Final = msgspec.msgpack.Encoder().encode
 
 
-# -- from the reader
+# From the reader
 
 
 class Commands(Message, frozen=True):
-    """Commands for the member's command queue."""
+    """Commands for the main process's command queue."""
 
     commands: list[bytes]
 
 
 class AskIndex(Message, frozen=True):
-    """A round of ReadIndex (`coord.frontend.read_index`)."""
+    """Asks for a quorum round (`coord.frontend.read_index`)."""
 
     request: int
 
 
 class Describe(Message, frozen=True):
-    """Creates or updates the proxy of a connection. The fields are those of `Connection`."""
+    """Opens the proxy of a connection, or updates the identities of its client."""
 
-    connection: ConnectionId
-    address: str
-    session: int
-    epoch: int
-    identities: tuple[Identity, ...]
-    is_operator: bool
-    has_extensions: bool
-    is_open: bool
-    """False in read-only mode."""
+    caller: Caller
 
 
 class Delegate(Message, frozen=True):
-    """Input for a proxy: one request with its length, or nothing if the client has read all replies (see
-    `Received`)."""
+    """One request for a proxy, with its length."""
 
     connection: ConnectionId
     data: bytes
+
+
+class ProxyDrained(Message, frozen=True):
+    """The client of a proxy has read all its output."""
+
+    connection: ConnectionId
 
 
 class CloseProxy(Message, frozen=True):
@@ -73,24 +70,26 @@ class ProbeReply(Message, frozen=True):
     """Whether later messages of the stream already wait in the reader."""
 
 
-ToMember = Commands | AskIndex | Describe | Delegate | CloseProxy | ProbeReply
+ToMain = Commands | AskIndex | Describe | Delegate | ProxyDrained | CloseProxy | ProbeReply
 
 
-# -- from the member
+# From the main process
 
 
 class Apply(Message, frozen=True):
+    """The main process begins to apply an entry batch."""
+
     batch: EntryBatch
     has_answers: bool
     """Whether proxies may be answered in the middle of this batch. The reader then waits for `Applied`."""
 
 
 class Applied(Message, frozen=True):
-    """The member has finished a batch with `has_answers`."""
+    """The main process has finished a batch with `has_answers`."""
 
 
 class Numbered(Message, frozen=True):
-    """Answer to `Commands`: their numbers in the member's command queue. It precedes the batches with them."""
+    """Answer to `Commands`: their numbers in the main process's queue. It precedes the batches with them."""
 
     first: int
     last: int
@@ -104,15 +103,15 @@ class IndexKnown(Message, frozen=True):
 
 
 class LeaderIs(Message, frozen=True):
+    """The term or the leader has changed."""
+
     leader: MemberId | None
 
 
-class ChainState(Message, frozen=True):
-    """The fields of the member's `ChainReads`. Both processes read the same clock."""
+class BackendState(Message, frozen=True):
+    """A new result of `coord.readers.reader.SharedState.export_state`."""
 
-    lease_until: float
-    stable: int
-    is_disk_stalled: bool
+    state: bytes
 
 
 class Answer(Message, frozen=True):
@@ -124,10 +123,10 @@ class Answer(Message, frozen=True):
     """Whether the proxy serves nothing more until the client has read its replies."""
 
     index: int
-    """The member's applied index. The reader handles the answer at the same index."""
+    """The main process's applied index. The reader handles the answer at the same index."""
 
     gate: int
-    """Index that must be stable before the client receives the answer (`coord.frontend.gates`); 0 for none."""
+    """Index that must be stable before the client receives the answer (`coord.frontend.gates`)."""
 
 
 class AddWatch(Message, frozen=True):
@@ -139,33 +138,19 @@ class AddWatch(Message, frozen=True):
 
 
 class Fire(Message, frozen=True):
-    """A CRDT znode has changed outside of the log. Its ACL is not sent: it may be 10,000 times as long as
-    the request."""
+    """A backend has changed its own data. The ACL is not sent: it may be 10,000 times as long as the write."""
 
-    change: Literal["created", "deleted", "data"]
-    path: str
-    zxid: int
-
-    def fire(self, watches: Watches, acl: Acl, parent_acl: Acl) -> None:
-        """Deliver all events of this change."""
-        if self.change == "data":
-            watches.fire_data_changed(self.path, self.zxid, acl)
-        else:
-            fire = watches.fire_created if self.change == "created" else watches.fire_deleted
-            fire(self.path, parent_of(self.path), self.zxid, acl, parent_acl)
-        if watches.events_since_pause > MAX_EVENTS_PER_STEP:
-            for _ in watches.pause_and_deliver():
-                pass
+    change: Change
 
 
 class Disconnect(Message, frozen=True):
-    """The member has closed the proxy of this connection."""
+    """The main process has closed the proxy of this connection."""
 
     connection: ConnectionId
 
 
 class Congested(Message, frozen=True):
-    """Back-pressure for delegated requests. Commands need none: the reader's own command queue limits them."""
+    """Back-pressure for delegated requests. Commands are limited by the reader's own command queue."""
 
     is_on: bool
 
@@ -180,7 +165,7 @@ ToReader = (
     | Numbered
     | IndexKnown
     | LeaderIs
-    | ChainState
+    | BackendState
     | Answer
     | AddWatch
     | Fire

@@ -1,20 +1,16 @@
-"""One reader without I/O: a copy of the state, and the connections of its clients."""
+"""One reader without I/O: a copy of the main process's state, and a frontend for the reader's clients."""
 
 from collections import deque
 from collections.abc import Callable, Sequence
 from math import inf
-from typing import NamedTuple, NoReturn, assert_never
+from typing import NamedTuple, Protocol, assert_never
 
-from coord.backends.chain.reads import ChainReads
 from coord.config import ReplicaConfig
 from coord.frontend.budget import Budget
 from coord.frontend.command_queue import CommandQueue
-from coord.frontend.connections import Connections
-from coord.frontend.inputs import Closed, ConnectionId, Opened, Received, Replies
+from coord.frontend.frontend import Frontend, Host
+from coord.frontend.inputs import ClientInput, Closed, ConnectionId, Drained, Replies
 from coord.frontend.read_index import ReadIndexWaiters
-from coord.frontend.reads import Reads
-from coord.frontend.requests import Frontend
-from coord.frontend.visibility import Viewer
 from coord.raft.types import EntryBatch
 from coord.readers.messages import (
     AddWatch,
@@ -22,7 +18,7 @@ from coord.readers.messages import (
     Applied,
     Apply,
     AskIndex,
-    ChainState,
+    BackendState,
     Commands,
     Congested,
     Disconnect,
@@ -32,160 +28,157 @@ from coord.readers.messages import (
     Numbered,
     Probe,
     ProbeReply,
-    ToMember,
+    ToMain,
     ToReader,
 )
-from coord.readers.requests import ReaderRequests
-from coord.replica.applier import Applier
-from coord.replica.events import Event
+from coord.readers.remote import RemoteBackend
+from coord.replica.applier import Applier, ApplyListener
 from coord.replica.inputs import Input
-from coord.replica.replica import MAX_ENDED
 from coord.tree.acl import Acl
-from coord.tree.machine import Machine, Origin, Outcome
-from coord.tree.watches import TooManyWatches, Watches
+from coord.tree.machine import Origin, Outcome
+from coord.tree.watches import TooManyWatches
 from coord_protocol.paths import parent_of
 
 
 class Start(NamedTuple):
-    """Data that a new reader gets from its member, besides the state."""
+    """The data that a new reader gets from the main process, apart from the state."""
 
     config: ReplicaConfig
     origin: Origin
     applied_commands: int
-    """Number of the member's last applied command."""
+    """Number of the main process's last applied command."""
 
 
-class Reader:
+class SharedState(Protocol):
+    """A small state of a backend that the log does not contain. The main process sends each change to its readers."""
+
+    def export_state(self) -> bytes:
+        """Return the state. The main process calls this in each turn."""
+
+    def import_state(self, state: bytes) -> None:
+        """Take over a result of `export_state`."""
+
+
+class Uplink:
+    """A reader's way to the main process, which stands in for Raft."""
+
+    def __init__(self, start: Start) -> None:
+        self.outbox: list[bytes] = []
+        """Frames for the main process. The reader's main loop sends and removes them after each turn."""
+        self.command_queue = CommandQueue(*start.origin, start.config.max_outstanding_bytes, _encode_block)
+        self.waiters = ReadIndexWaiters(retry_after=inf)  # the main process repeats its own quorum rounds
+
+    def send(self, message: ToMain) -> None:
+        self.outbox.append(message.encode())
+
+    def read_index(self, request: int, now: float) -> None:
+        """Ask for a quorum round (`coord.frontend.read_index.IndexSource`)."""
+        self.send(AskIndex(request))
+
+    def end_turn(self, now: float) -> None:
+        """Add the turn's quorum round and its commands to `outbox`."""
+        self.waiters.ask(self, now)
+        self.outbox += self.command_queue.seal(now)
+
+
+def _encode_block(member: int, incarnation: int, first: int, commands: list[bytes]) -> bytes:
+    return Commands(commands).encode()
+
+
+class Reader(ApplyListener):
+    """The turns of one reader. `coord.assembly.build_reader` creates it."""
+
     def __init__(
         self,
         start: Start,
-        machine: Machine,
-        now: float,
+        host: Host,
+        frontend: Frontend,
+        uplink: Uplink,
+        remote: RemoteBackend,
+        shared: SharedState,
         published: Callable[[], int],
-        entropy: Callable[[int], bytes],
-        on_event: Callable[[Event], None],
-        stopwatch: Callable[[], float],
+        batch_budget: Budget,
     ) -> None:
-        """`machine`: a copy of the member's. `published`: returns the index from `ReplicaWithReaders.publish`. For the
-        other functions, see `Replica`."""
-        config = start.config
-        self.machine = machine
-        self.watches = Watches(max_bytes=config.max_watch_bytes)
-        _detach(machine, self.watches)
-        self.command_queue = CommandQueue(*start.origin, config.max_outstanding_bytes, _encode_block)
-        self._read_waiters = ReadIndexWaiters(retry_after=inf)  # the member repeats its own rounds
-        self.connections = Connections(config, machine, self.watches, self.command_queue, self._read_waiters, on_event)
-        self.connections.now = now
-        self.reads = Reads(machine, self.watches, _no_status, config.max_frame_bytes, on_event)
-        self._budget = Budget(stopwatch, config.turn_budget)
-        self.chain_reads = ChainReads(machine, self.connections)
-        parts = machine, self.command_queue, self._read_waiters, self.connections, self.reads, self.chain_reads
-        self.requests = ReaderRequests(Frontend(config, *parts, self._budget, on_event, entropy), self._send)
-        for_batch = Budget(stopwatch, config.turn_budget)
-        self._applier = Applier(machine, for_batch, start.origin, self._on_outcome, self._on_pause, self._on_applied)
+        """`published` returns the index that the main process has written to the shared memory. `batch_budget` limits
+        the time for one entry batch, as `host.budget` limits the time for the whole stream."""
+        self.host = host
+        self.machine = host.machine
+        self.frontend = frontend
+        self.uplink = uplink
+        self._remote = remote
+        self._shared = shared
         self._published = published
+        self._applier = Applier(
+            self.machine, batch_budget, start.origin, self._on_outcome, self._close_departed, [self]
+        )
         self.inbox: deque[ToReader] = deque()
-        """The member's stream. A turn must follow each addition."""
-        self.outbox: list[bytes] = []
-        """Frames for the member. The driver sends and removes them after each turn."""
-        self._has_leader = False
-        self._is_member_congested = False
+        """The main process's stream. A turn must follow each addition."""
+        self._is_main_congested = False
         self._applied_commands = start.applied_commands
         self._numbered: deque[Numbered] = deque()
-        """Number ranges of this reader's unapplied commands in the member's queue."""
-        self._begun = machine.applied_index
-        """Last index of the newest batch that is applied, at least in part, or is `_awaited`."""
+        """The numbers that this reader's unapplied commands have in the main process's command queue."""
+        self._begun_index = self.machine.applied_index
+        """Last index of the newest batch that is applied, at least in part, or that is `_awaited`."""
         self._awaited: EntryBatch | None = None
-        """Batch that waits for its `Applied`. Requests wait too, as in the middle of a batch."""
+        """Batch that waits for its `Applied`. Requests wait too, as they do in the middle of a batch."""
         self._within_batch: deque[ToReader] = deque()
         """Unhandled messages between `Apply` and `Applied`."""
         self._barrier = 0
-        self._behind_barrier: list[Input] = []
-        """Inputs that wait until `_begun` has reached `_barrier`. In an unused reader, that lasts until the next probe
-        or client (`ReaderLink.has_clients`)."""
+        self._behind_barrier: list[ClientInput] = []
+        """Inputs that wait until `_begun_index` has reached `_barrier`. In an unused reader, that lasts until the next
+        probe or client (`ReaderLink.has_clients`)."""
 
     @property
     def is_congested(self) -> bool:
         """Whether no more requests may be read from clients."""
-        queue = self.command_queue
-        return bool(self._behind_barrier) or queue.is_full or queue.has_rest or self._is_member_congested
+        return bool(self._behind_barrier) or self.uplink.command_queue.is_congested or self._is_main_congested
 
     def next_deadline(self) -> float:
         """Return the time of the next turn without any input. It may be in the past."""
-        connections = self.connections
-        if (
-            self.inbox
-            or self._applier.has_more
-            or self.command_queue.is_fresh
-            or connections.has_more
-            or self._read_waiters.is_due
-            or (connections.waiting and not self.is_congested and self._awaited is None)
-        ):
-            return connections.now
-        if self._has_leader:
-            return connections.next_deadline()
-        return min(connections.next_deadline(), self.requests.read_only.next_deadline())
+        if self.inbox or self._applier.has_more or self.uplink.command_queue.can_seal or self.uplink.waiters.is_due:
+            return self.host.clock.now
+        return self.frontend.next_deadline(may_serve=self._awaited is None and not self.is_congested)
 
     def turn(self, inputs: Sequence[Input], now: float) -> Replies:
-        """Handle the member's stream, then the inputs from clients. Return the replies."""
-        connections, intake, applier = self.connections, self.requests.intake, self._applier
-        connections.now = now
-        if not self._behind_barrier:  # keep the barrier while inputs wait: a moving one might never be reached
+        """Handle the main process's stream, and then the inputs from clients. Return the replies."""
+        frontend, applier, budget = self.frontend, self._applier, self.host.budget
+        self.host.clock.now = now
+        if not self._behind_barrier:  # the barrier stays while inputs wait, because a moving one might never be reached
             self._barrier = self._published()
-        self._behind_barrier += inputs
+        self._behind_barrier += [item for item in inputs if isinstance(item, ClientInput)]
         if self.inbox or applier.has_more:
             self._follow_stream()
         if not applier.is_interrupted:
-            self._read_waiters.release(self.machine.applied_index, self._budget)
-        self._budget.begin()
-        is_held = applier.is_interrupted or self._awaited is not None
-        intake.begin(is_held)
-        if self._begun >= self._barrier:
+            self.uplink.waiters.release(self.machine.applied_index, budget)
+        budget.begin()
+        may_read = not applier.is_interrupted and self._awaited is None
+        frontend.begin_turn(may_read=may_read)
+        if self._begun_index >= self._barrier:
             self._handle_inputs()
-        if not self._has_leader:
-            self.requests.read_only.tick()
-        connections.close_unconfirmed()
-        if connections.waiting and not is_held and not self.is_congested:
-            intake.go_on()
-        connections.close_strangers()
-        connections.flush_touches()
-        self._read_waiters.ask(self, now)
-        self.outbox += self.command_queue.seal()
-        replies = connections.take_replies()
+        frontend.finish_requests(may_serve=may_read and not self.is_congested)
+        self.uplink.end_turn(now)
+        replies = frontend.take_replies()
         for closed in replies.closing:
-            self.requests.on_closed(closed)
+            self._remote.on_closed(closed)
         return replies
-
-    def read_index(self, request: int, now: float) -> None:
-        self._send(AskIndex(request))
-
-    def _send(self, message: ToMember) -> None:
-        self.outbox.append(message.encode())
 
     def _handle_inputs(self) -> None:
         inputs, self._behind_barrier = self._behind_barrier, []
-        table, receive = self.connections.table, self.requests.intake.receive
         for item in inputs:
-            if type(item) is Received:
-                connection = table.get(item.connection)
-                if connection is not None:
-                    if not item.data:
-                        self.requests.on_drained(connection.id)
-                    receive(connection, item.data)
-            elif type(item) is Opened:
-                self.connections.open(item)
+            self.frontend.handle(item)
+            if type(item) is Drained:
+                self._remote.on_drained(item.connection)
             elif type(item) is Closed:
-                self.connections.forget(item.connection)
-                self.requests.on_closed(item.connection)
+                self._remote.on_closed(item.connection)
 
-    # -- the member's stream
+    # The main process's stream
 
     def _follow_stream(self) -> None:
-        """Handle messages in order, until the budget is spent. Each waits until the batch before it is applied."""
-        applier, budget = self._applier, self._budget
+        """Handle messages in order until the budget is spent. A message waits until the batch before it is applied."""
+        applier, budget = self._applier, self.host.budget
         budget.begin()
         if applier.has_more:
-            applier.apply(())
+            applier.apply()
             if budget.is_spent:
                 return
         while self.inbox and not applier.has_more:
@@ -198,105 +191,88 @@ class Reader:
                 break
 
     def _handle_message(self, message: ToReader) -> None:
+        connections = self.frontend.connections
         match message:
             case Apply(batch, has_answers):
-                self._begun = batch.last
+                self._begun_index = batch.last
                 if has_answers:
                     self._awaited = batch
                 else:
-                    self._applier.apply([batch])
+                    self._apply(batch)
             case Applied():
                 awaited, self._awaited = self._awaited, None
-                assert awaited is not None, "`Apply` has announced it"
+                assert awaited is not None, "an `Apply` with answers precedes each `Applied`"
                 self._handle_within_batch()
-                self._applier.apply([awaited])
+                self._apply(awaited)
             case Numbered():
                 self._numbered.append(message)
-            case Answer():
-                self.requests.on_answer(message)
+            case Answer(connection=connection):
+                if connection in connections.table:
+                    self._remote.on_answer(message)
             case IndexKnown(request, index):
-                self._read_waiters.confirm(request, index)
+                self.uplink.waiters.confirm(request, index)
             case AddWatch():
                 self._add_watch(message)
-            case Fire(path=path):
-                message.fire(self.watches, self._acl_of(path), self._acl_of(parent_of(path)))
+            case Fire(change):
+                self.frontend.watches.fire(change, self._acl_of(change.path), self._acl_of(parent_of(change.path)))
+                self.frontend.watches.deliver_waiting()
             case Disconnect(connection):
-                if connection in self.connections.table:
-                    self.connections.close(self.connections.table[connection])
+                if connection in connections.table:
+                    connections.close(connections.table[connection])
             case LeaderIs(leader):
-                self._has_leader = leader is not None
-                self.requests.read_only.leader_is(leader)
-                self.connections.leader_is(self._has_leader)
-            case ChainState(lease_until, stable, is_disk_stalled):
-                self.chain_reads.lease_until, self.chain_reads.is_disk_stalled = lease_until, is_disk_stalled
-                self.chain_reads.set_stable(stable)
+                self.frontend.on_leader(is_known=leader is not None)
+            case BackendState(state):
+                self._shared.import_state(state)
             case Congested(is_on):
-                self._is_member_congested = is_on
+                self._is_main_congested = is_on
             case Probe():
-                self._send(ProbeReply(has_backlog=bool(self.inbox)))
+                self.uplink.send(ProbeReply(has_backlog=bool(self.inbox)))
             case _:
                 assert_never(message)
 
+    def _apply(self, batch: EntryBatch) -> None:
+        self._applier.add([batch], self.host.clock.now)
+        self._applier.apply()
+
     def _handle_within_batch(self) -> None:
-        """Handle the messages up to the first answer that the member gave at a later index."""
+        """Handle the messages up to the first answer that the main process has given at a later index."""
         messages = self._within_batch
         while messages and not (type(messages[0]) is Answer and messages[0].index > self.machine.applied_index):
             self._handle_message(messages.popleft())
 
     def _acl_of(self, path: str) -> Acl:
-        """Return the ACL of a CRDT znode. An unmerged znode has the ACL of its parent."""
+        """Return the ACL of a backend's znode. A znode that the tree does not have inherits the ACL of its parent."""
         znodes = self.machine.znodes
         while path not in znodes:
             path = parent_of(path)
         return znodes[path].acl
 
     def _add_watch(self, watch: AddWatch) -> None:
-        connection = self.connections.table.get(ConnectionId(watch.connection))
+        connections = self.frontend.connections
+        connection = connections.table.get(ConnectionId(watch.connection))
         if connection is not None:
             try:
-                self.watches.add(watch.table, connection.id, watch.path)
-            except TooManyWatches as refused:  # the member has already answered with success
-                self.connections.close_at_limit(connection, f"limits.max_watch_bytes = {refused.limit}")
+                self.frontend.watches.add(watch.table, connection.id, watch.path)
+            except TooManyWatches as refused:  # the main process has already answered with success
+                connections.close_at_limit(connection, f"limits.max_watch_bytes = {refused.limit}")
 
     def _on_outcome(self, zxid: int, outcome: Outcome) -> None:
-        """Count a command of the member, and reply if it is ours."""
+        """Count an applied command of the main process, and reply if the command came from this reader."""
         self._applied_commands = number = self._applied_commands + 1
         numbered = self._numbered
         if numbered and number >= numbered[0].first:
             if number == numbered[0].last:
                 numbered.popleft()
-            self.requests.replies.on_outcome(zxid, outcome)
+            self.frontend.on_outcome(zxid, outcome)
         if self._within_batch:
             self._handle_within_batch()
 
-    def _on_pause(self) -> None:
-        if len(self.machine.ended) > MAX_ENDED:  # only above the limit: it could drop the reply to a closeSession
-            self._close_departed()
-
     def _close_departed(self) -> None:
-        self.connections.close_departed()
+        self.frontend.close_departed()
         self.machine.ended.clear()
 
-    def _on_applied(self, batch: EntryBatch) -> bool:
-        assert not self._within_batch, "within a batch, the index changes only at commands of the member"
+    def on_applied(self, batch: EntryBatch) -> None:
+        assert not self._within_batch, "within a batch, the main process answers only after its own commands"
         self._close_departed()
-        self.machine.tree.alerts.clear()  # the member logs them
-        self.command_queue.trim()
-        self.requests.replies.sample_latency()
-        return False
-
-
-def _detach(machine: Machine, watches: Watches) -> None:
-    """Replace all references from a copied machine to the member's other parts."""
-    machine.use_watches(watches)
-    machine.merging.on_merged = lambda delta: ()
-    if machine.tree.policies is not None:
-        machine.tree.policies.plans.clear()
-
-
-def _encode_block(member: int, incarnation: int, first: int, commands: list[bytes]) -> bytes:
-    return Commands(commands).encode()
-
-
-def _no_status(viewer: Viewer) -> NoReturn:
-    raise AssertionError("the status request is delegated")
+        self.machine.tree.alerts.clear()  # the main process logs the alerts
+        self.uplink.command_queue.trim()

@@ -1,0 +1,16 @@
+"""One member without I/O: Raft, the state machine, and the subsystems that take part in its turns.
+
+    replica          the turn, which the driver runs
+    core             the parts that every member has, whatever its features are
+    command_sender   passes the commands of this member's clients to the leader
+    applier          applies committed entries within the time budget of a turn
+    subsystem        the interface for features that have timers, or messages of their own
+    reporter         turns changes into events; `event_log` keeps the recent events for operators
+    status           the document that `coord status` shows
+    leadership/      tasks that only the leader has
+    snapshots/       writing and installing snapshots
+    integrity/       comparisons of the members' data, and the reaction to full disks
+    operations/      handlers of the requests that need Raft or the disk
+
+`inputs`, `messages` and `events` define what a replica exchanges with its driver and with other members.
+"""

@@ -1,82 +1,119 @@
-"""Apply committed entry batches in order, within a time budget per turn, so that heartbeats can be sent between
-turns."""
+"""Applies committed entry batches in order, within a time budget for each turn, so that heartbeats can be sent between
+two turns."""
 
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
+from typing import NamedTuple, Protocol
 
 from coord.frontend.budget import Budget
 from coord.raft.types import EntryBatch
-from coord.replica.inputs import Input
 from coord.tree.machine import Machine, OnOutcome, Origin
+
+MAX_ENDED = 500
+"""Number of ended sessions and leases that are handled together: less than a millisecond of work."""
+
+
+class ApplyListener(Protocol):
+    """Learns about each entry batch, and can make it wait. A listener overrides only the methods that it needs."""
+
+    def may_begin(self, committed_at: float) -> bool:
+        """Return whether the next batch, which was committed at the given time, may be applied now.
+
+        If not, the applier asks again in each full turn. The listener must cause a turn when its answer changes.
+        """
+        return True
+
+    def on_begin(self, batch: EntryBatch) -> None:
+        """React to a batch whose first command is applied next."""
+        return
+
+    def on_applied(self, batch: EntryBatch) -> None:
+        """React to a batch that is completely applied."""
+        return
+
+
+class _Committed(NamedTuple):
+    batch: EntryBatch
+    committed_at: float
 
 
 class Applier:
+    """The entry batches that are committed, and not completely applied."""
+
     def __init__(
         self,
         machine: Machine,
         budget: Budget,
         origin: Origin,
         on_outcome: OnOutcome,
-        on_pause: Callable[[], None],
-        on_applied: Callable[[EntryBatch], bool],
+        on_many_ended: Callable[[], None],
+        listeners: Sequence[ApplyListener],
     ) -> None:
-        """`on_outcome` is called after each command of `origin`, `on_pause` at each pause within a batch, `on_applied`
-        after each batch; it returns whether to stop there."""
+        """`on_outcome` is called after each command of `origin`. `on_many_ended` is called within a batch that has
+        ended more than `MAX_ENDED` sessions and leases, and must clear `Machine.ended`."""
         self._machine = machine
         self._budget = budget
         self._origin = origin
         self._on_outcome = on_outcome
-        self._on_pause = on_pause
-        self._on_applied = on_applied
-        self.try_begin: Callable[[EntryBatch], bool] | None = None
-        """Called before the first step of each batch. If it returns False, the batches wait without `has_more` until
-        the next call of `queue` or `apply`."""
-        self._batches: deque[EntryBatch] = deque()
-        """Batches that are not completely applied."""
+        self._on_many_ended = on_many_ended
+        self._listeners = listeners
+        self._committed: deque[_Committed] = deque()
         self._steps: Iterator[None] | None = None
         """Remaining steps of the first batch."""
-
-        # Plain attributes: each turn asks several times.
         self.has_more = False
-        """Whether batches are left for the next turn."""
-
+        """Whether the next turn can apply more. False while a listener makes the next batch wait."""
         self.is_interrupted = False
         """Whether a batch is partly applied. The state may then show half of a command, so nothing may read it."""
 
-        self.postponed: list[Input] = []
-        """Inputs that may read the state and arrived while a batch was partly applied."""
+    @property
+    def has_batches(self) -> bool:
+        return bool(self._committed)
+
+    def add(self, batches: Sequence[EntryBatch], now: float) -> None:
+        """Add batches behind all earlier batches."""
+        for batch in batches:
+            self._committed.append(_Committed(batch, now))
+            self.has_more = True
 
     def clear(self) -> None:
-        """Drop all batches. Called when the machine continues from another state."""
-        self._batches.clear()
+        """Drop all batches, because the machine continues from another state."""
+        self._committed.clear()
         self._steps = None
         self.has_more = self.is_interrupted = False
 
-    def queue(self, batches: Sequence[EntryBatch]) -> None:
-        """Keep batches for a later call of `apply`. Used while the state must not change."""
-        assert not self.is_interrupted, "the state is copied between two batches"
-        self._batches += batches
-        self.has_more = bool(self._batches)
-
-    def apply(self, batches: Sequence[EntryBatch]) -> None:
-        """Apply these batches after all earlier ones, until the budget is spent."""
+    def apply(self) -> None:
+        """Apply batches until none is left, the budget is spent, or a listener makes a batch wait."""
         assert not self.is_interrupted or self._steps is not None, "the rest of a batch is not lost"
-        waiting, budget = self._batches, self._budget
-        waiting += batches
+        committed, budget = self._committed, self._budget
         budget.begin()
-        while waiting:
-            if self.try_begin is not None and self._steps is None and not self.try_begin(waiting[0]):
+        while committed:
+            batch, committed_at = committed[0]
+            steps = self._steps or self._begin(batch, committed_at)
+            if steps is None:
                 self.has_more = False
                 return
-            steps = self._steps or self._machine.steps(waiting[0], self._origin, self._on_outcome)
             for _ in steps:
-                self._on_pause()
-                if budget.is_overspent:  # no request can be served until the batch is applied
+                # Not at each pause: closing the connections of ended sessions could drop the reply to a closeSession.
+                if len(self._machine.ended) > MAX_ENDED:
+                    self._on_many_ended()
+                if budget.is_overspent:  # a batch gets more time, because no request is served until it is applied
                     self._steps = steps
                     self.has_more = self.is_interrupted = True
                     return
             self._steps = None
             self.is_interrupted = False
-            if self._on_applied(waiting.popleft()) or (waiting and budget.is_spent):
+            committed.popleft()
+            for listener in self._listeners:
+                listener.on_applied(batch)
+            if committed and budget.is_spent:
                 break
-        self.has_more = bool(waiting)
+        self.has_more = bool(committed)
+
+    def _begin(self, batch: EntryBatch, committed_at: float) -> Iterator[None] | None:
+        """Return the steps that apply a batch, or None if a listener makes the batch wait."""
+        for listener in self._listeners:
+            if not listener.may_begin(committed_at):
+                return None
+        for listener in self._listeners:
+            listener.on_begin(batch)
+        return self._machine.steps(batch, self._origin, self._on_outcome)

@@ -2,7 +2,7 @@
 
 import msgspec
 
-from coord.frontend.events import FrameTooLong, LimitReached, ReplyTooLong, RequestFailed
+from coord.frontend.events import ClientEvent
 from coord.raft.configuration import Membership
 from coord.raft.ready import RaftEvent
 from coord.raft.types import MemberId
@@ -11,40 +11,40 @@ from coord.tree.alerts import Alert
 
 
 class ClusterKnown(msgspec.Struct, frozen=True, gc=False):
-    """Event: the log says which cluster this is. Reported once per start."""
+    """The log has named the cluster of this member. This is reported once after each start."""
 
     cluster_id: int
 
 
 class MembersKnown(msgspec.Struct, frozen=True, gc=False):
-    """Event: this is the newest configuration in the log, committed or not. Reported at the start and after each
-    change, also when the configuration reverts to an earlier one because the newer one was not committed."""
+    """The newest configuration in the log, committed or not. It is reported at the start and after each change,
+    also when the log drops an uncommitted configuration, so that an earlier configuration is the newest again."""
 
     membership: Membership
 
 
 class DiskFull(msgspec.Struct, frozen=True, gc=False):
-    """This leader refuses commands that need space, because the disks of `members` are full; or it accepts them again,
-    if there are none."""
+    """This leader refuses commands that need space, because the disks of `members` are full. If `members` is empty,
+    the leader accepts all commands again."""
 
     members: list[MemberId]
 
 
 class FeatureLevelRaised(msgspec.Struct, frozen=True, gc=False):
-    """Event: all members support this feature level, and it is in force from now on (`coord.tree.feature_levels`)."""
+    """All members support this feature level, and it is in force from now on (`coord.tree.feature_levels`)."""
 
     level: int
 
 
 class SnapshotTaken(msgspec.Struct, frozen=True, gc=False):
-    """Event: a snapshot of this server's state is durable."""
+    """A snapshot of this server's state is durable."""
 
     index: int
     size: int
 
 
 class SnapshotInstalled(msgspec.Struct, frozen=True, gc=False):
-    """Event: this server lagged so far behind that it installed another member's snapshot."""
+    """This server lagged so far behind that it installed another member's snapshot."""
 
     index: int
     before: int
@@ -52,14 +52,14 @@ class SnapshotInstalled(msgspec.Struct, frozen=True, gc=False):
 
 
 class ContentRefused(msgspec.Struct, frozen=True, gc=False):
-    """Event: a snapshot or a command from another member was rejected. The link stays open."""
+    """A snapshot or a command from another member was rejected. The link stays open."""
 
     sender: int
     reason: str
 
 
 class PeerRefused(msgspec.Struct, frozen=True, gc=False):
-    """Event: a message from this member was ignored, because no correct member can have sent it. The link must be
+    """A message from `sender` was ignored, because no correct member can have sent it. The link must be
     closed."""
 
     sender: MemberId
@@ -67,19 +67,20 @@ class PeerRefused(msgspec.Struct, frozen=True, gc=False):
 
 
 class Audited(msgspec.Struct, frozen=True, gc=False):
-    """Event: a client has requested a change. Only with `ReplicaConfig.audit`."""
+    """A client has requested a change. `coord.audit` emits it if `ReplicaConfig.audit` is set."""
 
     session: int
     session_name: str
     address: str
     identities: tuple[tuple[str, str], ...]
     is_operator: bool
+    opcode: int
     request: bytes
     """The request's frame, without its length."""
     reply: bytes | None
     """The reply's frame, with its length; None if the outcome is unknown."""
     zxid: int
-    """Entry of the log that decided the outcome; 0 if it was decided elsewhere."""
+    """Index of the log entry that has decided the outcome; 0 if no entry has."""
 
 
 Event = (
@@ -88,10 +89,7 @@ Event = (
     | ClusterKnown
     | MembersKnown
     | FeatureLevelRaised
-    | FrameTooLong
-    | LimitReached
-    | RequestFailed
-    | ReplyTooLong
+    | ClientEvent
     | Alert
     | SnapshotTaken
     | SnapshotInstalled
@@ -100,4 +98,3 @@ Event = (
     | DiskFull
     | PeerRefused
 )
-"""Events are meant for the server's log and its data directory; the replica does not depend on them."""

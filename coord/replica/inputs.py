@@ -6,7 +6,7 @@ from typing import final
 
 import msgspec
 
-from coord.frontend.inputs import Closed, Opened, Received
+from coord.frontend.inputs import Closed, Drained, Opened, Received
 from coord.raft.ready import Persist, ReadReady
 from coord.raft.types import EntryBatch, MemberId
 from coord.replica.messages import (
@@ -37,17 +37,17 @@ class PeerLost(msgspec.Struct, frozen=True, gc=False):
 
 @final
 class Persisted(msgspec.Struct, frozen=True, gc=False):
-    """Everything handed to the disk up to and including this token is durable."""
+    """Everything that the disk was given, up to and including the write with this token, is durable."""
 
     token: int
 
 
 class HandOver(msgspec.Struct, frozen=True, gc=False):
-    """This server is about to stop: transfer leadership and accept no new clients."""
+    """This server is about to stop. If it is the leader, it transfers the leadership."""
 
 
 class DataLost(msgspec.Struct, frozen=True, gc=False):
-    """Another member says that this one has lost votes or entries that it acknowledged."""
+    """Another member says that this member has lost votes or entries that it had acknowledged."""
 
 
 class DiskRoom(msgspec.Struct, frozen=True, gc=False):
@@ -57,10 +57,10 @@ class DiskRoom(msgspec.Struct, frozen=True, gc=False):
 
 
 class Woken(msgspec.Struct, frozen=True, gc=False):
-    """A turn is due, because the link between a member and its reader has received messages."""
+    """A turn is due, because messages have arrived from another process of the same server."""
 
 
-RareInput = Woken | Opened | Closed | PeerUp | PeerLost | HandOver | DataLost | DiskRoom | SnapshotAnswer
+RareInput = Woken | Opened | Drained | Closed | PeerUp | PeerLost | HandOver | DataLost | DiskRoom | SnapshotAnswer
 
 
 Input = Received | FromPeer | Persisted | RareInput
@@ -70,7 +70,7 @@ class ReplicaReady(msgspec.Struct, gc=False):
     """Work that follows from the inputs of a turn, in this order. `apply` takes `committed` and `reads`."""
 
     messages: list[tuple[MemberId, Sequence[PeerMessage]]]
-    """One entry per peer."""
+    """One item for each member that gets a frame."""
     notices: Sequence[tuple[MemberId, Sequence[PeerMessage]]]
     """Messages that are sent last, after the replies to clients (`coord.raft.ready`)."""
     persist: Persist | None

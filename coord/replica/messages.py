@@ -1,5 +1,7 @@
 """Messages between members that are not for Raft. `coord.transport.codec` has their format on the wire."""
 
+from typing import Final, get_args
+
 import msgspec
 
 from coord.crdt.delta import DeltaId, Part
@@ -7,20 +9,16 @@ from coord.raft.messages import Append, Message
 from coord.raft.types import Index, LogId, MemberId
 
 
-class ReplicaMessage(msgspec.Struct, frozen=True, gc=False):
-    """Base class of the messages between replicas that are not for Raft."""
-
-
-class Forward(ReplicaMessage, frozen=True, gc=False):
+class Forward(msgspec.Struct, frozen=True, gc=False):
     """A block of commands sent to the leader. A server that is not the leader forwards its clients' writes (Ongaro's
     thesis, section 6.2)."""
 
     block: bytes
 
 
-class FetchSnapshot(ReplicaMessage, frozen=True, gc=False):
-    """Request for `length` bytes of the snapshot at `log_id`. The sender already has everything before `offset` of the
-    file `id`."""
+class FetchSnapshot(msgspec.Struct, frozen=True, gc=False):
+    """Request for `length` bytes of the snapshot at `log_id`. The sender already has the bytes of the file `id` up to
+    `offset`."""
 
     log_id: LogId
     id: int
@@ -29,7 +27,7 @@ class FetchSnapshot(ReplicaMessage, frozen=True, gc=False):
     length: int
 
 
-class SnapshotChunk(ReplicaMessage, frozen=True, gc=False):
+class SnapshotChunk(msgspec.Struct, frozen=True, gc=False):
     """Bytes of the snapshot file `id`, which is `size` bytes long. A size of 0 means that the file no longer exists."""
 
     log_id: LogId
@@ -39,18 +37,18 @@ class SnapshotChunk(ReplicaMessage, frozen=True, gc=False):
     data: bytes
 
 
-class NoRoom(ReplicaMessage, frozen=True, gc=False):
-    """Tells the leader that the sender's disk has no room for new data; or, from the leader, that most disks have none
-    (`coord.replica.integrity.disk_space`)."""
+class NoRoom(msgspec.Struct, frozen=True, gc=False):
+    """Tells the leader that the sender's disk has no room for new data. From the leader, it says that most disks are
+    full (`coord.replica.integrity.disk_space`)."""
 
 
-class CompareState(ReplicaMessage, frozen=True, gc=False):
+class CompareState(msgspec.Struct, frozen=True, gc=False):
     """Asks for a digest of the state at a future `index` (`coord.replica.integrity.state_comparison`)."""
 
     index: Index
 
 
-class StateDigested(ReplicaMessage, frozen=True, gc=False):
+class StateDigested(msgspec.Struct, frozen=True, gc=False):
     """Answer to `CompareState`."""
 
     index: Index
@@ -58,13 +56,13 @@ class StateDigested(ReplicaMessage, frozen=True, gc=False):
     """16 bytes."""
 
 
-class CompareLog(ReplicaMessage, frozen=True, gc=False):
+class CompareLog(msgspec.Struct, frozen=True, gc=False):
     """Asks for the hash of the log up to `log_id` (`coord.replica.integrity.log_comparison`)."""
 
     log_id: LogId
 
 
-class LogHashed(ReplicaMessage, frozen=True, gc=False):
+class LogHashed(msgspec.Struct, frozen=True, gc=False):
     """Answer to `CompareLog`."""
 
     index: Index
@@ -72,13 +70,13 @@ class LogHashed(ReplicaMessage, frozen=True, gc=False):
     """16 bytes."""
 
 
-class StateDiffers(ReplicaMessage, frozen=True, gc=False):
-    """Tells a member that its state at `index`, or its log up to there, differs from that of the majority."""
+class StateDiffers(msgspec.Struct, frozen=True, gc=False):
+    """Tells a member that its state at `index`, or its log up to there, differs from the majority's data."""
 
     index: Index
 
 
-class Deltas(ReplicaMessage, frozen=True):
+class Deltas(msgspec.Struct, frozen=True):
     """Changes of deltas that the receiver lacks (`coord.backends.crdt.exchange`)."""
 
     writer: str
@@ -92,7 +90,7 @@ class Deltas(ReplicaMessage, frozen=True):
     """Position up to which the sender has read each copy of that process."""
 
 
-class ChainReport(ReplicaMessage, frozen=True, gc=False):
+class ChainReport(msgspec.Struct, frozen=True, gc=False):
     """Tells the other members how far the sender has the log (`coord.backends.chain.member`)."""
 
     index: int
@@ -101,12 +99,29 @@ class ChainReport(ReplicaMessage, frozen=True, gc=False):
     """Highest index that the sender knows to be stable."""
 
 
-class RelayedAppend(ReplicaMessage, frozen=True, gc=False):
+class RelayedAppend(msgspec.Struct, frozen=True, gc=False):
     """An Append of the leader that travels down the chain (`coord.backends.chain.relay`)."""
 
     append: Append
     route: tuple[MemberId, ...]
     """Members that receive it after the receiver, in this order."""
 
+
+ReplicaMessage = (
+    Forward
+    | FetchSnapshot
+    | SnapshotChunk
+    | NoRoom
+    | CompareState
+    | StateDigested
+    | CompareLog
+    | LogHashed
+    | StateDiffers
+    | Deltas
+    | ChainReport
+    | RelayedAppend
+)
+
+REPLICA_MESSAGES: Final[tuple[type, ...]] = get_args(ReplicaMessage)
 
 PeerMessage = Message | ReplicaMessage

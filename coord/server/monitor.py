@@ -28,15 +28,17 @@ from coord.admin.statistics import (
     Totals,
     ZooKeeperSettings,
 )
+from coord.assembly import MainProcessParts
 from coord.frontend.connection import Connection
-from coord.frontend.connections import Connections
 from coord.frontend.durations import Durations
+from coord.frontend.frontend import Frontend
 from coord.frontend.visibility import Viewer
 from coord.platform.descriptors import max_file_descriptors, open_file_descriptors
 from coord.raft.leader import Leader
 from coord.raft.ready import BecameFollower, BecameLeader, ElectionStarted, QuorumLost
 from coord.replica.events import Event
 from coord.replica.replica import Replica
+from coord.replica.status import role_of
 from coord.server.configuration.settings import BACKLOG, Settings
 from coord.server.logs.audit_log import AuditLog
 from coord.server.network.clients import IDLE_TIMEOUT, ClientSockets
@@ -45,7 +47,6 @@ from coord.storage.snapshot_files import SNAPSHOTS_NAME
 from coord.storage.snapshot_format import name_of
 from coord.tree.leases import End, EndedLease
 from coord.tree.tree import CONFIG_PATH
-from coord.tree.watches import Watches
 from coord_protocol.status import Role, ServerStatus
 
 MAX_SYNCED_LAG = 10_000
@@ -81,14 +82,15 @@ class Monitor:
         self,
         settings: Settings,
         directory: Path | None,
-        replica: Replica,
+        parts: MainProcessParts,
         hub: SocketHub,
         audit: AuditLog | None,
         readers: ReaderShare | None,
     ) -> None:
         """`directory` is the data directory, or None if the server's files are in memory."""
         self._configuration = _configuration(settings, directory)
-        self._replica = replica
+        self._replica = replica = parts.replica
+        self._disk_space = parts.disk_space
         self._hub = hub
         self._audit = audit
         self._readers = readers
@@ -127,7 +129,7 @@ class Monitor:
             status=status,
             baseline=self._baseline,
             configuration=self._configuration,
-            mode=_mode(status, replica.requests.read_only.is_on),
+            mode=_mode(status, replica.frontend.read_only.is_on),
             leading=_leading(replica),
             membership=(machine.znodes[CONFIG_PATH].data or b"").decode(),
             clients=_clients(replica, self._hub.clients),
@@ -140,7 +142,7 @@ class Monitor:
             totals=self._totals(),
             health=Health(
                 why_not_ready=why_not_ready(replica),
-                is_disk_full=not replica.background.disk_space.has_room,
+                is_disk_full=not self._disk_space.has_room,
                 is_audit_failing=self._audit is not None and self._audit.is_failing,
                 znodes_near_overflow=len(machine.tree.near_overflow),
             ),
@@ -150,11 +152,11 @@ class Monitor:
     def reset_statistics(self) -> None:
         status = self._status()
         self._baseline = Baseline(status.requests, status.latency)
-        self._replica.requests.replies.latency.forget_extremes()
+        self._replica.core.write_latency.forget_extremes()
         self.cache.clear()
 
     def reset_connection_counters(self) -> None:
-        self._replica.connections.restart_counts()
+        self._replica.frontend.connections.reset_counters()
         self.cache.clear()
         if self._readers is not None:
             self._readers.reset_connection_counters()
@@ -169,15 +171,15 @@ class Monitor:
             started_ms=self.started_ms,
             rejected_connections=self._hub.acceptor.refused_connections,
             dropped_connections=self._hub.clients.dropped_connections,
-            long_replies=replica.reads.long_replies,
+            long_replies=replica.frontend.count_long_replies(),
             leader_searches=self._elections.count + (self._searching_since is not None),
             expired_sessions=self._expired["session"],
             expired_leases=self._expired["lease"],
             lost_audit_records=0 if self._audit is None else self._audit.lost,
             durations={
-                "updatelatency": replica.requests.replies.latency,
-                "fsynctime": replica.log_writes,
-                "snapshottime": replica.snapshots.durations,
+                "updatelatency": replica.core.write_latency,
+                "fsynctime": replica.core.log_writes,
+                "snapshottime": replica.core.snapshots.durations,
                 "election_time": self._elections,
             },
         )
@@ -186,22 +188,23 @@ class Monitor:
         settings = self._configuration
         if not settings.log_directory:
             return Directories()
-        return measure(settings.log_directory, settings.snapshot_directory, name_of(self._replica.snapshots.newest))
+        return measure(
+            settings.log_directory, settings.snapshot_directory, name_of(self._replica.core.snapshots.newest)
+        )
 
 
 def why_not_ready(replica: Replica) -> str:
     """Return why clients should use another server, and a rolling restart should wait; "" if this server is ready."""
-    role = replica.role
+    role = role_of(replica.raft)
     if role in _NOT_READY:
         return _NOT_READY[role]
     if not replica.is_serving:
         return "no leader is known; check that a majority of the members run and reach each other"
     # A server announces itself through the log. When that command is applied, the server has also applied all entries
     # from before its start.
-    if not replica.command_queue.applied or replica.installation.is_under_way:
+    if not replica.core.command_queue.applied or replica.core.installation.is_under_way:
         return "this member catches up with the leader's log"
-    slots = replica.command_queue.slots
-    if slots and replica.now - slots[0].received_at > MAX_WRITE_WAIT:
+    if replica.core.command_queue.longest_wait(replica.now) > MAX_WRITE_WAIT:
         return f"a write has waited for more than {MAX_WRITE_WAIT:g} s; check the disks and the link to the leader"
     return ""
 
@@ -256,11 +259,11 @@ def _clients(replica: Replica, sockets: ClientSockets) -> ClientStatistics:
     machine = replica.machine
     return ClientStatistics(
         connection_count=sockets.admission.count,
-        connections=connections_of(replica.connections, sockets, replica.wall_ms),
+        connections=connections_of(replica.frontend, sockets, replica.core.clock.wall_ms),
         sessions=_sessions(replica),
         ephemeral_paths=((lease.id, path) for lease in machine.leases.table.values() for path in lease.znodes),
-        count_watches=replica.watches.count,
-        watched_paths=watched_paths_of(replica.connections, replica.watches),
+        count_watches=replica.frontend.watches.count,
+        watched_paths=watched_paths_of(replica.frontend),
         anonymous=Viewer(machine.znodes),
     )
 
@@ -268,24 +271,24 @@ def _clients(replica: Replica, sockets: ClientSockets) -> ClientStatistics:
 def _sessions(replica: Replica) -> Iterator[SessionStatistics]:
     machine = replica.machine
     for lease in machine.leases.after(0, "session"):
-        expires_ms = replica.wall_ms + lease.deadline_ms - machine.clock_ms
+        expires_ms = replica.core.clock.wall_ms + lease.deadline_ms - machine.clock_ms
         yield SessionStatistics(id=lease.id, timeout_ms=lease.ttl_ms, expires_ms=expires_ms)
 
 
-def watched_paths_of(connections: Connections, watches: Watches) -> Iterator[tuple[int, str]]:
+def watched_paths_of(frontend: Frontend) -> Iterator[tuple[int, str]]:
     """Yield the watches of one process's clients as pairs of session id and path."""
-    for watcher in watches.connections:
-        connection = connections.table.get(watcher)  # type: ignore[call-overload]
+    for watcher in frontend.watches.connections:
+        connection = frontend.connections.table.get(watcher)  # type: ignore[call-overload]
         if connection is not None:
-            for path in watches.paths_of(watcher):
-                yield connection.session, path
+            for path in frontend.watches.paths_of(watcher):
+                yield connection.caller.session, path
 
 
-def connections_of(connections: Connections, sockets: ClientSockets, wall_ms: int) -> Iterator[ConnectionStatistics]:
+def connections_of(frontend: Frontend, sockets: ClientSockets, wall_ms: int) -> Iterator[ConnectionStatistics]:
     """Yield the statistics of all client connections of one process. `wall_ms` is the current wall-clock time."""
-    started_ms = wall_ms - _ms(connections.now)  # wall-clock time at which the connections' monotonic clock read 0
+    started_ms = wall_ms - _ms(frontend.now)  # wall-clock time at which the connections' monotonic clock read 0
     for client in sockets:
-        connection = connections.table.get(client.id)
+        connection = frontend.connections.table.get(client.id)
         address, is_secure = client.endpoint(), client.tls is not None
         if connection is None:  # the first request is incomplete, or is the four-letter word that asks for this list
             yield ConnectionStatistics(
@@ -296,18 +299,20 @@ def connections_of(connections: Connections, sockets: ClientSockets, wall_ms: in
 
 
 def _connection(connection: Connection, address: str, is_secure: bool, started_ms: int) -> ConnectionStatistics:
-    heard_ms = started_ms + _ms(max(connection.touched_at, connection.covered_at, connection.opened_at))
+    heard_ms = started_ms + _ms(
+        max(connection.liveness.touched_at, connection.liveness.covered_at, connection.opened_at)
+    )
     return ConnectionStatistics(
         address=address,
         is_secure=is_secure,
-        queued=len(connection.pending),
-        received=connection.received,
-        sent=connection.sent,
-        session=connection.session,
-        timeout_ms=connection.timeout_ms,
+        queued=len(connection.queue.pending),
+        received=connection.inbox.received,
+        sent=connection.outbox.sent,
+        session=connection.caller.session,
+        timeout_ms=connection.liveness.timeout_ms,
         established_ms=started_ms + _ms(connection.opened_at),
         heard_ms=heard_ms,
-        expires_ms=heard_ms + (connection.timeout_ms or _ms(IDLE_TIMEOUT)),
+        expires_ms=heard_ms + (connection.liveness.timeout_ms or _ms(IDLE_TIMEOUT)),
     )
 
 

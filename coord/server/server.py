@@ -23,7 +23,8 @@ from typing import TYPE_CHECKING
 import trio
 
 from coord.admin.four_letter_words import FourLetterWords
-from coord.audit import AuditedReplies
+from coord.assembly import MainProcessParts, ReaderHooks, build_server
+from coord.audit import Auditor
 from coord.platform.clock import monotonic
 from coord.platform.descriptors import UNLIMITED, max_file_descriptors, room_for_clients
 from coord.raft.ready import (
@@ -32,9 +33,9 @@ from coord.raft.ready import (
     QuorumLost,
 )
 from coord.raft.types import Integrity, MemberId, Term
+from coord.replica.core import Surroundings
 from coord.replica.events import Audited, ClusterKnown, Event, MembersKnown, PeerRefused
 from coord.replica.inputs import DataLost, DiskRoom, HandOver
-from coord.replica.replica import Replica
 from coord.replica.restart import RestartNeeded, StateDiverged
 from coord.replica.stored_starts import StoredStarts
 from coord.server.configuration.settings import Limits, Settings
@@ -59,6 +60,7 @@ from coord.transport.links import Links
 from coord.tree.leases import EndedLease
 from coord.version import __version__
 from coord_protocol.address import Address
+from coord_protocol.status import ServerStatus
 
 if TYPE_CHECKING:
     from coord.server.readers.supervisor import Supervisor
@@ -160,25 +162,24 @@ class _Server:
         operators = None if listeners.operators is None else listeners.operators.address
         self._stored_starts = StoredStarts(store.stored.batches)
         config = settings.replica_config(store.incarnation, store.directory_id, users, operators)
-        self._replica = _replica_type(settings)(
+        self._parts = build_server(
             replace(config, link_problem=lambda member: self._links.problem_with(member)),  # noqa: PLW0108 - set below
             store.stored,
             store.incarnation,
             clock.now(),
-            random.random,
-            secrets.token_bytes,
-            self._on_event,
+            Surroundings(random.random, secrets.token_bytes, time.perf_counter, self._on_event, self._on_ended),
             store.read_state(),
-            time.perf_counter,
+            readers=ReaderHooks(self._publish, self._add_readers_to_status) if settings.readers else None,
         )
-        self._readers = readers = _supervisor_of(settings, self._replica, certificates, self._answer_word)
+        self._replica = self._parts.replica
+        self._readers: Supervisor | None = _supervisor_of(settings, self._parts, certificates, self._answer_word)
+        readers = self._readers
         process = SingleProcess(self._answer_word) if readers is None else readers.main_process
         self._hub = SocketHub(settings.limits, process, certificates)
         totals = None if readers is None else readers.totals
-        self._monitor = Monitor(settings, directory, self._replica, self._hub, audit, totals)
+        self._monitor = Monitor(settings, directory, self._parts, self._hub, audit, totals)
         self._words = FourLetterWords(self._monitor, settings.answered_words)
-        self._replica.event_log.on_ended = self._on_ended
-        self._disk = Disk(store, self._hub.post, self._fail, self._replica.log_writes)
+        self._disk = Disk(store, self._hub.post, self._fail, self._replica.core.log_writes)
         join = "" if settings.join is None else str(settings.join)
         self._links: Links = Links(
             self._handshake_state,
@@ -216,8 +217,8 @@ class _Server:
             nursery.start_soon(self._watch_disk)
             if hangups is not None:
                 nursery.start_soon(self._reload_on, hangups)
-            if isinstance(self._replica.requests.replies, AuditedReplies):
-                nursery.start_soon(self._audit_undecided, self._replica.requests.replies)
+            if self._parts.auditor is not None:
+                nursery.start_soon(self._audit_undecided, self._parts.auditor)
             if self._certificates is not None:
                 nursery.start_soon(self._certificates.watch_files)
             if listeners.members is not None:
@@ -267,14 +268,14 @@ class _Server:
             if self._readers is not None:
                 self._readers.main_process.reload_certificates()
 
-    async def _audit_undecided(self, replies: AuditedReplies) -> None:
+    async def _audit_undecided(self, auditor: Auditor) -> None:
         """Write audit records for the requests whose outcome is still unknown after `AUDIT_TIMEOUT`, or at the stop."""
         try:
             while True:
                 await trio.sleep(AUDIT_TIMEOUT)
-                replies.give_up(before=monotonic() - AUDIT_TIMEOUT)
+                auditor.give_up(before=monotonic() - AUDIT_TIMEOUT)
         finally:
-            replies.give_up(before=math.inf)
+            auditor.give_up(before=math.inf)
 
     async def _watch_disk(self) -> None:
         """Raise the error that `_fail` has reported, and so stop the server."""
@@ -286,6 +287,14 @@ class _Server:
         """Report a disk error, from any thread. Data may be lost, so the process must end."""
         self._failure = error
         self._trio.run_sync_soon(self._failed.set)
+
+    def _publish(self, index: int) -> None:
+        assert self._readers is not None, "only a server with readers publishes indexes"
+        self._readers.publish(index)
+
+    def _add_readers_to_status(self, own: ServerStatus) -> ServerStatus:
+        assert self._readers is not None, "only a server with readers has their statistics"
+        return self._readers.totals.add_to_status(own)
 
     def _answer_word(self, word: bytes) -> bytes:
         return self._words.answer(word) or b""
@@ -339,23 +348,15 @@ class _Server:
                 log_event(event)
 
 
-def _replica_type(settings: Settings) -> type[Replica]:
-    if not settings.readers:
-        return Replica
-    from coord.readers.member import ReplicaWithReaders  # noqa: PLC0415 - see `_supervisor_of`
-
-    return ReplicaWithReaders
-
-
 def _supervisor_of(
-    settings: Settings, replica: Replica, certificates: Certificates | None, answer: Callable[[bytes], bytes]
+    settings: Settings, parts: MainProcessParts, certificates: Certificates | None, answer: Callable[[bytes], bytes]
 ) -> "Supervisor | None":
     """Return the supervisor of the server's readers; None for a server without readers."""
-    if not settings.readers:
+    if parts.feed is None:
         return None
     from coord.server.readers.supervisor import Supervisor  # noqa: PLC0415 - other servers save the memory of this code
 
-    return Supervisor(settings, replica, certificates, answer)
+    return Supervisor(settings, parts.replica, parts.feed, certificates, answer)
 
 
 def _log_damage(store: Store) -> None:

@@ -7,11 +7,11 @@ error, which ends the simulation.
 from collections.abc import Callable, Sequence
 from typing import Protocol, TypeAlias
 
+from coord.assembly import MainProcessParts
 from coord.frontend.inputs import ConnectionId, Replies
 from coord.raft import Persist
 from coord.raft.types import MemberId
 from coord.replica.messages import PeerMessage
-from coord.replica.replica import Replica
 from coord.replica.snapshots.disk_work import SnapshotAnswer, SnapshotWork
 from coord.sim.timing.clock import RandomStopwatch
 from coord.storage.store import Store
@@ -55,7 +55,7 @@ class DiskObserver(Protocol):
 class ProcessObserver(TurnObserver, DiskObserver, Protocol):
     """Observer of the main process of a server."""
 
-    def on_replica(self, replica: Replica, stopwatch: RandomStopwatch) -> None:
+    def on_replica(self, parts: MainProcessParts, stopwatch: RandomStopwatch) -> None:
         """The process has built its replica, which measures its turns with `stopwatch`. This is the first call."""
 
     def on_turn_begin(self) -> None:

@@ -23,9 +23,9 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from coord.config import PIECE_BYTES
 from coord.raft.types import BEGINNING, LogId
 from coord.replica.snapshots.disk_work import (
-    PIECE_BYTES,
     BeginReceive,
     ChunkRead,
     EndSnapshot,

@@ -28,14 +28,14 @@ All numbers except the check are big-endian. A field without a stated length tak
 import struct
 from collections.abc import Sequence
 from struct import Struct
-from typing import Annotated, TypeAlias
+from typing import Annotated, TypeAlias, assert_never
 from zlib import crc32
 
 import msgspec
 
 from coord.crdt.delta import DeltaId, Part
 from coord.raft.codec import MalformedMessage, decode_message, encode_message
-from coord.raft.messages import Append
+from coord.raft.messages import Append, Message
 from coord.raft.types import MAX_NUMBER, Index, LogId, Term
 from coord.replica.messages import (
     ChainReport,
@@ -48,7 +48,6 @@ from coord.replica.messages import (
     NoRoom,
     PeerMessage,
     RelayedAppend,
-    ReplicaMessage,
     SnapshotChunk,
     StateDiffers,
     StateDigested,
@@ -110,7 +109,7 @@ def _frame(content: bytes) -> bytes:
 
 
 def _encode(message: PeerMessage) -> bytes:
-    if not isinstance(message, ReplicaMessage):
+    if isinstance(message, Message):
         return encode_message(message)
     match message:
         case Forward(block):
@@ -138,7 +137,7 @@ def _encode(message: PeerMessage) -> bytes:
         case Deltas():
             return bytes([DELTAS]) + _encode_content(msgspec.structs.astuple(message))
         case _:
-            raise AssertionError(f"{type(message).__name__} has no encoding")
+            assert_never(message)
 
 
 def decode_frame(frame: bytes) -> list[PeerMessage]:

@@ -14,8 +14,8 @@ A member that is to be removed hands over all its subtrees in the same way.
 """
 
 from collections import Counter
-from collections.abc import Callable, Generator, Iterable
-from typing import Final, NamedTuple
+from collections.abc import Generator, Iterable
+from typing import Final, NamedTuple, Protocol
 
 import msgspec
 from msgspec.structs import replace
@@ -44,6 +44,17 @@ class HandOver(NamedTuple):
     """Index of the change that removes the member, if the statement covers all subtrees; otherwise 0."""
 
 
+class MergeListener(Protocol):
+    """Keeps deltas until they are merged."""
+
+    own_writer: str
+    """`DeltaId.writer` of this process. Merging its deltas fires no watches, because these watches fired when the
+    process accepted the writes."""
+
+    def on_merged(self, merged: Delta) -> Iterable[None]:
+        """Return the steps that follow the merge of a delta."""
+
+
 class Merging:
     """Merges deltas into the tree, and records in the replicated state exactly which deltas are merged."""
 
@@ -58,11 +69,11 @@ class Merging:
         self.additions = MergedAdditions()
         self.hand_overs: dict[int, HandOver] = {}
         """Latest hand-over by member."""
-        self.own_writer = ""
-        """`DeltaId.writer` of this process. Merging its deltas fires no watches, because they fired when the process
-        accepted the writes. Not replicated."""
-        self.on_merged: Callable[[Delta], Iterable[None]] = lambda delta: ()
-        """Returns the steps that this member takes after a merge. Not replicated."""
+        self.listener: MergeListener | None = None
+        """The unmerged deltas of this process, if it has any. Not replicated."""
+
+    def set_listener(self, listener: MergeListener | None) -> None:
+        self.listener = listener
 
     def has(self, id_: DeltaId) -> bool:
         """Return whether a delta is merged."""
@@ -87,7 +98,7 @@ class Merging:
             return None
         self._record(delta.id)
         repeated = yield from self._take_additions(delta)
-        is_own = delta.id.writer == self.own_writer  # its watches fired when this process accepted the writes
+        is_own = self.listener is not None and delta.id.writer == self.listener.own_writer
         work = 0
         for path, entry in delta.entries.items():
             # An entry that does not fit the subtree's policy comes from a member that could not hand over: see
@@ -100,7 +111,8 @@ class Merging:
             if work >= STEP or watches.events_since_pause > MAX_EVENTS_PER_STEP:
                 work = 0
                 yield from watches.pause_and_deliver()
-        yield from self.on_merged(delta)
+        if self.listener is not None:
+            yield from self.listener.on_merged(delta)
         return None
 
     def _record(self, id_: DeltaId) -> None:

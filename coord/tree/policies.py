@@ -11,9 +11,8 @@ includes all znodes below its root, even znodes with a nearer `reads=` policy.
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
-from enum import Enum, auto
+from collections.abc import Iterable
+from enum import Enum
 from itertools import chain, islice
 from math import inf
 from typing import Final, TypeVar
@@ -31,23 +30,12 @@ MAX_TEXT_BYTES: Final = 100
 _BELOW: Final = f"{POLICY_PATH}/"
 
 
-class PlanKind(Enum):
-    """How a read is answered."""
+class SubtreeKind(Enum):
+    """The replication scheme that a policy chooses for its subtree. The values are words for messages."""
 
-    PLAIN = auto()
-    LINEARIZABLE = auto()
-    CRDT = auto()
-    CHAIN = auto()
-    MIXED = auto()
-    """Refused: the znodes include CRDT znodes, and znodes with linearizable reads."""
-
-
-@dataclass(frozen=True, slots=True)
-class Plan:
-    """How to answer a read of these znodes."""
-
-    kind: PlanKind
-    paths: tuple[str, ...]
+    LINEARIZABLE = "linearizable"
+    CHAIN = "chain"
+    CRDT = "CRDT"
 
 
 class Policies:
@@ -74,8 +62,8 @@ class Policies:
         """For each path that has subtrees with a policy below it: how many of these subtrees have each policy."""
         self._last_asked = "", False
         """Argument and result of the last call of `is_in_chain`. A watch event asks once for each of its clients."""
-        self.plans: dict[bytes, Plan] = {}
-        """Cache for the frontend: plans by request. Every change of a policy clears it."""
+        self.version = 0
+        """Number of changes of policies since this index was created, for caches that depend on them."""
 
         paths = [POLICY_PATH] if POLICY_PATH in znodes else []
         while paths:
@@ -117,7 +105,7 @@ class Policies:
         znode contains a chain policy, or has contained one before."""
         if not path.startswith(_BELOW):
             return False
-        self.plans.clear()
+        self.version += 1
         self._last_asked = "", False
         subtree = path[len(POLICY_PATH) :]
         was_chain = subtree in self.chains
@@ -152,29 +140,26 @@ class Policies:
             if not counts:
                 del self._below[subtree]
 
-    def plan(self, paths: Sequence[str]) -> Plan:
-        """Return how to answer a read of these znodes."""
-        kinds = {self._kind_of(path) for path in set(paths)} - {PlanKind.PLAIN}
-        if len(kinds) > 1:
-            kind = PlanKind.MIXED if PlanKind.CRDT in kinds else PlanKind.LINEARIZABLE
-        else:
-            kind = next(iter(kinds), PlanKind.PLAIN)
-        return Plan(kind, tuple(paths))
-
-    def _kind_of(self, path: str) -> PlanKind:
-        # One walk up the path, not one for each kind: a multiRead of 10,000 deep paths is planned in one turn.
+    def kind_of(self, path: str) -> SubtreeKind | None:
+        """Return the kind of a znode's subtree; None for a plain znode. The path may be invalid, and of any length."""
+        # One walk up the path serves all kinds, because a multiRead of 10,000 deep paths is routed in one turn.
         subtrees = list(_nearest_first(self.reads, path))
         if not subtrees:
-            return PlanKind.PLAIN
+            return None
         if not self.types.keys().isdisjoint(subtrees):
-            return PlanKind.CRDT
+            return SubtreeKind.CRDT
         if not self.chains.keys().isdisjoint(subtrees):
-            return PlanKind.CHAIN
-        return PlanKind.LINEARIZABLE if self.reads[subtrees[0]] is SubtreeConsistency.LINEARIZABLE else PlanKind.PLAIN
+            return SubtreeKind.CHAIN
+        return SubtreeKind.LINEARIZABLE if self.reads[subtrees[0]] is SubtreeConsistency.LINEARIZABLE else None
 
-    def need_quorum(self, paths: Iterable[str]) -> bool:
-        """Return whether one of these znodes has linearizable reads. The paths may be invalid, and of any length."""
-        return any(self._kind_of(path) in (PlanKind.LINEARIZABLE, PlanKind.CHAIN) for path in set(paths))
+    def kinds_in_use(self) -> list[SubtreeKind]:
+        """Return all kinds that `kind_of` may return at present. Any policy counts as a possibly linearizable one."""
+        tables = {SubtreeKind.LINEARIZABLE: self.reads, SubtreeKind.CHAIN: self.chains, SubtreeKind.CRDT: self.types}
+        return [kind for kind, subtrees in tables.items() if subtrees]
+
+    def is_any_served_without_quorum(self) -> bool:
+        """Return whether a policy promises that servers without a quorum serve its subtree."""
+        return bool(self.types or self.stale_count)
 
     def is_crdt(self, path: str) -> bool:
         """Return whether a znode belongs to a CRDT subtree. The path may be invalid, and of any length."""

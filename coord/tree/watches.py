@@ -17,10 +17,12 @@ of the change, so that the server can withhold it from connections that may not 
 """
 
 from collections import OrderedDict, deque
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
+from enum import Enum, auto
 from itertools import islice
-from typing import Final, NamedTuple
+from types import MappingProxyType
+from typing import Final, NamedTuple, Protocol
 
 from coord.tree.acl import Acl
 from coord.tree.outcomes import MAX_EVENTS_PER_STEP
@@ -69,6 +71,26 @@ MAX_DROPPED: Final = 1000
 """Maximum number of watches of closed connections that one call of `drop_some` removes: a millisecond of work."""
 
 
+class ChangeKind(Enum):
+    CREATED = auto()
+    DELETED = auto()
+    DATA_CHANGED = auto()
+
+
+class Change(NamedTuple):
+    """A change of a znode that is made outside of the log."""
+
+    kind: ChangeKind
+    path: str
+    zxid: int
+
+
+class WatchKeeper(Protocol):
+    """Takes the watches of a connection that belongs to another process."""
+
+    def add_watch(self, table: int, path: str) -> None: ...
+
+
 class TooManyWatches(Exception):
     """The memory limit of all watches is reached, and this connection has used its share. The new watch was not
     added."""
@@ -102,11 +124,19 @@ class WatchCount(NamedTuple):
 class Watches:
     """The watch tables, and the events that each change causes."""
 
-    def __init__(self, deliver: Deliver = lambda *_: None, max_bytes: int = MAX_WATCH_BYTES) -> None:
+    def __init__(
+        self,
+        deliver: Deliver = lambda *_: None,
+        max_bytes: int = MAX_WATCH_BYTES,
+        elsewhere: Mapping[int, WatchKeeper] = MappingProxyType({}),
+    ) -> None:
         """`max_bytes` is the memory limit for all watches. Above it, the methods that add watches raise
         `TooManyWatches` for connections that have used their `RESERVED_WATCH_BYTES`, or an equal share if that is less.
+
+        `elsewhere` has the connections whose watches are kept by another process. The caller may change this mapping.
         """
-        self.deliver = deliver
+        self._deliver = deliver
+        self._elsewhere = elsewhere
         self._max_bytes = max_bytes
         self._size = 0
         self._count = 0
@@ -193,6 +223,21 @@ class Watches:
         if path in self._data or path in self._persistent or self._recursive:
             self._emit(self._take_watchers(path), EventType.DATA_CHANGED, path, zxid, acl)
 
+    def fire(self, change: Change, acl: Acl, parent_acl: Acl) -> None:
+        """Fire the watches for a change outside of the log. The caller then calls `deliver_waiting`."""
+        kind, path, zxid = change
+        if kind is ChangeKind.DATA_CHANGED:
+            self.fire_data_changed(path, zxid, acl)
+        else:
+            fire = self.fire_created if kind is ChangeKind.CREATED else self.fire_deleted
+            fire(path, parent_of(path), zxid, acl, parent_acl)
+
+    def deliver_waiting(self) -> None:
+        """Deliver all waiting events, without pauses."""
+        if self.events_since_pause > MAX_EVENTS_PER_STEP:
+            for _ in self.pause_and_deliver():
+                pass
+
     def pause_and_deliver(self) -> Iterator[None]:
         """Pause, then deliver the waiting events, with pauses. Call this when `events_since_pause` exceeds
         `MAX_EVENTS_PER_STEP`."""
@@ -201,7 +246,7 @@ class Watches:
             connections, event_type, path, zxid, acl = self._waiting[0]
             some = list(islice(connections, MAX_EVENTS_PER_STEP))
             for connection in some:
-                self.deliver(connection, event_type, path, zxid, acl)
+                self._deliver(connection, event_type, path, zxid, acl)
             if len(some) < MAX_EVENTS_PER_STEP:
                 self._waiting.popleft()
             yield
@@ -271,6 +316,9 @@ class Watches:
     def add(self, table: int, connection: int, path: str) -> None:
         """Add a watch to the table with this number. All other methods that add watches call this method. Raises
         `TooManyWatches`."""
+        if connection in self._elsewhere:
+            self._elsewhere[connection].add_watch(table, path)
+            return
         own = self.connections.get(connection)
         if own is None:
             own = ConnectionWatches()
@@ -336,7 +384,7 @@ class Watches:
             self._waiting.append((iter(connections), event_type, path, zxid, acl))
             return
         for connection in connections:
-            self.deliver(connection, event_type, path, zxid, acl)
+            self._deliver(connection, event_type, path, zxid, acl)
 
     # `_take_watchers` and `_take_child_watchers` never return a dict that is still in a table: while the caller
     # iterates over the result, `deliver` may close a connection, which drops its watches.

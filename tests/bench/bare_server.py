@@ -19,7 +19,7 @@ from contextlib import suppress
 from struct import Struct
 
 from coord.frontend import reply_encoding
-from coord.frontend.connection import BODY
+from coord.frontend.request import BODY
 from coord.local.ports import LOOPBACK
 from coord.storage.files import RealFiles
 from coord.storage.records import EMPTY_LOG_HASH, RecordKind, encode_record

@@ -101,8 +101,8 @@ def test_turn_closes_a_limited_number_of_connections(monkeypatch: pytest.MonkeyP
     world = World()
     clients = [world.client() for _ in range(35)]
     world.settle()
-    for connection in list(world.leader.connections.table.values()):
-        world.leader.connections.close(connection)
+    for connection in list(world.leader.frontend.connections.table.values()):
+        world.leader.frontend.connections.close(connection)
 
     for closed in 10, 20, 30, 35:
         assert world.leader.next_deadline() <= world.now

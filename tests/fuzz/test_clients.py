@@ -37,7 +37,7 @@ def assert_harmless(world: World, stranger: Client, sent: int) -> None:
     assert bystander.connect().session_id
     assert bystander.ask(OpCode.CREATE, CreateRequest("/here-", b"", OPEN_ACL_UNSAFE, 2))[0] in (0, -102)
     assert bystander.ask(OpCode.SYNC, SyncRequest("/"))[0] == 0
-    connection = world.replicas[stranger.member].connections.table.get(stranger.id)
+    connection = world.replicas[stranger.member].frontend.connections.table.get(stranger.id)
     assert (connection is None) == stranger.is_closed
     if connection is not None:
         assert len(connection.unread) <= sent

@@ -1,27 +1,32 @@
 """A reader of a `World`'s member, with an instant link."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 import msgspec
 
+from coord.assembly import MainProcessParts, build_reader
 from coord.frontend.inputs import Replies
 from coord.readers.link import MAX_LAG_BYTES, ReaderLink
-from coord.readers.member import ReplicaWithReaders
-from coord.readers.messages import ToMember, ToReader
-from coord.readers.reader import Reader
-from coord.replica.events import Event
+from coord.readers.messages import ToMain, ToReader
+from coord.replica.core import Surroundings
 from coord.replica.inputs import Input
 from coord_protocol.frames import FrameSplitter
 from tests.sim.readers import fork_machine
 
 _decode_to_reader = msgspec.msgpack.Decoder(ToReader).decode
-_decode_to_member = msgspec.msgpack.Decoder(ToMember).decode
+_decode_to_member = msgspec.msgpack.Decoder(ToMain).decode
 
 
 class InlineReader:
     def __init__(
-        self, replica: ReplicaWithReaders, on_event: Callable[[Event], None], stopwatch: Callable[[], float]
+        self,
+        parts: MainProcessParts,
+        published: Callable[[], int],
+        surroundings: Surroundings,
+        mounts: Iterable[str] = (),
     ) -> None:
+        """For the arguments, see `build_reader`."""
+        assert parts.feed is not None, "the server was built with readers"
         self.inputs: list[Input] = []
         self.stream: list[bytes] = []
         self.is_delayed = False
@@ -30,11 +35,9 @@ class InlineReader:
         """Why the member has stopped it."""
         self.link = ReaderLink(self.stream.append, self.reasons.append)
         self.link.has_clients = True
-        published = [0]
-        replica.publish = published.append
-        start = replica.attach(self.link)
-        machine = fork_machine(replica.machine)
-        self.core = Reader(start, machine, replica.now, lambda: published[-1], bytes, on_event, stopwatch)
+        start = parts.feed.attach(self.link)
+        machine = fork_machine(parts.replica.machine)
+        self.core = build_reader(start, machine, parts.replica.now, surroundings, published, mounts=mounts)
 
     def is_due(self, now: float) -> bool:
         has_input = (self.inputs and not self.core.is_congested) or (self.stream and not self.is_delayed)
@@ -47,7 +50,7 @@ class InlineReader:
         if not self.core.is_congested:
             inputs, self.inputs = self.inputs, []
         replies = self.core.turn(inputs, now)
-        for frame in _take_frames(self.core.outbox):
+        for frame in _take_frames(self.core.uplink.outbox):
             self.link.receive(_decode_to_member(frame))
         return replies
 

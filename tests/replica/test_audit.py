@@ -6,8 +6,8 @@ import pytest
 
 from coord import audit
 from coord.audit import AUDITED, AuditedReplies
+from coord.frontend.dispatcher import LONG_MULTI_BYTES
 from coord.frontend.replies import ReplyQueue
-from coord.frontend.requests import LONG_MULTI_BYTES
 from coord.replica.events import Audited
 from coord.server.logs.audit_records import Fields, record_of_request
 from coord.tree.acl import OPEN

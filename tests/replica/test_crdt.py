@@ -79,7 +79,7 @@ def test_counter_has_all_additions_of_all_servers() -> None:
     world.pass_time(0.1)
     assert [read(client) for client in clients] == [b"10"] * 3
     assert [one.machine.znodes["/m"].data for one in world.replicas.values()] == [b"10"] * 3
-    assert not any(one.background.deltas.unmerged for one in world.replicas.values())
+    assert not any(world.parts[one.member].deltas.unmerged for one in world.replicas.values())
 
 
 def cut_off(world: World) -> tuple[Client, Client]:
@@ -101,7 +101,7 @@ def reconnected(world: World) -> None:
 
 def agreed(world: World, path: str = "/m") -> set[bytes | None]:
     """Return the data of a znode on all members, once the log has merged everything."""
-    assert not any(one.background.deltas.unmerged for one in world.replicas.values())
+    assert not any(world.parts[one.member].deltas.unmerged for one in world.replicas.values())
     return {one.machine.znodes[path].data for one in world.replicas.values()}
 
 
@@ -310,7 +310,7 @@ def test_size_does_not_depend_on_the_number_of_writes(writes: int) -> None:
         for _ in range(count):
             alone.request(OpCode.SET_DATA, ADD_ONE)
         world.settle()
-        store = world.replicas[alone.member].background.deltas
+        store = world.parts[alone.member].deltas
         sizes.append(len(store.unmerged[store.own].delta.encode()))
     assert sizes[1] <= sizes[0] + 8
     reconnected(world)
@@ -417,7 +417,7 @@ def test_reports_of_an_ended_process_do_not_count() -> None:
     for member in (leader, third):  # what they have heard from the process
         part = Part(0, 1, Changes(id_, {"/m": (1, Sum(1, 1, 0))}, {}))
         world.give(member, FromPeer(ended, [Deltas(id_.writer, [part], [(id_, 1)], "", [])]))
-    world.replicas[ended].background.deltas.add(Changes(id_, {"/m": (2, Sum(2, 2, 0))}, {}))
+    world.parts[ended].deltas.add(Changes(id_, {"/m": (2, Sum(2, 2, 0))}, {}))
     world.pass_time(1.0)
     reconnected(world)
     assert [one.machine.znodes["/m"].data for one in world.replicas.values()] == [b"2"] * 3

@@ -213,7 +213,7 @@ def test_repeated_addition_is_shown_once_if_its_entry_arrives_with_the_addition_
 
 def test_repeated_addition_is_shown_once_when_the_log_has_merged_its_other_copy() -> None:
     world = crdt_world("counter")
-    store = world.leader.background.deltas
+    store = world.parts[world.leader.member].deltas
     sender = store_of(9)
     copy = accept(sender, "/m", 1)
     client = joined(world, world.leader.member)
@@ -355,7 +355,7 @@ def test_read_behind_a_write_waits_for_the_end_of_a_merge(monkeypatch: pytest.Mo
     assert create(client, "/m") == create(client, POLICY, OPEN_COUNTER) == Code.OK
     entries: dict[str, tuple[int, Entry]] = {f"/m/{number}": (1, Sum(1, 1, 0)) for number in range(10 * STEP)}
     for replica in (world.leader, follower):
-        replica.background.deltas.add(Changes(DeltaId(9, 1, 1), entries, {}))
+        world.parts[replica.member].deltas.add(Changes(DeltaId(9, 1, 1), entries, {}))
     world.settle()
     give, confirmations = world.give, list[Input]()
 

@@ -28,7 +28,7 @@ def with_unmerged(*elements: str, size: int = 3) -> tuple[World, MemberId]:
     holder, down, *_ = (member for member in world.replicas if member != world.leader.member)
     world.cut_off.add(down)
     entries = {f"/m/{name}": (version, Element(1)) for version, name in enumerate(elements, 1)}
-    world.replicas[holder].background.deltas.add(Changes(DeltaId(holder, 77, 1), {**entries}, {}))
+    world.parts[holder].deltas.add(Changes(DeltaId(holder, 77, 1), {**entries}, {}))
     world.pass_time(0.5, step=0.05)
     return world, holder
 
@@ -87,7 +87,7 @@ def test_view_is_rebuilt_in_steps_and_shows_nothing_meanwhile(monkeypatch: pytes
     world, holder = with_unmerged(*"abcdefgh")
     client = joined(world, holder)
     monkeypatch.setattr(deltas, "MAX_REBUILT", 1)
-    store = world.replicas[holder].background.deltas
+    store = world.parts[holder].deltas
 
     store.on_new_state()
     assert len(store.view.new_children("/m")) == 1
@@ -131,9 +131,10 @@ def test_seen_texts_that_are_not_utf8_are_refused() -> None:
 
 def test_part_without_changes_makes_no_write_to_the_disk_due() -> None:
     """Otherwise each turn would write to the disk, and the disk's answer would cause the next turn."""
-    replica = crdt_world("set", 1).leader
+    world = crdt_world("set", 1)
+    replica = world.leader
 
-    replica.background.deltas.add(Changes(DeltaId(2, 77, 1), {}, {}))
+    world.parts[replica.member].deltas.add(Changes(DeltaId(2, 77, 1), {}, {}))
 
     assert not replica.raft.log.has_unsaved()
 
@@ -146,11 +147,11 @@ def test_merge_contains_the_writes_of_all_copies(leader_has: int) -> None:
     replicas = sorted(world.replicas.values(), key=lambda replica: replica is not world.leader)
     for replica, copy in zip(replicas, copies[leader_has:] + copies[:leader_has], strict=True):
         entries = {f"/m/{name}": (version, Element(1)) for name, version in copy.items()}
-        replica.background.deltas.add(Changes(DeltaId(2, 77, 1), {**entries}, {}))
+        world.parts[replica.member].deltas.add(Changes(DeltaId(2, 77, 1), {**entries}, {}))
 
     world.pass_time(2.0, step=0.05)
 
-    assert [replica.background.deltas.unmerged for replica in replicas] == [{}] * 3
+    assert [world.parts[replica.member].deltas.unmerged for replica in replicas] == [{}] * 3
     assert sorted(names(joined(world, 1))) == list("abcd")
 
 
@@ -158,9 +159,11 @@ def test_acknowledgement_for_an_earlier_process_does_not_count() -> None:
     """Each process numbers the changes of its copy in its own order."""
     world, holder = with_unmerged("a")
     replica, other, id_ = world.replicas[holder], world.leader.member, DeltaId(holder, 77, 1)
-    exchange = replica.background.exchange
+    exchange = world.parts[replica.member].exchange
 
-    exchange.on_message(other, Deltas(world.leader.background.deltas.own.writer, [], [], id_.writer, [(id_, 1)]))
+    exchange.on_message(
+        other, Deltas(world.parts[world.leader.member].deltas.own.writer, [], [], id_.writer, [(id_, 1)])
+    )
 
     message = dict(exchange.tick(world.now + 1)[1])[other]
     assert isinstance(message, Deltas)
@@ -188,13 +191,13 @@ def test_report_from_before_the_first_message_of_a_process_does_not_count() -> N
     world.give(world.leader.member, FromPeer(silent, [report]))
     world.pass_time(1.0, step=0.05)
 
-    assert id_ in world.replicas[restarted].background.deltas.unmerged
+    assert id_ in world.parts[restarted].deltas.unmerged
     assert "/m/a" not in world.leader.machine.znodes
 
 
 def test_message_with_parts_of_many_deltas_is_limited() -> None:
     world = crdt_world("register")
-    exchange, store = world.leader.background.exchange, world.leader.background.deltas
+    exchange, store = world.parts[world.leader.member].exchange, world.parts[world.leader.member].deltas
     for process in range(5):
         id_ = DeltaId(2, process, 1)
         store.add(Changes(id_, {"/m": (1, Text(1, id_.writer, {1: "x" * MAX_PART_BYTES}, {}))}, {}))

@@ -6,9 +6,9 @@ import pytest
 
 from coord.config import MAX_BATCH_BYTES
 from coord.frontend.connection import MAX_QUEUED_BYTES, SLOT_BYTES
-from coord.frontend.connections import MAX_PINGS
 from coord.frontend.events import LimitReached
 from coord.frontend.intake import MAX_UNREAD_BYTES
+from coord.frontend.keep_alives import MAX_PINGS
 from coord.raft import Raft
 from coord.raft.types import Index, MemberId
 from coord.replica.replica import Replica
@@ -70,7 +70,7 @@ def test_clients_that_disconnect_without_a_leader_leave_no_state(is_returning: b
     world.pass_time(2.0, step=0.1)
     replica = world.replicas[MemberId(3)]
     assert replica.raft.leader is None
-    commands = len(replica.command_queue.slots)
+    commands = len(replica.core.command_queue.receivers)
 
     for _ in range(20):
         client = world.client(3)
@@ -79,10 +79,10 @@ def test_clients_that_disconnect_without_a_leader_leave_no_state(is_returning: b
         client.leave()
     world.settle()
 
-    assert len(replica.command_queue.slots) == commands
-    assert not replica.connections.arriving
-    assert replica.read_waiters.next_deadline() == inf
-    assert len(replica.connections.table) == is_returning, "the first is still there"
+    assert len(replica.core.command_queue.receivers) == commands
+    assert not replica.frontend.connections.arriving
+    assert replica.core.read_index.next_deadline() == inf
+    assert len(replica.frontend.connections.table) == is_returning, "the first is still there"
 
 
 def test_clients_wait_until_there_is_a_leader() -> None:
@@ -213,7 +213,7 @@ def test_writes_released_together_are_split_into_batches(
     most = 0
     for _ in range(100):
         world.pass_time(0.01)
-        most = max(most, follower.command_queue.outstanding_bytes)
+        most = max(most, follower.core.command_queue.outstanding_bytes)
 
     assert max(sizes) < MAX_BATCH_BYTES + 500_000
     assert window / 2 < most < window + MAX_BATCH_BYTES + 500_000
@@ -255,7 +255,7 @@ def test_replies_without_a_quorum_are_limited() -> None:
     world.turn(follower.member)
     world.turn(follower.member)
 
-    held = sum(len(reply) for connection in follower.connections.table.values() for reply in connection.out)
+    held = sum(len(reply) for connection in follower.frontend.connections.table.values() for reply in connection.out)
     assert held < 1_300_000
     assert "limits.max_waiting_bytes = 1000000" in limits_reached(world)
 

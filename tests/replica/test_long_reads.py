@@ -89,7 +89,7 @@ def test_long_read_is_answered_over_several_turns(
 ) -> None:
     other = world.client()
     other.connect()
-    received = world.leader.connections.count_traffic()[0]
+    received = world.leader.frontend.connections.count_traffic()[0]
 
     client.request(opcode, request_, xid=1)
     client.request(OpCode.EXISTS, ExistsRequest("/a", False), xid=2)
@@ -102,7 +102,7 @@ def test_long_read_is_answered_over_several_turns(
     (first, _, code, body), (second, *_) = client.take(), client.take()
     assert (first, second, code) == (1, 2, Code.OK)
     assert names(body) == NAMES
-    assert world.leader.connections.count_traffic()[0] == received + 3
+    assert world.leader.frontend.connections.count_traffic()[0] == received + 3
 
 
 def test_long_listing_shows_the_latest_state(world: World, client: Client) -> None:
@@ -196,7 +196,7 @@ def test_client_may_disconnect_during_a_long_read(world: World, client: Client) 
     world.take_turns(2)
     client.leave()
     world.settle()
-    assert not world.leader.connections.table
+    assert not world.leader.frontend.connections.table
 
 
 def test_long_listing_after_a_write_is_answered_at_once(world: World, client: Client) -> None:

@@ -80,7 +80,7 @@ def test_read_index_brings_the_held_notice() -> None:
     write(writer, MIN_BURST)
     answers: list[int] = []
 
-    world.replicas[other.member].read_waiters.add(answers.append)
+    world.replicas[other.member].core.read_index.add(answers.append)
     world.settle()  # no time passes
 
     assert answers == [world.leader.raft.last_index]
@@ -124,7 +124,7 @@ def test_spare_follower_catches_up(cause: str) -> None:
         case "read":
             other.ask(OpCode.GET_DATA, GetDataRequest("/", False))
         case "sync":
-            world.replicas[other.member].read_waiters.add(lambda index: None)
+            world.replicas[other.member].core.read_index.add(lambda index: None)
         case "transfer":
             world.leader.raft.transfer_leadership(world.now, other.member)
     world.settle()

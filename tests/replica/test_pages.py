@@ -7,7 +7,7 @@ import pytest
 
 from coord.frontend import pages, visibility
 from coord.replica.event_log import KEPT
-from coord.replica.replica import MAX_SUBTREES
+from coord.replica.status import MAX_SUBTREES
 from coord.tree import sorted_ids
 from coord.tree.commands import MAX_META_BYTES, MAX_NAME_LENGTH
 from coord.tree.sorted_ids import SortedIds

@@ -142,4 +142,4 @@ def test_too_long_listing_is_reported_with_its_path() -> None:
 
     told = [event for event in world.events if isinstance(event, ReplyTooLong)]
     assert told == [ReplyTooLong("10.1.2.3", "/many", refused.value.length, 1_048_575)]
-    assert world.leader.reads.long_replies == 1
+    assert world.leader.frontend.count_long_replies() == 1

@@ -6,7 +6,7 @@ from collections.abc import Callable
 import pytest
 
 from coord.frontend.connection import MAX_LARGE_BYTES
-from coord.frontend.read_only import PATIENCE
+from coord.frontend.read_only import ELECTION_TIMEOUTS
 from coord.raft.types import MemberId
 from coord.tree.acl import OPEN
 from coord.tree.leases import MAX_IDENTITIES
@@ -59,8 +59,8 @@ def leaderless(world: World, has_led: bool = False) -> MemberId:
 def alone(world: World, has_led: bool = False) -> MemberId:
     """Cut off a member until it is in read-only mode. Return its id."""
     member = leaderless(world, has_led)
-    assert not world.replicas[member].requests.read_only.is_on
-    world.pass_time(PATIENCE * ELECTION)
+    assert not world.replicas[member].frontend.read_only.is_on
+    world.pass_time(ELECTION_TIMEOUTS * ELECTION)
     return member
 
 
@@ -161,7 +161,7 @@ def test_waiting_client_is_served_when_the_mode_begins() -> None:
 
     client.greet(read_only=True)
     client.request(OpCode.EXISTS, ExistsRequest("/a", False), xid=1)
-    world.pass_time(PATIENCE * ELECTION)
+    world.pass_time(ELECTION_TIMEOUTS * ELECTION)
 
     assert client.welcome().read_only
     assert client.take()[::2] == (1, Code.OK)
@@ -185,7 +185,7 @@ def test_client_with_an_expired_session_gets_no_answer() -> None:
     world.pass_time(TIMEOUT_MS / 1000)
     write(world, "/lock", flags=EPHEMERAL, member=majority)
 
-    assert world.replicas[member].requests.read_only.is_on
+    assert world.replicas[member].frontend.read_only.is_on
     assert not holder.frames
     assert not again.frames
 
@@ -346,7 +346,7 @@ def test_policy_lets_a_server_answer_alone() -> None:
     write(world, policy_path("/a"), b"reads=any")
     world.pass_time(0.1)
     member = leaderless(world)
-    world.pass_time(PATIENCE * ELECTION)
+    world.pass_time(ELECTION_TIMEOUTS * ELECTION)
     reader = world.client(member)
     assert reader.connect(read_only=True).read_only
     assert reader.call(OpCode.GET_DATA, GetDataRequest("/a", False), GetDataResponse).data == b"data"
@@ -362,7 +362,7 @@ def test_client_that_connects_before_the_server_notices_the_partition_is_served(
     client = world.client(member)
 
     client.greet(read_only=True)
-    world.pass_time(SILENCE + PATIENCE * ELECTION)
+    world.pass_time(SILENCE + ELECTION_TIMEOUTS * ELECTION)
 
     assert client.welcome().read_only
     assert client.ask(OpCode.EXISTS, ExistsRequest("/a", False))[0] == Code.OK

@@ -10,7 +10,7 @@ from coord.frontend.connection import MAX_LARGE_BYTES
 from coord.frontend.events import LimitReached
 from coord.raft.types import MemberId
 from coord.readers import link, member
-from coord.readers.messages import ProbeReply, ToMember
+from coord.readers.messages import ProbeReply, ToMain
 from coord.replica.replica import Replica
 from coord.tree.acl import ADMIN, CREATE, OPEN, READ
 from coord.tree.watches import WATCH_BYTES
@@ -68,7 +68,7 @@ def test_reads_and_watches_do_not_reach_the_member() -> None:
     client.request(OpCode.GET_DATA, GetDataRequest("/", True))
 
     assert reader.turn(world.now).chunks
-    assert (len(reader.core.watches.connections), len(world.leader.watches.connections)) == (1, 0)
+    assert (len(reader.core.frontend.watches.connections), len(world.leader.frontend.watches.connections)) == (1, 0)
 
 
 def test_read_waits_for_what_another_client_of_the_server_has_seen() -> None:
@@ -261,7 +261,7 @@ def test_proxy_ends_with_its_connection(end: str) -> None:
     world = World()
     reader, client, _ = parts(world)
     client.ask(OpCode.STATUS)
-    assert client.id in world.leader.connections.table
+    assert client.id in world.leader.frontend.connections.table
 
     if end == "disconnect":
         client.leave()
@@ -271,7 +271,7 @@ def test_proxy_ends_with_its_connection(end: str) -> None:
         reader.link.close("killed")
     world.pass_time(0.5)
 
-    assert client.id not in world.leader.connections.table
+    assert client.id not in world.leader.frontend.connections.table
 
 
 def test_crdt_change_reaches_only_permitted_watchers_without_its_acl_in_the_stream() -> None:
@@ -358,7 +358,11 @@ def test_keep_alives_of_member_and_reader_are_due_together() -> None:
         client.ask(OpCode.GET_DATA, GetDataRequest("/", False))
         world.pass_time(tick / 10, step=tick / 10)
 
-    assert reader.core.connections.next_deadline() == world.leader.connections.next_deadline() < world.now + tick
+    assert (
+        reader.core.frontend.connections.next_deadline()
+        == world.leader.frontend.connections.next_deadline()
+        < world.now + tick
+    )
 
 
 def test_keep_alive_at_a_multiple_of_the_tick_is_the_only_one_of_that_tick() -> None:
@@ -371,7 +375,7 @@ def test_keep_alive_at_a_multiple_of_the_tick_is_the_only_one_of_that_tick() -> 
         before = world.leader.raft.last_index
 
         for _ in range(3):
-            world.leader.connections.touch(client.connection)
+            world.leader.frontend.connections.touch(client.connection)
             world.settle()
 
         assert world.leader.raft.last_index <= before + 1
@@ -476,7 +480,7 @@ def test_new_leader_does_not_wait_for_its_reader_before_it_proposes() -> None:
     world.settle()
 
     assert world.leader is successor
-    assert successor._proposer is not None
+    assert successor.core.sender.proposer is not None
 
 
 @pytest.mark.parametrize("cause", ["batches", "answers"])
@@ -513,7 +517,7 @@ def test_many_large_answers_wait_for_room_in_the_link(is_busy: bool) -> None:
     reader.turn(world.now)
     if is_busy:  # then the member takes all requests before it serves one
         direct.connection.is_waiting = True
-        world.leader.connections.waiting.append(direct.connection)
+        world.leader.frontend.connections.waiting.append(direct.connection)
 
     world.settle()
     assert link.WINDOW_BYTES < reader.link.lag_bytes < link.WINDOW_BYTES + 2 * len(LARGE)
@@ -569,7 +573,7 @@ def test_late_crdt_write_of_a_departed_session_is_refused(has_expired: bool, mon
     policy = f"{POLICY_PATH}/m", b"kind=crdt type=register"
     for path, data in (("/m", b""), (POLICY_PATH, b""), policy, ("/m/a", b"")):
         assert old.ask(*create(path, data))[0] == Code.OK
-    late: list[ToMember] = []
+    late: list[ToMain] = []
     receive = to_member.receive
     monkeypatch.setattr(to_member, "receive", lambda one: (receive if type(one) is ProbeReply else late.append)(one))
     old.request(OpCode.SET_DATA, SetDataRequest("/m/a", b"old", -1))

@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.replica.replica import MAX_SUBTREES
+from coord.replica.status import MAX_SUBTREES
 from coord.tree.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.policies import POLICY_PATH

@@ -200,7 +200,7 @@ def test_watches_of_a_closed_connection_are_removed_over_several_turns(monkeypat
     for number in range(50):
         watcher.request(OpCode.EXISTS, ExistsRequest(f"/{number}", True))
     world.settle()
-    watches = world.leader.watches
+    watches = world.leader.frontend.watches
 
     watcher.leave()
     paths = []

@@ -6,8 +6,9 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from coord.frontend.connection import BODY, Connection
+from coord.frontend.connection import Connection
 from coord.frontend.inputs import ConnectionId
+from coord.frontend.request import BODY
 from coord.frontend.writes import WRITES
 from coord.tree import commands
 from coord_protocol.errors import MarshallingError

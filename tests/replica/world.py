@@ -9,14 +9,15 @@ from itertools import count
 from types import MappingProxyType
 from typing import TypeVar
 
+from coord.assembly import MainProcessParts, NewBackend, ReaderHooks, build_server
 from coord.config import MAX_WAITING_BYTES, ReplicaConfig
 from coord.frontend.connection import Connection
 from coord.frontend.events import RequestFailed
-from coord.frontend.inputs import Closed, ConnectionId, Opened, Received, Replies
+from coord.frontend.inputs import Closed, ConnectionId, Drained, Opened, Received, Replies
 from coord.raft.config import Config
 from coord.raft.stored import Stored
 from coord.raft.types import MemberId
-from coord.readers.member import ReplicaWithReaders
+from coord.replica.core import Surroundings
 from coord.replica.events import Event
 from coord.replica.inputs import FromPeer, Input, Persisted
 from coord.replica.messages import PeerMessage
@@ -60,7 +61,7 @@ class Client:
     def connection(self) -> Connection:
         """Its state in the process that serves it."""
         process = self.world.replicas[self.member] if self.reader is None else self.reader.core
-        return process.connections.table[self.id]
+        return process.frontend.connections.table[self.id]
 
     def give(self, item: Input) -> None:
         if self.reader is None:
@@ -156,10 +157,12 @@ class World:
         max_watch_bytes: int = MAX_WATCH_BYTES,
         max_waiting_bytes: int = MAX_WAITING_BYTES,
         max_state_bytes: int = MAX_STATE_BYTES,
+        mounts: Mapping[str, NewBackend] = MappingProxyType({}),
     ) -> None:
         """`levels`: highest level that a member knows, if it differs from that of this release. `stopwatch`: clock for
         the time budgets of all members."""
         self._stopwatch = stopwatch
+        self._mounts = mounts
         self.now = 100.0
         self.directories = 0
         """Number of data directories created so far."""
@@ -173,6 +176,9 @@ class World:
         self.separated: set[MemberId] = set()
         """Members that reach only each other."""
         self.replicas: dict[MemberId, Replica] = {}
+        self.parts: dict[MemberId, MainProcessParts] = {}
+        self.published: dict[MemberId, int] = {}
+        """The index that each main process has published for its reader."""
         self.readers: dict[MemberId, InlineReader] = {}
         self.disks: dict[MemberId, SnapshotDisk] = {}
         self._inbox: dict[MemberId, list[Input]] = defaultdict(list)
@@ -224,22 +230,24 @@ class World:
         )
         jitter = partial(float, member / 10)
         self.disks[member] = SnapshotDisk(member)
-        self.replicas[member] = (ReplicaWithReaders if self.has_readers else Replica)(
+        self.parts[member] = parts = build_server(
             config,
             Stored.nothing(),
             self.directories,
             self.now,
-            jitter,
-            bytes,
-            on_event=self._on_event,
-            stopwatch=self._stopwatch,
+            Surroundings(jitter, bytes, self._stopwatch, self._on_event),
+            readers=ReaderHooks(partial(self.published.__setitem__, member)) if self.has_readers else None,
+            mounts=self._mounts,
         )
+        self.replicas[member] = parts.replica
         self._start_reader(member)
 
     def _start_reader(self, member: MemberId) -> None:
-        replica = self.replicas[member]
-        if isinstance(replica, ReplicaWithReaders):
-            self.readers[member] = InlineReader(replica, self._on_event, self._stopwatch)
+        parts = self.parts[member]
+        if parts.feed is not None:
+            self.published[member] = 0
+            surroundings = parts.replica.core.surroundings
+            self.readers[member] = InlineReader(parts, lambda: self.published[member], surroundings, self._mounts)
 
     def client(
         self, member: int = 1, address: str = "10.1.2.3", subject: str = "", *, is_operator: bool = False
@@ -308,7 +316,7 @@ class World:
                 is_resting = True
                 busy = list(self.replicas)
                 for member in busy:
-                    self.replicas[member].background.hurry(self.now)
+                    self.replicas[member].core.schedule.wake_now()
             for member in busy:
                 self.turn(member)
         raise AssertionError("the replicas do not come to rest")
@@ -353,7 +361,7 @@ class World:
             if client := find(connection):
                 client.hear(data)
         for client in filter(None, map(find, replies.full)):
-            client.send(b"")
+            client.give(Drained(client.id))
         for connection, may_read in replies.reading.items():
             if client := find(connection):
                 client.is_stopped = not may_read

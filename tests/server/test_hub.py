@@ -11,7 +11,7 @@ from time import monotonic, sleep
 import pytest
 import trio
 
-from coord.frontend.inputs import Closed, ConnectionId, Opened, Received, Replies
+from coord.frontend.inputs import Closed, ConnectionId, Drained, Opened, Received, Replies
 from coord.raft.messages import NewerTerm
 from coord.raft.types import MemberId, Term
 from coord.replica.inputs import FromPeer, Input, PeerLost, PeerUp, Persisted
@@ -140,7 +140,7 @@ async def test_hub_stops_reading_from_a_client_that_does_not_read() -> None:
                 while len(seen) < 2:
                     seen += await one.gather(0.5)
 
-            assert seen == [Received(ConnectionId(1), b""), Received(ConnectionId(1), b"more")]
+            assert seen == [Drained(ConnectionId(1)), Received(ConnectionId(1), b"more")]
 
 
 async def test_single_answer_may_exceed_the_output_limit() -> None:
@@ -163,7 +163,7 @@ async def test_replica_is_notified_when_a_full_client_has_read() -> None:
             reader.sendall(FIRST_REQUEST)
             await one.gather()
             one.hub.reply(Replies([(ConnectionId(1), b"little")], [], [ConnectionId(1)]))
-            assert await one.gather() == [Received(ConnectionId(1), b"")]
+            assert await one.gather() == [Drained(ConnectionId(1))]
 
 
 async def test_pings_are_read_from_a_slow_reader() -> None:

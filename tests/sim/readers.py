@@ -8,14 +8,17 @@ from typing import Any, NoReturn, TypeAlias, assert_never
 
 import msgspec
 
+from coord.assembly import build_reader
 from coord.crdt.delta import Delta
 from coord.frontend.events import RequestFailed
+from coord.readers.feed import Feed
 from coord.readers.link import MAX_LAG_BYTES, MAX_LAG_TICKS, ReaderLink
-from coord.readers.member import ReplicaWithReaders
-from coord.readers.messages import ToMember, ToReader
+from coord.readers.messages import ToMain, ToReader
 from coord.readers.reader import Reader
+from coord.replica.core import Surroundings
 from coord.replica.events import Event
 from coord.replica.inputs import Woken
+from coord.replica.replica import Replica
 from coord.sim.environment import Environment
 from coord.sim.network.streams import Wire
 from coord.sim.observer import TurnObserver
@@ -39,7 +42,7 @@ SPLIT_PROBABILITY = 0.2
 
 _PIECE_LIMIT = 1 << 20  # znodes and bytes in a piece of the copied state
 
-_decode_to_member = msgspec.msgpack.Decoder(ToMember).decode
+_decode_to_member = msgspec.msgpack.Decoder(ToMain).decode
 _decode_to_reader = msgspec.msgpack.Decoder(ToReader).decode
 
 
@@ -62,16 +65,16 @@ def readers_of(server: Server) -> list["ReaderProcess"]:
 class ReaderSupervisor:
     """Supervisor of the readers of one main process. Implements `coord.sim.servers.process.Readers`."""
 
-    def __init__(self, process: TurnLoop, replica: ReplicaWithReaders, observe: ObserveReader) -> None:
+    def __init__(self, process: TurnLoop, replica: Replica, feed: Feed, observe: ObserveReader) -> None:
         self.process = process
         self.replica = replica
+        self.feed = feed
         self.observe = observe
         self.published = 0
         """Content of the shared memory."""
         self.started: list[ReaderProcess] = []
         """Readers that the supervisor has not killed yet."""
         self.environment = process.environment
-        replica.publish = self._publish
         for _ in range(self.environment.hardware.readers):
             self.environment.timeline.after(0.0, self._start)
 
@@ -117,7 +120,7 @@ class ReaderSupervisor:
         self.started.remove(reader)
         self._start_later()
 
-    def _publish(self, index: int) -> None:
+    def publish(self, index: int) -> None:
         self.published = index
 
     def _start_later(self) -> None:
@@ -126,7 +129,7 @@ class ReaderSupervisor:
     def _start(self) -> None:
         if self.process.has_ended:
             return
-        if self.replica.can_attach and not self.process.is_frozen:
+        if self.feed.can_attach and not self.process.is_frozen:
             self.started.append(ReaderProcess(self))
         else:
             self._start_later()
@@ -143,15 +146,10 @@ class ReaderProcess(TurnLoop):
         self._to_reader = _Pipe(self, environment, _decode_to_reader)
         self.link = ReaderLink(self._to_reader.send, self._on_link_closed)
         machine = fork_machine(replica.machine)
-        self.core = Reader(
-            replica.attach(self.link),
-            machine,
-            main.clock.now(),
-            lambda: readers.published,
-            environment.rng.randbytes,
-            self._on_event,
-            RandomStopwatch(environment.rng.getrandbits(32)),
-        )
+        rng = environment.rng
+        surroundings = Surroundings(rng.random, rng.randbytes, RandomStopwatch(rng.getrandbits(32)), self._on_event)
+        start = readers.feed.attach(self.link)
+        self.core = build_reader(start, machine, main.clock.now(), surroundings, lambda: readers.published)
         environment.log(f"server {main.member} forks a reader at {machine.applied_index}")
         super().__init__(main.member, environment, main.clock, readers.observe(replica.machine, self.core))
 
@@ -185,9 +183,9 @@ class ReaderProcess(TurnLoop):
         core.inbox += self._to_reader.take()
         try:
             replies = core.turn(self._take_inputs(), self.clock.now())
-            if core.outbox:
-                self._send(b"".join(core.outbox))
-                core.outbox.clear()
+            if core.uplink.outbox:
+                self._send(b"".join(core.uplink.outbox))
+                core.uplink.outbox.clear()
             self.reply(replies)
         except Killed:
             self.end()
@@ -284,12 +282,16 @@ def fork_machine(original: Machine) -> Machine:
     machine = Machine(original.watches, original.feature_levels.known)
     machine.adopt(loader.finish())
     machine.chain_index, machine.acl_index = original.chain_index, original.acl_index  # not in a snapshot
-    machine.merging.own_writer = original.merging.own_writer
-    machine.merging.on_merged = _merge_in_member
-    if machine.tree.policies is not None and original.tree.policies is not None:
-        machine.tree.policies.plans.update(original.tree.policies.plans)
+    machine.merging.set_listener(_MainProcessDeltas(original))
     return machine
 
 
-def _merge_in_member(delta: Delta) -> NoReturn:
-    raise Violation("a reader uses no object of its member", f"it reports the merge of {delta.id}")
+class _MainProcessDeltas:
+    """Stands for the main process's deltas, which a forked state still refers to."""
+
+    def __init__(self, original: Machine) -> None:
+        assert original.merging.listener is not None, "a main process has deltas"
+        self.own_writer = original.merging.listener.own_writer
+
+    def on_merged(self, merged: Delta) -> NoReturn:
+        raise Violation("a reader uses no object of its member", f"it reports the merge of {merged.id}")

@@ -494,7 +494,7 @@ class Simulation:
         )
 
     def _command_queues(self) -> list[CommandQueue]:
-        members = [server.process.replica.command_queue for server in self.cluster.present() if server.process]
+        members = [server.process.replica.core.command_queue for server in self.cluster.present() if server.process]
         return members + [reader.core.command_queue for reader in self._readers()]
 
     def _has_applied(self, last: dict[CommandQueue, int]) -> bool:

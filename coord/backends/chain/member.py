@@ -5,22 +5,22 @@ between two followers, delays a write by at most one renewal, and no report is e
 the stable index, which saves that delay as long as the leader reaches all holders.
 """
 
-from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
 from math import ceil, inf
 from typing import Final
 
-from coord.backends.chain.reads import ChainReads
+from coord.backends.chain.backend import ChainBackend
 from coord.backends.chain.relay import Relay
-from coord.frontend.command_queue import CommandQueue
-from coord.frontend.connection import Slot
-from coord.raft import MemberId, Raft
-from coord.replica.events import Event
-from coord.replica.messages import ChainReport, PeerMessage, RelayedAppend
+from coord.raft import MemberId
+from coord.replica.core import Core
+from coord.replica.messages import ChainReport, RelayedAppend
+from coord.replica.subsystem import Subsystem
 from coord.tree import commands
 from coord.tree.chain import MAX_DURATION_MS, LeaseRequest
-from coord.tree.machine import Machine, Outcome
+from coord.tree.machine import Outcome
 from coord.tree.outcomes import READ_LEASE_REFUSED
-from coord_protocol.status import ChainStatus
+from coord_protocol.status import ChainStatus, ServerStatus
 
 LEASE_DURATION: Final = 2
 """Election timeouts for which a member uses its lease. Chain writes wait about this long for a member that has died."""
@@ -29,82 +29,92 @@ RENEWALS: Final = 4
 """Number of requests for the lease during its duration."""
 
 
-class ChainMember:
-    def __init__(
-        self,
-        raft: Raft,
-        machine: Machine,
-        command_queue: CommandQueue,
-        reads: ChainReads,
-        on_event: Callable[[Event], None],
-    ) -> None:
-        self._raft = raft
-        self._machine = machine
-        self._command_queue = command_queue
-        self.reads = reads
-        self._relay = Relay(raft, machine, on_event)
+class ChainMember(Subsystem):
+    """The chain's subsystem. It is urgent, because the relay must take new entries before Raft sends them."""
+
+    is_urgent = True
+
+    def __init__(self, core: Core, backend: ChainBackend) -> None:
+        self._raft = raft = core.raft
+        self._machine = core.machine
+        self._clock = core.clock
+        self._command_queue = core.command_queue
+        self._outbox = core.outbox
+        self.backend = backend
+        self._relay = Relay(raft, core.machine, core.outbox, core.surroundings.on_event)
         longest = (MAX_DURATION_MS / 1000 - 1) * (1 - raft.config.max_clock_drift)  # see `_request_lease`
         self._duration = min(LEASE_DURATION * raft.config.election_timeout, longest)
-        self.is_active = False
-        """Whether each turn must call `tick`. False in a cluster without chain subtrees."""
-        self.next_deadline = inf
+        self._is_active = False
+        """Whether `tick` may have work. False in a cluster without chain subtrees."""
+        self._deadline = inf
         """Time at which `tick` has work."""
         self._indexes: dict[int, int] = {}
         """Index up to which each other member has applied and stored the log, by its reports."""
         self._reported = ChainReport(0, 0)
         """The latest report of this member."""
         self._renew_at = -inf
+        """Time of the next request for the lease."""
         self._request_number = 0
         """Number of the latest request for the lease in the command queue."""
         self._request_index = 0
         """Log index of the latest request that is applied."""
         self._request_ms = 0
-        """Lease clock at that index."""
-        self.update()
+        """Lease clock at `_request_index`, in ms."""
+        self.message_handlers = {ChainReport: self._on_report, RelayedAppend: self._on_relayed}
+        self.on_progress()
 
-    def on_message(self, sender: MemberId, message: ChainReport | RelayedAppend) -> None:
-        if isinstance(message, RelayedAppend):
-            self._relay.receive(sender, message)
-            self.is_active = True
-        elif sender in self._raft.configuration.members:
-            self._indexes[sender] = max(message.index, self._indexes.get(sender, 0))
-            self.reads.set_stable(min(message.stable, self._raft.last_index))
-            self.update()
+    def _on_relayed(self, sender: MemberId, message: RelayedAppend) -> None:
+        self._relay.receive(sender, message)
+        self._is_active = True
 
-    def tick(self, now: float) -> list[tuple[MemberId, PeerMessage]]:
-        """Return the messages of this turn. Call it after the proposals of the turn, and before Raft sends them."""
+    def _on_report(self, sender: MemberId, report: ChainReport) -> None:
+        if sender in self._raft.configuration.members:
+            self._indexes[sender] = max(report.index, self._indexes.get(sender, 0))
+            self.backend.mark_stable(min(report.stable, self._raft.last_index))
+            self.on_progress()
+
+    def next_deadline(self) -> float:
+        return self._deadline
+
+    def tick(self, now: float) -> None:
+        if not self._is_active:
+            return
         raft = self._raft
-        self.reads.is_disk_stalled = raft.disk_silence(now) >= self._duration / 2  # sooner than the lease can end
+        self.backend.is_disk_stalled = raft.disk_silence(now) >= self._duration / 2  # sooner than the lease can end
         has_entries = raft.is_leader and raft.log.unsaved
-        if now < self.next_deadline and not has_entries and not self._relay.has_messages():
-            return []
-        messages = self._relay.tick(now)
+        if now < self._deadline and not has_entries and not self._relay.has_messages():
+            return
+        self._relay.tick(now)
         if self._is_report_due():
-            self._reported = report = ChainReport(self._own_index(), self.reads.stable)
-            messages += [(member, report) for member in raft.configuration.members if member != raft.member]
+            self._reported = ChainReport(self._own_index(), self.backend.stable_index)
+            for member in raft.configuration.members:
+                if member != raft.member:
+                    self._outbox.send(member, self._reported)
         if now >= self._next_request_at():
             self._request_lease(now)
-        self.update()
-        return messages
+        self.on_progress()
 
-    def update(self) -> None:
-        """Advance the stable index, and set `next_deadline`. Call it when this member has applied or stored entries."""
-        machine, reads = self._machine, self.reads
-        if not self._is_needed():
-            self.is_active, self.next_deadline = False, inf
+    def on_progress(self) -> None:
+        """Advance the stable index, and compute the next deadline."""
+        machine, backend = self._machine, self.backend
+        self._is_active = self._is_needed()
+        if not self._is_active:
+            self._deadline = inf
             return
-        self.is_active = True
-        if reads.stable < machine.chain_index:  # otherwise no output waits
-            reads.set_stable(min([machine.applied_index, *map(self._index_of, machine.chain.leases)]))
+        if backend.stable_index < machine.chain_index:  # otherwise no output waits
+            backend.mark_stable(min([machine.applied_index, *map(self._index_of, machine.chain.leases)]))
         deadline = min(self._next_request_at(), self._relay.next_deadline())
-        self.next_deadline = -inf if self._is_report_due() else deadline
+        self._deadline = -inf if self._is_report_due() else deadline
+
+    def on_installed(self) -> None:
+        self.on_progress()
 
     def _is_needed(self) -> bool:
         """Return whether there is a chain subtree, or work that is left after the last policy was cleared."""
         policies, chain_index = self._machine.tree.policies, self._machine.chain_index
         if policies is not None and policies.chains:
             return True
-        has_waiting_output, owes_report = self.reads.stable < chain_index, self._reported.index < chain_index
+        has_waiting_output, owes_report = self.backend.stable_index < chain_index, self._reported.index < chain_index
         return has_waiting_output or owes_report or self._relay.has_messages()
 
     def _own_index(self) -> int:
@@ -122,15 +132,15 @@ class ChainMember:
         reported, chain_index = self._reported, self._machine.chain_index
         if reported.index < chain_index and reported.index < self._own_index():
             return True
-        return self._raft.is_leader and reported.stable < chain_index and reported.stable < self.reads.stable
+        return self._raft.is_leader and reported.stable < chain_index and reported.stable < self.backend.stable_index
 
-    # The lease.
+    # The lease
 
     def _next_request_at(self) -> float:
-        """Return the time of the next request; infinity until this member has applied and stored the previous one."""
+        """Return the time of the next request; infinity until the previous request is applied and stored."""
         is_applied = self._command_queue.applied >= self._request_number
         is_stored = self._raft.log.durable_index >= self._request_index
-        return self._renew_at if self.is_active and is_applied and is_stored else inf
+        return self._renew_at if self._is_active and is_applied and is_stored else inf
 
     def _request_lease(self, now: float) -> None:
         assert self._command_queue.applied >= self._request_number, "one request is under way at a time"
@@ -138,27 +148,28 @@ class ChainMember:
         # The leader's clock may run faster than this member's clock, and the lease clock counts whole milliseconds.
         duration_ms = ceil(1000 * self._duration / (1 - self._raft.config.max_clock_drift)) + 1
         request = LeaseRequest(self._raft.member, self._own_index(), self._request_ms, duration_ms)
-        slot = Slot(None, 0, now, finish=self._on_outcome)
-        self._request_number = self._command_queue.add_all([commands.renew_read_lease(request)], slot)
+        on_outcome = partial(self._on_outcome, now)
+        self._request_number = self._command_queue.add_all([commands.renew_read_lease(request)], on_outcome)
 
-    def _on_outcome(self, slot: Slot, zxid: int, outcome: Outcome) -> None:
+    def _on_outcome(self, requested_at: float, zxid: int, outcome: Outcome) -> None:
         assert zxid > self._request_index, "requests are applied in order"
         self._request_index, self._request_ms = zxid, self._machine.clock_ms
         if outcome is None:
             assert self._raft.member in self._machine.chain.leases, "the log has granted the lease"
             # This member counts from its request. The log counts from a later time, so it ends the lease later.
-            self.reads.lease_until = slot.received_at + self._duration
+            self.backend.lease_until = requested_at + self._duration
         elif outcome == READ_LEASE_REFUSED:
             self._renew_at = -inf  # the next request shows whether this member has caught up
 
-    def status(self, now: float) -> ChainStatus | None:
-        """Return the state of the chain as this member knows it, or None while the chain is not needed."""
-        if not self.is_active:
-            return None
+    def report(self, status: ServerStatus) -> ServerStatus:
+        """Add the state of the chain as this member knows it, if the chain is needed."""
+        if not self._is_active:
+            return status
         machine = self._machine
-        return ChainStatus(
+        chain = ChainStatus(
             version=machine.chain.version,
             members=tuple(machine.chain.order(self._raft.leader)),
-            is_serving=now < self.reads.lease_until,
-            dirty=max(0, machine.chain_index - self.reads.stable),
+            is_serving=self._clock.now < self.backend.lease_until,
+            dirty=max(0, machine.chain_index - self.backend.stable_index),
         )
+        return replace(status, chain=chain)

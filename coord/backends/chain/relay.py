@@ -23,7 +23,8 @@ from coord.raft.messages import Append
 from coord.raft.progress import Progress
 from coord.raft.types import BEFORE_FIRST, MAX_BATCHES, NO_ROUND
 from coord.replica.events import Event, PeerRefused
-from coord.replica.messages import PeerMessage, RelayedAppend
+from coord.replica.messages import RelayedAppend
+from coord.replica.subsystem import Outbox
 from coord.tree import commands
 from coord.tree.commands import CommandKind
 from coord.tree.machine import Machine
@@ -51,15 +52,19 @@ class _InFlight(NamedTuple):
 
 
 class Relay:
-    def __init__(self, raft: Raft, machine: Machine, on_event: Callable[[Event], None]) -> None:
+    """One member's part in the relay: as the head, or as a member that passes entries on."""
+
+    def __init__(self, raft: Raft, machine: Machine, outbox: Outbox, on_event: Callable[[Event], None]) -> None:
         self._raft = raft
         self._machine = machine
+        self._outbox = outbox
         self._on_event = on_event
         self._received: list[tuple[MemberId, RelayedAppend]] = []
         self._in_flight: deque[_InFlight] = deque()
         self._oldest_since = 0.0
-        """Time since which the first item of `_in_flight` is the first."""
+        """Time at which the first item of `_in_flight` became the oldest unacknowledged Append."""
         self._paused_until = -inf
+        """Time until which the leader relays nothing, because a relayed Append was late."""
 
     def receive(self, sender: MemberId, message: RelayedAppend) -> None:
         """Keep a message until the end of the turn. It may continue an Append that arrives from the leader in the same
@@ -78,17 +83,19 @@ class Relay:
         # A slow link may let the queue grow although each message is in time. Keep-alives must not wait in it for long.
         return min(self._oldest_since + oldest.timeout, oldest.sent_at + self._raft.config.election_timeout)
 
-    def tick(self, now: float) -> list[tuple[MemberId, PeerMessage]]:
-        """Return the messages of this turn."""
+    def tick(self, now: float) -> None:
+        """Send the messages of this turn."""
         received, self._received = self._received, []
         role = self._raft.role
         if isinstance(role, Leader):
             self._check_in_flight(role, now)
-            return self._send_new_entries(role, now)
+            self._send_new_entries(role, now)
+            return
         self._in_flight.clear()
-        return [passed for sender, message in received for passed in self._pass_on(sender, message, now)]
+        for sender, message in received:
+            self._pass_on(sender, message, now)
 
-    # The head.
+    # The head
 
     def _check_in_flight(self, leader: Leader, now: float) -> None:
         """Let Raft send the relayed entries itself if they are late, or if a plain read needs them."""
@@ -106,18 +113,18 @@ class Relay:
             for peer in leader.progress.values():
                 peer.relayed_index = BEFORE_FIRST
 
-    def _send_new_entries(self, leader: Leader, now: float) -> list[tuple[MemberId, PeerMessage]]:
+    def _send_new_entries(self, leader: Leader, now: float) -> None:
         raft = self._raft
         batches = tuple(raft.log.unsaved)  # the entries that this turn has appended
         if not batches or now < self._paused_until or not self._can_relay(batches):
-            return []
+            return
         assert batches[-1].last == raft.last_index, "the newest entries are not handed to the disk yet"
         previous = Index(batches[0].first - 1)
         route = self._route(leader, previous)
         size = sum(len(batch.data) for batch in batches)
         waiting = size + sum(earlier.size for earlier in self._in_flight)
         if len(route) <= 1 or waiting > raft.config.max_inflight_bytes or len(batches) > MAX_BATCHES:
-            return []
+            return
         for peer in route:
             assert peer.match_index <= previous, "no peer has the new entries"
             peer.relayed_index = raft.last_index
@@ -128,10 +135,11 @@ class Relay:
         append = Append(raft.term, previous, raft.log.term_at(previous), raft.commit_index, leader.round, batches)
         successor, *rest = (peer.member for peer in route)
         assert raft.member not in (successor, *rest), "the leader is the head"
-        return [(successor, RelayedAppend(append, tuple(rest)))]
+        self._outbox.send(successor, RelayedAppend(append, tuple(rest)))
 
     def _route(self, leader: Leader, previous: Index) -> list[Progress]:
-        """Return the holders after the head that were sent all entries up to `previous`. Raft serves the others."""
+        """Return the holders after the head that were sent all entries up to `previous`. Raft serves all other
+        members directly."""
         peers = [leader.progress.get(MemberId(holder)) for holder in self._machine.chain.leases]
         replicating = [peer for peer in peers if peer is not None and not peer.is_probing]
         return [peer for peer in replicating if previous in (peer.sent_index, peer.relayed_index)]
@@ -151,23 +159,24 @@ class Relay:
                     is_useful = True
         return is_useful
 
-    # The other members.
+    # The other members
 
-    def _pass_on(self, sender: MemberId, message: RelayedAppend, now: float) -> list[tuple[MemberId, PeerMessage]]:
-        """Give a relayed Append to Raft, and return the message for the successor."""
+    def _pass_on(self, sender: MemberId, message: RelayedAppend, now: float) -> None:
+        """Give a relayed Append to Raft, and send it to the successor."""
         raft, append = self._raft, message.append
         assert not raft.is_leader, "the leader is the head"
         if raft.leader is None or append.term != raft.term:
-            return []  # only the leader itself can introduce its term
+            return  # only the leader itself can introduce its term
         # An Append that does not continue the log is dropped. A rejection would make the leader search for a conflict.
         if raft.log.has(append.prev_index, append.prev_term):
             if raft.log.reported_term == raft.term and raft.log.reported_commit > append.commit_index:
                 append = replace(append, commit_index=raft.log.reported_commit)  # the commit has overtaken the entries
             try:
-                # Without its round: only the leader's own messages confirm the leader.
+                # The round is removed, because only the leader's own messages may confirm that it still leads.
                 raft.step(raft.leader, replace(append, round=NO_ROUND), now)
             except MalformedMessage as error:
                 self._on_event(PeerRefused(sender, f"in a relayed message of the leader: {error}"))
-                return []
+                return
         route = [member for member in message.route if member != raft.member and member in raft.configuration.members]
-        return [(route[0], RelayedAppend(append, tuple(route[1:])))] if route else []
+        if route:
+            self._outbox.send(route[0], RelayedAppend(append, tuple(route[1:])))

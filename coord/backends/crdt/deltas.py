@@ -2,7 +2,7 @@
 
 from bisect import bisect_right
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from operator import itemgetter
 from struct import Struct
@@ -10,7 +10,8 @@ from typing import Final, NamedTuple, TypeAlias
 
 import msgspec
 
-from coord.backends.crdt.view import View
+from coord.backends.crdt.view import DeltaView
+from coord.backends.notifier import Notifier
 from coord.crdt.delta import (
     MAX_ADDITIONS,
     MAX_BYTES,
@@ -26,11 +27,12 @@ from coord.crdt.delta import (
     encode,
 )
 from coord.crdt.entries import ENTRY_OF, Entry, Unsupported, Write
-from coord.raft.log import COMMITTED, Log
+from coord.raft.log import COMMITTED
+from coord.replica.core import Core
 from coord.tree.machine import Machine
-from coord.tree.outcomes import MAX_EVENTS_PER_STEP, STEP
-from coord.tree.watches import Watches
-from coord_protocol.paths import parent_of
+from coord.tree.merging import MergeListener
+from coord.tree.outcomes import STEP
+from coord.tree.watches import ChangeKind
 from coord_protocol.policies import DataType, subtrees_containing
 
 MAX_UNACKNOWLEDGED_CHARACTERS: Final = 256 * 1024
@@ -158,20 +160,23 @@ class UnmergedDelta:
         return Part(after, self.position, changes)
 
 
-class DeltaStore:
+class DeltaStore(MergeListener):
     """The unmerged deltas of this member, in memory and on its disk, and the view that shows them to clients."""
 
-    def __init__(self, machine: Machine, watches: Watches, log: Log, own: DeltaId, values: dict[bytes, bytes]) -> None:
-        """`own`: id of the first delta of this process. `values`: this member's values on its disk."""
-        self._machine = machine
-        self._watches = watches
-        self._log = log
+    def __init__(self, core: Core, notifier: Notifier, values: dict[bytes, bytes]) -> None:
+        """`values` are the values that this member has stored on its disk, beside the log."""
+        self._machine = machine = core.machine
+        self._notifier = notifier
+        self._log = core.raft.log
+        self._schedule = core.schedule
+        own = DeltaId.first(core.raft.member, core.command_queue.incarnation, core.surroundings.entropy(8))
+        self.own_writer = own.writer
         self.own = own
         """Id of the delta to which writes are added."""
         self._own_bytes = 0
         """Approximate encoded length of the own delta."""
         self.unmerged: dict[DeltaId, UnmergedDelta] = {}
-        self._view = View(machine)
+        self._view = DeltaView(machine)
         self._repeated: dict[bytes, list[Addition]] = {}
         """The additions of each client that the view subtracts, because another delta or the tree has them, too."""
         self._stored_index = int.from_bytes(values.get(COMMITTED, b""))
@@ -181,16 +186,13 @@ class DeltaStore:
         """Remaining steps of `_show_all`."""
         self.stored_changes = 0
         """Number of times that this process has given changes of a delta to its disk."""
-        self.on_change: Callable[[], None] = lambda: None
-        """Called when there may be something to propose or to exchange."""
         for changes in _stored_deltas(values):
             self.unmerged[changes.id] = UnmergedDelta(Delta(changes.id))
             self.unmerged[changes.id].take(changes)
-        machine.merging.own_writer = own.writer
-        machine.merging.on_merged = self._on_merged
+        machine.merging.set_listener(self)
 
     @property
-    def view(self) -> View:
+    def view(self) -> DeltaView:
         """The tree as clients see it. It is complete if `is_ready`."""
         return self._view
 
@@ -208,7 +210,7 @@ class DeltaStore:
         self._has_replayed = self._machine.applied_index >= self._stored_index
         for id_ in [id_ for id_ in self.unmerged if self._machine.merging.has(id_)]:
             self._drop(id_)
-        self._view, self._repeated = View(self._machine), {}
+        self._view, self._repeated = DeltaView(self._machine), {}
         self._rebuilding = self._show_all()
         self.continue_rebuilding()
 
@@ -233,7 +235,7 @@ class DeltaStore:
                     break
                 self._view.put(id_, path, one.delta.entries[path])
                 self._fire_created(self._view.refresh(path))
-                self._finish_firing()
+                self._notifier.finish()
                 yield self._view.work_for(path)
 
     def count_entries(self, subtree: str = "") -> int:
@@ -321,15 +323,15 @@ class DeltaStore:
         self._log.keep(values, is_urgent=True)
         self.stored_changes += 1
         for path in news.entries:
-            if not self._fire_created(view.refresh(path)) and self._watches.connections and view.exists(path):
-                self._watches.fire_data_changed(path, self._machine.applied_index, view.acl_of(path))
-        self._finish_firing()
-        self.on_change()
+            if not self._fire_created(view.refresh(path)) and self._notifier.has_watchers and view.exists(path):
+                self._notifier.fire(ChangeKind.DATA_CHANGED, path, view.acl_of(path))
+        self._notifier.finish()
+        self._schedule.wake()  # the exchange may have work now
 
     def show_hidden(self) -> None:
         """Show entries that have arrived before this member knew their policy."""
         self._fire_created(self._view.refresh_hidden())
-        self._finish_firing()
+        self._notifier.finish()
 
     def store_commit_index(self) -> None:
         """Store the commit index with the next write to the disk, so that a restart replays the log up to there."""
@@ -372,19 +374,13 @@ class DeltaStore:
 
     def _fire_created(self, paths: list[str]) -> bool:
         """Notify the clients that watch these new znodes or their parents. Return whether there is a new znode."""
-        if self._watches.connections:
+        if self._notifier.has_watchers:
             for path in paths:
-                acl = self._view.acl_of(path)  # inherited from the parent
-                self._watches.fire_created(path, parent_of(path), self._machine.applied_index, acl, acl)
+                self._notifier.fire(ChangeKind.CREATED, path, self._view.acl_of(path))
         return bool(paths)
 
-    def _finish_firing(self) -> None:
-        if self._watches.events_since_pause > MAX_EVENTS_PER_STEP:
-            for _ in self._watches.pause_and_deliver():
-                pass
-
-    def _on_merged(self, merged: Delta) -> Iterator[None]:
-        """Drop the copy of a delta that the tree now contains, in steps. The copy may be of another version."""
+    def on_merged(self, merged: Delta) -> Iterator[None]:
+        """Drop the copy of a delta that the tree now contains, in steps. The copy may have other entries."""
         assert self._machine.merging.has(merged.id), "the tree contains the delta"
         copy = self._drop(merged.id) if merged.id in self.unmerged else Delta(merged.id)
         if not copy.entries and not self.unmerged and not self._repeated:
@@ -402,7 +398,7 @@ class DeltaStore:
             if work >= STEP:
                 work = 0
                 yield
-        self.on_change()
+        self._schedule.wake()  # the exchange may have work now
 
     def _drop(self, id_: DeltaId) -> Delta:
         assert self._machine.merging.has(id_), "a delta is kept until it is merged"

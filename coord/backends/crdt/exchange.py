@@ -18,25 +18,27 @@ merge (`coord.tree.merging`).
 """
 
 from collections import defaultdict
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from math import inf
 from typing import Final
 
 from coord.backends.crdt.deltas import DeltaStore
 from coord.crdt.delta import DeltaId, Part, encode
-from coord.raft import MalformedMessage, MemberId, Raft
-from coord.replica.messages import Deltas, PeerMessage
+from coord.raft import MalformedMessage, MemberId
+from coord.replica.core import Core
+from coord.replica.messages import Deltas
+from coord.replica.subsystem import Subsystem
 from coord.tree import commands
 from coord.tree.commands import CommandKind
-from coord.tree.machine import Machine
 from coord.tree.merging import HandOver
 from coord_protocol.paths import is_valid_path
+from coord_protocol.status import ServerStatus
 
 INTERVAL: Final = 0.2
 """Seconds between two messages to the same member. The parts of a long delta follow each other without a pause."""
 
 MERGED: Final = (1 << 62) - 1
-"""Acknowledged instead of a position if the log contains the delta."""
+"""The value that a member acknowledges instead of a position if the log contains the delta."""
 
 MAX_PART_CHANGES: Final = 300
 MAX_PART_BYTES: Final = 256 * 1024
@@ -48,27 +50,29 @@ class _Peer:
     """State of the transfers between this process and the process of another member."""
 
     writer: str = ""
-    """Name of that process. Positions are valid only for one process."""
+    """Name of the other process. Positions are valid only for one process."""
     positions: dict[DeltaId, int] = field(default_factory=dict)
-    """Latest position in each of its copies, by its latest message."""
+    """Latest position in each copy of the other process, according to its latest message."""
     received: dict[DeltaId, int] = field(default_factory=dict)
-    """Position up to which this process has read each of its copies."""
+    """Position up to which this process has read each copy of the other process."""
     acknowledged: dict[DeltaId, int] = field(default_factory=dict)
-    """Position up to which it has read each copy of this process, or `MERGED`."""
+    """Position up to which the other process has read each copy of this process, or `MERGED`."""
     unfinished: Part | None = None
-    """The latest part that was sent to it, if more changes follow."""
+    """The latest part that was sent to the other process, if more changes follow."""
 
     def is_read(self, id_: DeltaId) -> bool:
         """Return whether the process has reported a copy of a delta, and this process has all changes of that copy."""
         return id_ in self.positions and self.received.get(id_, 0) >= self.positions[id_]
 
 
-class Exchange:
+class Exchange(Subsystem):
     """Decides in each tick which deltas this member proposes, and which changes it sends to each other member."""
 
-    def __init__(self, raft: Raft, machine: Machine, store: DeltaStore) -> None:
-        self._raft = raft
-        self._machine = machine
+    def __init__(self, core: Core, store: DeltaStore) -> None:
+        self._raft = core.raft
+        self._machine = core.machine
+        self._command_queue = core.command_queue
+        self._outbox = core.outbox
         self._store = store
         self._peers: defaultdict[MemberId, _Peer] = defaultdict(_Peer)
         self._waiting: set[MemberId] = set()
@@ -80,21 +84,34 @@ class Exchange:
         self._hand_over_token: int | None = None
         """Token of the write to the disk that the hand-over waits for; None if it is proposed."""
         self._due_at = inf
+        """Time of the next regular messages; infinity while there is nothing to exchange."""
+        self.message_handlers = {Deltas: self._on_deltas}
 
-    def next_deadline(self, now: float) -> float:
-        """Return the time of the next call of `tick`."""
+    def next_deadline(self) -> float:
+        return self._due_at
+
+    def tick(self, now: float) -> None:
+        is_rebuilding = self._store.continue_rebuilding()
+        if self._store.is_ready():
+            self._exchange(now)
+        else:
+            self._due_at = now if is_rebuilding else inf
         if not self._store.unmerged and self._hand_over_token is None:
             self._due_at = inf
         elif self._due_at == inf:
             self._due_at = now + INTERVAL
-        return self._due_at
 
-    def tick(self, now: float) -> tuple[list[bytes], list[tuple[MemberId, PeerMessage]]]:
-        """Return commands to propose, and messages for other members."""
-        is_rebuilding = self._store.continue_rebuilding()
-        if not self._store.is_ready():
-            self._due_at = now if is_rebuilding else inf
-            return [], []
+    def on_installed(self) -> None:
+        self._store.on_new_state()
+
+    def report(self, status: ServerStatus) -> ServerStatus:
+        """Add the numbers of unmerged entries."""
+        count = self._store.count_entries
+        subtrees = tuple(replace(subtree, unmerged=count(subtree.path)) for subtree in status.subtrees)
+        return replace(status, subtrees=subtrees, unmerged=count())
+
+    def _exchange(self, now: float) -> None:
+        """Propose the commands, and send the messages, that are due."""
         own = self._store.seal() if self._raft.leader is not None else None
         proposals = [commands.plain(CommandKind.MERGE, own.encode())] if own is not None else []
         proposals += self._hand_over_commands()
@@ -106,9 +123,11 @@ class Exchange:
                 receivers.update(self._others())
             if self._raft.is_leader:
                 proposals += self._ended_deltas()
-        return proposals, [(member, self._message_for(member)) for member in sorted(receivers)]
+        self._command_queue.add_all(proposals)
+        for member in sorted(receivers):
+            self._outbox.send(member, self._message_for(member))
 
-    def on_message(self, sender: MemberId, message: Deltas) -> None:
+    def _on_deltas(self, sender: MemberId, message: Deltas) -> None:
         """Take over the changes and the positions in a message. Raises `MalformedMessage`."""
         for part in message.parts:
             if not all(map(is_valid_path, part.changes.entries)):
@@ -126,7 +145,7 @@ class Exchange:
                 peer.received[id_] = part.last
                 if not peer.is_read(id_):
                     self._waiting.add(sender)
-        if peer.positions and not self._shared():  # otherwise the sender gets our regular message
+        if peer.positions and not self._shared():  # otherwise the sender gets the regular message
             self._waiting.add(sender)
         sent = peer.unfinished
         if sent is not None and peer.acknowledged.get(sent.changes.id, 0) >= sent.last:
@@ -204,7 +223,7 @@ class Exchange:
             return []
         if store.unmerged and (leaves_at or any(map(store.count_entries, policies.closed))):
             return []
-        assert machine.applied_index >= self._hand_over.applied_index, "a hand-over covers all earlier ones"
+        assert machine.applied_index >= self._hand_over.applied_index, "a hand-over covers all earlier hand-overs"
         self._hand_over = HandOver(machine.applied_index, leaves_at)
         store.store_commit_index()
         self._hand_over_token = self._raft.unsaved_token()

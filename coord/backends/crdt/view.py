@@ -24,8 +24,8 @@ from coord_protocol.paths import parent_of
 from coord_protocol.policies import DataType
 
 _ANCESTORS_PER_WORK_UNIT: Final = 16
-"""Number of ancestors that count as one unit in `View.work_for`: updating their sizes takes about as long as the rest
-of a refresh."""
+"""Number of ancestors that count as one unit in `DeltaView.work_for`: updating their sizes takes about as long as the
+rest of a refresh."""
 
 _NO_ENTRIES: Final[dict[DeltaId, Entry]] = {}
 
@@ -47,7 +47,7 @@ class _Children:
         return chain(reversed(self.unmerged), reversed(self.merged))
 
 
-class View:
+class DeltaView:
     """Answers questions about CRDT znodes from the tree and the entries of the unmerged deltas."""
 
     def __init__(self, machine: Machine) -> None:

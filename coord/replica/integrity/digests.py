@@ -1,32 +1,34 @@
-"""Majority decision about digests of the members' data."""
+"""Finds the members whose data differs, by a majority decision about digests."""
 
 from collections import Counter
 from collections.abc import Mapping
 
 from coord.raft import Configuration, Index, MemberId, Raft
 from coord.raft.quorum import is_majority
-from coord.replica.messages import PeerMessage, StateDiffers
+from coord.replica.messages import StateDiffers
 from coord.replica.restart import StateDiverged
+from coord.replica.subsystem import Outbox
 
 
-def decide(raft: Raft, digests: Mapping[MemberId, bytes], index: Index) -> list[tuple[MemberId, PeerMessage]]:
-    """Return messages for the members whose data at `index` differs from that of the majority. Raises `StateDiverged`
-    if this leader is one of them."""
+def report_outvoted(raft: Raft, digests: Mapping[MemberId, bytes], index: Index, outbox: Outbox) -> None:
+    """Tell each member whose data at `index` differs from the majority's data. Raises `StateDiverged` if this leader is
+    one of these members."""
     differing = outvoted(digests, raft.configuration)
     if raft.member in differing:
         raise StateDiverged(index)
-    return [(member, StateDiffers(index)) for member in differing]
+    for member in differing:
+        outbox.send(member, StateDiffers(index))
 
 
 def outvoted(digests: Mapping[MemberId, bytes], configuration: Configuration) -> list[MemberId]:
-    """Return the members whose digest differs from that of a majority of the voters. Empty if no majority agrees.
+    """Return the members whose digest differs from a majority's digest; no member if no majority agrees.
 
     >>> outvoted({1: b"a", 2: b"b", 3: b"a"}, Configuration((1, 2, 3)))
     [2]
     >>> outvoted({1: b"a", 2: b"b"}, Configuration((1, 2, 3)))
     []
     """
-    assert digests, "a decision follows each digest"
+    assert digests, "the leader has received at least one digest"
     digest = Counter(digests.values()).most_common(1)[0][0]
     agreeing = [member for member, found in digests.items() if found == digest]
     if not all(is_majority(voters, agreeing) for voters in configuration.majorities):

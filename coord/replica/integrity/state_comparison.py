@@ -1,89 +1,101 @@
-"""Comparison of the members' states: finds members whose memory, or whose software, has changed data.
+"""Compares the states of the members, to find a member whose memory or software has changed data.
 
 Every few minutes the leader names a log index that is not applied yet. Each member computes a digest of its state at
-that index, in steps of a millisecond, and sends it to the leader. Members whose digest differs from that of the
-majority are told. They start again, without their data, and restore the state from the others.
+that index, in steps of a millisecond, and sends the digest to the leader. The leader tells each member whose digest
+differs from the majority's digest. Such a member restarts without its data, and restores the state from the others.
 """
 
 from math import inf
 from typing import Final
 
-from coord.raft import Index, MemberId, Raft
-from coord.replica.integrity.digests import decide
-from coord.replica.messages import CompareState, PeerMessage, StateDigested
-from coord.tree.machine import Machine
+from coord.raft import EntryBatch, Index, MemberId
+from coord.replica.applier import ApplyListener
+from coord.replica.core import Core
+from coord.replica.integrity.digests import report_outvoted
+from coord.replica.messages import CompareState, StateDiffers, StateDigested
+from coord.replica.restart import StateDiverged
+from coord.replica.subsystem import Subsystem
 from coord.tree.snapshots import Frozen
 
 ROWS: Final = 500
-"""Number of leases and znodes that are added to the digest in one turn: a millisecond of work."""
+"""Number of leases and znodes that one step adds to the digest: a millisecond of work."""
 
 PAUSE: Final = 0.005
-"""Seconds between two such turns."""
+"""Seconds between two steps of a digest."""
 
 
-class StateComparison:
-    def __init__(self, raft: Raft, machine: Machine, now: float, interval: float) -> None:
-        """`interval`: seconds between two comparisons."""
-        self._raft = raft
-        self._machine = machine
-        self._interval = interval
-        self._compare_at = now + interval
-        """Time at which this leader starts the next comparison."""
+class StateComparison(Subsystem, ApplyListener):
+    """One member's part in the comparison. Its methods raise `StateDiverged` if this member's state differs."""
+
+    def __init__(self, core: Core) -> None:
+        self._core = core
+        self._raft = core.raft
+        self._compare_at = core.clock.now + core.config.compare_interval
+        """Time at which this member starts the next comparison, if it is the leader."""
         self._target = Index(0)
-        """Index at which the state is compared: the end of the first entry batch that ends at the requested index or
-        later."""
+        """Index at which the state is compared: the end of the first entry batch that reaches the requested index."""
         self._is_waiting = False
-        """Whether that batch is not applied yet."""
+        """Whether the batch at `_target` is not applied yet."""
         self._frozen: Frozen | None = None
+        """The state at `_target`, while its digest is computed."""
         self.is_freezing = False
         """Whether the state is being copied. No entry batch may be applied meanwhile."""
-        self.digested = Index(0)
-        """Index for which this member has sent a digest."""
-        self._digests: dict[MemberId, bytes] = {}
-        """Digests of the state at `_target` that this leader has received."""
         self._step_at = inf
-        self._messages: list[tuple[MemberId, PeerMessage]] = []
+        """Time of the next step of the copy or of the digest."""
+        self._digested = Index(0)
+        """Index of the last digest that this member has sent."""
+        self._digests: dict[MemberId, bytes] = {}
+        """Digests of the state at `_target` that this member has received as the leader."""
+        self.message_handlers = {
+            CompareState: self._on_request,
+            StateDigested: self._on_digest,
+            StateDiffers: self._on_differs,
+        }
 
     def next_deadline(self) -> float:
         return min(self._step_at, self._compare_at if self._raft.is_leader else inf)
 
-    def tick(self, now: float) -> list[tuple[MemberId, PeerMessage]]:
-        """Do the next step. Return messages for other members. Raises `StateDiverged`."""
+    def tick(self, now: float) -> None:
         if self._frozen is not None and now >= self._step_at:
             self._step_at = now if self.is_freezing else now + PAUSE
-            self._go_on(self._frozen)
+            self._take_step(self._frozen)
+            if self.is_freezing:
+                self._core.schedule.wake_now()  # all writes wait for the copy
         elif self._raft.is_leader and now >= self._compare_at:
-            self._compare_at = now + self._interval
+            self._compare_at = now + self._core.config.compare_interval
             self._begin()
-        messages, self._messages = self._messages, []
-        return messages
+
+    def may_begin(self, committed_at: float) -> bool:
+        return not self.is_freezing
+
+    def on_applied(self, batch: EntryBatch) -> None:
+        """Begin to copy the state if this batch has reached the index to compare."""
+        if self._is_waiting and batch.last >= self._target:
+            assert self._frozen is None, "one state is compared at a time"
+            self._target, self._is_waiting = batch.last, False
+            self._frozen, self.is_freezing = Frozen(self._core.machine), True
+            self._step_at = self._core.clock.now
+            self._core.schedule.wake_now()
+
+    def on_installed(self) -> None:
+        self._end()
 
     def _begin(self) -> None:
         """Ask all members to compare the state after the next entry batch."""
-        assert self._raft.is_leader, "the leader names the index"
-        index = Index(self._raft.last_index + 1)
-        self.on_request(index)
-        others = [member for member in self._raft.configuration.members if member != self._raft.member]
-        self._messages += [(member, CompareState(index)) for member in others]
+        raft = self._raft
+        assert raft.is_leader, "the leader names the index"
+        request = CompareState(Index(raft.last_index + 1))
+        self._on_request(raft.member, request)
+        for member in raft.configuration.members:
+            if member != raft.member:
+                self._core.outbox.send(member, request)
 
-    def on_request(self, index: Index) -> None:
-        """Handle the leader's request to compare the state at `index`."""
-        if index > self._machine.applied_index and self._frozen is None:
-            self._target, self._is_waiting = index, True
+    def _on_request(self, sender: MemberId, request: CompareState) -> None:
+        if request.index > self._core.machine.applied_index and self._frozen is None:
+            self._target, self._is_waiting = request.index, True
             self._digests = {}
 
-    def on_applied(self, index: Index, now: float) -> bool:
-        """Begin the digest if this is the index to compare. Return whether no more entries may be applied now."""
-        if not self._is_waiting or index < self._target:
-            return False
-        assert self._frozen is None, "one state is compared at a time"
-        self._target, self._is_waiting = index, False
-        self._frozen = Frozen(self._machine)
-        self.is_freezing = True
-        self._step_at = now
-        return True
-
-    def _go_on(self, frozen: Frozen) -> None:
+    def _take_step(self, frozen: Frozen) -> None:
         if self.is_freezing:
             frozen.copy_some()
             self.is_freezing = not frozen.is_whole
@@ -91,21 +103,24 @@ class StateComparison:
         digest = frozen.digest_some(ROWS)
         if digest is None:
             return
-        self.cancel()
-        self.digested = self._target
+        self._end()
+        self._digested = self._target
         answer = StateDigested(self._target, digest)
         if self._raft.is_leader:
-            self.on_digest(self._raft.member, answer)
+            self._on_digest(self._raft.member, answer)
         elif self._raft.leader is not None:
-            self._messages.append((self._raft.leader, answer))
+            self._core.outbox.send(self._raft.leader, answer)
 
-    def on_digest(self, member: MemberId, answer: StateDigested) -> None:
-        """Compare the digest with those of the others. Raises `StateDiverged` if it is this leader that differs."""
-        if answer.index != self._target or not self._raft.is_leader:
-            return
-        self._digests[member] = answer.digest
-        self._messages += decide(self._raft, self._digests, answer.index)
+    def _on_digest(self, member: MemberId, answer: StateDigested) -> None:
+        """As the leader, compare a member's digest with the digests of the other members."""
+        if answer.index == self._target and self._raft.is_leader:
+            self._digests[member] = answer.digest
+            report_outvoted(self._raft, self._digests, answer.index, self._core.outbox)
 
-    def cancel(self) -> None:
-        """Forget the state that is being compared: a snapshot has replaced it."""
+    def _on_differs(self, sender: MemberId, message: StateDiffers) -> None:
+        if sender == self._raft.leader and message.index == self._digested:
+            raise StateDiverged(message.index)
+
+    def _end(self) -> None:
+        """Forget the state that is being compared."""
         self._frozen, self.is_freezing, self._is_waiting, self._step_at = None, False, False, inf

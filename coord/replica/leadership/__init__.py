@@ -2,7 +2,7 @@
 
 proposer             collects the commands of all members into entry batches, and advances the lease clock
 
-Periodic tasks, which the proposer owns:
+Periodic tasks, which the proposer owns, and which the subsystem in `tasks` runs:
 
 membership_changes   changes of the cluster's members that operators requested
 expiry               deletion of empty containers and of znodes whose TTL has passed

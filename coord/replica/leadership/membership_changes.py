@@ -160,30 +160,28 @@ class MembershipChanges:
         """Return whether the members that are to be removed have handed over their unmerged writes to CRDT subtrees
         (`coord.backends.crdt.exchange`). A forced change does not wait for members that do not answer, and waits for
         the other members at most `member_change_timeout`."""
-        silences = self._unmerged(desired, present, now).values()
+        silences = self._not_handed_over(desired, present, now).values()
         if not silences:
             return True
         self._waits_since = min(self._waits_since, now)
         is_silent = min(silences) >= self._raft.config.election_timeout
         return not desired.needs_hand_over and (is_silent or now - self._waits_since >= self._change_timeout)
 
-    def _unmerged(self, desired: Desired, present: Configuration, now: float) -> dict[MemberId, float]:
-        """Return the leaving members that may have unmerged writes, with the seconds since their last answer."""
-        machine, role = self._machine, self._raft.role
-        if machine.tree.policies is None or not machine.tree.policies.types:
-            return {}
+    def _not_handed_over(self, desired: Desired, present: Configuration, now: float) -> dict[MemberId, float]:
+        """Return the leaving members that have not handed over yet, with the seconds since their last answer."""
+        role = self._raft.role
         assert isinstance(role, Leader)
         return {
             member: now - role.progress[member].contact if member in role.progress else 0.0
             for member in sorted(set(present.members).difference(desired.voters, desired.learners))
-            if machine.merging.hand_over_of(member).leaves_at != desired.index
+            if self._machine.awaits_hand_over(member, desired.index)
         }
 
     def _failed_hand_over(self, desired: Desired, present: Configuration, now: float) -> str:
         """Return why a leaving member cannot hand over its writes, or ""."""
         # Giving up also removes the new members, which may have received much data by now.
         timeout = self._change_timeout if self._newcomers else self._raft.config.election_timeout
-        for member, silence in self._unmerged(desired, present, now).items():
+        for member, silence in self._not_handed_over(desired, present, now).items():
             if silence >= timeout:
                 return (
                     f"member {member} is down or cut off, and may have writes to CRDT subtrees that no other member"

@@ -1,64 +1,72 @@
 """Clients' requests for proofs that the log was only appended to (`coord_protocol.history`).
 
-The disk thread computes the proofs, because it has the hashes of the log. It gets one at a time, so that writes to the
-log never wait for more than one: about 0.1 ms.
+The disk's thread computes the proofs, because it has the hashes of the log. It gets one proof at a time, so a write to
+the log never waits for more than one proof, which takes about 0.1 ms.
 """
 
 from collections import Counter, deque
-from typing import Final
+from collections.abc import Mapping
+from functools import partial
+from typing import Final, NamedTuple
 
-from coord.frontend.connection import BODY, Connection, Slot
 from coord.frontend.inputs import ConnectionId
-from coord.frontend.replies import ReplyQueue
-from coord.frontend.writes import RequestRefused
+from coord.frontend.reply import Handler, Reply
+from coord.frontend.request import BODY, Request, RequestRefused
 from coord.raft.types import Index
+from coord.replica.core import Core
 from coord.replica.snapshots.disk_work import ReadProof
-from coord.tree.machine import Machine
 from coord_protocol.errors import Code
 from coord_protocol.extensions import HistoryProof, HistoryRequest
+from coord_protocol.requests import OpCode
 
 MAX_WAITING: Final = 20
-"""Number of proofs for which one connection may wait. So a connection cannot delay the proofs of others for long."""
+"""Number of proofs for which one connection may wait, so that it cannot delay the proofs of other clients for long."""
 
-_PROOF_UNAVAILABLE: Final = int(Code.PROOF_UNAVAILABLE)
+
+class _Waiting(NamedTuple):
+    connection: ConnectionId
+    asked: HistoryRequest
+    reply: Reply
 
 
 class ProofRequests:
-    def __init__(self, machine: Machine, replies: ReplyQueue) -> None:
-        self._machine = machine
-        self._replies = replies
-        self.waiting: deque[tuple[Slot, HistoryRequest]] = deque()
-        """Requests whose proof is not being computed yet."""
+    """The handler of the request for a proof."""
+
+    def __init__(self, core: Core) -> None:
+        self._machine = core.machine
+        self._outbox = core.outbox
+        self._waiting: deque[_Waiting] = deque()
+        """Requests that the disk has not got yet."""
         self._counts: Counter[ConnectionId] = Counter()
-        """Number of proofs for which each connection waits."""
-        self._is_under_way = False
+        """Number of the items of `_waiting` for each connection."""
+        self._is_disk_busy = False
+        self.handlers: Mapping[int, Handler] = {OpCode.HISTORY: self._prove}
 
-    def prove(self, connection: Connection, xid: int, frame: bytes) -> None:
-        request = HistoryRequest.decode(frame, BODY)
-        if self._counts[connection.id] >= MAX_WAITING:
-            raise RequestRefused(
-                _PROOF_UNAVAILABLE, f"this connection waits for {MAX_WAITING} proofs already: request them in turn"
-            )
-        self._counts[connection.id] += 1
-        self.waiting.append((self._replies.expect(connection, xid), request))
+    def _prove(self, request: Request, reply: Reply) -> None:
+        asked, connection = HistoryRequest.decode(request.frame, BODY), request.caller.connection
+        if self._counts[connection] >= MAX_WAITING:
+            text = f"this connection waits for {MAX_WAITING} proofs already: request them in turn"
+            raise RequestRefused(Code.PROOF_UNAVAILABLE, text)
+        self._counts[connection] += 1
+        self._waiting.append(_Waiting(connection, asked, reply))
+        self._ask_disk()
 
-    def take_work(self) -> list[ReadProof]:
-        """Return the next proof for the disk to compute, unless it computes one."""
-        if self._is_under_way or not self.waiting:
-            return []
-        self._is_under_way = True
-        slot, request = self.waiting.popleft()
-        connection = slot.connection
-        assert connection is not None, "a client has asked"
-        self._counts[connection.id] -= 1
-        if not self._counts[connection.id]:
-            del self._counts[connection.id]
+    def _ask_disk(self) -> None:
+        """Give the oldest request to the disk, unless the disk computes a proof."""
+        if self._is_disk_busy or not self._waiting:
+            return
+        self._is_disk_busy = True
+        connection, asked, reply = self._waiting.popleft()
+        self._counts[connection] -= 1
+        if not self._counts[connection]:
+            del self._counts[connection]
+        committed = Index(self._machine.applied_index)
+        self._outbox.disk_work.append(ReadProof(partial(self._on_proof, reply), committed, asked.old_size, asked.zxid))
 
-        def answered(proof: HistoryProof | Index) -> None:
-            self._is_under_way = False
-            if isinstance(proof, HistoryProof):
-                self._replies.succeed(slot, proof.encode())
-            else:
-                self._replies.fail(slot, _PROOF_UNAVAILABLE, f"this server has deleted its log up to zxid {proof}")
-
-        return [ReadProof(answered, Index(self._machine.applied_index), request.old_size, request.zxid)]
+    def _on_proof(self, reply: Reply, proof: HistoryProof | Index) -> None:
+        self._is_disk_busy = False
+        if isinstance(proof, HistoryProof):
+            reply.succeed(proof.encode())
+        else:
+            reply.fail(Code.PROOF_UNAVAILABLE, f"this server has deleted its log up to zxid {proof}")
+        self._ask_disk()

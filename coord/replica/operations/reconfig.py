@@ -8,7 +8,7 @@ default, or `observer`), and its address for clients (a port alone means 0.0.0.0
 
 import re
 
-from coord.frontend.writes import RequestRefused
+from coord.frontend.request import RequestRefused
 from coord.raft.types import MemberId
 from coord.tree.members import Joining, MembersChange
 from coord_protocol.errors import Code
@@ -68,4 +68,4 @@ def _leaving(text: str) -> MemberId:
 
 
 def _refusal(text: str) -> RequestRefused:
-    return RequestRefused(int(Code.BAD_ARGUMENTS), text)
+    return RequestRefused(Code.BAD_ARGUMENTS, text)

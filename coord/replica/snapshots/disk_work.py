@@ -28,9 +28,6 @@ import msgspec
 from coord.raft.types import Index, LogId, MemberId
 from coord_protocol.extensions import HistoryProof
 
-PIECE_BYTES = 256 * 1024
-"""Approximate size of a piece of state, and of the chunks that are read and sent: about a millisecond of work."""
-
 
 class BeginSnapshot(msgspec.Struct, frozen=True, gc=False):
     """Begin a snapshot. All entry batches up to `log_id` were handed to the disk before. Only one snapshot is written
@@ -56,7 +53,7 @@ class ReadChunk(msgspec.Struct, frozen=True, gc=False):
     """Read up to `length` bytes from `offset` of the snapshot file at `log_id`. If this member's file has another id
     than `id`, read from the beginning of the file."""
 
-    requester: "MemberId | Reader"
+    requester: "MemberId | OnChunk"
     """The member that asked, or the function that answers a client's request. Returned with the answer."""
     log_id: LogId
     id: int
@@ -166,7 +163,7 @@ class ChunkRead(msgspec.Struct, frozen=True, gc=False):
     """Bytes that were requested with `ReadChunk`; `size` is the size of the file. No data and size 0 mean that the file
     no longer exists."""
 
-    requester: "MemberId | Reader"
+    requester: "MemberId | OnChunk"
     log_id: LogId
     id: int
     size: int
@@ -200,7 +197,7 @@ class PiecesRead(msgspec.Struct, frozen=True, gc=False):
     next_offset: int
 
 
-Reader = Callable[[ChunkRead], None]
+OnChunk = Callable[[ChunkRead], None]
 """Callback for bytes of a snapshot file that the disk has read for a client."""
 
 SnapshotAnswer = (

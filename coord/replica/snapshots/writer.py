@@ -30,8 +30,8 @@ from coord.replica.snapshots.disk_work import (
     ChunkRead,
     CutLog,
     EndSnapshot,
+    OnChunk,
     ReadChunk,
-    Reader,
     SnapshotSaved,
     SnapshotWork,
     WritePiece,
@@ -135,12 +135,12 @@ class SnapshotWriter:
         self.fetched_at[member] = now
         self._work.append(ReadChunk(member, fetch.log_id, fetch.id, fetch.offset, fetch.length))
 
-    def read(self, index: int, id_: int, offset: int, length: int, reader: Reader, now: float) -> None:
+    def read(self, index: int, id_: int, offset: int, length: int, on_read: OnChunk, now: float) -> None:
         """Read bytes of the newest or the previous snapshot file for a client. While clients read, the next snapshot is
         delayed, as it is for `lend`."""
         self.fetched_at[CLIENTS] = now
         log_id = next((log_id for log_id in (self.newest, self._previous) if log_id.index == index), BEGINNING)
-        self._work.append(ReadChunk(reader, log_id, id_, offset, length))
+        self._work.append(ReadChunk(on_read, log_id, id_, offset, length))
 
     def on_read(self, read: ChunkRead) -> None:
         """Pass bytes that the disk has read to the client or the member that requested them."""

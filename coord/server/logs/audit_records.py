@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, Final
 
-from coord.audit import AUDITED, opcode_of
-from coord.frontend.connection import BODY
+from coord.frontend.operations import OPERATIONS
+from coord.frontend.request import BODY
 from coord.replica.events import Audited
 from coord.tree.acl import is_admissible, without_passwords
 from coord.tree.leases import EndedLease
@@ -33,8 +33,8 @@ _PUBLIC_SCHEMES: Final = ("world", "ip", "sasl", "x509")
 _COPIED: Final = ("path", "ttl_ms", "name", "joining", "leaving", "new_members")
 """Fields of requests that are recorded as they are."""
 
-_OPERATIONS: Final = {int(op): "create" if op.name.startswith("CREATE") else op.name.lower() for op in OpCode}
-_OPERATIONS[OpCode.CRDT] = "crdt_write"
+_NAMES: Final = {int(op): "create" if op.name.startswith("CREATE") else op.name.lower() for op in OpCode}
+_NAMES[OpCode.CRDT] = "crdt_write"
 _RESULTS: Final = {int(code): code.name.lower() for code in Code}
 _MODES: Final = {int(mode): mode.name.lower() for mode in CreateMode}
 _LETTERS: Final = {int(Permission[name]): name[0].lower() for name in ("CREATE", "DELETE", "READ", "WRITE", "ADMIN")}
@@ -42,23 +42,24 @@ _LETTERS: Final = {int(Permission[name]): name[0].lower() for name in ("CREATE",
 
 def record_of_request(event: Audited) -> Fields | None:
     """Return the record of a request; None for a read of a CRDT znode, which has the opcode of a write."""
-    op, reply = opcode_of(event.request), event.reply
+    op, reply = event.opcode, event.reply
     fields: Fields = {
         "session": hex(event.session),
         "session_name": _shortened(event.session_name),
         "ip": event.address,
         "users": [_user(scheme, id_) for scheme, id_ in event.identities if scheme != "ip"],
         "operator": event.is_operator,
-        "operation": _OPERATIONS[op],
+        "operation": _NAMES[op],
         "result": "unknown" if reply is None else _RESULTS[REPLY_HEADER.unpack_from(reply, LENGTH.size)[2]],
     }
     if event.zxid:
         fields["zxid"] = event.zxid
     success = reply if fields["result"] == "ok" else None
-    record = AUDITED[op]
+    record = OPERATIONS[op].record
     with suppress(MarshallingError):  # a malformed request was refused, and is recorded without arguments
-        if record is None:
+        if op == OpCode.MULTI:
             return fields | _multi(event.request, success)
+        assert record is not None, "each other audited request has a record"
         request = record.decode(event.request, BODY)
         if isinstance(request, CrdtRequest) and request.data is None:
             return None
@@ -84,7 +85,7 @@ def record_of_end(ended: EndedLease) -> Fields:
 
 def _multi(request: bytes, reply: bytes | None) -> Fields:
     """Return the fields for a multi. `reply` is None unless the reply's header reports success."""
-    operations = [{"operation": _OPERATIONS[op], **_arguments(one)} for op, one in decode_multi_request(request, BODY)]
+    operations = [{"operation": _NAMES[op], **_arguments(one)} for op, one in decode_multi_request(request, BODY)]
     results = decode_multi_response(reply, _REPLY_BODY) if reply else []
     culprit = culprit_of(results)
     if culprit is not None:

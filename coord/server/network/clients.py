@@ -18,7 +18,7 @@ from functools import partial
 from typing import Protocol
 
 from coord.admin.four_letter_words import WORDS
-from coord.frontend.inputs import Closed, ConnectionId, Opened, Received, Replies
+from coord.frontend.inputs import Closed, ConnectionId, Drained, Opened, Received, Replies
 from coord.platform.clock import monotonic
 from coord.replica.inputs import Input
 from coord.server.configuration.settings import Limits
@@ -252,13 +252,13 @@ class ClientSockets:
         """Continue with a client's requests, because all its waiting output is sent."""
         client.is_paused = client.is_full = False
         self.want_write(client, False)
-        self._post(Received(client.id, b""))
+        self._post(Drained(client.id))
 
     def _notify_when_drained(self, client: ClientSocket, is_paused: bool) -> None:
         """Notify the replica when all waiting output of the client is sent, or now if no output waits. If `is_paused`,
         read nothing from the client until then."""
         if not client.output.size:
-            self._post(Received(client.id, b""))
+            self._post(Drained(client.id))
             return
         client.is_full = True
         if client.is_paused != is_paused:

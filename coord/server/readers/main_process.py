@@ -18,7 +18,7 @@ import msgspec
 from coord.frontend.inputs import ConnectionId
 from coord.platform.descriptors import UNLIMITED, max_file_descriptors, room_for_clients
 from coord.readers.link import MAX_LAG_BYTES, ReaderLink
-from coord.readers.messages import ToMember
+from coord.readers.messages import ToMain
 from coord.server.network.hub import SocketHub
 from coord.server.network.sockets import ClientSocket
 from coord.server.readers.channel import Drop, End, FirstRequest, MessageSocket, Passed, Reload, Word
@@ -33,7 +33,7 @@ MAIN_WEIGHT: Final = 0.8
 """Connections of the main process for each connection of a reader. The main process takes fewer connections because it
 also runs Raft, writes the log, and feeds the readers."""
 
-_FromReader = ToMember | FirstRequest | Drop | Word | Figures
+_FromReader = ToMain | FirstRequest | Drop | Word | Figures
 
 
 class MainProcess:

@@ -6,9 +6,7 @@ clients send those to a reader: the main process recognizes a word in plain text
 """
 
 import logging
-import secrets
 import socket
-import time
 from collections.abc import Callable
 from typing import Final, NoReturn
 
@@ -17,10 +15,9 @@ import trio
 
 from coord.frontend.inputs import ConnectionId
 from coord.platform.clock import monotonic
-from coord.readers.reader import Reader, Start
+from coord.readers.reader import Start
 from coord.replica.inputs import Input
 from coord.server.configuration.settings import Limits
-from coord.server.logs.event_lines import log_event
 from coord.server.network.acceptor import MAX_ACCEPTED
 from coord.server.network.hub import SocketHub
 from coord.server.network.sockets import ClientSocket
@@ -53,8 +50,8 @@ async def serve_clients(
 
     `published` returns the index that the main process has written to the shared memory.
     """
-    reader = Reader(start, machine, monotonic(), published, secrets.token_bytes, log_event, time.perf_counter)
-    reporter = Reporter(reader)
+    reporter = Reporter(start, machine, published)
+    reader, outbox = reporter.reader, reporter.reader.uplink.outbox
     process = ReaderProcess(limits, certificates, end, reporter.receive)
     hub, messages = process.hub, process.messages
     async with trio.open_nursery() as nursery:
@@ -65,10 +62,10 @@ async def serve_clients(
             inputs = await hub.gather(reader.next_deadline(), take_clients)
             replies = reader.turn(inputs, monotonic())
             if reporter.is_due:
-                reader.outbox.insert(0, reporter.take_figures(hub.clients).encode())
-            if reader.outbox:
-                messages.send(b"".join(reader.outbox))
-                reader.outbox.clear()
+                outbox.insert(0, reporter.take_figures(hub.clients).encode())
+            if outbox:
+                messages.send(b"".join(outbox))
+                outbox.clear()
             hub.reply(replies)
 
 

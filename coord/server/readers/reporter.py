@@ -1,16 +1,22 @@
 """Statistics of a reader, which the reader sends to the main process (`coord.server.readers.survey`)."""
 
+import random
+import secrets
 import time
 from collections.abc import Callable, Iterable
 from itertools import islice
 from typing import Final, NamedTuple
 
 from coord.admin.statistics import MAX_LISTED, MAX_LISTED_CHARACTERS, ConnectionStatistics
-from coord.frontend.durations import Durations
+from coord.assembly import build_reader
+from coord.platform.clock import monotonic
 from coord.readers.messages import Message, Probe, ToReader
-from coord.readers.reader import Reader
+from coord.readers.reader import Start
+from coord.replica.core import Surroundings
+from coord.server.logs.event_lines import log_event
 from coord.server.monitor import connections_of, watched_paths_of
 from coord.server.network.clients import ClientSockets
+from coord.tree.machine import Machine
 from coord.tree.watches import WatchCount, Watches
 
 MAX_COMPARED_PATHS: Final = 2000
@@ -76,14 +82,22 @@ ToReporter = ToReader | AskFigures | ResetConnections
 class Reporter:
     """Collects a reader's statistics when the main process needs them."""
 
-    def __init__(self, reader: Reader) -> None:
-        self._reader = reader
+    def __init__(self, start: Start, machine: Machine, published: Callable[[], int]) -> None:
+        """Build the reader, with the functions through which it reports to this object. See `build_reader`."""
         self._latencies: list[float] = []
         self._asked: AskFigures | None = None
         self.is_due = False
         """Whether the result of `take_figures` must be sent after this turn, before its other messages."""
-        reader.requests.replies.latency = _Forwarded(self._latencies.append)
-        reader.requests.on_status = self._make_due
+        surroundings = Surroundings(random.random, secrets.token_bytes, time.perf_counter, log_event)
+        self.reader = build_reader(
+            start,
+            machine,
+            monotonic(),
+            surroundings,
+            published,
+            on_latency=self._latencies.append,
+            on_status=self._make_due,
+        )
 
     def receive(self, message: ToReporter) -> None:
         """Handle a message of the main process that concerns statistics. Pass any other message to the reader."""
@@ -91,20 +105,22 @@ class Reporter:
             case AskFigures():
                 self._asked, self.is_due = message, True
             case ResetConnections():
-                self._reader.connections.restart_counts()
+                self.reader.frontend.connections.reset_counters()
             case _:
                 self.is_due |= type(message) is Probe
-                self._reader.inbox.append(message)
+                self.reader.inbox.append(message)
 
     def take_figures(self, sockets: ClientSockets) -> Figures:
         """Return the current statistics, with the latency samples since the last call."""
-        reader, asked, begin = self._reader, self._asked, time.process_time()
-        traffic = reader.connections.count_traffic()
+        reader, asked, begin = self.reader, self._asked, time.process_time()
+        traffic = reader.frontend.connections.count_traffic()
         figures = Figures(
-            at=reader.connections.now,
+            at=reader.frontend.now,
             applied_index=reader.machine.applied_index,
-            counters=Counters(*traffic, reader.reads.long_replies, sockets.dropped_connections, round(begin * 1000)),
-            watches=reader.watches.count(),
+            counters=Counters(
+                *traffic, reader.frontend.count_long_replies(), sockets.dropped_connections, round(begin * 1000)
+            ),
+            watches=reader.frontend.watches.count(),
             latencies=tuple(self._latencies),
             is_answer=asked is not None,
             lists=self._lists(sockets) if asked is not None and asked.with_lists else None,
@@ -118,28 +134,17 @@ class Reporter:
         self.is_due = True
 
     def _lists(self, sockets: ClientSockets) -> Lists:
-        connections, watches = self._reader.connections, self._reader.watches
+        frontend = self.reader.frontend
         paths, characters = [], 0
-        for session, path in islice(watched_paths_of(connections, watches), MAX_LISTED + 1):
+        for session, path in islice(watched_paths_of(frontend), MAX_LISTED + 1):
             paths.append((session, path[: MAX_LISTED_CHARACTERS + 1 - characters]))  # a truncated path is never listed
             characters += len(path)
             if characters > MAX_LISTED_CHARACTERS:
                 break
-        clients = islice(connections_of(connections, sockets, round(time.time() * 1000)), MAX_LISTED + 1)
-        return Lists(tuple(clients), tuple(paths), path_hashes(watches))
+        clients = islice(connections_of(frontend, sockets, round(time.time() * 1000)), MAX_LISTED + 1)
+        return Lists(tuple(clients), tuple(paths), path_hashes(frontend.watches))
 
 
 def path_hashes(watches: Watches) -> tuple[int, ...]:
     """Return hashes of the first watched paths. A fork computes the same hashes as its parent."""
     return tuple(map(hash, islice(watches.paths(), MAX_COMPARED_PATHS)))
-
-
-class _Forwarded(Durations):
-    """Passes each duration on instead of storing it, because the main process keeps the latencies of all processes."""
-
-    def __init__(self, forward: Callable[[float], None]) -> None:
-        super().__init__()
-        self._forward = forward
-
-    def add(self, seconds: float) -> None:
-        self._forward(seconds)

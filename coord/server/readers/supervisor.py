@@ -14,7 +14,7 @@ import trio
 
 from coord.platform.cores import usable_cores
 from coord.platform.process import has_default_scheduling, stop_preempting
-from coord.readers.member import INSTALLED, ReplicaWithReaders
+from coord.readers.feed import INSTALLED, Feed
 from coord.replica.replica import Replica
 from coord.server.configuration.settings import Settings
 from coord.server.network.hub import SocketHub
@@ -42,22 +42,33 @@ class Supervisor:
     """Starts the readers of a server, and replaces each reader that ends."""
 
     def __init__(
-        self, settings: Settings, replica: Replica, certificates: Certificates | None, answer: Callable[[bytes], bytes]
+        self,
+        settings: Settings,
+        replica: Replica,
+        feed: Feed,
+        certificates: Certificates | None,
+        answer: Callable[[bytes], bytes],
     ) -> None:
         """`answer` returns the answer to a four-letter word."""
-        assert isinstance(replica, ReplicaWithReaders), "the replica of a server with readers must feed them"
         self._settings = settings
         self._replica = replica
+        self._feed = feed
         self._certificates = certificates
         self._survey = Survey()
         self.main_process = MainProcess(answer, settings.answered_words, self._survey)
         """The collaborator for the server's hub."""
         self.totals = ReaderTotals(replica, self._survey)
         """The collaborator for the server's monitor."""
-        shared = memoryview(mmap.mmap(-1, mmap.PAGESIZE)).cast("q")  # forked processes share an anonymous mapping
-        replica.publish = partial(shared.__setitem__, 0)
-        self._published = partial(shared.__getitem__, 0)
+        self._shared = memoryview(mmap.mmap(-1, mmap.PAGESIZE)).cast("q")
+        """The published index. Forked processes share an anonymous mapping."""
         self._restarting = trio.Lock()
+
+    def publish(self, index: int) -> None:
+        """Write an index to the memory that the readers share."""
+        self._shared[0] = index
+
+    def _published(self) -> int:
+        return self._shared[0]
 
     async def run(self, hub: SocketHub, task_status: trio.TaskStatus[None]) -> None:
         """Start the readers, call `task_status.started`, and keep the readers running. A cancellation kills them."""
@@ -99,7 +110,7 @@ class Supervisor:
     async def _run_reader(self, hub: SocketHub, record: ReaderRecord) -> str:
         """Run one reader until it ends, and return the reason. Raises `OSError` if it cannot be started."""
         settings, replica, number = self._settings, self._replica, record.number
-        while not replica.can_attach:
+        while not self._feed.can_attach:
             await trio.sleep(POLL)
         ours, theirs = open_channel()
         on_closed, reasons = trio.open_memory_channel[str](1)
@@ -107,7 +118,7 @@ class Supervisor:
         pid = 0
         try:
             with closing(theirs):
-                start = replica.attach(link)
+                start = self._feed.attach(link)
                 main = partial(
                     serve_clients, settings.limits, self._certificates, start, replica.machine, theirs, self._published
                 )

@@ -77,7 +77,7 @@ class ReaderRecord:
             lag_ms=round(lag_ticks * PROBE_INTERVAL * 1000),
             connections=connections,
             restarts=self.restarts,
-            reported_s=round(self.figures.at - self._replica.started_at, 3),
+            reported_s=round(self.figures.at - self._replica.core.started_at, 3),
             applied_index=self.figures.applied_index,
             watches=self.figures.watches.watches,
             requests=counters.received,
@@ -87,7 +87,7 @@ class ReaderRecord:
     def on_figures(self, figures: Figures) -> None:
         self.figures = figures
         for seconds in figures.latencies:
-            self._replica.requests.replies.latency.add(seconds)
+            self._replica.core.write_latency.add(seconds)
         if figures.lists is not None:
             self.lists = figures.lists
         if figures.is_answer:

@@ -6,7 +6,7 @@ from itertools import chain
 import trio
 
 from coord.admin.statistics import Statistics
-from coord.readers.member import ReplicaWithReaders
+from coord.replica.replica import Replica
 from coord.server.readers.reporter import Counters, path_hashes
 from coord.server.readers.survey import SURVEYED, Survey
 from coord.tree.watches import WatchCount
@@ -16,10 +16,9 @@ from coord_protocol.status import ServerStatus
 class ReaderTotals:
     """The readers' part of a server's statistics. Implements `coord.server.monitor.ReaderShare`."""
 
-    def __init__(self, replica: ReplicaWithReaders, survey: Survey) -> None:
+    def __init__(self, replica: Replica, survey: Survey) -> None:
         self._replica = replica
         self._survey = survey
-        replica.reads.status = lambda viewer: self.add_to_status(replica.status(viewer))
 
     async def refresh(self, word: str) -> None:
         """Wait for the next round of the survey, if the answer to this four-letter word includes data of readers."""
@@ -42,7 +41,7 @@ class ReaderTotals:
         received, sent = own.requests.received + counters.received, own.requests.sent + counters.sent
         return replace(
             own,
-            connections=own.connections - self._replica.count_proxies() + sum(each.connections for each in readers),
+            connections=own.connections + sum(each.connections for each in readers),
             watches=own.watches + sum(each.watches for each in readers),
             requests=replace(own.requests, received=received, sent=sent),
             readers=readers,
@@ -71,7 +70,7 @@ class ReaderTotals:
 
     def _count_watches(self) -> WatchCount:
         """Count the watches of all processes. A path that several processes watch counts once."""
-        watches, records = self._replica.watches, self._survey.records
+        watches, records = self._replica.frontend.watches, self._survey.records
         counts = [watches.count(), *(record.figures.watches for record in records)]
         total = WatchCount(*map(sum, zip(*counts, strict=True)))
         hashes = list(chain(path_hashes(watches), *(record.lists.path_hashes for record in records)))

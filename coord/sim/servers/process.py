@@ -8,11 +8,13 @@ from collections.abc import Callable, Coroutine, Generator, Sequence
 from types import coroutine
 from typing import Final, NoReturn, Protocol, TypeAlias
 
+from coord.assembly import ReaderHooks, build_server
 from coord.config import ReplicaConfig
 from coord.frontend.events import RequestFailed
 from coord.raft.ready import IntegrityChanged
 from coord.raft.types import Integrity, MemberId
-from coord.readers.member import ReplicaWithReaders
+from coord.readers.feed import Feed
+from coord.replica.core import Surroundings
 from coord.replica.events import ClusterKnown, Event, MembersKnown, PeerRefused
 from coord.replica.inputs import DataLost, FromPeer, Input, PeerLost, PeerUp
 from coord.replica.replica import Replica
@@ -44,6 +46,9 @@ class Readers(Protocol):
     def receive(self) -> None:
         """Pass the readers' messages to the replica. Called at the beginning of each turn of the main process."""
 
+    def publish(self, index: int) -> None:
+        """Write an index to the memory that the readers share."""
+
     def hand_off(self, wire: Wire) -> bool:
         """Offer a new client to the readers. Return whether a reader has taken it."""
 
@@ -54,8 +59,8 @@ class Readers(Protocol):
         """Kill all readers, because the main process has ended."""
 
 
-StartReaders: TypeAlias = Callable[[TurnLoop, ReplicaWithReaders], Readers]
-"""Returns the supervisor for the readers of a new main process, which has this replica."""
+StartReaders: TypeAlias = Callable[[TurnLoop, Replica, Feed], Readers]
+"""Returns the supervisor for the readers of a new main process, which has this replica and this feed."""
 
 
 @coroutine
@@ -100,23 +105,22 @@ class Process(TurnLoop):
         self._stored_starts = StoredStarts(store.stored.batches)
         rng = environment.rng
         stopwatch = RandomStopwatch(rng.getrandbits(32))
-        self.replica = (ReplicaWithReaders if environment.hardware.readers else Replica)(
+        self.parts = build_server(
             config,
             store.stored,
             store.incarnation,
             clock.now(),
-            rng.random,
-            rng.randbytes,
-            self._on_event,
-            state=store.read_state(),
-            stopwatch=stopwatch,
+            Surroundings(rng.random, rng.randbytes, stopwatch, self._on_event),
+            store.read_state(),
+            readers=ReaderHooks(self._publish) if environment.hardware.readers else None,
         )
+        self.replica = self.parts.replica
         self.readers: Readers | None = None
-        if isinstance(self.replica, ReplicaWithReaders):
+        if self.parts.feed is not None:
             assert start_readers is not None, "a cluster whose hardware has readers needs `start_readers`"
-            self.readers = start_readers(self, self.replica)
+            self.readers = start_readers(self, self.replica, self.parts.feed)
         if observer is not None:
-            observer.on_replica(self.replica, stopwatch)
+            observer.on_replica(self.parts, stopwatch)
         self.disk = VirtualDisk(self, store, files, self._run_guarded, observer)
         self._driver: Coroutine[tuple[float, bool], None, NoReturn] = drive(self.replica, self, self.disk, clock)
         self._run()
@@ -152,6 +156,10 @@ class Process(TurnLoop):
         self.thaw()
         if self.readers is not None:
             self.readers.heal()
+
+    def _publish(self, index: int) -> None:
+        assert self.readers is not None, "only a server with readers publishes indexes"
+        self.readers.publish(index)
 
     def _run(self) -> None:
         self._run_guarded(self._turn)

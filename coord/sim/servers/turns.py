@@ -7,7 +7,7 @@ or still busy with its previous turn.
 from abc import ABC, abstractmethod
 from math import inf
 
-from coord.frontend.inputs import Closed, ConnectionId, Opened, Received, Replies
+from coord.frontend.inputs import Closed, ConnectionId, Drained, Opened, Received, Replies
 from coord.raft.types import MemberId
 from coord.replica.inputs import Input
 from coord.sim.environment import Environment
@@ -104,7 +104,7 @@ class TurnLoop(ABC):
                 streams.send_down(wire, data)
         for connection in replies.full:  # a simulated connection has no send buffer that could stay full
             if connection in self.wires:
-                self.deliver_from_client(Received(connection, b""))
+                self.deliver_from_client(Drained(connection))
         for connection in replies.closing:
             wire = self.wires.pop(connection, None)
             if wire is not None:

@@ -9,7 +9,7 @@ from typing import Final
 
 from coord.frontend.connection import Slot
 from coord.replica.leadership.expiry import MAX_CHECKED_ZNODES
-from coord.replica.replica import MAX_SUBTREES
+from coord.replica.status import MAX_SUBTREES
 from coord.tree import commands
 from coord.tree.leases import Lease
 from coord.tree.outcomes import MultiFailed, Outcome
@@ -116,7 +116,7 @@ class Scene:
         outcomes: list[Outcome] = []
         slot = Slot(None, 0, self.world.now, finish=lambda slot, zxid, outcome: outcomes.append(outcome))
         for command in encoded:
-            self.replica.command_queue.add(command, slot)
+            self.replica.core.command_queue.add(command, slot)
         self.world.settle()
         return outcomes
 

@@ -81,7 +81,7 @@ def connections(scene: Scene, size: int) -> None:
 
 def watches(scene: Scene, size: int) -> None:
     """Add watches of all kinds that no probe fires: many of one connection, and many on one path."""
-    table = scene.replica.watches
+    table = scene.replica.frontend.watches
     for add in table.add_data, table.add_child, table.add_persistent, table.add_recursive:
         for number in range(1, size // 2 + 2):
             add(-1, f"{PARENT}/watched-{number}")  # no real connection has a negative id

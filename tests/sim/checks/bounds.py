@@ -21,10 +21,10 @@ import msgspec
 from coord.audit import MAX_UNDECIDED_BYTES
 from coord.config import SNAPSHOT_LOG_BYTES, ReplicaConfig
 from coord.crdt import delta
-from coord.frontend.connection import MAX_OWED_BYTES
-from coord.frontend.connections import MAX_CHUNKS
+from coord.frontend.connection import MAX_UNSENT_BYTES
 from coord.frontend.inputs import Replies
 from coord.frontend.listings import MAX_CACHED_BYTES
+from coord.frontend.output import MAX_CHUNKS
 from coord.raft import Persist
 from coord.raft.log import COMMITTED, Log
 from coord.raft.types import EntryBatch, MemberId
@@ -149,7 +149,7 @@ def space_for(persist: Persist) -> int:
 
 def is_stalled(replica: Replica) -> bool:
     """Return whether a member applies no entries, so that no snapshot can free the files of its log."""
-    return replica.raft.leader is None or replica.machine.applied_index == replica.snapshots.newest.index
+    return replica.raft.leader is None or replica.machine.applied_index == replica.core.snapshots.newest.index
 
 
 def space_for_values(values: dict[bytes, bytes]) -> int:
@@ -161,14 +161,14 @@ def check_memory(replica: Replica, servers: int) -> None:
     """Check the data that each part of a replica holds. `servers`: number of servers that have ever been members."""
     config, background = replica.config, replica.background
     command = 2 * config.max_frame_bytes + MAX_BLOCK_BYTES  # a limit is checked before a block is added
-    answers = len(replica.connections.table) * (MAX_OWED_BYTES + config.max_frame_bytes)
+    answers = len(replica.frontend.connections.table) * (MAX_UNSENT_BYTES + config.max_frame_bytes)
     deltas = len(background.deltas.unmerged) * (delta.MAX_BYTES + config.max_frame_bytes)
     audit = MAX_UNDECIDED_BYTES + command if config.audit else 0
     queued = config.max_outstanding_bytes + command
-    requests = [replica.connections.table, replica.command_queue]
+    requests = [replica.frontend.connections.table, replica.core.command_queue]
     parts: dict[str, tuple[Sequence[object], int]] = {
         "requests and answers": (requests, 2 * config.max_waiting_bytes + queued + answers),
-        "watches": ([replica.watches], config.max_watch_bytes),
+        "watches": ([replica.frontend.watches], config.max_watch_bytes),
         "deltas": ([background.deltas], 2 * deltas),
         "other data": ([replica], servers * queued + MAX_CACHED_BYTES + audit),
     }

@@ -96,13 +96,13 @@ def leftovers_of(server: Server) -> Iterator[str]:
     replica, name = supervisor.replica, f"member {server.member}"
     if not len(readers) == len(replica.links) == server.environment.hardware.readers:
         yield f"{name} has {len(readers)} readers and {len(replica.links)} links"
-    if proxies := {*replica._proxies, *replica.connections.table} - supervisor.process.wires.keys():
+    if proxies := {*replica._proxies, *replica.frontend.connections.table} - supervisor.process.wires.keys():
         yield f"{name} keeps the proxies {sorted(proxies)}"
     for reader in readers:
         core = reader.core
         if core.machine.applied_index != replica.machine.applied_index or core._applier.has_more:
             yield f"{name} is at {replica.machine.applied_index}, and its reader at {core.machine.applied_index}"
-        if closed := {*core.requests._delegations, *core.watches.connections}:
+        if closed := {*core.requests._delegations, *core.frontend.watches.connections}:
             yield f"a reader of {name} keeps delegations or watches of the connections {sorted(closed)}"
-        if core.command_queue.slots or core._numbered:
+        if core.command_queue.receivers or core._numbered:
             yield f"a reader of {name} waits for commands"

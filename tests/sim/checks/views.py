@@ -23,7 +23,7 @@ class ProcessView(NamedTuple):
 
     @classmethod
     def of_replica(cls, server: Server, replica: Replica) -> "ProcessView":
-        return cls(server, replica.machine, replica.connections, replica.chain.reads, is_reader=False)
+        return cls(server, replica.machine, replica.frontend.connections, replica.chain.reads, is_reader=False)
 
     @classmethod
     def of_reader(cls, server: Server, reader: Reader) -> "ProcessView":

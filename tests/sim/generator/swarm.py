@@ -207,7 +207,7 @@ def _add_limits(profile: Profile, rng: Random) -> Profile:
 
 def with_limits(profile: Profile, limits: Limits) -> Profile:
     """Give the servers these limits, and lower the sizes in the profile so that they keep their proportion to them."""
-    piece_bytes = value_of(limits, "replica.snapshots.disk_work.PIECE_BYTES")
+    piece_bytes = value_of(limits, "config.PIECE_BYTES")
     frame_bytes = value_of(limits, "transport.codec.MAX_FRAME_BYTES")
     return replace(
         profile,
@@ -227,7 +227,7 @@ def with_bulk(profile: Profile) -> Profile:
         profile,
         workloads=(*profile.workloads, "bulk", "bulk"),
         hardware=replace(profile.hardware, segment_bytes=segment_bytes // SECTOR_BYTES * SECTOR_BYTES),
-        snapshot_piece_bytes=value_of(profile.limits, "replica.snapshots.disk_work.PIECE_BYTES"),
+        snapshot_piece_bytes=value_of(profile.limits, "config.PIECE_BYTES"),
     )
 
 

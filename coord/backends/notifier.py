@@ -1,0 +1,32 @@
+"""Fires watches for changes that a backend makes to its own data. The state machine fires the watches for the log."""
+
+from collections.abc import Callable
+
+from coord.tree.acl import Acl
+from coord.tree.machine import Machine
+from coord.tree.watches import Change, ChangeKind
+
+
+class Notifier:
+    """Sends watch events to the clients of all processes of a server."""
+
+    def __init__(self, machine: Machine, broadcast: Callable[[Change], None] | None = None) -> None:
+        """`broadcast` passes a change to the server's other processes, if it has any."""
+        self._machine = machine
+        self._broadcast = broadcast
+
+    @property
+    def has_watchers(self) -> bool:
+        """Whether any client may have a watch. If not, the caller can save the work of finding a change's ACL."""
+        return self._broadcast is not None or bool(self._machine.watches.connections)
+
+    def fire(self, kind: ChangeKind, path: str, acl: Acl) -> None:
+        """Send the events for a change of a znode. `acl` is the ACL of the znode, and of its parent if it is new."""
+        change = Change(kind, path, self._machine.applied_index)
+        if self._broadcast is not None:
+            self._broadcast(change)
+        self._machine.watches.fire(change, acl, acl)
+
+    def finish(self) -> None:
+        """Send the events that still wait because there were many. Call this after a series of calls of `fire`."""
+        self._machine.watches.deliver_waiting()

@@ -1,0 +1,14 @@
+"""The time of the current turn."""
+
+from dataclasses import dataclass
+
+
+@dataclass(slots=True)
+class TurnClock:
+    """The time at which the current turn began. All parts of a process share one, so they never read a real clock."""
+
+    now: float
+    """Seconds on the monotonic clock."""
+
+    wall_ms: int = 0
+    """Milliseconds since 1970, for timestamps and display. No decision depends on this value."""

@@ -1,0 +1,266 @@
+"""Gives each request to its handler, under the rules that its row in the table of operations states.
+
+The reply to a request whose body cannot be decoded is MarshallingError. An unknown opcode is answered with
+Unimplemented, and the connection is closed, as ZooKeeper does it.
+"""
+
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+from functools import partial
+from struct import error as struct_error
+from typing import Final
+
+from coord.frontend import reply_encoding
+from coord.frontend.backend import Backend
+from coord.frontend.backlog import Backlog
+from coord.frontend.clock import TurnClock
+from coord.frontend.connection import (
+    AT_A_COST,
+    CHEAPLY,
+    LONG_WRITE_BYTES,
+    MAX_QUEUED_BYTES,
+    OPEN,
+    Answer,
+    Connection,
+    Phase,
+    Served,
+    Slot,
+)
+from coord.frontend.control import ConnectionHandler
+from coord.frontend.keep_alives import KeepAlives
+from coord.frontend.mounted import Lane, MountedRequests
+from coord.frontend.operations import OPERATIONS, Kind, Operation
+from coord.frontend.read_scheduler import ReadScheduler
+from coord.frontend.replies import REFUSALS
+from coord.frontend.reply import Handler, Reply, ReplyFactory
+from coord.frontend.request import Request
+from coord.frontend.router import Router
+from coord.frontend.writes import WriteHandler
+from coord_protocol.errors import Code
+from coord_protocol.frames import REQUEST_HEADER
+
+LONG_MULTI_BYTES: Final = 32 * 1024
+"""Length from which on a multi is decoded in steps. Decoding a shorter multi takes up to 5 ms."""
+
+HOW_TO_BECOME_OPERATOR: Final = (
+    "run it on the server's machine as the server's user or as root, or use the credentials digest:super:PASSWORD;"
+    " if you have used them, the password is wrong or the server has no super digest"
+)
+
+_unpack_header: Final = REQUEST_HEADER.unpack_from
+
+_Serve = Callable[[Connection, int, bytes], Served]
+"""Serves the requests of one type: (connection, xid, frame)."""
+
+
+@dataclass(frozen=True, slots=True)
+class Handlers:
+    """The handlers of all request types, by opcode."""
+
+    reads: ReadScheduler
+    """Has the handlers for reads of the plain tree."""
+
+    writes: Mapping[int, WriteHandler]
+    connection: Mapping[int, ConnectionHandler]
+
+    external: Mapping[int, Handler]
+    """Handlers from other packages."""
+
+    handshake: Callable[[Connection, bytes], None]
+    """Handles the first frame of a connection."""
+
+
+class Dispatcher:
+    """Serves one frame at a time."""
+
+    def __init__(
+        self,
+        handlers: Handlers,
+        clock: TurnClock,
+        parts: ReplyFactory,
+        backlog: Backlog,
+        keep_alives: KeepAlives,
+        router: Router,
+        mounted: MountedRequests,
+    ) -> None:
+        self._handshake = handlers.handshake
+        self._tree_reads = handlers.reads
+        self._clock = clock
+        self._reply_factory = parts
+        self._output = parts.output
+        self._replies = parts.replies
+        self._listener = parts.listener
+        self._backlog = backlog
+        self._keep_alives = keep_alives
+        self._router = router
+        self._mounted = mounted
+        self._by_opcode = {opcode: self._entry_for(operation, handlers) for opcode, operation in OPERATIONS.items()}
+
+    def _entry_for(self, operation: Operation, handlers: Handlers) -> _Serve:
+        """Return the function that serves a request type. It contains all decisions that depend only on the type."""
+        opcode = operation.opcode
+        if operation.kind is Kind.UNSERVED:
+            return self._serve_unknown
+        if opcode in self._router.mounts.by_opcode:
+            return partial(self._serve_by_backend, operation, self._router.mounts.by_opcode[opcode])
+        serve: _Serve
+        if opcode in handlers.external:
+            serve = partial(self._serve_control, operation, partial(self._run, operation, handlers.external[opcode]))
+        elif operation.kind is Kind.READ and opcode in handlers.reads.reads.handlers:
+            serve = partial(self._serve_read, operation, handlers.reads.reads.handlers[opcode])
+        elif operation.kind is Kind.WRITE and opcode in handlers.writes:
+            serve = partial(self._serve_write, operation, handlers.writes[opcode])
+        else:
+            assert opcode in handlers.connection, f"{opcode!r} has a row in `OPERATIONS`, but no handler of its kind"
+            serve = partial(self._serve_control, operation, handlers.connection[opcode])
+        return partial(self._serve_for_operator, operation, serve) if operation.needs_operator else serve
+
+    def serve(self, connection: Connection, frame: bytes) -> Served:
+        """Serve one frame of a connection that has no pause. `frame` does not include its length."""
+        phase = connection.phase
+        if phase is not OPEN and phase is Phase.HANDSHAKE:
+            self._handshake(connection, frame)
+            return CHEAPLY
+        try:
+            xid, opcode = _unpack_header(frame)
+        except struct_error:
+            self._reply_factory.connections.close(connection)
+            return CHEAPLY
+        connection.inbox.received += 1
+        if phase is not OPEN:
+            return self._serve_read_only(connection, opcode, xid, frame)
+        return (self._by_opcode.get(opcode) or self._serve_unknown)(connection, xid, frame)
+
+    def _serve_read_only(self, connection: Connection, opcode: int, xid: int, frame: bytes) -> Served:
+        """Serve a request in read-only mode, or refuse it if it needs a quorum."""
+        assert connection.phase is Phase.READ_ONLY, "no request is served while a connection attaches or closes"
+        # A placeholder session needs no keep-alive command. With this time, `_touch` does not ask for one.
+        connection.liveness.touched_at = self._clock.now
+        operation = OPERATIONS.get(opcode)
+        if operation is None or operation.kind is Kind.UNSERVED:
+            return self._serve_unknown(connection, xid, frame)
+        if operation.works_without_quorum or opcode in self._router.mounts.by_opcode:
+            return self._by_opcode[opcode](connection, xid, frame)
+        if operation.kind is Kind.WRITE and (backend := self._mounted.backend_for_write(operation, frame)):
+            return self._serve_by_backend(operation, backend, connection, xid, frame)
+        self._reply_factory.reply_to(connection, operation, xid, frame).fail(Code.NOT_READ_ONLY)
+        return AT_A_COST
+
+    def _touch(self, connection: Connection) -> None:
+        """Count a request that does not enter the log as a sign of life."""
+        if connection.liveness.touched_at != self._clock.now:
+            self._keep_alives.touch(connection)
+
+    # Reads
+
+    def _serve_read(
+        self, operation: Operation, answer: Answer, connection: Connection, xid: int, frame: bytes
+    ) -> Served:
+        if connection.liveness.touched_at != self._clock.now:
+            self._keep_alives.touch(connection)
+        if self._router.has_mounts and (route := self._router.route_read(operation, frame)) is not None:
+            return self._mounted.read(route, connection, operation, xid, frame)
+        if connection.queue.pending or not operation.is_cheap:
+            return self._tree_reads.serve(connection, operation, xid, frame)
+        # `ReadScheduler.serve` would do the same for a cheap read: FIGURE
+        try:
+            reply = answer(connection.caller, xid, frame)
+        except Exception as error:
+            self._replies.send_failure(connection, xid, error)
+            return CHEAPLY
+        self._output.enqueue(connection, reply)  # type: ignore[arg-type]  # a cheap read has no steps
+        return AT_A_COST if connection.outbox.large_bytes else CHEAPLY
+
+    # Writes
+
+    def _serve_write(
+        self, operation: Operation, handler: WriteHandler, connection: Connection, xid: int, frame: bytes
+    ) -> Served:
+        """Propose the command of a write, unless a backend serves the write."""
+        if self._router.with_own_data and (backend := self._mounted.backend_for_write(operation, frame)):
+            return self._serve_by_backend(operation, backend, connection, xid, frame)
+        queue = connection.queue
+        if len(frame) > LONG_WRITE_BYTES:
+            if len(frame) > LONG_MULTI_BYTES and handler.command_in_steps is not None:
+                return self._serve_long_write(operation, handler, connection, xid, frame)
+            queue.longest_write = max(queue.longest_write, len(frame))
+        if queue.weight > MAX_QUEUED_BYTES:
+            return connection.block()
+        observer = None if self._listener is None else self._listener.on_request(connection.caller, operation, frame)
+        try:
+            command = handler.command(connection.caller, frame)
+        except REFUSALS as error:
+            Reply(self._reply_factory, connection, xid, observer).refuse(error)
+            return CHEAPLY
+        slot = Slot(connection, xid, self._clock.now, handler.encode, observer)
+        queue.pending.append(slot)
+        self._replies.propose(slot, command, slot)
+        return CHEAPLY
+
+    def _serve_long_write(
+        self, operation: Operation, handler: WriteHandler, connection: Connection, xid: int, frame: bytes
+    ) -> Served:
+        """Decode a write in steps, as soon as all earlier requests of its connection are answered."""
+        queue, in_steps = connection.queue, handler.command_in_steps
+        assert in_steps is not None, "the handler can work in steps"
+        if queue.pending:
+            return connection.block()
+        observer = None if self._listener is None else self._listener.on_request(connection.caller, operation, frame)
+
+        def steps() -> Iterator[None]:
+            try:
+                command = yield from in_steps(connection.caller, frame)
+            except REFUSALS as error:
+                Reply(self._reply_factory, connection, xid, observer).refuse(error)
+                return
+            assert not queue.pending, "later requests wait until this request is decoded"
+            queue.longest_write = len(frame)
+            slot = Slot(connection, xid, self._clock.now, handler.encode, observer)
+            queue.pending.append(slot)
+            self._replies.propose(slot, command, slot)
+
+        self._backlog.serve_in_steps(connection, steps(), len(frame))
+        return AT_A_COST
+
+    # Other requests
+
+    def _serve_by_backend(
+        self, operation: Operation, backend: Backend, connection: Connection, xid: int, frame: bytes
+    ) -> Served:
+        self._touch(connection)
+        return self._mounted.pass_on(Lane(backend, Kind.WRITE), connection, operation, xid, frame)
+
+    def _serve_control(
+        self, operation: Operation, handler: ConnectionHandler, connection: Connection, xid: int, frame: bytes
+    ) -> Served:
+        self._touch(connection)
+        queue = connection.queue
+        if queue.pending and not operation.overtakes and (operation.runs_alone or queue.weight > MAX_QUEUED_BYTES):
+            return connection.block()
+        try:
+            handler(connection, xid, frame)
+        except REFUSALS as error:
+            Reply(self._reply_factory, connection, xid).refuse(error)
+        return CHEAPLY if operation.is_cheap else AT_A_COST
+
+    def _run(self, operation: Operation, handler: Handler, connection: Connection, xid: int, frame: bytes) -> None:
+        """Call a handler from another package."""
+        reply = self._reply_factory.reply_to(connection, operation, xid, frame)
+        reply.run(handler, Request(connection.caller, operation.opcode, frame))
+
+    def _serve_for_operator(
+        self, operation: Operation, serve: _Serve, connection: Connection, xid: int, frame: bytes
+    ) -> Served:
+        if connection.caller.is_operator:
+            return serve(connection, xid, frame)
+        self._touch(connection)
+        if connection.queue.weight > MAX_QUEUED_BYTES:
+            return connection.block()
+        self._reply_factory.reply_to(connection, operation, xid, frame).fail(Code.NOT_OPERATOR, HOW_TO_BECOME_OPERATOR)
+        return AT_A_COST
+
+    def _serve_unknown(self, connection: Connection, xid: int, frame: bytes) -> Served:
+        """Reply with Unimplemented and the zxid -1, and then close the connection, as ZooKeeper does."""
+        self._touch(connection)
+        self._replies.end(connection, xid, lambda xid, zxid: reply_encoding.error(xid, -1, Code.UNIMPLEMENTED))
+        return AT_A_COST

@@ -1,0 +1,228 @@
+"""The clients of one process, as one object.
+
+The owner of a frontend calls these methods in each turn, in this order:
+
+    begin_turn(may_read)          after it has set the clock
+    handle(input)                 for each input from a client, in the order of arrival
+    finish_requests(may_serve)    before it takes the new commands from the command queue
+    on_outcome(zxid, outcome)     for each of these commands that the machine applies
+    take_replies()                at the end of the turn
+"""
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from typing import assert_never
+
+from coord.config import ReplicaConfig
+from coord.frontend.authentication import Authentication
+from coord.frontend.backlog import Backlog
+from coord.frontend.budget import Budget
+from coord.frontend.clock import TurnClock
+from coord.frontend.command_queue import CommandQueue
+from coord.frontend.connection import Connection, Phase
+from coord.frontend.connections import Connections
+from coord.frontend.control import ControlRequests
+from coord.frontend.dispatcher import Dispatcher, Handlers
+from coord.frontend.events import ClientEvent
+from coord.frontend.gates import Gatekeeper, Gates
+from coord.frontend.handshakes import Handshakes
+from coord.frontend.inputs import ClientInput, Closed, Drained, Opened, Received, Replies
+from coord.frontend.intake import Intake
+from coord.frontend.keep_alives import KeepAlives
+from coord.frontend.lease_requests import LeaseWrites
+from coord.frontend.mounted import MountedRequests
+from coord.frontend.output import Output
+from coord.frontend.proxies import Proxies
+from coord.frontend.read_index import ReadIndexWaiters
+from coord.frontend.read_only import ReadOnlyMode
+from coord.frontend.read_scheduler import ReadScheduler
+from coord.frontend.reads import Reads
+from coord.frontend.replies import ReplyQueue
+from coord.frontend.reply import Handler, ReplyFactory, RequestListener
+from coord.frontend.router import Mounts, Router
+from coord.frontend.view import TreeView, View
+from coord.frontend.writes import write_handlers
+from coord.tree.machine import Machine
+
+
+@dataclass(frozen=True, slots=True)
+class Host:
+    """What a frontend needs from the process in which it runs."""
+
+    config: ReplicaConfig
+    clock: TurnClock
+    budget: Budget
+
+    machine: Machine
+    """The state that reads are answered from. From now on, it fires the watches of this frontend's clients."""
+
+    command_queue: CommandQueue
+    """Takes the commands of writes. The process passes them to the log."""
+
+    read_index: ReadIndexWaiters
+    """Takes the requests that wait for a quorum round. The process carries out the rounds."""
+
+    entropy: Callable[[int], bytes]
+    """Returns the given number of unpredictable bytes."""
+
+    on_event: Callable[[ClientEvent], None]
+
+    on_latency: Callable[[float], None]
+    """Gets samples of the seconds from a write's arrival to the turn that answers it."""
+
+
+@dataclass(frozen=True, slots=True)
+class Features:
+    """What other packages add to a frontend."""
+
+    mounts: Mounts
+    gatekeeper: Gatekeeper
+
+    handlers: Mapping[int, Handler] = field(default_factory=dict)
+    """Handlers by opcode, for the requests that the frontend cannot serve itself."""
+
+    listener: RequestListener | None = None
+
+
+class Frontend:
+    """Serves the clients of one process."""
+
+    def __init__(self, host: Host, features: Features) -> None:
+        config, clock, machine, queue = host.config, host.clock, host.machine, host.command_queue
+        self._host = host
+        self._output = output = Output(clock, Gates(features.gatekeeper))
+        self.connections = connections = Connections(machine, output, config.max_watch_bytes, host.on_event)
+        self.watches = connections.watches
+        machine.use_watches(self.watches)
+        self._backlog = backlog = Backlog(connections, output, config.max_waiting_bytes)
+        self._keep_alives = keep_alives = KeepAlives(config.tick, clock, machine, queue, connections, output)
+        self._handshakes = Handshakes(
+            config, clock, machine, queue, host.read_index, connections, output, backlog, keep_alives
+        )
+        self._router = router = Router(machine, features.mounts)
+        self.read_only = ReadOnlyMode(config, clock, machine, router, connections, self._handshakes)
+        self.proxies = Proxies(clock, connections, backlog)
+        self._replies = replies = ReplyQueue(clock, machine, queue, connections, output, backlog, host.on_event)
+        self.on_outcome = replies.on_outcome
+        """Handles the outcome of the oldest command in the command queue: see `ReplyQueue.on_outcome`."""
+
+        parts = ReplyFactory(machine, connections, output, replies, host.read_index, features.listener)
+        mounted = MountedRequests(machine, router, parts, self._new_scheduler)
+        tree_reads = self._new_scheduler(TreeView(machine))
+        self._all_reads = [scheduler.reads for scheduler in (tree_reads, *mounted.schedulers.values())]
+        control = ControlRequests(clock, parts, backlog, keep_alives, router, mounted, tree_reads.reads)
+        handlers = Handlers(
+            reads=tree_reads,
+            writes={**write_handlers(mounted.check_transactional), **LeaseWrites(machine).handlers},
+            connection={**control.handlers, **Authentication(config, clock, parts, host.entropy).handlers},
+            external=features.handlers,
+            handshake=self._on_handshake,
+        )
+        dispatcher = Dispatcher(handlers, clock, parts, backlog, keep_alives, router, mounted)
+        self._intake = Intake(
+            dispatcher.serve,
+            connections,
+            output,
+            backlog,
+            keep_alives,
+            host.budget,
+            config.max_frame_bytes,
+            host.on_event,
+        )
+
+    def _new_scheduler(self, view: View) -> ReadScheduler:
+        host = self._host
+        reads = Reads(host.machine, view, self.watches, host.config.max_frame_bytes, host.on_event)
+        return ReadScheduler(reads, host.clock, self._replies, host.read_index)
+
+    def _on_handshake(self, connection: Connection, frame: bytes) -> None:
+        request = self._handshakes.decode(connection, frame)
+        if request is not None and not self.read_only.try_handshake(connection, request):
+            self._handshakes.attach(connection, request)
+
+    @property
+    def now(self) -> float:
+        """Time of the current turn, in seconds on the monotonic clock."""
+        return self._host.clock.now
+
+    # The turn
+
+    def begin_turn(self, *, may_read: bool) -> None:
+        """Begin a turn. Unless `may_read`, a command is partly applied, and only pings are served."""
+        self._handshakes.close_silent()
+        self._backlog.count_held_output()
+        self._intake.begin_turn(may_read=may_read)
+        if may_read:
+            self._router.update()
+            self.connections.reset_event_limits()
+
+    def handle(self, item: ClientInput) -> None:
+        """Handle an input from the hub. Requests are served at once, as far as the turn's budget allows."""
+        if type(item) is Received:  # not a `match`, whose class pattern costs a tenth of a read
+            connection = self.connections.table.get(item.connection)
+            if connection is not None:
+                self._intake.receive(connection, item.data)
+        elif isinstance(item, Drained):
+            if item.connection in self.connections.table:
+                self._intake.on_drained(self.connections.table[item.connection])
+        elif isinstance(item, Opened):
+            self._handshakes.open(item)
+        elif isinstance(item, Closed):
+            self.connections.forget(item.connection)
+        else:
+            assert_never(item)
+
+    def finish_requests(self, *, may_serve: bool) -> None:
+        """Handle timeouts, serve the requests that have waited if `may_serve`, and add the keep-alive command."""
+        if not self.connections.has_leader:
+            self.read_only.tick()
+        self._keep_alives.close_unconfirmed()
+        if may_serve and self._backlog.scheduled:
+            self._intake.serve_scheduled()
+        self._keep_alives.propose()
+
+    def take_replies(self) -> Replies:
+        """End the turn, and return the output for the hub."""
+        if (latency := self._replies.take_latency()) is not None:
+            self._host.on_latency(latency)
+        if self._output.gates.may_open:
+            self.connections.open_gates()
+        if self.watches.dropped:
+            self.watches.drop_some()
+        return self._output.take_replies()
+
+    def next_deadline(self, *, may_serve: bool) -> float:
+        """Return the time at which the frontend needs a turn without any input. It may be in the past."""
+        if self._output.has_more or self.watches.dropped or (may_serve and self._backlog.scheduled):
+            return self._host.clock.now
+        deadline = min(self._keep_alives.next_deadline(), self._handshakes.next_deadline())
+        return deadline if self.connections.has_leader else min(deadline, self.read_only.next_deadline())
+
+    # Changes of the cluster
+
+    def on_leader(self, *, is_known: bool) -> None:
+        """Handle a change of the leader. Call this when another leader is known, or no leader any more."""
+        self.connections.has_leader = is_known
+        if is_known:
+            self.read_only.on_leader_known()
+            self._handshakes.on_leader_known()
+        else:
+            self.read_only.on_leader_lost()
+
+    def close_departed(self) -> None:
+        """Disconnect the clients whose sessions the machine has ended or moved since the last call."""
+        self.connections.close_departed()
+
+    def on_installed(self) -> None:
+        """Disconnect all clients, because the machine has taken its state from a snapshot, and they have missed events.
+
+        When they reconnect, their watches are compared with the new state, and they repeat unanswered requests.
+        """
+        for connection in list(self.connections.table.values()):
+            if connection.phase is not Phase.HANDSHAKE:
+                self.connections.close(connection)
+        self._router.update()
+
+    def count_long_replies(self) -> int:
+        """Return the number of replies since the start that were longer than ZooKeeper's clients accept by default."""
+        return sum(reads.long_replies for reads in self._all_reads)

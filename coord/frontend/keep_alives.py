@@ -1,0 +1,157 @@
+"""Tells the log which clients are alive, and disconnects the clients whose sessions could end unnoticed.
+
+ZooKeeper's clients take any reply as proof that their session is alive, and give up by themselves only two thirds of
+the timeout later. So the server sends a reply only if the log has recorded a message that the client sent within the
+last third of the timeout, plus the grace period of every deadline: see `Connection.is_covered`.
+
+kazoo does not give up while it sends requests. So the server also closes a connection before its session can expire.
+"""
+
+from functools import partial
+from math import inf
+from typing import NamedTuple
+
+from coord.frontend import reply_encoding
+from coord.frontend.clock import TurnClock
+from coord.frontend.command_queue import CommandQueue
+from coord.frontend.connection import OPEN, Connection, Pause
+from coord.frontend.connections import Connections
+from coord.frontend.output import Output
+from coord.tree import commands
+from coord.tree.machine import Machine, Outcome
+from coord_protocol.frames import PING_XID
+
+MAX_PINGS = 100
+"""Number of pings of one client that are answered in one tick. Clients send a few pings per minute, and do not count
+the replies."""
+
+
+class _SignOfLife(NamedTuple):
+    """What a keep-alive command covers for one connection."""
+
+    connection: Connection
+    touched_at: float
+    pings: int
+    """Number of pings that are answered when the command is applied."""
+
+
+class KeepAlives:
+    """Collects the signs of life of all clients into one command per tick."""
+
+    def __init__(
+        self,
+        tick: float,
+        clock: TurnClock,
+        machine: Machine,
+        command_queue: CommandQueue,
+        connections: Connections,
+        output: Output,
+    ) -> None:
+        """`tick`: seconds between two keep-alive commands."""
+        self._tick = tick
+        self._clock = clock
+        self._machine = machine
+        self._command_queue = command_queue
+        self._connections = connections
+        self._output = output
+        self._touched: list[Connection] = []
+        """Connections whose clients have sent a message since the last keep-alive command."""
+        self._propose_at = 0.0
+        """Time of the next keep-alive command, unless a reply waits for it."""
+        self._unconfirmed_at = inf
+        """Time from which `close_unconfirmed` may find a connection to close."""
+
+    def next_deadline(self) -> float:
+        """Return the time at which `propose` or `close_unconfirmed` needs a turn."""
+        if not self._connections.has_leader:
+            return self._unconfirmed_at  # with a leader, heartbeats cause enough turns for `close_unconfirmed`
+        if not self._touched:
+            return inf
+        return self._clock.now if self._output.needs_keep_alive else self._propose_at
+
+    def touch(self, connection: Connection) -> None:
+        """Record that a message of the client has arrived in this turn."""
+        liveness, now = connection.liveness, self._clock.now
+        liveness.touched_at = now
+        if not liveness.is_touched:
+            liveness.is_touched = True
+            self._touched.append(connection)
+            if connection.id in self._output.held and not connection.is_covered(now):
+                self._output.needs_keep_alive = True
+
+    def propose(self) -> None:
+        """Propose one keep-alive command for all touched connections, once per tick, or at once if a reply waits.
+
+        Without a leader the connections stay on the list, which has at most one item for each connection.
+        """
+        now, is_urgent = self._clock.now, self._output.needs_keep_alive
+        if not self._touched or not self._connections.has_leader or not (is_urgent or now >= self._propose_at):
+            return
+        # All processes of a server propose at multiples of the tick, so that their commands share a commit.
+        self._propose_at = (now // self._tick + 1) * self._tick
+        if self._propose_at <= now:  # because of a rounding error
+            self._propose_at += self._tick
+        self._output.needs_keep_alive = False
+        signs = []
+        for connection in self._touched:
+            liveness = connection.liveness
+            signs.append(_SignOfLife(connection, liveness.touched_at, min(liveness.pings, MAX_PINGS)))
+            liveness.is_touched, liveness.pings = False, 0
+        alive = [(one.caller.session, one.caller.epoch) for one in self._touched if one.caller.session]
+        self._touched = []
+        self._command_queue.add(commands.keep_alive(alive), partial(self._on_applied, signs))
+
+    def _on_applied(self, signs: list[_SignOfLife], zxid: int, outcome: Outcome) -> None:
+        if outcome is not None:  # the command was refused, and has extended no session
+            return
+        for connection, touched_at, pings in signs:
+            if connection.phase is OPEN:
+                connection.liveness.covered_at = max(connection.liveness.covered_at, touched_at)
+                self._output.release(connection)
+                if pings:
+                    self.answer_pings(connection, pings)
+
+    def answer_pings(self, connection: Connection, count: int) -> None:
+        """Reply to pings. The replies pass closed gates, so that a client whose output waits stays connected."""
+        output = self._output
+        if connection not in output.gates.closed:
+            output.enqueue(connection, reply_encoding.ok(PING_XID, self._machine.applied_index) * count)
+            return
+        # The zxid is 0: after a higher zxid, a client that reconnects would not ask for the events behind the gates.
+        output.enqueue(connection, reply_encoding.ok(PING_XID, 0) * count)
+        output.gates.pass_last_output(connection)
+        output.release(connection)
+
+    def on_attached(self, connection: Connection) -> None:
+        """Begin to check the session of a connection whose handshake has succeeded."""
+        self._unconfirmed_at = min(self._unconfirmed_at, self._deadline_of(connection))
+
+    def close_unconfirmed(self) -> None:
+        """Close the connections whose sessions other members could soon end. The frontend calls this in each turn.
+
+        A known leader may be unreachable too. But while a leader is known, only clients with unconfirmed messages are
+        disconnected: a silent client keeps its connection until its session expires.
+        """
+        now, connections = self._clock.now, self._connections
+        if now < self._unconfirmed_at:
+            return
+        earliest = inf
+        # The reply to a closeSession may still wait behind a gate when the session is gone.
+        ending = [connection for connection in self._output.gates.closed if Pause.ENDING in connection.pauses]
+        for connection in dict.fromkeys([*connections.by_session.values(), *ending]):
+            deadline = self._deadline_of(connection)
+            if deadline <= now and (not connections.has_leader or _is_waiting(connection)):
+                connections.close(connection)
+            else:
+                earliest = min(earliest, deadline)
+        self._unconfirmed_at = max(earliest, now + self._tick)  # at most one scan of all connections per tick
+
+    def _deadline_of(self, connection: Connection) -> float:
+        """Return the time one tick before the session can expire, as far as this server knows."""
+        return connection.liveness.covered_at + connection.liveness.timeout_ms / 1000 - self._tick
+
+
+def _is_waiting(connection: Connection) -> bool:
+    """Return whether the client has sent a message that the log has not confirmed, or waits for a reply."""
+    is_unconfirmed = connection.liveness.touched_at > connection.liveness.covered_at
+    return is_unconfirmed or bool(connection.queue.pending) or Pause.ENDING in connection.pauses

@@ -1,0 +1,135 @@
+"""Applies the rules of the tree to the requests that a backend serves. No backend needs code of its own for them.
+
+Order
+    A request that a backend serves does not pass the command queue, so it could overtake earlier requests of its
+    connection. It therefore starts only when all pending requests of the connection are in the same `Lane`.
+Sessions and ACLs
+    A write reaches the backend only if its session is alive, and if the ACL in the backend's view permits the write.
+    Reads are answered by the same code as for the plain tree (`coord.frontend.reads`), which checks the ACLs too.
+Read-only mode
+    Only backends with data of their own serve clients while the server has no quorum.
+"""
+
+from collections.abc import Callable
+from functools import partial
+from typing import NamedTuple
+
+from coord.frontend.backend import Backend, ReadPlan, check_permission
+from coord.frontend.connection import (
+    AT_A_COST,
+    CHEAPLY,
+    LONG_WRITE_BYTES,
+    MAX_QUEUED_BYTES,
+    OPEN,
+    Connection,
+    Served,
+)
+from coord.frontend.operations import Kind, Operation
+from coord.frontend.read_scheduler import ReadScheduler
+from coord.frontend.reply import Reply, ReplyFactory
+from coord.frontend.request import Caller, Request, explained
+from coord.frontend.router import Route, Router
+from coord.frontend.view import View
+from coord.tree.acl import ADMIN
+from coord.tree.machine import Machine
+from coord_protocol.errors import Code
+
+
+class Lane(NamedTuple):
+    """A way on which requests keep their order.
+
+    Reads and writes have different lanes. A process that answers a read behind a write does so in the middle of an
+    entry batch. If that is another process, a watch that the read sets would miss the rest of the batch.
+    """
+
+    backend: Backend
+    kind: Kind
+
+
+class MountedRequests:
+    """Serves the requests for which the router has found a backend."""
+
+    def __init__(
+        self,
+        machine: Machine,
+        router: Router,
+        reply_factory: ReplyFactory,
+        new_scheduler: Callable[[View], ReadScheduler],
+    ) -> None:
+        """`new_scheduler` returns the object that serves the reads of a view."""
+        self._machine = machine
+        self._router = router
+        self._reply_factory = reply_factory
+        backends = [*router.mounts.by_kind.values(), *router.mounts.by_path.values()]
+        views = dict.fromkeys(backend.view for backend in backends)
+        self.schedulers = {view: new_scheduler(view) for view in views if view is not None}
+
+    def read(self, route: Route, connection: Connection, operation: Operation, xid: int, frame: bytes) -> Served:
+        """Serve a read of a backend's znodes."""
+        backend, queue = route.backend, connection.queue
+        if connection.phase is not OPEN and not backend.has_own_data:
+            self._reply_factory.reply_to(connection, operation, xid, frame).fail(Code.NOT_READ_ONLY)
+            return CHEAPLY
+        if route.conflict:
+            text = f"one request cannot read {route.name} znodes and {route.conflict} znodes: read them separately"
+            self._reply_factory.reply_to(connection, operation, xid, frame).refuse(explained(connection.caller, text))
+            return AT_A_COST
+        if backend.view is None:
+            return self.pass_on(Lane(backend, Kind.READ), connection, operation, xid, frame)
+        scheduler = self.schedulers[backend.view]
+        is_confirmed, queue.confirmed_xid = queue.confirmed_xid == xid, None
+        plan = backend.plan_read()
+        if plan is ReadPlan.NOW or (is_confirmed and not backend.has_own_data):
+            served = scheduler.serve(connection, operation, xid, frame)
+            # A view may have to compute its znodes, so no read of it is known to be cheap.
+            return AT_A_COST if served is CHEAPLY and backend.has_own_data else served
+        if plan is ReadPlan.AFTER_QUORUM_ROUND:
+            return scheduler.serve_when_current(connection, operation, xid, frame)
+        self._reply_factory.reply_to(connection, operation, xid, frame).send_away()
+        return CHEAPLY
+
+    def backend_for_write(self, operation: Operation, frame: bytes) -> Backend | None:
+        """Return the backend that serves a write, or None if the write belongs into the log."""
+        for path in operation.paths(frame):
+            route = self._router.route(path)
+            # The tree keeps the ACLs of all znodes that it has, also within the subtrees of backends.
+            is_for_tree = operation.permission == ADMIN and path in self._machine.znodes
+            if route is not None and route.backend.has_own_data and not is_for_tree:
+                return route.backend
+        return None
+
+    def check_transactional(self, caller: Caller, path: str) -> None:
+        """Raise `RequestRefused` if the log does not write this znode, so that it cannot be part of a multi."""
+        if self._router.with_own_data and (route := self._router.route(path)) and route.backend.has_own_data:
+            raise explained(
+                caller,
+                f"a transaction needs one order of all writes, and {route.name} znodes have none: write to them"
+                " separately",
+            )
+
+    def pass_on(self, lane: Lane, connection: Connection, operation: Operation, xid: int, frame: bytes) -> Served:
+        """Give a request to `Backend.serve`, unless it must wait for the earlier requests of its connection."""
+        queue = connection.queue
+        if queue.pending and (queue.pending[-1].lane != lane or queue.weight > MAX_QUEUED_BYTES):
+            return connection.block()
+        reply = self._reply_factory.reply_to(connection, operation, xid, frame, lane)
+        request = Request(connection.caller, operation.opcode, frame)
+        reply.run(partial(self._check_and_serve, lane.backend, operation), request, weight=len(frame))
+        if queue.pending and len(frame) > LONG_WRITE_BYTES:
+            queue.longest_write = max(queue.longest_write, len(frame))
+        return AT_A_COST
+
+    def _check_and_serve(self, backend: Backend, operation: Operation, request: Request, reply: Reply) -> None:
+        caller = request.caller
+        if backend.view is not None:
+            if self._has_departed(caller) or not backend.accepts_writes(caller):
+                reply.send_away()
+                return
+            for path in operation.paths(request.frame):
+                check_permission(backend.view, caller, path, operation.permission)
+        backend.serve(request, reply)
+
+    def _has_departed(self, caller: Caller) -> bool:
+        """Return whether the caller's session has ended or moved. Another process may pass on a request after that."""
+        session = self._machine.leases.session(caller.session)
+        return caller.has_session and (session is None or session.epoch != caller.epoch)

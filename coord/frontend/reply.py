@@ -1,0 +1,155 @@
+"""The interface through which handlers outside of the frontend answer their requests.
+
+A handler gets a `Request` and a `Reply`. It does one of three things:
+
+* It raises `RequestRefused` or `MarshallingError` before it has changed anything.
+* It answers before it returns.
+* It keeps the `Reply`, and answers in a later turn. The writes behind the request then wait for that answer.
+
+In each case, the frontend keeps the order of the connection's replies, limits their memory, and tells its listener.
+"""
+
+from collections.abc import Callable, Hashable
+from dataclasses import dataclass
+from functools import partial
+from typing import Protocol
+
+from coord.frontend import reply_encoding
+from coord.frontend.connection import Connection, Observer, Pause, Slot
+from coord.frontend.connections import Connections
+from coord.frontend.operations import Operation
+from coord.frontend.output import Output
+from coord.frontend.read_index import ReadIndexWaiters
+from coord.frontend.replies import REFUSALS, Encode, ReplyQueue
+from coord.frontend.request import Caller, Request, RequestRefused
+from coord.tree.machine import Machine, OnOutcome
+from coord_protocol.errors import Code
+
+__all__ = ["Encode", "Handler", "Observer", "Reply", "ReplyFactory", "RequestListener"]
+
+
+class RequestListener(Protocol):
+    """Learns about the requests that can change something, and about their replies."""
+
+    def on_request(self, caller: Caller, operation: Operation, frame: bytes) -> Observer | None:
+        """Return the function that gets the reply to a request, or None if the request is of no interest.
+
+        The frontend calls this once for each write, and for each request that is answered through a `Reply`. Some
+        replies are never decided, for example because the server installs a snapshot.
+        """
+
+
+@dataclass(frozen=True, slots=True)
+class ReplyFactory:
+    """The parts of a frontend that every `Reply` needs."""
+
+    machine: Machine
+    connections: Connections
+    output: Output
+    replies: ReplyQueue
+    read_index: ReadIndexWaiters
+    listener: RequestListener | None
+
+    def reply_to(
+        self, connection: Connection, operation: Operation, xid: int, frame: bytes, lane: Hashable | None = None
+    ) -> "Reply":
+        """Return the `Reply` for a request that is being served, and tell the listener about the request."""
+        observer = None if self.listener is None else self.listener.on_request(connection.caller, operation, frame)
+        return Reply(self, connection, xid, observer, lane)
+
+
+class Reply:
+    """The place of one request in its connection's order of replies. The request is answered exactly once."""
+
+    def __init__(
+        self,
+        parts: ReplyFactory,
+        connection: Connection,
+        xid: int,
+        observer: Observer | None = None,
+        lane: Hashable | None = None,
+    ) -> None:
+        self._parts = parts
+        self._connection = connection
+        self._xid = xid
+        self._observer = observer
+        self._lane = lane
+        self._slot: Slot | None = None
+        """The request's slot. A request that is answered before its handler returns needs none."""
+        self._is_answered = False
+
+    def run(self, handler: "Handler", request: Request, weight: int = 0) -> None:
+        """Call the handler of the request. `weight`: bytes that the request takes in memory while it has no reply."""
+        try:
+            handler(request, self)
+        except REFUSALS as error:
+            self.refuse(error)
+        if not self._is_answered and self._slot is None:
+            self._slot = self._parts.replies.reserve(self._connection, self._xid, weight=weight, lane=self._lane)
+
+    def answer(self, encode: Encode) -> None:
+        """Answer with the frame that `encode` returns. It is called when all earlier replies are sent, and may also be
+        called before, for the listener."""
+        assert not self._is_answered, "a request is answered once"
+        self._is_answered = True
+        replies = self._parts.replies
+        if self._observer is not None:
+            self._observer(encode(self._xid, self._parts.machine.applied_index), 0)
+        if self._slot is None:
+            replies.answer_in_order(self._connection, self._xid, encode, self._lane)
+        else:
+            replies.settle(self._slot, replies.answer_of(encode))
+
+    def succeed(self, body: bytes = b"") -> None:
+        """Answer with success. `body` is the encoded record of the reply."""
+        self.answer(partial(reply_encoding.ok, body=body))
+
+    def fail(self, code: Code, text: str = "") -> None:
+        """Answer with an error. The client gets `text` only with coord's own error codes."""
+        self.refuse(RequestRefused(code, text))
+
+    def refuse(self, error: Exception) -> None:
+        """Answer with an error that a handler has raised."""
+        self.answer(self._parts.replies.encode_refusal(self._connection.caller, error))
+
+    def send_away(self) -> None:
+        """Close the connection, because this server cannot serve the request now. The client tries another server."""
+        self._connection.pause(Pause.ENDING)
+        self.fail(Code.CONNECTION_LOSS)
+        self._parts.connections.close_if_finished(self._connection)
+
+    def answer_when_current(self, encode: Encode) -> None:
+        """Call `answer` when this server has applied all entries that are committed now. This takes a quorum round."""
+        self._parts.read_index.add(lambda index: self.answer(encode))
+
+    def propose(self, command: bytes, on_outcome: OnOutcome) -> None:
+        """Propose a command in the order of the connection's writes. Only the handler itself may call this, once.
+
+        This does not answer the request: the handler does that in `on_outcome`, or later.
+        """
+        assert self._slot is None, "only a running handler proposes, and only once"
+        proposal = command, on_outcome
+        self._slot = self._parts.replies.reserve(self._connection, self._xid, lane=self._lane, proposal=proposal)
+
+    # For a backend that has passed the request to another process. The arguments come from that process's `Sink`.
+
+    def restrain(self, gate: int, *, is_full: bool) -> None:
+        """Apply the other process's limits to the next output of the connection."""
+        if is_full:
+            self._connection.pause(Pause.OUTPUT_FULL)
+        self._parts.output.gates.close(self._connection, gate)
+
+    def relay_events(self, frames: bytes) -> None:
+        """Send watch events that precede the reply."""
+        self._parts.output.enqueue(self._connection, frames)
+
+    def relay(self, frame: bytes) -> None:
+        """Send an encoded reply of any length. All earlier requests of the connection must be answered."""
+        assert self._slot is not None, "the other process answers in a later turn"
+        self._is_answered = True
+        self._parts.output.enqueue(self._connection, frame)
+        self._parts.replies.withdraw(self._slot)
+
+
+Handler = Callable[[Request, Reply], None]
+"""Serves a request. The docstring of this module has the rules."""

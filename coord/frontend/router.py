@@ -1,0 +1,123 @@
+"""Finds the backend that serves a path. This is the only module of the frontend that reads the subtrees' policies.
+
+The model is httpx, which mounts a transport for a pattern of URLs. The plain tree is deliberately not a backend: while
+nothing is mounted, a request costs one test of `Router.has_mounts`.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from coord.frontend.backend import Backend
+from coord.frontend.operations import Operation
+from coord.frontend.request import BODY
+from coord.tree.machine import Machine
+from coord.tree.policies import Policies, SubtreeKind
+
+MAX_CACHED_ROUTES: Final = 4096
+MAX_CACHED_REQUEST_BYTES: Final = 256
+"""Length of the longest read whose route is cached."""
+
+_OPCODE: Final = BODY - 4
+"""Offset of the opcode in a request. The bytes from there on are the same each time that a client repeats a read."""
+
+
+@dataclass(frozen=True, slots=True)
+class Mounts:
+    """The backends of one process."""
+
+    by_kind: Mapping[SubtreeKind, Backend]
+    """Backend for each kind of subtree that a policy can choose."""
+
+    by_opcode: Mapping[int, Backend] = field(default_factory=dict)
+    """Backends that get all requests of a type, whatever their paths are."""
+
+    by_path: Mapping[str, Backend] = field(default_factory=dict)
+    """Backends for fixed subtrees, by the path of the subtree's root. They take precedence over policies."""
+
+
+class Route(NamedTuple):
+    """The backend for the paths of a request."""
+
+    backend: Backend
+
+    name: str
+    """Word for the backend's subtrees in error messages."""
+
+    conflict: str = ""
+    """Name of a second backend of the same request, if the two cannot answer a read together."""
+
+
+class Router:
+    """Maps paths to backends."""
+
+    def __init__(self, machine: Machine, mounts: Mounts) -> None:
+        self._machine = machine
+        self.mounts = mounts
+        self._by_kind = {kind: Route(backend, kind.value) for kind, backend in mounts.by_kind.items()}
+        self._by_prefix = {f"{path}/": Route(backend, path) for path, backend in mounts.by_path.items()}
+        self._policies: Policies | None = None
+        self._version = 0
+        """The policies, and their version, for which the following attributes were computed."""
+        self.has_mounts = False
+        """Whether any path may have a backend."""
+        self.with_own_data: list[Backend] = []
+        """The backends with data of their own that some path has."""
+        self._cache: dict[bytes, Route | None] = {}
+        """Routes of recent reads. Decoding a read and routing its path takes as long as answering it."""
+        self._recompute()
+
+    def update(self) -> None:
+        """Take up changed policies. Call this after the machine has changed, and before requests are served."""
+        policies = self._machine.tree.policies
+        if policies is not self._policies or (policies is not None and policies.version != self._version):
+            self._recompute()
+
+    def _recompute(self) -> None:
+        policies = self._policies = self._machine.tree.policies
+        self._version = 0 if policies is None else policies.version
+        kinds = [] if policies is None else policies.kinds_in_use()
+        backends = [*self.mounts.by_path.values(), *(self.mounts.by_kind[kind] for kind in kinds)]
+        self.has_mounts = bool(backends)
+        self.with_own_data = [backend for backend in backends if backend.has_own_data]
+        self._cache.clear()
+
+    def needs_read_only_mode(self) -> bool:
+        """Return whether a policy promises service without a quorum, so that the mode is on whatever the settings."""
+        policies = self._machine.tree.policies
+        return policies is not None and policies.is_any_served_without_quorum()
+
+    def route(self, path: str) -> Route | None:
+        """Return the route of a znode, or None for the plain tree. The path may be invalid, and of any length."""
+        for prefix, route in self._by_prefix.items():
+            if f"{path}/".startswith(prefix):
+                return route
+        policies = self._machine.tree.policies
+        kind = None if policies is None else policies.kind_of(path)
+        return None if kind is None else self._by_kind[kind]
+
+    def route_read(self, operation: Operation, frame: bytes) -> Route | None:
+        """Return the route of a read, or None if it reads only the plain tree."""
+        if len(frame) > MAX_CACHED_REQUEST_BYTES:
+            return self._route_all(operation.paths(frame))
+        key = frame[_OPCODE:]
+        try:
+            return self._cache[key]
+        except KeyError:
+            if len(self._cache) >= MAX_CACHED_ROUTES:
+                self._cache.clear()
+            route = self._cache[key] = self._route_all(operation.paths(frame))
+            return route
+
+    def _route_all(self, paths: list[str]) -> Route | None:
+        """Return one route for several paths. Each backend can answer for plain znodes too."""
+        routes = [route for route in dict.fromkeys(map(self.route, dict.fromkeys(paths))) if route is not None]
+        if len(routes) <= 1:
+            return routes[0] if routes else None
+        # After a quorum round, the tree is recent enough for every backend that has no data of its own.
+        strictest = self._by_kind[SubtreeKind.LINEARIZABLE]
+        for route in routes:
+            if route.backend.has_own_data:
+                other = next(other for other in routes if other is not route)
+                return Route(strictest.backend, route.name, conflict=other.name)
+        return strictest

@@ -1,0 +1,177 @@
+"""Passes the commands of this member's clients to the leader, and sends them again whenever they may have been lost.
+
+If this member is the leader, it gives the commands to its own `Proposer`, together with the commands that the other
+members forward. `coord.frontend.command_queue` explains why a command that is sent twice is applied once.
+"""
+
+from collections.abc import Callable
+from math import inf
+
+from coord.config import ReplicaConfig
+from coord.frontend.clock import TurnClock
+from coord.frontend.command_queue import CommandQueue
+from coord.frontend.passwords import SECRET_BYTES
+from coord.raft import EntryBatch, MalformedMessage, MemberId, Raft
+from coord.replica.applier import ApplyListener
+from coord.replica.events import ContentRefused, Event
+from coord.replica.leadership.proposer import Proposer
+from coord.replica.messages import Forward
+from coord.replica.restart import AddedAgain
+from coord.replica.snapshots.writer import SnapshotWriter
+from coord.replica.subsystem import Schedule
+from coord.tree import commands
+from coord.tree.admission import Inadmissible, admit
+from coord.tree.machine import Machine
+from coord.tree.origins import CLUSTER_SENDER
+
+MAX_EARLY_BLOCKS = 1000
+"""Number of blocks from other members that a new leader keeps until it can propose. Further blocks are dropped, and
+their members send them again later."""
+
+
+class CommandSender(ApplyListener):
+    """The way from this member's command queue into the log."""
+
+    def __init__(
+        self,
+        config: ReplicaConfig,
+        clock: TurnClock,
+        raft: Raft,
+        machine: Machine,
+        queue: CommandQueue,
+        snapshots: SnapshotWriter,
+        schedule: Schedule,
+        entropy: Callable[[int], bytes],
+        on_event: Callable[[Event], None],
+    ) -> None:
+        self._config = config
+        self._clock = clock
+        self._raft = raft
+        self._machine = machine
+        self._queue = queue
+        self._snapshots = snapshots
+        self._schedule = schedule
+        self._entropy = entropy
+        self._on_event = on_event
+        self.proposer: Proposer | None = None
+        """Exists while this member is the leader, from the moment at which it can propose."""
+        self._early_blocks: list[bytes] = []
+        """Blocks from other members that wait until this leader can propose."""
+        self._must_resend = True
+        self._progress_at = clock.now
+        """Time at which a command of the queue was last applied, or at which all its commands were last sent."""
+
+    @property
+    def is_taking_over(self) -> bool:
+        """Whether this member is the leader, but cannot propose yet. All writes of the cluster wait meanwhile."""
+        return self._raft.is_leader and self.proposer is None
+
+    def _can_send(self) -> bool:
+        """Return whether a leader takes commands: another member, or this member as soon as it can propose."""
+        return self.proposer is not None or (self._raft.leader is not None and not self._raft.is_leader)
+
+    def next_deadline(self) -> float:
+        """Return the time at which `send` has work."""
+        if self._queue.can_seal:
+            return self._clock.now
+        if not self._can_send():
+            return inf
+        if self._must_resend:
+            return self._clock.now
+        resend_at = self._progress_at + self._config.resend_after if self._queue.outstanding_bytes else inf
+        return resend_at if self.proposer is None else min(resend_at, self.proposer.held_until)
+
+    def send(self) -> list[Forward]:
+        """Pass on the new commands. Return the messages for the leader, if the leader is another member."""
+        now, queue, proposer = self._clock.now, self._queue, self.proposer
+        blocks = queue.seal(now)
+        if not self._can_send():
+            self._must_resend = True
+            return []
+        if self._must_resend or (queue.outstanding_bytes and self._progress_at + self._config.resend_after <= now):
+            blocks = queue.unapplied()
+            self._must_resend = False
+            self._progress_at = now
+        if proposer is None:
+            return list(map(Forward, blocks))
+        for block in blocks:
+            proposer.accept(block)
+        proposer.propose(now, self._clock.wall_ms)
+        return []
+
+    def on_forward(self, sender: MemberId, message: Forward) -> None:
+        """Take a block that another member has forwarded. Raises `MalformedMessage`."""
+        if not self._raft.is_leader:
+            return
+        try:
+            block, reason = admit(message.block, sender)
+        except Inadmissible as error:
+            raise MalformedMessage(str(error)) from error
+        if reason:
+            self._on_event(ContentRefused(sender, f"a command that this release does not know: {reason}"))
+        if self.proposer is not None:
+            self.proposer.accept(block)
+        elif len(self._early_blocks) < MAX_EARLY_BLOCKS:
+            self._early_blocks.append(block)
+
+    def on_peer_up(self, member: MemberId) -> None:
+        """React to a new link to a member. Messages on the previous link may have been lost."""
+        if member == self._raft.leader:
+            self._must_resend = True
+
+    def on_leader_changed(self) -> None:
+        """React to a new term or leader. The previous leader may have lost commands, and may have been this member."""
+        self._must_resend = True
+        self.proposer = None
+        self._early_blocks = []
+        if self._raft.leader is not None:
+            # Each new leader gets the announcement, because its state may come from a snapshot without it.
+            config = self._config
+            addresses = config.client_address, config.peer_address
+            self._queue.add(commands.announce(self._raft.member, *addresses, config.directory_id, config.feature_level))
+
+    def on_applied(self, batch: EntryBatch) -> None:
+        """Raises `AddedAgain`."""
+        raft, levels = self._raft, self._machine.feature_levels
+        if self._queue.trim():
+            self._progress_at = self._clock.now
+        if batch.is_configuration:
+            self._check_not_added_again()
+            if self.proposer is not None:
+                self.proposer.members_are((CLUSTER_SENDER, *self._machine.members.membership.configuration.members))
+        elif not batch.data and raft.is_leader and batch.term == raft.term:
+            self._start_proposing()
+        if levels.in_force < levels.known and not levels.behind(raft.configuration.members):
+            self._schedule.wake_now()  # the leader raises the level at once: a new cluster's first clients may need it
+
+    def on_installed(self) -> None:
+        """Drop the commands that a snapshot of another member contains. Raises `AddedAgain`."""
+        taken = self._machine.origins.get(self._raft.member)
+        if taken is not None and taken.incarnation == self._queue.incarnation:
+            self._queue.skip(taken.last_seq)
+        self._check_not_added_again()
+
+    def _start_proposing(self) -> None:
+        """Begin to propose. The empty entry of this leader's term is applied, and so are all entries before it."""
+        assert self.proposer is None, "leadership starts once in a term"
+        proposer = self.proposer = Proposer(self._config, self._raft, self._machine, self._snapshots, self._clock.now)
+        if self._machine.cluster is None:
+            cluster_id = int.from_bytes(self._entropy(8), "big") >> 1 | 1  # a positive int64
+            secret = self._entropy(SECRET_BYTES)
+            command = commands.init_cluster(cluster_id, secret, closed_root=self._config.closed_root)
+            # With the term as its incarnation, each leader that finds no cluster is a new sender.
+            proposer.accept(commands.block(CLUSTER_SENDER, self._raft.term, 1, [command]))
+        for block in self._early_blocks:
+            proposer.accept(block)
+        self._early_blocks = []
+        self._must_resend = True
+        self._schedule.wake_now()
+
+    def _check_not_added_again(self) -> None:
+        """Raise `AddedAgain` if the cluster has forgotten the numbers of this member's commands, because it would then
+        ignore all new commands."""
+        machine, queue = self._machine, self._queue
+        taken = machine.origins.get(queue.member)
+        is_counted = taken is not None and (taken.incarnation, taken.last_seq) >= (queue.incarnation, queue.applied)
+        if queue.applied and not is_counted and machine.members.knows(queue.member):
+            raise AddedAgain(MemberId(queue.member))
