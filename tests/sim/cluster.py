@@ -7,9 +7,13 @@ from random import Random
 from types import MappingProxyType
 from typing import NamedTuple
 
+from coord.assembly import MainProcessParts
+from coord.frontend.inputs import ConnectionId
+from coord.frontend.request import Caller
 from coord.raft.configuration import Configuration
 from coord.raft.types import Integrity, MemberId
-from coord.readers.member import ReplicaWithReaders
+from coord.readers.feed import Feed
+from coord.replica.replica import Replica
 from coord.sim.cluster import SimulatedCluster
 from coord.sim.servers.disk import DiskImage
 from coord.sim.servers.server import Server
@@ -19,6 +23,7 @@ from coord.sim.trace import Trace
 from coord.storage.store import Store
 from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
 from coord.tree.members import Members
+from coord_protocol.requests import OpCode
 from tests.sim.checks.durability import Durable
 from tests.sim.checks.invariants import Invariants
 from tests.sim.checks.observers import MainObserver, ReaderObserver
@@ -88,9 +93,9 @@ class CheckedCluster:
     def _observe(self, member: MemberId, store: Store) -> MainObserver:
         return MainObserver(self.invariants, self.servers[member], store)
 
-    def _start_readers(self, process: TurnLoop, replica: ReplicaWithReaders) -> ReaderSupervisor:
+    def _start_readers(self, process: TurnLoop, replica: Replica, feed: Feed) -> ReaderSupervisor:
         return ReaderSupervisor(
-            process, replica, partial(ReaderObserver, self.invariants, self.servers[process.member])
+            process, replica, feed, partial(ReaderObserver, self.invariants, self.servers[process.member])
         )
 
     # -- servers and disks
@@ -135,12 +140,8 @@ class CheckedCluster:
     def mark_unmerged(self, server: Server) -> None:
         """Mark that writes of this former member may be lost. The leader waits until a member has handed
         them over, but not for a member that is down or cut off."""
-        replica = server.process.replica if server.process is not None else None
-        if (
-            replica is None
-            or replica.background.deltas.unmerged
-            or replica.requests.crdt.accepts_writes(has_session=True)
-        ):
+        process = server.process
+        if process is None or process.parts.deltas.unmerged or _accepts_crdt_writes(process.parts):
             self.trace.mark("removed with unmerged writes")
 
     def switch_off(self, server: Server) -> None:
@@ -240,6 +241,12 @@ class CheckedCluster:
         processes = [server.process for server in self.servers.values() if server.process is not None]
         znodes = max((len(process.replica.machine.znodes) for process in processes), default=0)
         return znodes > GENTLE_COPY_TURNS * value_of(self.profile.limits, "tree.snapshots.MAX_COPIED_ZNODES")
+
+
+def _accepts_crdt_writes(parts: MainProcessParts) -> bool:
+    """Return whether a main process would accept a write to a CRDT subtree from a client with a session."""
+    backend = parts.replica.frontend._router.mounts.by_opcode[OpCode.CRDT]
+    return backend.accepts_writes(Caller(ConnectionId(0), "", session=1))
 
 
 def _survives(voters: Sequence[MemberId], lost: set[MemberId]) -> bool:

@@ -35,14 +35,14 @@ MAX_START_DELAY = 0.2
 """Seconds until a missing reader is forked."""
 
 MAX_KILL_DELAY = 0.02
-"""Seconds that a reader still runs after its member has closed the link."""
+"""Seconds that a reader still runs after its main process has closed the link."""
 
 SPLIT_PROBABILITY = 0.2
 """Probability that data on a link arrives in two parts."""
 
 _PIECE_LIMIT = 1 << 20  # znodes and bytes in a piece of the copied state
 
-_decode_to_member = msgspec.msgpack.Decoder(ToMain).decode
+_decode_to_main = msgspec.msgpack.Decoder(ToMain).decode
 _decode_to_reader = msgspec.msgpack.Decoder(ToReader).decode
 
 
@@ -92,14 +92,14 @@ class ReaderSupervisor:
             reader.heal()
 
     def receive(self) -> None:
-        """Read the links, at the beginning of the member's turn."""
+        """Read the links, at the beginning of the main process's turn."""
         for reader in self.started:
             link = reader.link
             if not link.is_closed:
                 link.has_clients = bool(reader.wires)
-                for message in reader.to_member.take():
+                for message in reader.to_main.take():
                     link.receive(message)
-                if reader.to_member.has_ended:
+                if reader.to_main.has_ended:
                     link.close("it crashed")
 
     def hand_off(self, wire: Wire) -> bool:
@@ -140,9 +140,9 @@ class ReaderProcess(TurnLoop):
         main, replica, environment = readers.process, readers.replica, readers.environment
         self._readers = readers
         self._was_delayed = False
-        """Whether a fault explains that the member replaces this reader."""
+        """Whether a fault explains that the main process replaces this reader."""
         self._hangs_for_ever = False
-        self.to_member = _Pipe(main, environment, _decode_to_member)
+        self.to_main = _Pipe(main, environment, _decode_to_main)
         self._to_reader = _Pipe(self, environment, _decode_to_reader)
         self.link = ReaderLink(self._to_reader.send, self._on_link_closed)
         machine = fork_machine(replica.machine)
@@ -157,7 +157,7 @@ class ReaderProcess(TurnLoop):
         if self.has_ended:
             return
         self.has_ended = True
-        self.to_member.close()
+        self.to_main.close()
         if self._readers.process.has_ended:
             self.environment.streams.disconnect(self)
         else:
@@ -196,7 +196,7 @@ class ReaderProcess(TurnLoop):
         self.kill_point("send")
         if self.kill_at == "send half":
             frames = frames[: self.environment.rng.randrange(len(frames))]
-        self.to_member.send(frames)
+        self.to_main.send(frames)
         self.kill_point("send half")
 
     # -- faults
@@ -222,7 +222,7 @@ class ReaderProcess(TurnLoop):
         self._thaw()
 
     def _set_lag(self, seconds: float) -> None:
-        self.to_member.lag = self._to_reader.lag = seconds
+        self.to_main.lag = self._to_reader.lag = seconds
 
     def _thaw(self) -> None:
         self.is_frozen = self._hangs_for_ever
@@ -275,7 +275,7 @@ class _Pipe:
 
 
 def fork_machine(original: Machine) -> Machine:
-    """Return a copy of the state. As after a real fork, it has references to the member that the reader must remove."""
+    """Return a copy of the state. Like a real fork, it refers to the main process; the reader must undo that."""
     frozen, loader = freeze(original), Loader(original.feature_levels.known)
     while (piece := frozen.next_piece(_PIECE_LIMIT, _PIECE_LIMIT)) is not None:
         loader.add(piece)
@@ -294,4 +294,4 @@ class _MainProcessDeltas:
         self.own_writer = original.merging.listener.own_writer
 
     def on_merged(self, merged: Delta) -> NoReturn:
-        raise Violation("a reader uses no object of its member", f"it reports the merge of {merged.id}")
+        raise Violation("a reader uses no object of its main process", f"it reports the merge of {merged.id}")

@@ -412,7 +412,7 @@ class Simulation:
     async def _fall_silent(self) -> None:
         # A member whose last slow write is still in progress may hold commands of clients that have left long ago.
         # Later commands do not count: with keep-alives, the queues may never be empty at the same time.
-        last = {queue: queue.applied + len(queue.slots) for queue in self._command_queues()}
+        last = {queue: queue.applied + len(queue.receivers) for queue in self._command_queues()}
         await self._wait(
             "every command is applied", SETTLE_WITHIN, lambda: self._has_applied(last), self._describe_members
         )
@@ -451,7 +451,7 @@ class Simulation:
         """Check that the chain releases all output, and has all members. Then clear its policies."""
 
         def with_gates() -> str:
-            return ", ".join(f"server {one.member}" for one in self._processes() if one.connections.gates.closed)
+            return ", ".join(f"server {one.member}" for one in self._processes() if one.gates.closed)
 
         def without_lease() -> str:
             policies = self.invariants.policies
@@ -483,19 +483,18 @@ class Simulation:
 
     def _time_to_merge(self) -> float:
         """Return the seconds that members may need to merge what they hold. They exchange it in small parts."""
-        replicas = [server.process.replica for server in self.cluster.present() if server.process]
-        entries = sum(replica.background.deltas.count_entries() for replica in replicas)
+        processes = [server.process for server in self.cluster.present() if server.process]
+        entries = sum(process.parts.deltas.count_entries() for process in processes)
         return SETTLE_WITHIN + exchange.INTERVAL * entries / exchange.MAX_PART_CHANGES / self.profile.rates[0]
 
     def _is_merged(self) -> bool:
         return not any(
-            server.process is None or server.process.replica.background.deltas.unmerged
-            for server in self.cluster.present()
+            server.process is None or server.process.parts.deltas.unmerged for server in self.cluster.present()
         )
 
     def _command_queues(self) -> list[CommandQueue]:
-        members = [server.process.replica.core.command_queue for server in self.cluster.present() if server.process]
-        return members + [reader.core.command_queue for reader in self._readers()]
+        main = [server.process.replica.core.command_queue for server in self.cluster.present() if server.process]
+        return main + [reader.core.uplink.command_queue for reader in self._readers()]
 
     def _has_applied(self, last: dict[CommandQueue, int]) -> bool:
         """Return whether all members run, and have applied their commands up to these numbers."""

@@ -14,20 +14,25 @@ space are measured, because the server's own counters do not show data that the 
 import gc
 from collections import Counter, deque
 from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
+from types import MethodType
 from typing import Final
 
 import msgspec
 
+from coord.assembly import MainProcessParts
 from coord.audit import MAX_UNDECIDED_BYTES
 from coord.config import SNAPSHOT_LOG_BYTES, ReplicaConfig
 from coord.crdt import delta
 from coord.frontend.connection import MAX_UNSENT_BYTES
 from coord.frontend.inputs import Replies
 from coord.frontend.listings import MAX_CACHED_BYTES
+from coord.frontend.mounted import Lane
 from coord.frontend.output import MAX_CHUNKS
 from coord.raft import Persist
 from coord.raft.log import COMMITTED, Log
 from coord.raft.types import EntryBatch, MemberId
+from coord.replica.core import Core
 from coord.replica.messages import PeerMessage
 from coord.replica.replica import Replica
 from coord.replica.snapshots.disk_work import SnapshotWork, WritePiece
@@ -57,6 +62,9 @@ ENTRY_OVERHEAD_BYTES: Final = 200
 
 _STATE: Final = (Machine, Znode, Frozen, SnapshotInstaller, Log, EntryBatch)
 """Objects that hold the tree, a copy of it, or the log."""
+
+_LINKS: Final = (MethodType, partial, Core, Lane)
+"""Objects that lead from one part of a server to the other parts. Data behind them counts as "other data"."""
 
 _CONTAINERS: Final = (list, tuple, set, frozenset, deque)
 
@@ -157,33 +165,36 @@ def space_for_values(values: dict[bytes, bytes]) -> int:
     return 2 * (SECTOR_BYTES + sum(ENTRY_OVERHEAD_BYTES + len(key) + len(value) for key, value in values.items()))
 
 
-def check_memory(replica: Replica, servers: int) -> None:
-    """Check the data that each part of a replica holds. `servers`: number of servers that have ever been members."""
-    config, background = replica.config, replica.background
+def check_memory(process: MainProcessParts, servers: int) -> None:
+    """Check the data that each part of a main process holds. `servers`: number of servers that were ever members."""
+    replica, config = process.replica, process.replica.config
     command = 2 * config.max_frame_bytes + MAX_BLOCK_BYTES  # a limit is checked before a block is added
     answers = len(replica.frontend.connections.table) * (MAX_UNSENT_BYTES + config.max_frame_bytes)
-    deltas = len(background.deltas.unmerged) * (delta.MAX_BYTES + config.max_frame_bytes)
+    deltas = len(process.deltas.unmerged) * (delta.MAX_BYTES + config.max_frame_bytes)
     audit = MAX_UNDECIDED_BYTES + command if config.audit else 0
     queued = config.max_outstanding_bytes + command
     requests = [replica.frontend.connections.table, replica.core.command_queue]
     parts: dict[str, tuple[Sequence[object], int]] = {
         "requests and answers": (requests, 2 * config.max_waiting_bytes + queued + answers),
         "watches": ([replica.frontend.watches], config.max_watch_bytes),
-        "deltas": ([background.deltas], 2 * deltas),
-        "other data": ([replica], servers * queued + MAX_CACHED_BYTES + audit),
+        "deltas": ([process.deltas], 2 * deltas),
+        "other data": ([process], servers * queued + MAX_CACHED_BYTES + audit),
     }
     seen = {id(root) for roots, _ in parts.values() for root in roots}
     for name, (roots, limit) in parts.items():
-        if (size := _data_below(roots, seen)) > limit:
+        if (size := _data_below(roots, seen, () if name == "other data" else _LINKS)) > limit:
             raise Violation(MEMORY, f"member {replica.member} holds {size} bytes of {name}; limit: {limit}")
 
 
-def _data_below(roots: Sequence[object], seen: set[int]) -> int:
-    """Return the length of all long strings that the roots refer to, without objects in `seen`. Adds to `seen`."""
+def _data_below(roots: Sequence[object], seen: set[int], skipped: tuple[type, ...]) -> int:
+    """Return the length of all long strings that the roots refer to, and add the visited objects to `seen`.
+
+    The search ends at objects that are in `seen`, or that have one of the `skipped` types.
+    """
     size, todo = 0, list(roots)
     while todo:
         for child in _children_of(todo.pop()):
-            if id(child) in seen:
+            if id(child) in seen or isinstance(child, skipped):
                 continue
             seen.add(id(child))
             if not isinstance(child, bytes | bytearray | str):
@@ -194,7 +205,14 @@ def _data_below(roots: Sequence[object], seen: set[int]) -> int:
 
 
 def _children_of(parent: object) -> Iterable[object]:
-    """Return what a container or an object of the server refers to. Functions lead to the simulator, and end there."""
+    """Return what a container or an object of the server refers to. The search ends at objects of the simulator.
+
+    The frontend knows its dispatcher and its handlers only as bound methods, some of them within a `partial`.
+    """
+    if isinstance(parent, MethodType):
+        return (parent.__self__,)
+    if isinstance(parent, partial):
+        return filter(callable, (parent.func, *parent.args))
     if isinstance(parent, dict):
         return (*parent, *parent.values())
     if isinstance(parent, _STATE):

@@ -12,11 +12,10 @@ shows the state at its zxid.
 
 from typing import Final, NamedTuple
 
-from coord.frontend.connection import Slot
+from coord.assembly import MainProcessParts
 from coord.frontend.inputs import ConnectionId
 from coord.raft.types import MemberId
-from coord.replica.messages import ChainReport, RelayedAppend
-from coord.replica.replica import Replica
+from coord.replica.messages import ChainReport
 from coord.sim.servers.server import Server
 from coord.sim.trace import Trace
 from coord.sim.violation import Violation
@@ -123,9 +122,9 @@ class ChainChecks:
                 _check_holders(server, zxid, SHOWN, f"server {process.member} shows {path} at")
 
     def on_turn(self, process: ProcessView) -> None:
-        """Check a member or a reader after its turn. It may have a new lease, or a new stable index."""
-        if process.chain_reads.stable > self._stable:
-            self._stable = process.chain_reads.stable
+        """Check a main process or a reader after its turn. It may have a new lease, or a new stable index."""
+        if process.chain.stable_index > self._stable:
+            self._stable = process.chain.stable_index
             for server in self._servers.values():
                 _check_holders(server, self._stable, STABLE, "a server knows as stable")
         elif process.machine.applied_index < self._stable:
@@ -133,29 +132,27 @@ class ChainChecks:
 
     # Situations that the runs must reach.
 
-    def on_replica(self, server: Server, replica: Replica) -> None:
+    def on_replica(self, server: Server, parts: MainProcessParts) -> None:
         self._servers[server.member] = server
-        chain, trace = replica.chain, server.environment.trace
+        chain, core, trace = parts.chain, parts.replica.core, server.environment.trace
         on_outcome, tick = chain._on_outcome, chain._relay.tick
 
-        def observed_outcome(slot: Slot, zxid: int, outcome: Outcome) -> None:
-            if (
-                outcome == READ_LEASE_REFUSED and chain._request_index
-            ):  # the first request of a process is always refused
+        def observed_outcome(requested_at: float, zxid: int, outcome: Outcome) -> None:
+            # The first request of a process is always refused.
+            if outcome == READ_LEASE_REFUSED and chain._request_index:
                 trace.mark("read lease refused for lag")
-            on_outcome(slot, zxid, outcome)
+            on_outcome(requested_at, zxid, outcome)
 
-        def observed_tick(now: float) -> list[tuple[MemberId, RelayedAppend]]:
-            paused_until = chain._relay._paused_until
-            messages = tick(now)
-            if messages:
-                trace.mark("append relayed" if replica.raft.is_leader else "append passed on")
+        def observed_tick(now: float) -> None:
+            paused_until, earlier_messages = chain._relay._paused_until, len(core.outbox.messages)
+            tick(now)
+            if len(core.outbox.messages) > earlier_messages:
+                trace.mark("append relayed" if core.raft.is_leader else "append passed on")
             if chain._relay._paused_until != paused_until:
                 trace.mark("relay failed")
-            return messages  # type: ignore[return-value]
 
         chain._on_outcome = observed_outcome  # type: ignore[method-assign]
-        chain._relay.tick = observed_tick  # type: ignore[method-assign, assignment]
+        chain._relay.tick = observed_tick  # type: ignore[method-assign]
 
     def on_new_state(self, machine: Machine, trace: Trace) -> None:
         if self._holders != machine.chain.leases.keys():
@@ -170,8 +167,8 @@ def check_report(server: Server, report: ChainReport) -> None:
 
 
 def has_lease(process: ProcessView) -> bool:
-    """Return whether a process would answer a chain read alone. Readers use the clock of their member's machine."""
-    return process.server.clock.now() < process.chain_reads.lease_until
+    """Return whether a process would answer a chain read alone. All processes of a server use the same clock."""
+    return process.server.clock.now() < process.chain.lease_until
 
 
 def _check_holders(server: Server, index: int, rule: str, claim: str) -> None:
@@ -192,7 +189,7 @@ def _mark_read(process: ProcessView, path: str) -> None:
     trace, znode = process.server.environment.trace, process.machine.znodes.get(path)
     if not has_lease(process):
         trace.mark("chain read without a lease")
-    elif znode is not None and znode.mzxid > process.chain_reads.stable:
+    elif znode is not None and znode.mzxid > process.chain.stable_index:
         trace.mark("dirty read")
     elif process.is_reader:
         trace.mark("clean read at a reader")

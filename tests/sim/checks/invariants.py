@@ -2,7 +2,7 @@
 
 Raft's invariants are in `tests.sim.checks.consensus`. This module checks the other invariants:
 
-- States at the same index have the same digest, in members and readers (see also `reader_checks`).
+- States at the same index have the same digest, in main processes and readers (see also `readers`).
 - Every ephemeral znode has a living owner.
 - A session accepts commands only from its newest connection.
 - No lease ends while its holder believes that it has it.
@@ -10,7 +10,7 @@ Raft's invariants are in `tests.sim.checks.consensus`. This module checks the ot
 - A level or a policy is active only if all members support it.
 - Reads are answered only by a leader that knows the commit index.
 - Decisions of a leader have a quorum (`quorums`), and merges lose and repeat nothing (`merges`).
-- No client sees a change of a chain subtree before all lease holders have it (`chain_checks`).
+- No client sees a change of a chain subtree before all lease holders have it (`chain`).
 - Memory, disk space, messages and turns stay within their limits (`bounds`).
 
 A model of the durable data is built from the completed writes (`durability`). Whenever a server starts, the model is
@@ -20,6 +20,7 @@ compared with the simulated disk: recovery from the *durable* data must find all
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 
+from coord.assembly import MainProcessParts
 from coord.frontend.inputs import ConnectionId, Replies
 from coord.raft import Persist, Raft
 from coord.raft.configuration import Configuration
@@ -216,13 +217,14 @@ class Invariants:
         if member in self._rafts and incarnation <= (last := self._rafts[member].config.incarnation):
             raise Violation("each start has a higher incarnation", f"member {member}: {incarnation} after {last}")
 
-    def on_replica(self, server: Server, replica: Replica, meter: TurnMeter) -> None:
+    def on_replica(self, server: Server, parts: MainProcessParts, meter: TurnMeter) -> None:
+        replica = parts.replica
         machine, raft = replica.machine, replica.raft
         self.consensus.started(raft)
         self._rafts[server.member] = raft
-        self.chain.on_replica(server, replica)
+        self.chain.on_replica(server, parts)
         self._configurations[server.member] = raft.configuration, raft.configuration
-        self._merges.observe(replica)
+        self._merges.observe(parts)
         if server.environment.hardware.readers:
             self._barriers[server.member] = Barrier(server.member)
         steps, adopt, take_ready = machine.steps, machine.adopt, replica.take_ready
@@ -294,7 +296,7 @@ class Invariants:
     def check_space(self, server: Server) -> None:
         """Check the memory and the disk space of a server, if it runs. This takes as long as many turns."""
         if server.process is not None:
-            check_memory(server.process.replica, servers=len(self._durable))
+            check_memory(server.process.parts, servers=len(self._durable))
             check_disk(server, server.process.replica.config, self._entry_bytes[server.member])
 
     # -- promises
@@ -391,16 +393,16 @@ class Invariants:
         alive."""
         check_replies(process.member, replies)
         for connection, data in replies.chunks:
-            speaker = process.connections.table.get(connection)
-            if speaker is not None and speaker.session and data:  # the chunks of a proxy are empty
-                self._book.answered_at[speaker.session] = self._timeline.now
+            receiver = process.connections.table.get(connection)
+            if receiver is not None and receiver.caller.session and data:
+                self._book.answered_at[receiver.caller.session] = self._timeline.now
             if process.member in self._barriers:
                 self._barriers[process.member].on_replies(connection, data)
 
     # -- the state
 
     def _on_applied(self, server: Server, machine: Machine, batch: EntryBatch) -> None:
-        """Check the state of a member or of its reader, which may be the first to finish a batch."""
+        """Check the state of a main process or of a reader, which may be the first to finish a batch."""
         if batch.last > self.frontier:
             self.frontier = batch.last
             self._on_new_state(machine)

@@ -7,10 +7,10 @@
 The final values (`tests.sim.programs.tally`) show a broken rule only if further faults follow at once, which is rare.
 """
 
+from coord.assembly import MainProcessParts
 from coord.crdt.delta import MAX_CLIENTS, Delta, DeltaId, MergedAdditions
 from coord.raft.types import MemberId
-from coord.replica.messages import Deltas, PeerMessage
-from coord.replica.replica import Replica
+from coord.replica.messages import Deltas
 from coord.sim.violation import Violation
 from coord.tree.outcomes import Steps
 from coord.tree.tree import Tree
@@ -27,16 +27,16 @@ class Merges:
         self._first: dict[bytes, int] = {}
         """Number below which each client has all replies."""
 
-    def observe(self, replica: Replica) -> None:
-        """Check all future proposals and merges of a replica."""
-        exchange, merging = replica.background.exchange, replica.machine.merging
+    def observe(self, parts: MainProcessParts) -> None:
+        """Check all future proposals and merges of a main process."""
+        exchange, merging, queue = parts.exchange, parts.replica.machine.merging, parts.replica.core.command_queue
         tick, merge = exchange.tick, merging.merge
 
-        def observed_tick(now: float) -> tuple[list[bytes], list[tuple[MemberId, PeerMessage]]]:
-            proposals, messages = tick(now)
-            for command in proposals:
-                self._check_copies(replica, command)
-            return proposals, messages
+        def observed_tick(now: float) -> None:
+            earlier_commands = len(queue._fresh)
+            tick(now)
+            for command in queue._fresh[earlier_commands:]:
+                self._check_copies(parts, command)
 
         def observed_merge(tree: Tree, watches: Watches, delta: Delta, zxid: int, wall_ms: int) -> Steps:
             if delta.id not in self._merged and merging.has(delta.id):
@@ -55,8 +55,8 @@ class Merges:
         for id_, _ in message.positions:
             self._reporters.setdefault(id_, set()).add(sender)
 
-    def _check_copies(self, replica: Replica, command: bytes) -> None:
-        store = replica.background.deltas
+    def _check_copies(self, parts: MainProcessParts, command: bytes) -> None:
+        replica, store = parts.replica, parts.deltas
         for id_, unmerged in store.unmerged.items():
             if id_.writer == store.own.writer or not command.endswith(unmerged.delta.encode()):
                 continue

@@ -2,11 +2,11 @@
 
 from collections.abc import Sequence
 
+from coord.assembly import MainProcessParts
 from coord.frontend.inputs import ConnectionId, Replies
 from coord.raft import Persist
 from coord.raft.types import MemberId
 from coord.readers.reader import Reader
-from coord.replica.replica import Replica
 from coord.replica.snapshots.disk_work import SnapshotAnswer, SnapshotWork
 from coord.sim.observer import Messages
 from coord.sim.servers.server import Server
@@ -31,10 +31,10 @@ class MainObserver:
         self._server = server
         invariants.on_start(server, store)
 
-    def on_replica(self, replica: Replica, stopwatch: RandomStopwatch) -> None:
-        self._process = ProcessView.of_replica(self._server, replica)
-        self._meter = TurnMeter(replica.config, stopwatch)
-        self._invariants.on_replica(self._server, replica, self._meter)
+    def on_replica(self, parts: MainProcessParts, stopwatch: RandomStopwatch) -> None:
+        self._process = ProcessView.of_replica(self._server, parts.replica)
+        self._meter = TurnMeter(parts.replica.config, stopwatch)
+        self._invariants.on_replica(self._server, parts, self._meter)
 
     def on_turn_begin(self) -> None:
         self._meter.begin()

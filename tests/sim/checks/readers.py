@@ -2,7 +2,7 @@
 
 barrier     A reply shows all that any process of the server had shown when the request arrived.
 sessions    A reader keeps no connection of a session that has ended or moved.
-leftovers   In the end, all readers run and have their member's state, and nothing remains of closed connections.
+leftovers   In the end, all readers run and have the main process's state. Nothing remains of closed connections.
 """
 
 from collections import defaultdict
@@ -20,7 +20,7 @@ from coord_protocol.frames import REPLY_HEADER, REQUEST_HEADER, FrameSplitter
 from tests.sim.readers import readers_of, supervisor_of
 
 REPLACED_WITHIN = 1.5 * MAX_LAG_TICKS * PROBE_INTERVAL
-"""Seconds of a running member's clock until it has replaced a reader that hangs. It skips probes during a batch."""
+"""Seconds until a running main process has replaced a reader that hangs. It skips probes during an entry batch."""
 
 
 class _Frames:
@@ -47,7 +47,7 @@ class _Traffic:
 
 
 class Barrier:
-    """Checks the bytes of all clients of a member process and of its readers."""
+    """Checks the bytes of all clients of a main process and of its readers."""
 
     def __init__(self, member: MemberId) -> None:
         self._member = member
@@ -79,9 +79,9 @@ def check_sessions(member: MemberId, reader: Reader) -> None:
     """Check the connections of a reader after its turn."""
     if reader._applier.is_interrupted:
         return
-    for number, connection in reader.connections.by_session.items():
+    for number, connection in reader.frontend.connections.by_session.items():
         session = reader.machine.leases.session(number)
-        if session is None or session.epoch != connection.epoch:
+        if session is None or session.epoch != connection.caller.epoch:
             raise Violation(
                 "a connection ends when its session ends or moves",
                 f"a reader of member {member} still serves session {number} at {reader.machine.applied_index}",
@@ -93,16 +93,16 @@ def leftovers_of(server: Server) -> Iterator[str]:
     supervisor, readers = supervisor_of(server), readers_of(server)
     if supervisor is None:
         return
-    replica, name = supervisor.replica, f"member {server.member}"
-    if not len(readers) == len(replica.links) == server.environment.hardware.readers:
-        yield f"{name} has {len(readers)} readers and {len(replica.links)} links"
-    if proxies := {*replica._proxies, *replica.frontend.connections.table} - supervisor.process.wires.keys():
+    replica, feed, name = supervisor.replica, supervisor.feed, f"member {server.member}"
+    if not len(readers) == len(feed.links.open) == server.environment.hardware.readers:
+        yield f"{name} has {len(readers)} readers and {len(feed.links.open)} links"
+    if proxies := {*feed._delegations.sinks, *replica.frontend.connections.table} - supervisor.process.wires.keys():
         yield f"{name} keeps the proxies {sorted(proxies)}"
     for reader in readers:
         core = reader.core
         if core.machine.applied_index != replica.machine.applied_index or core._applier.has_more:
             yield f"{name} is at {replica.machine.applied_index}, and its reader at {core.machine.applied_index}"
-        if closed := {*core.requests._delegations, *core.frontend.watches.connections}:
+        if closed := {*core._remote._proxies, *core.frontend.watches.connections}:
             yield f"a reader of {name} keeps delegations or watches of the connections {sorted(closed)}"
-        if core.command_queue.receivers or core._numbered:
+        if core.uplink.command_queue.receivers or core._numbered:
             yield f"a reader of {name} waits for commands"

@@ -2,8 +2,10 @@
 
 from typing import NamedTuple
 
-from coord.backends.chain.reads import ChainReads
+from coord.backends.chain.backend import ChainBackend
 from coord.frontend.connections import Connections
+from coord.frontend.frontend import Frontend
+from coord.frontend.gates import Gates
 from coord.raft.types import MemberId
 from coord.readers.reader import Reader
 from coord.replica.replica import Replica
@@ -18,16 +20,23 @@ class ProcessView(NamedTuple):
     server: Server
     machine: Machine
     connections: Connections
-    chain_reads: ChainReads
+    gates: Gates
+    chain: ChainBackend
     is_reader: bool
 
     @classmethod
     def of_replica(cls, server: Server, replica: Replica) -> "ProcessView":
-        return cls(server, replica.machine, replica.frontend.connections, replica.chain.reads, is_reader=False)
+        return cls._of(server, replica.machine, replica.frontend, is_reader=False)
 
     @classmethod
     def of_reader(cls, server: Server, reader: Reader) -> "ProcessView":
-        return cls(server, reader.machine, reader.connections, reader.chain_reads, is_reader=True)
+        return cls._of(server, reader.machine, reader.frontend, is_reader=True)
+
+    @classmethod
+    def _of(cls, server: Server, machine: Machine, frontend: Frontend, *, is_reader: bool) -> "ProcessView":
+        gates = frontend._output.gates
+        assert isinstance(gates.keeper, ChainBackend), "the chain decides which output waits"
+        return cls(server, machine, frontend.connections, gates, gates.keeper, is_reader)
 
     @property
     def member(self) -> MemberId:
