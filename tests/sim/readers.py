@@ -166,7 +166,7 @@ class ReaderProcess(TurnLoop):
     def _on_link_closed(self, reason: str) -> None:
         environment = self.environment
         if self.link.lag_ticks >= MAX_LAG_TICKS and not self._was_delayed:
-            raise Violation("a healthy reader is not replaced", f"a reader of member {self.member}: {reason}")
+            raise Violation("a healthy reader is not replaced", f"a reader of server {self.member}: {reason}")
         environment.log(f"a reader of server {self.member} is replaced: {reason}")
         environment.trace.mark(f"reader replaced: {reason}")
         environment.timeline.after(environment.rng.uniform(0, MAX_KILL_DELAY), self._readers.replace, self)

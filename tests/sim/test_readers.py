@@ -57,7 +57,7 @@ def test_only_the_reader_that_does_not_continue_is_replaced() -> None:
 
 
 @pytest.mark.parametrize("seeds", [range(1), pytest.param(range(1, 40), marks=pytest.mark.slow)], ids=str)
-def test_guarantees_hold_while_members_wait_for_readers(seeds: range, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_guarantees_hold_while_main_processes_wait_for_readers(seeds: range, monkeypatch: pytest.MonkeyPatch) -> None:
     """With the real window, the simulator's small writes never fill a link."""
     monkeypatch.setattr(link, "PROBE_BYTES", 256)
     monkeypatch.setattr(link, "WINDOW_BYTES", 1024)
@@ -75,4 +75,4 @@ def test_seeds_reach_all_ends_of_a_reader() -> None:
 
     assert_all_well(outcomes)
     assert reached["client of a reader"] > 1000
-    assert reached.keys() >= {CRASHED, HUNG, "reader replaced: its member installed a snapshot", "LagReader"}
+    assert reached.keys() >= {CRASHED, HUNG, "reader replaced: its main process installed a snapshot", "LagReader"}

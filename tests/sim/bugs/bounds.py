@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.frontend import connections
+from coord.frontend import output
 from coord.frontend.budget import Budget
 from coord.frontend.command_queue import CommandQueue
 from coord.frontend.read_index import ReadIndexWaiters
@@ -48,7 +48,7 @@ def entries_are_also_stored_as_values(patch: pytest.MonkeyPatch) -> None:
 def block_is_forwarded_many_times_in_one_frame(patch: pytest.MonkeyPatch) -> None:
     """A follower repeats each block a hundred times. The leader would drop the repetitions, but refuses the frame."""
     seal = CommandQueue.seal
-    patch.setattr(CommandQueue, "seal", lambda self: seal(self) * 100)
+    patch.setattr(CommandQueue, "seal", lambda self, now: seal(self, now) * 100)
 
 
 @bug(BUSY.but(limits={"tree.outcomes.STEP_BYTES": 1}), "the work of a turn is bounded")
@@ -60,14 +60,14 @@ def batch_is_applied_without_a_pause(patch: pytest.MonkeyPatch) -> None:
 @bug(BUSY.but(limits={"frontend.output.MAX_CHUNKS": 1}), "the work of a turn is bounded")
 def all_connections_are_served_in_one_turn(patch: pytest.MonkeyPatch) -> None:
     """A turn writes to each connection that has output."""
-    take_replies = connections.Connections.take_replies
+    take_replies = output.Output.take_replies
 
-    def take_all(self: connections.Connections) -> object:
+    def take_all(self: output.Output) -> object:
         with pytest.MonkeyPatch.context() as unlimited:
-            unlimited.setattr(connections, "MAX_CHUNKS", 1000)
+            unlimited.setattr(output, "MAX_CHUNKS", 1000)
             return take_replies(self)
 
-    patch.setattr(connections.Connections, "take_replies", take_all)
+    patch.setattr(output.Output, "take_replies", take_all)
 
 
 @bug(BUSY.but(**SNAPSHOTS), "the work of a turn is bounded")

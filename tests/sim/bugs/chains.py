@@ -9,16 +9,13 @@ from math import inf
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
+from coord.backends.chain.backend import ChainBackend
 from coord.backends.chain.member import ChainMember
-from coord.backends.chain.reads import ChainReads
-from coord.frontend.connection import Slot
+from coord.frontend.backend import ReadPlan
 from coord.frontend.connections import Connections
-from coord.frontend.gates import Gates
+from coord.frontend.gates import NO_GATE, Gates
 from coord.frontend.replies import ReplyQueue
-from coord.readers.messages import ChainState
-from coord.readers.reader import Reader
 from coord.tree.chain import Chain, LeaseRequest
 from coord.tree.outcomes import Outcome
 from tests.sim import scenarios
@@ -47,40 +44,46 @@ def reply_to_a_chain_write_is_not_held(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.CHAIN, SHOWN)
 def event_of_a_chain_write_is_not_held(patch: pytest.MonkeyPatch) -> None:
     """A member sends a watch event before the change is stable."""
-    _without_gates(patch, Connections, "_notify")
+    _without_gates(patch, Connections, "_send_event")
 
 
 @bug(scenarios.CHAIN, SHOWN)
 def dirty_read_is_not_held(patch: pytest.MonkeyPatch) -> None:
     """A member answers a read of a dirty znode at once."""
-    patch.setattr(ChainReads, "hold_if_dirty", lambda self, connection, path: None)
+    patch.setattr(ChainBackend, "gate_for_read", lambda self, operation, frame: NO_GATE)
+    patch.setattr(ChainBackend, "gate_for_znode", lambda self, path: NO_GATE)
 
 
 @bug(scenarios.CHAIN, SHOWN, is_slow=True)
 def new_child_leaves_its_parent_clean(patch: pytest.MonkeyPatch) -> None:
     """A znode is dirty only after a change of its data, so a listing shows a new or deleted child too early."""
-    last_change = ChainReads._last_change
+    last_change = ChainBackend._last_change
 
-    def of_data(self: ChainReads, path: str) -> int:
+    def of_data(self: ChainBackend, path: str) -> int:
         znode = self._machine.znodes.get(path)
         return last_change(self, path) if znode is None else znode.mzxid
 
-    patch.setattr(ChainReads, "_last_change", of_data)
+    patch.setattr(ChainBackend, "_last_change", of_data)
 
 
 @bug(scenarios.CHAIN, "linearizability", is_slow=True)
 def missing_znode_is_never_dirty(patch: pytest.MonkeyPatch) -> None:
     """A member reports that a znode does not exist before the delete is stable."""
-    last_change = ChainReads._last_change
+    last_change = ChainBackend._last_change
     patch.setattr(
-        ChainReads, "_last_change", lambda self, path: last_change(self, path) if path in self._machine.znodes else 0
+        ChainBackend, "_last_change", lambda self, path: last_change(self, path) if path in self._machine.znodes else 0
     )
 
 
 @bug(scenarios.CHAIN_LOSES_MEMBER, READS, is_slow=True)
 def member_reads_without_a_lease(patch: pytest.MonkeyPatch) -> None:
     """A member whose lease has ended answers chain reads without a quorum round."""
-    patch.setattr(ChainReads, "is_clean", lambda self, now: self._machine.chain_index <= self.stable)
+    plan_read = ChainBackend.plan_read
+
+    def now_if_clean(self: ChainBackend) -> ReadPlan:
+        return ReadPlan.NOW if self._machine.chain_index <= self.stable_index else plan_read(self)
+
+    patch.setattr(ChainBackend, "plan_read", now_if_clean)
 
 
 @bug(scenarios.CHAIN, STABLE, SHOWN)
@@ -106,9 +109,8 @@ def lease_is_counted_from_the_grant(patch: pytest.MonkeyPatch) -> None:
     """A member counts its lease from the moment when it applies its request."""
     on_outcome = ChainMember._on_outcome
 
-    def from_now(self: ChainMember, slot: Slot, zxid: int, outcome: Outcome) -> None:
-        slot.received_at = self.reads._connections.now
-        on_outcome(self, slot, zxid, outcome)
+    def from_now(self: ChainMember, requested_at: float, zxid: int, outcome: Outcome) -> None:
+        on_outcome(self, self._clock.now, zxid, outcome)
 
     patch.setattr(ChainMember, "_on_outcome", from_now)
 
@@ -139,30 +141,34 @@ def member_gives_up_after_a_refusal(patch: pytest.MonkeyPatch) -> None:
     """A member that has lost its lease does not ask for it again."""
     on_outcome = ChainMember._on_outcome
 
-    def give_up(self: ChainMember, slot: Slot, zxid: int, outcome: Outcome) -> None:
-        on_outcome(self, slot, zxid, outcome)
-        if outcome is not None and self.reads.lease_until > -inf:
+    def give_up(self: ChainMember, requested_at: float, zxid: int, outcome: Outcome) -> None:
+        on_outcome(self, requested_at, zxid, outcome)
+        if outcome is not None and self.backend.lease_until > -inf:
             self._renew_at = inf
 
     patch.setattr(ChainMember, "_on_outcome", give_up)
 
 
-def _change_chain_state(patch: pytest.MonkeyPatch, change: Callable[[ChainState], ChainState]) -> None:
-    handle = Reader._handle_message
-    patch.setattr(
-        Reader,
-        "_handle_message",
-        lambda self, message: handle(self, change(message) if type(message) is ChainState else message),
-    )
-
-
 @bug(scenarios.CHAIN_LOSES_READERS, STABLE, SHOWN, is_slow=True)
 def reader_ignores_the_end_of_the_lease(patch: pytest.MonkeyPatch) -> None:
-    """A reader goes on reading alone when its member has lost the lease."""
-    _change_chain_state(patch, lambda state: replace(state, lease_until=inf) if state.lease_until > 0 else state)
+    """A reader goes on reading alone when its main process has lost the lease."""
+    import_state = ChainBackend.import_state
+
+    def with_endless_lease(self: ChainBackend, state: bytes) -> None:
+        import_state(self, state)
+        if self.lease_until > 0:
+            self.lease_until = inf
+
+    patch.setattr(ChainBackend, "import_state", with_endless_lease)
 
 
 @bug(scenarios.CHAIN_AT_READERS, "every request is answered or its connection closed", is_slow=True)
 def reader_ignores_the_stable_index(patch: pytest.MonkeyPatch) -> None:
     """A reader never opens its gates."""
-    _change_chain_state(patch, lambda state: replace(state, stable=0))
+    import_state = ChainBackend.import_state
+
+    def without_stable_index(self: ChainBackend, state: bytes) -> None:
+        import_state(self, state)
+        self.stable_index = 0
+
+    patch.setattr(ChainBackend, "import_state", without_stable_index)

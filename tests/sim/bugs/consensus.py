@@ -15,7 +15,7 @@ from coord.raft.messages import VoteReply
 from coord.raft.quorum import agreed
 from coord.raft.reads import ForwardedReads, ReadRounds
 from coord.raft.types import Round
-from coord.tree.policies import Plan, PlanKind, Policies
+from coord.tree.policies import Policies
 from tests.sim import scenarios
 from tests.sim.bugs.registry import Stop, bug
 
@@ -295,4 +295,4 @@ def isolated_leader_answers_reads(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.DISTANT_REGISTERS, "linearizability", is_slow=True)
 def policy_of_a_subtree_has_no_effect(patch: pytest.MonkeyPatch) -> None:
     """Members answer reads from their own state, although clients rely on linearizable reads."""
-    patch.setattr(Policies, "plan", lambda self, paths: Plan(PlanKind.PLAIN, tuple(paths)))
+    patch.setattr(Policies, "kind_of", lambda self, path: None)

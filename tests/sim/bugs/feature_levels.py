@@ -5,8 +5,8 @@ from weakref import WeakSet
 
 import pytest
 
+from coord.replica.command_sender import CommandSender
 from coord.replica.leadership.upgrades import Upgrades
-from coord.replica.replica import Replica
 from coord.tree.feature_levels import FeatureLevels
 from tests.sim import scenarios
 from tests.sim.bugs.registry import bug
@@ -39,14 +39,17 @@ def snapshot_has_no_level(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.UPGRADE_WITH_SNAPSHOTS, "a level that all members support becomes active", is_slow=True)
 def members_announce_themselves_once(patch: pytest.MonkeyPatch) -> None:
     """A leader that starts from an older release's snapshot does not know the members that were upgraded before."""
-    announce, have_announced = Replica._announce, WeakSet[Replica]()
+    on_leader_changed, have_announced = CommandSender.on_leader_changed, WeakSet[CommandSender]()
 
-    def announce_once(self: Replica) -> None:
-        if self not in have_announced:
+    def announce_once(self: CommandSender) -> None:
+        with pytest.MonkeyPatch.context() as inner:
+            if self in have_announced:
+                inner.setattr(self._queue, "add", lambda command: None)
+            on_leader_changed(self)
+        if self._raft.leader is not None:
             have_announced.add(self)
-            announce(self)
 
-    patch.setattr(Replica, "_announce", announce_once)
+    patch.setattr(CommandSender, "on_leader_changed", announce_once)
 
 
 @bug(scenarios.UPGRADE, "a level that all members support becomes active")

@@ -10,6 +10,7 @@ from coord.raft.configuration import Configuration
 from coord.raft.leader import Leader
 from coord.raft.log import Log
 from coord.raft.types import Index
+from coord.replica.command_sender import CommandSender
 from coord.replica.leadership.membership_changes import MembershipChanges
 from coord.tree.members import Members
 from tests.sim import scenarios
@@ -105,7 +106,7 @@ def snapshot_has_no_members(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.RESTART_AFTER_JOIN, "a leader is elected", "all members reach the same state", is_slow=True)
 def restart_from_a_snapshot_falls_back_to_the_initial_members(patch: pytest.MonkeyPatch) -> None:
     """The member then uses an outdated configuration after a restart."""
-    patch.setattr("coord.replica.replica.replace", lambda stored, membership: stored)
+    patch.setattr("coord.replica.core.replace", lambda stored, membership: stored)
 
 
 # -- removed members
@@ -114,7 +115,7 @@ def restart_from_a_snapshot_falls_back_to_the_initial_members(patch: pytest.Monk
 @bug(scenarios.MEMBER_RETURNS, "a member numbers its commands as the state expects")
 def member_that_was_added_again_continues_as_before(patch: pytest.MonkeyPatch) -> None:
     """Its commands are never accepted, because the other members expect them to start at 1."""
-    patch.setattr("coord.replica.replica.Replica._check_not_added_again", lambda self: None)
+    patch.setattr(CommandSender, "_check_not_added_again", lambda self: None)
 
 
 @bug(scenarios.NEW_MEMBER_WAITS, "Election Safety")

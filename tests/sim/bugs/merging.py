@@ -2,7 +2,6 @@
 
 from collections import Counter
 from collections.abc import Generator
-from functools import partial
 
 import msgspec
 import pytest
@@ -79,10 +78,10 @@ def addition_is_answered_before_the_disk_has_it(patch: pytest.MonkeyPatch) -> No
 
     def at_once(self: CrdtBackend) -> None:
         while self._waiting:
-            _, slot, reply = self._waiting.popleft()
-            self._replies.settle(slot, partial(self._reply, reply))
+            _, reply, encode = self._waiting.popleft()
+            reply.answer(encode)
 
-    patch.setattr(CrdtBackend, "on_saved", at_once)
+    patch.setattr(CrdtBackend, "on_progress", at_once)
 
 
 @bug(scenarios.LOST_PROPOSALS, "no answered addition is lost", is_slow=True)

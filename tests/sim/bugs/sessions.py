@@ -1,18 +1,23 @@
 """Bugs of sessions and leases, of the lease clock, and of commands and replies."""
 
-from struct import Struct
+from collections import deque
 from typing import Any
 
 import pytest
 
 from coord.frontend import reply_encoding
-from coord.frontend.connection import Connection, Slot
-from coord.frontend.connections import Connections
-from coord.frontend.read_only import ReadOnly
-from coord.frontend.replies import ReplyQueue
-from coord.frontend.requests import Requests
+from coord.frontend.connection import CHEAPLY, Answer, Connection, Served, Slot
+from coord.frontend.control import ControlRequests
+from coord.frontend.dispatcher import Dispatcher
+from coord.frontend.handshakes import Handshakes
+from coord.frontend.keep_alives import KeepAlives
+from coord.frontend.operations import Operation
+from coord.frontend.read_only import ReadOnlyMode
+from coord.frontend.read_scheduler import ReadScheduler
+from coord.frontend.replies import Encode, ReplyQueue
+from coord.frontend.request import Caller
+from coord.replica.command_sender import CommandSender
 from coord.replica.leadership.proposer import Proposer
-from coord.replica.replica import Replica
 from coord.tree import commands
 from coord.tree.leases import Lease, Leases
 from coord.tree.machine import Machine
@@ -22,8 +27,6 @@ from coord_protocol.requests import ConnectRequest
 from tests.sim import scenarios
 from tests.sim.bugs.registry import bug
 
-_XID_AND_OPCODE = Struct(">ii")
-
 # -- keep-alives
 
 
@@ -31,11 +34,11 @@ _XID_AND_OPCODE = Struct(">ii")
 def pong_before_the_keep_alive_is_committed(patch: pytest.MonkeyPatch) -> None:
     """The client believes in a session that the next leader lets expire."""
 
-    def ping(self: Requests, connection: Any, xid: int, frame: bytes) -> None:
-        connection.covered_at = self._connections.now
-        self._connections.say(connection, reply_encoding.ok(PING_XID, self._machine.applied_index))
+    def ping(self: ControlRequests, connection: Connection, xid: int, frame: bytes) -> None:
+        connection.liveness.covered_at = self._clock.now
+        self._output.enqueue(connection, reply_encoding.ok(PING_XID, self._machine.applied_index))
 
-    patch.setattr(Requests, "_ping", ping)
+    patch.setattr(ControlRequests, "_ping", ping)
 
 
 @bug(scenarios.QUEUE, "the lease clock counts the time in which a leader is awake")
@@ -59,7 +62,7 @@ def repeats_are_applied_again(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.RECONNECTS, "a session has one connection")
 def moved_session_is_served_on_both_connections(patch: pytest.MonkeyPatch) -> None:
     """Requests of the old connection are applied after those of the new one."""
-    attach, attached = Machine._attach_session, Connections._attached
+    attach = Machine._attach_session
 
     def keep_epoch(self: Machine, data: bytes, offset: int, end: int, zxid: int) -> Any:
         known = {lease.id: lease.epoch for lease in self.leases.table.values()}
@@ -68,12 +71,7 @@ def moved_session_is_served_on_both_connections(patch: pytest.MonkeyPatch) -> No
             session.epoch = known[session.id]
         return session
 
-    def use_old_epoch(self: Connections, slot: Any, zxid: int, outcome: Any) -> None:
-        attached(self, slot, zxid, outcome)
-        slot.connection.epoch = getattr(outcome, "epoch", 0)
-
     patch.setattr(Machine, "_attach_session", keep_epoch)
-    patch.setattr(Connections, "_attached", use_old_epoch)
 
 
 @bug(scenarios.EPHEMERALS, "every ephemeral has a living owner")
@@ -98,7 +96,7 @@ def keep_alive_renews_nothing(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.BUSY_SESSIONS, "an undisturbed cluster keeps its clients")
 def signs_of_life_are_forgotten(patch: pytest.MonkeyPatch) -> None:
     """Requests do not extend the session, so those of busy clients expire."""
-    patch.setattr(Connections, "flush_touches", lambda self: self._touched.clear())
+    patch.setattr(KeepAlives, "propose", lambda self: self._touched.clear())
 
 
 @bug(scenarios.ISOLATED_MEMBER, "a session does not expire soon after a reply", is_slow=True)
@@ -110,14 +108,14 @@ def replies_are_never_held_back(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.NO_QUORUM, "re-attach gives the same session", is_slow=True)
 def read_only_server_takes_up_sessions(patch: pytest.MonkeyPatch) -> None:
     """As in ZOOKEEPER-3863: clients treat the read-only server's answer as proof that their session is alive."""
+    try_handshake = ReadOnlyMode.try_handshake
 
-    def take_anybody(self: ReadOnly, connection: Connection, request: ConnectRequest) -> bool:
-        if not self.is_on or not request.read_only:
-            return False
-        self._welcome(connection, request)
-        return True
+    def accept_any_session(self: ReadOnlyMode, connection: Connection, request: ConnectRequest) -> bool:
+        with pytest.MonkeyPatch.context() as inner:
+            inner.setattr(Handshakes, "needs_new_session", lambda self, request: True)
+            return try_handshake(self, connection, request)
 
-    patch.setattr(ReadOnly, "takes", take_anybody)
+    patch.setattr(ReadOnlyMode, "try_handshake", accept_any_session)
 
 
 # -- the lease clock
@@ -183,7 +181,7 @@ def leases_end_a_second_late(patch: pytest.MonkeyPatch) -> None:
 def commands_are_never_sent_again(patch: pytest.MonkeyPatch) -> None:
     """Commands that were forwarded to a failed leader are never answered."""
     never = property(lambda self: False, lambda self, value: None)
-    patch.setattr(Replica, "_must_resend", never, raising=False)
+    patch.setattr(CommandSender, "_must_resend", never, raising=False)
 
 
 @bug(scenarios.LOST_COMMANDS, "every command is applied", is_slow=True)
@@ -207,50 +205,60 @@ def gap_in_a_members_commands_is_passed_over(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.PIPELINES, "zxid of a session never falls")
 def read_looks_before_its_own_write_is_applied(patch: pytest.MonkeyPatch) -> None:
     """A client does not see its own writes."""
-    serve = Requests._serve
+    serve = ReadScheduler.serve
 
-    def serve_early(self: Requests, connection: Connection, frame: bytes) -> bool:
-        xid, opcode = _XID_AND_OPCODE.unpack_from(frame)
-        local = self._local.get(opcode)
-        if local is None or not connection.pending:
-            return serve(self, connection, frame)
-        reply = local(connection, xid, frame)
-        connection.pending.append(Slot(connection, xid, self._connections.now, local=lambda *_: reply))
-        return False
+    def serve_early(
+        self: ReadScheduler, connection: Connection, operation: Operation, xid: int, frame: bytes
+    ) -> Served:
+        if not connection.queue.pending:
+            return serve(self, connection, operation, xid, frame)
+        reply = self.reads.handlers[operation.opcode](connection.caller, xid, frame)
+        connection.queue.pending.append(Slot(connection, xid, self._clock.now, answer=lambda *_: reply))
+        return CHEAPLY
 
-    patch.setattr(Requests, "_serve", serve_early)
+    patch.setattr(ReadScheduler, "serve", serve_early)
 
 
 @bug(scenarios.PIPELINES, "servers keep to the protocol")
 def read_overtakes_a_write(patch: pytest.MonkeyPatch) -> None:
     """A read is answered before an earlier write of the same connection."""
-    serve = Requests._serve
+    serve = Dispatcher.serve
 
-    def serve_first(self: Requests, connection: Connection, frame: bytes) -> bool:
-        pending, connection.pending = connection.pending, type(connection.pending)()
-        is_expensive = serve(self, connection, frame)
-        connection.pending.extendleft(reversed(pending))
-        return is_expensive
+    def serve_first(self: Dispatcher, connection: Connection, frame: bytes) -> Served:
+        queue = connection.queue
+        pending, queue.pending = queue.pending, deque()
+        served = serve(self, connection, frame)
+        queue.pending.extendleft(reversed(pending))
+        return served
 
-    patch.setattr(Requests, "_serve", serve_first)
+    patch.setattr(Dispatcher, "serve", serve_first)
 
 
 @bug(scenarios.IDLE_SESSIONS, "one pong per ping")
 def ping_is_answered_twice(patch: pytest.MonkeyPatch) -> None:
     """The client takes the second answer for that of its next ping."""
-    ping = Requests._ping
+    ping = ControlRequests._ping
 
-    def ping_twice(self: Requests, connection: Connection, xid: int, frame: bytes) -> None:
+    def ping_twice(self: ControlRequests, connection: Connection, xid: int, frame: bytes) -> None:
         ping(self, connection, xid, frame)
         ping(self, connection, xid, frame)
 
-    patch.setattr(Requests, "_ping", ping_twice)
+    patch.setattr(ControlRequests, "_ping", ping_twice)
 
 
 @bug(scenarios.PIPELINES, "zxid of a session never falls")
 def replies_carry_the_zxid_of_the_commit(patch: pytest.MonkeyPatch) -> None:
     """A client that moves to another server is told to know changes that it has not seen."""
-    patch.setattr(ReplyQueue, "_zxid", property(lambda self: self._machine.applied_index + 1))
+    answer_of = ReplyQueue.answer_of
+
+    def echo(self: ControlRequests, caller: Caller, xid: int, body: bytes) -> bytes:
+        return reply_encoding.ok(xid, self._machine.applied_index + 1, body)
+
+    def with_next_zxid(self: ReplyQueue, encode: Encode) -> Answer:
+        return answer_of(self, lambda xid, zxid: encode(xid, zxid + 1))
+
+    patch.setattr(ControlRequests, "_echo", echo)
+    patch.setattr(ReplyQueue, "answer_of", with_next_zxid)
 
 
 # -- plain leases, and the ends of sessions

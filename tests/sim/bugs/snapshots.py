@@ -7,10 +7,9 @@ import pytest
 from msgspec.structs import replace
 
 from coord.frontend.command_queue import CommandQueue
-from coord.frontend.connections import Connections
+from coord.frontend.frontend import Frontend
 from coord.raft import Raft
 from coord.raft.leader import Leader
-from coord.replica.replica import Replica
 from coord.replica.snapshots.disk_work import CutLog
 from coord.replica.snapshots.installer import SnapshotInstaller
 from coord.replica.snapshots.writer import SnapshotWriter
@@ -141,14 +140,7 @@ def commands_that_a_snapshot_covers_still_wait(patch: pytest.MonkeyPatch) -> Non
 )
 def clients_stay_through_an_installation(patch: pytest.MonkeyPatch) -> None:
     """Their watches then miss the events in between."""
-    adopt, close = Replica._adopt, Connections.close
-
-    def adopt_and_keep(self: Replica, state: Any, place: Any) -> None:
-        patch.setattr(Connections, "close", lambda self, connection: None)
-        adopt(self, state, place)
-        patch.setattr(Connections, "close", close)
-
-    patch.setattr(Replica, "_adopt", adopt_and_keep)
+    patch.setattr(Frontend, "on_installed", lambda self: self._router.update())
 
 
 @bug(scenarios.LAGGING_WITH_CLIENTS, Stop("AssertionError", "no entry"), is_slow=True)

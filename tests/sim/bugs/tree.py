@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from coord.frontend import reads
-from coord.frontend.connections import Connections
+from coord.frontend.output import Output
 from coord.tree import commands, machine, multi, transactions
 from coord.tree.machine import Machine
 from coord.tree.multi import Multi
@@ -137,14 +137,14 @@ def _is_event(data: bytes) -> bool:
 @bug(scenarios.WATCHES, "event before the reply that reveals it", "a persistent watch fires once per change")
 def events_come_after_the_replies_that_reveal_them(patch: pytest.MonkeyPatch) -> None:
     """A client sees the new data before the event that announces it."""
-    take_replies = Connections.take_replies
+    take_replies = Output.take_replies
 
-    def take_sorted(self: Connections) -> Any:
-        for connection in self._speaking:
-            connection.out.sort(key=_is_event)
+    def take_sorted(self: Output) -> Any:
+        for connection in self._ready:
+            connection.outbox.frames.sort(key=_is_event)
         return take_replies(self)
 
-    patch.setattr(Connections, "take_replies", take_sorted)
+    patch.setattr(Output, "take_replies", take_sorted)
 
 
 @bug(scenarios.REGISTERS, "linearizability")

@@ -1,4 +1,4 @@
-"""Invariants of chain subtrees (`coord.backends.chain`), across all members and readers.
+"""Invariants of chain subtrees (`coord.backends.chain`), across all main processes and readers.
 
     leases   When a client is sent a chain change, each process with a valid read lease has applied that change.
              The same holds when any process takes an index to be stable, and for the readers of a member that

@@ -265,7 +265,7 @@ class Invariants:
 
         def observed_steps(batch: EntryBatch, origin: Origin, on_outcome: OnOutcome) -> Iterator[None]:
             if batch != self.consensus.committed_at(batch.last):
-                raise Violation("a reader applies the committed log", f"a reader of member {server.member}: {batch}")
+                raise Violation("a reader applies the committed log", f"a reader of server {server.member}: {batch}")
             yield from steps(batch, origin, self._observed(server, machine, on_outcome))
             self._on_applied(server, machine, batch)
 

@@ -84,7 +84,7 @@ def check_sessions(member: MemberId, reader: Reader) -> None:
         if session is None or session.epoch != connection.caller.epoch:
             raise Violation(
                 "a connection ends when its session ends or moves",
-                f"a reader of member {member} still serves session {number} at {reader.machine.applied_index}",
+                f"a reader of server {member} still serves session {number} at {reader.machine.applied_index}",
             )
 
 

@@ -283,7 +283,7 @@ class PauseClient:
 
 @dataclass(frozen=True, slots=True)
 class CrashReader:
-    """Kill a reader process. Like the other faults of readers, it hits the member's reader with the most clients."""
+    """Kill a reader process. Like the other faults of readers, it hits the server's reader with the most clients."""
 
     at: float
     member: int
@@ -299,12 +299,12 @@ class HangReader:
     member: int
     lasts: float
     is_final: bool
-    """The reader never continues, not even after healing. Its member must replace it within `lasts`."""
+    """The reader never continues, not even after healing. The main process must replace it within `lasts`."""
 
 
 @dataclass(frozen=True, slots=True)
 class LagReader:
-    """Delay the link between a member and its reader by `seconds` in each direction."""
+    """Delay the link between a main process and its reader by `seconds` in each direction."""
 
     at: float
     member: int
