@@ -31,9 +31,8 @@ def test_each_connection_waits_for_a_limited_number_of_proofs() -> None:
     for xid in range(MAX_WAITING + 1):
         greedy.request(OpCode.HISTORY, PROOF, xid)
     other.request(OpCode.HISTORY, PROOF)
-    world.turn(MemberId(1))
-    proofs = world.leader.requests.proofs
-    assert len(proofs.waiting) == MAX_WAITING, "one is being computed, and one was refused"
+    world.take_turns(2)
+    assert (len(greedy.frames), len(other.frames)) == (1, 0), "the disk computes one proof at a time"
     world.settle()
 
     answers = [greedy.take() for _ in range(MAX_WAITING + 1)]
@@ -41,7 +40,6 @@ def test_each_connection_waits_for_a_limited_number_of_proofs() -> None:
     texts = [body for *_, body in answers]
     assert [b"waits for" in text for text in texts] == [False] * MAX_WAITING + [True]
     assert b"deleted" in other.take()[3]
-    assert not proofs.waiting
     assert greedy.ask(OpCode.HISTORY, PROOF)[0] == Code.PROOF_UNAVAILABLE
 
 

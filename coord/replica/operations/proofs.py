@@ -38,7 +38,7 @@ class ProofRequests:
         self._waiting: deque[_Waiting] = deque()
         """Requests that the disk has not got yet."""
         self._counts: Counter[ConnectionId] = Counter()
-        """Number of the items of `_waiting` for each connection."""
+        """Number of proofs for which each connection waits, including the proof that the disk computes."""
         self._is_disk_busy = False
         self.handlers: Mapping[int, Handler] = {OpCode.HISTORY: self._prove}
 
@@ -57,14 +57,14 @@ class ProofRequests:
             return
         self._is_disk_busy = True
         connection, asked, reply = self._waiting.popleft()
+        on_proof, committed = partial(self._on_proof, connection, reply), Index(self._machine.applied_index)
+        self._outbox.disk_work.append(ReadProof(on_proof, committed, asked.old_size, asked.zxid))
+
+    def _on_proof(self, connection: ConnectionId, reply: Reply, proof: HistoryProof | Index) -> None:
+        self._is_disk_busy = False
         self._counts[connection] -= 1
         if not self._counts[connection]:
             del self._counts[connection]
-        committed = Index(self._machine.applied_index)
-        self._outbox.disk_work.append(ReadProof(partial(self._on_proof, reply), committed, asked.old_size, asked.zxid))
-
-    def _on_proof(self, reply: Reply, proof: HistoryProof | Index) -> None:
-        self._is_disk_busy = False
         if isinstance(proof, HistoryProof):
             reply.succeed(proof.encode())
         else:
