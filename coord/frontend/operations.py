@@ -183,7 +183,14 @@ _ROWS: Final = (
     Operation(OpCode.LEASE_REVOKE, Kind.WRITE, extensions.LeaseRevokeRequest, is_audited=True),
     Operation(OpCode.END_LEASE, Kind.WRITE, extensions.EndLeaseRequest, is_audited=True, needs_operator=True),
     # The server and the cluster.
-    Operation(OpCode.STATUS, Kind.CONTROL, runs_alone=True, needs_replica=True, works_without_quorum=True),
+    Operation(
+        OpCode.STATUS,
+        Kind.CONTROL,
+        extensions.StatusRequest,
+        runs_alone=True,
+        needs_replica=True,
+        works_without_quorum=True,
+    ),
     Operation(
         OpCode.FRESHNESS, Kind.CONTROL, extensions.FreshnessRequest, needs_replica=True, works_without_quorum=True
     ),

@@ -6,6 +6,7 @@ import re
 import socket
 import sys
 import weakref
+from collections import OrderedDict
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from itertools import count
@@ -14,7 +15,8 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from coord.frontend import connections
+from coord.frontend import output
+from coord.frontend.connections import Connections
 from coord.frontend.inputs import ConnectionId
 from coord.frontend.listings import MAX_ENCODED, Listings
 from coord.server.configuration.settings import Limits
@@ -66,7 +68,7 @@ def test_sessions_expire_one_after_another_with_linear_work() -> None:
 
 
 def test_heap_of_deadlines_is_bounded_and_ends_sessions_on_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(leases, "MAX_LOOKED_AT", 3)
+    monkeypatch.setattr(leases, "MAX_HEAP_ENTRIES_PER_STEP", 3)
     monkeypatch.setattr(leases, "SPARE_DEADLINES", 0)
     world, random = TreeWorld(), Random(1)
     table = world.machine.leases.table
@@ -97,7 +99,7 @@ def test_reconnects_with_shorter_timeouts_leave_no_lasting_deadlines() -> None:
 
 
 def test_turn_closes_a_limited_number_of_connections(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(connections, "MAX_CHUNKS", 10)
+    monkeypatch.setattr(output, "MAX_CHUNKS", 10)
     world = World()
     clients = [world.client() for _ in range(35)]
     world.settle()
@@ -185,15 +187,15 @@ def test_collector_does_not_scan_the_copy_of_the_tree() -> None:
 def test_closed_connection_is_freed_without_the_collector() -> None:
     with closing(SocketHub(Limits(), SingleProcess(answer_word))) as hub:
         client = ClientSocket(socket.socket(), ConnectionId(1), "10.0.0.1", hub.clients, 1)
-        output = weakref.ref(client.output)
+        client_output = weakref.ref(client.output)
 
         client.close()
         del client
 
-        assert output() is None
+        assert client_output() is None
 
 
-@pytest.mark.parametrize("owner", [ClientSockets, Admission, connections.Connections, Watches])
+@pytest.mark.parametrize("owner", [ClientSockets, Admission, Connections, Watches])
 def test_queue_of_connections_is_no_plain_dictionary(owner: type) -> None:
     """`next(iter(...))` of a plain dictionary scans all items that were deleted at its front. That work is in C, and
     cannot be counted."""
@@ -201,3 +203,8 @@ def test_queue_of_connections_is_no_plain_dictionary(owner: type) -> None:
 
     for name in re.findall(r"next\(iter\(self\.(\w+)", source):
         assert re.search(rf"self\.{name}: .*OrderedDict", source), name
+
+
+def test_queue_of_connections_without_a_handshake_is_no_plain_dictionary() -> None:
+    """The reason is the same. `Handshakes` takes the first item of this queue, which belongs to `Connections`."""
+    assert isinstance(World().leader.frontend.connections.without_handshake, OrderedDict)

@@ -438,7 +438,7 @@ def test_write_that_waits_is_answered_after_the_policy_is_cleared() -> None:
     world.pass_time(LEASE_ENDS)
 
     assert take_code(head) == take_code(middle) == Code.OK
-    assert [world.replicas[client.member].chain.is_active for client in (head, middle)] == [False, False]
+    assert [world.replicas[client.member].status().chain for client in (head, middle)] == [None, None]
 
 
 def test_multi_read_of_crdt_znodes_and_linearizable_znodes_is_refused() -> None:
@@ -481,7 +481,7 @@ def test_client_that_does_not_read_large_dirty_answers_is_slowed_down() -> None:
         world.pass_time(0.15, step=0.05)
         send_get(middle)
         world.settle()
-        assert middle.connection.large_bytes <= MAX_LARGE_BYTES + 200_000
-        is_full |= middle.connection.large_bytes > MAX_LARGE_BYTES - 150_000
+        assert middle.connection.outbox.large_bytes <= MAX_LARGE_BYTES + 200_000
+        is_full |= middle.connection.outbox.large_bytes > MAX_LARGE_BYTES - 150_000
 
     assert is_full

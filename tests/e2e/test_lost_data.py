@@ -37,7 +37,7 @@ def changed(path: Path) -> Iterator[bytearray]:
 
 
 FAULTY_MEMORY = """
-import os, sys
+import dataclasses, os, sys
 from coord.cli import main
 from coord.replica.integrity.state_comparison import StateComparison
 from coord.storage import wal
@@ -46,8 +46,9 @@ from msgspec.structs import replace
 
 begin, create, encode = StateComparison.__init__, machine.create, wal.encode_batch
 
-def compare_often(self, raft, machine, now, interval):
-    begin(self, raft, machine, now, 1.0)
+def compare_often(self, core):
+    core.config = dataclasses.replace(core.config, compare_interval=1.0)
+    begin(self, core)
 
 def changed_once(data):
     if b"balance=100" in data and {is_faulty} and not os.path.exists({flag!r}):

@@ -40,8 +40,8 @@ def assert_harmless(world: World, stranger: Client, sent: int) -> None:
     connection = world.replicas[stranger.member].frontend.connections.table.get(stranger.id)
     assert (connection is None) == stranger.is_closed
     if connection is not None:
-        assert len(connection.unread) <= sent
-        assert not connection.pending, "nothing is owed for ever"
+        assert len(connection.inbox.unread) <= sent
+        assert not connection.queue.pending, "nothing is owed for ever"
 
 
 @given(NOISE, CUTS)

@@ -5,9 +5,8 @@ from math import inf
 import pytest
 
 from coord import audit
-from coord.audit import AUDITED, AuditedReplies
 from coord.frontend.dispatcher import LONG_MULTI_BYTES
-from coord.frontend.replies import ReplyQueue
+from coord.frontend.operations import OPERATIONS
 from coord.replica.events import Audited
 from coord.server.logs.audit_records import Fields, record_of_request
 from coord.tree.acl import OPEN
@@ -41,28 +40,21 @@ def take_lines(world: World) -> list[str]:
     return [f"{one['operation']} {one.get('path', '-')} {one['result']}" for one in take_records(world)]
 
 
-def test_server_without_an_audit_log_runs_no_code_for_it() -> None:
-    requests = World().leader.requests
+def test_server_without_an_audit_log_has_no_auditor() -> None:
+    world = World()
 
-    assert type(requests.replies) is ReplyQueue
-    assert requests.intake._serve == requests._serve
+    joined(world, 1).ask(OpCode.CREATE, CreateRequest("/a", b"", OPEN, 0))
 
-
-def test_new_request_is_audited_or_listed_here() -> None:
-    requests = World().leader.requests
-
-    assert {OpCode(op).name for op in (*requests._writes, *requests._special) if op not in AUDITED} == {
-        *("PING", "SYNC", "AUTH", "SASL", "SET_WATCHES", "SET_WATCHES2", "HISTORY", "FRESHNESS"),
-        *("NAME_SESSION", "LEASE_KEEP_ALIVE", "CLOSE_SESSION"),
-    }
+    assert world.parts[world.leader.member].auditor is None
+    assert take_records(world) == []
 
 
 @pytest.mark.parametrize("body", [b"", bytes(64), b"\xff" * 64, b"\0\0\0\1\xff" + bytes(64)], ids=len)
 def test_request_with_any_body_has_one_record(body: bytes) -> None:
     world = World(audit=True)
-    for op in AUDITED.keys() - {OpCode.CRDT}:
+    for op in {row.opcode for row in OPERATIONS.values() if row.is_audited} - {OpCode.CRDT}:
         for client in joined(world, 1), operator(world):
-            client.request(OpCode(op), body)
+            client.request(op, body)
             world.settle()
 
             assert len(take_records(world)) == 1, op
@@ -150,16 +142,16 @@ def test_undecided_requests_are_bounded_and_recorded_once(monkeypatch: pytest.Mo
     monkeypatch.setattr(audit, "MAX_UNDECIDED_BYTES", 1)
     world = World(3, audit=True)
     client = joined(world, 2)
-    replies = world.replicas[client.member].requests.replies
-    assert isinstance(replies, AuditedReplies)
+    auditor = world.parts[client.member].auditor
+    assert auditor is not None
 
     for path in "/a", "/b":
         client.request(OpCode.DELETE, DeleteRequest(path, -1))
     world.turn(client.member)
-    replies.give_up(before=world.now)
+    auditor.give_up(before=world.now)
     assert take_lines(world) == ["delete /a unknown"]
 
-    replies.give_up(before=inf)
+    auditor.give_up(before=inf)
     world.settle()
     assert take_lines(world) == ["delete /b unknown"]
 

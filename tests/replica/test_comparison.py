@@ -1,16 +1,28 @@
 """Members compare their states, and one that differs from the majority starts again without its data."""
 
+from typing import TypeVar
+
 import pytest
 from msgspec.structs import replace
 
 from coord.raft.types import Index, LogId, MemberId, Term
+from coord.replica.inputs import FromPeer
+from coord.replica.integrity.log_comparison import LogComparison
+from coord.replica.integrity.state_comparison import StateComparison
 from coord.replica.messages import LogHashed, StateDiffers
+from coord.replica.replica import Replica
 from coord.replica.restart import StateDiverged
 from coord_protocol.records import OPEN_ACL_UNSAFE
 from coord_protocol.requests import CreateRequest, OpCode, SetDataRequest
 from tests.replica.world import World
 
 INTERVAL = 300.0
+
+C = TypeVar("C", StateComparison, LogComparison)
+
+
+def comparison_of(replica: Replica, kind: type[C]) -> C:
+    return next(subsystem for subsystem in replica._subsystems._all if isinstance(subsystem, kind))
 
 
 def written(world: World) -> None:
@@ -59,10 +71,10 @@ def test_new_leader_does_not_mix_the_comparison_with_its_last_one(
     second = MemberId(first % 3 + 1)
     for leader, other in ((first, second), (second, first)):
         for replica in world.replicas.values():
-            replica.background.comparison._compare_at = world.now
+            comparison_of(replica, StateComparison)._compare_at = world.now
         client.request(OpCode.SET_DATA, SetDataRequest("/a", b"z", -1))
         world.pass_time(0.2 if leader == first else 0.004)
-        assert world.replicas[leader].background.comparison._digests or leader == second
+        assert comparison_of(world.replicas[leader], StateComparison)._digests or leader == second
         world.replicas[leader].raft.transfer_leadership(world.now, other)
         world.pass_time(0.2)
 
@@ -72,13 +84,13 @@ def test_new_leader_does_not_mix_the_comparison_with_its_last_one(
 def test_only_the_leader_is_believed(world: World) -> None:
     """And only about an index for which this member has sent a digest."""
     leader = world.leader.member
-    background = world.replicas[MemberId(leader % 3 + 1)].background
+    follower, differs = world.replicas[MemberId(leader % 3 + 1)], [StateDiffers(Index(1))]
 
-    background.on_message(leader, StateDiffers(Index(1)), world.now)
-    background.comparison.digested = Index(1)
-    background.on_message(MemberId((leader + 1) % 3 + 1), StateDiffers(Index(1)), world.now)
+    follower.handle(FromPeer(leader, differs))
+    comparison_of(follower, StateComparison)._digested = Index(1)
+    follower.handle(FromPeer(MemberId((leader + 1) % 3 + 1), differs))
     with pytest.raises(StateDiverged):
-        background.on_message(leader, StateDiffers(Index(1)), world.now)
+        follower.handle(FromPeer(leader, differs))
 
 
 @pytest.mark.parametrize("is_leader", [True, False])
@@ -95,13 +107,12 @@ def test_member_with_another_log_is_found(world: World, is_leader: bool) -> None
 
 def test_leader_without_a_comparable_log_finds_no_difference(world: World) -> None:
     """Members that differ from it would restore the same log from it again and again."""
-    leader = world.leader.member
-    comparison = world.leader.background.log_comparison
-    comparison._target = LogId(Index(1), Term(1))
-    others = [member for member in world.replicas if member != leader]
+    leader = world.leader
+    comparison_of(leader, LogComparison)._target = LogId(Index(1), Term(1))
+    others = [member for member in world.replicas if member != leader.member]
 
     for member in others:
-        comparison.on_hash(member, LogHashed(Index(1), bytes(16)))
-    comparison.on_hash(MemberId(9), LogHashed(Index(1), bytes([1]) * 16))
+        leader.handle(FromPeer(member, [LogHashed(Index(1), bytes(16))]))
+    leader.handle(FromPeer(MemberId(9), [LogHashed(Index(1), bytes([1]) * 16)]))
 
-    assert comparison._messages == []
+    assert leader.core.outbox.messages == []

@@ -8,6 +8,7 @@ import pytest
 
 from coord.backends.crdt import exchange
 from coord.backends.crdt.deltas import AdditionId, DeltaStore
+from coord.backends.notifier import Notifier
 from coord.crdt.delta import Changes, Delta, DeltaId
 from coord.crdt.entries import MAX_SIBLINGS, Entry, Sum
 from coord.raft.log import COMMITTED
@@ -131,7 +132,7 @@ def test_restarted_member_waits_for_the_state_that_its_disk_had() -> None:
     world = crdt_world("counter", 1)
     replica = world.leader
     stored = {COMMITTED: (replica.machine.applied_index + 1).to_bytes(8)}
-    store = DeltaStore(replica.machine, Watches(), replica.raft.log, DeltaId(1, 1, 1), stored)
+    store = DeltaStore(replica.core, Notifier(replica.machine), stored)
     assert not store.is_ready()
     joined(world, 1)
     assert store.is_ready()
@@ -164,8 +165,12 @@ def test_addition_that_arrives_again_after_its_successor_counts_once() -> None:
 
 
 def store_of(member: int) -> DeltaStore:
+    """Return an empty store whose deltas have the id of this member. No turn of its server runs."""
     replica = crdt_world("counter", 1).leader
-    return DeltaStore(replica.machine, Watches(), replica.raft.log, DeltaId(member, 1, 1), {})
+    store = DeltaStore(replica.core, Notifier(replica.machine), {})
+    store.own = DeltaId(member, 1, 1)
+    store.own_writer = store.own.writer
+    return store
 
 
 def accept(store: DeltaStore, path: str, number: int, client: bytes = b"client") -> Changes:

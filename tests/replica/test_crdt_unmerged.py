@@ -160,12 +160,12 @@ def test_acknowledgement_for_an_earlier_process_does_not_count() -> None:
     world, holder = with_unmerged("a")
     replica, other, id_ = world.replicas[holder], world.leader.member, DeltaId(holder, 77, 1)
     exchange = world.parts[replica.member].exchange
+    acknowledgement = Deltas(world.parts[other].deltas.own.writer, [], [], id_.writer, [(id_, 1)])
+    replica.handle(FromPeer(other, [acknowledgement]))
 
-    exchange.on_message(
-        other, Deltas(world.parts[world.leader.member].deltas.own.writer, [], [], id_.writer, [(id_, 1)])
-    )
+    exchange.tick(world.now + 1)
 
-    message = dict(exchange.tick(world.now + 1)[1])[other]
+    message = dict(replica.core.outbox.messages)[other]
     assert isinstance(message, Deltas)
     assert [list(part.changes.entries) for part in message.parts] == [["/m/a"]]
 
@@ -201,8 +201,9 @@ def test_message_with_parts_of_many_deltas_is_limited() -> None:
     for process in range(5):
         id_ = DeltaId(2, process, 1)
         store.add(Changes(id_, {"/m": (1, Text(1, id_.writer, {1: "x" * MAX_PART_BYTES}, {}))}, {}))
-    exchange.next_deadline(world.now)
+    exchange.tick(world.now)  # sets the time of the first messages
 
-    messages = exchange.tick(world.now + 1)[1]
+    exchange.tick(world.now + 1)
 
+    messages = world.leader.core.outbox.messages
     assert [len(message.parts) for _, message in messages if isinstance(message, Deltas)] == [1, 1]

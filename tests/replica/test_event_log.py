@@ -124,10 +124,10 @@ def test_closed_session_is_reported_only_if_it_had_ephemerals() -> None:
 
 
 def test_many_expiries_do_not_push_out_other_events() -> None:
-    event_log = EventLog(MemberId(1))
+    event_log = EventLog(MemberId(1), on_ended=lambda ended, at_ms: None)
     event_log.peer_lost(MemberId(2), 5)
 
-    event_log.ended([EndedLease(Lease(number, 1000), End.EXPIRED) for number in range(1000)], 7, {})
+    event_log.add_ended([EndedLease(Lease(number, 1000), End.EXPIRED) for number in range(1000)], 7, {})
 
     told = event_log.events(Viewer({}))
     assert told[0].what is EventKind.MEMBER_LOST

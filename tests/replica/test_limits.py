@@ -80,7 +80,7 @@ def test_clients_that_disconnect_without_a_leader_leave_no_state(is_returning: b
     world.settle()
 
     assert len(replica.core.command_queue.receivers) == commands
-    assert not replica.frontend.connections.arriving
+    assert not replica.frontend.connections.without_leader
     assert replica.core.read_index.next_deadline() == inf
     assert len(replica.frontend.connections.table) == is_returning, "the first is still there"
 
@@ -115,8 +115,8 @@ def test_requests_after_a_sync_are_limited() -> None:
         world.settle()
         assert sent < 100
     connection = client.connection
-    assert connection.queued_bytes <= MAX_QUEUED_BYTES
-    assert len(connection.unread) <= MAX_UNREAD_BYTES + 100_100
+    assert connection.queue.weight <= MAX_QUEUED_BYTES
+    assert len(connection.inbox.unread) <= MAX_UNREAD_BYTES + 100_100
 
     world.cut_off.clear()
     world.pass_time(1.0, step=0.1)
@@ -164,7 +164,7 @@ def test_refused_requests_after_a_write_are_limited() -> None:
         if not sent % 100:
             world.settle()
         assert sent < 100_000
-    assert len(client.connection.pending) <= MAX_QUEUED_BYTES // SLOT_BYTES + 2
+    assert len(client.connection.queue.pending) <= MAX_QUEUED_BYTES // SLOT_BYTES + 2
 
     world.cut_off.clear()
     world.pass_time(2.0, step=0.1)
@@ -255,7 +255,8 @@ def test_replies_without_a_quorum_are_limited() -> None:
     world.turn(follower.member)
     world.turn(follower.member)
 
-    held = sum(len(reply) for connection in follower.frontend.connections.table.values() for reply in connection.out)
+    connections = follower.frontend.connections.table.values()
+    held = sum(len(reply) for connection in connections for reply in connection.outbox.frames)
     assert held < 1_300_000
     assert "limits.max_waiting_bytes = 1000000" in limits_reached(world)
 

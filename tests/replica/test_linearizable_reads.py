@@ -2,6 +2,7 @@
 
 import pytest
 
+from coord.frontend.connection import Pause
 from coord.frontend.reads import MAX_QUEUED_CHILDREN
 from coord.raft.types import MemberId
 from coord_protocol.extensions import ChangeMembersRequest, JoiningMember
@@ -128,17 +129,17 @@ def test_long_read_waits_only_once_for_its_policy() -> None:
         writer.request(OpCode.CREATE, request, number)
     world.settle()
     connection = reader.connection
-    before = connection.sent
+    before = connection.outbox.sent
     for _ in range(2):
         code, body = reader.ask(OpCode.GET_CHILDREN2, GetChildrenRequest("/a", False))
         assert code == 0
         assert len(GetChildren2Response.decode(body).children) == MAX_QUEUED_CHILDREN + 1
-    assert connection.sent - before == 2
+    assert connection.outbox.sent - before == 2
 
     world.cut_off.add(follower)
     reader.request(OpCode.GET_CHILDREN2, GetChildrenRequest("/a", False))
     world.settle()
-    assert connection.is_blocked, "a long answer is not encoded in the middle of a turn"
+    assert Pause.BLOCKED in connection.pauses, "a long answer is not encoded in the middle of a turn"
 
 
 def test_requests_behind_a_linearizable_read_keep_their_order() -> None:

@@ -489,13 +489,13 @@ def test_every_server_knows_its_role() -> None:
     client = operator(world)
     for member in (4, 5):
         world.join(member)
-    assert world.replicas[MemberId(5)].role == "joining"
+    assert world.replicas[MemberId(5)].status().role == "joining"
     change(client, (4, address_of(4), True))
     world.pass_time(SECONDS)
     gone = follower(world)
     change(operator(world, world.leader.member), leaving=(gone,))
     world.pass_time(SECONDS)
-    roles = {member: replica.role for member, replica in world.replicas.items()}
+    roles = {member: replica.status().role for member, replica in world.replicas.items()}
     assert roles[MemberId(4)] == "learner"
     assert roles[MemberId(gone)] in ("removed", "candidate"), "if the last entry that it was sent told it"
     assert sorted(roles[member] for member in world.leader.raft.configuration.voters) == ["follower", "leader"]

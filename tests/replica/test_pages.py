@@ -56,7 +56,7 @@ def test_no_reply_of_an_extension_is_longer_than_clients_accept() -> None:
     operator = connected(world, is_operator=True)
 
     for opcode in sorted({opcode for opcode in OpCode if opcode >= FIRST_EXTENSION} - NOT_LISTS):
-        for body in bodies_of(opcode, ["", "/"], [0, owner.connection.session]):
+        for body in bodies_of(opcode, ["", "/"], [0, owner.connection.caller.session]):
             assert len(operator.ask(opcode, body)[1]) < MAX_FRAME_BYTES, opcode.name
 
     assert not [event for event in world.events if "max_frame_bytes" in str(event)], "no request was refused instead"
@@ -80,7 +80,7 @@ def test_pages_skip_no_path_while_other_paths_come_and_go(
             page = client.call(opcode, ChildrenPageRequest("/a", before), ChildrenPage)
             paths, before = [f"/a/{name}" for name in page.names], page.older
         else:
-            info = client.call(opcode, LeaseInfoRequest(client.connection.session, before, False), LeaseInfo)
+            info = client.call(opcode, LeaseInfoRequest(client.connection.caller.session, before, False), LeaseInfo)
             paths, before = info.znodes, info.older_znodes
         assert len(paths) <= 4
         listed.update(paths)
@@ -119,7 +119,9 @@ def test_page_ends_when_its_acl_checks_become_expensive(monkeypatch: pytest.Monk
         create(owner, f"/{number}")
         create(owner, f"/{number}/a", mode=CreateMode.EPHEMERAL)
 
-    info = connected(world).call(OpCode.LEASE_INFO, LeaseInfoRequest(owner.connection.session, 0, False), LeaseInfo)
+    info = connected(world).call(
+        OpCode.LEASE_INFO, LeaseInfoRequest(owner.connection.caller.session, 0, False), LeaseInfo
+    )
 
     assert (info.znodes, info.older_znodes) == (["/7/a", "/8/a", "/9/a"], 7)
 

@@ -1,6 +1,7 @@
 """What only readers have: the barrier, lag, shared command numbers and proxies. For the guarantees that they share with
 members, see the mark `also_at_readers`."""
 
+from dataclasses import replace
 from itertools import count
 
 import pytest
@@ -9,7 +10,7 @@ from coord.frontend import replies
 from coord.frontend.connection import MAX_LARGE_BYTES
 from coord.frontend.events import LimitReached
 from coord.raft.types import MemberId
-from coord.readers import link, member
+from coord.readers import feed, link
 from coord.readers.messages import ProbeReply, ToMain
 from coord.replica.replica import Replica
 from coord.tree.acl import ADMIN, CREATE, OPEN, READ
@@ -51,14 +52,6 @@ def parts(world: World) -> tuple[InlineReader, Client, Client]:
 
 def create(path: str, data: bytes = b"") -> tuple[OpCode, CreateRequest]:
     return OpCode.CREATE, CreateRequest(path, data, OPEN, 0)
-
-
-def test_reader_serves_every_request_that_a_member_serves() -> None:
-    world = World()
-    ours, theirs = world.readers[MemberId(1)].core.requests, world.leader.requests
-
-    assert {*ours._local, *ours._writes, *ours._special} == {*theirs._local, *theirs._writes, *theirs._special}
-    assert ours.read_only.handlers.keys() == theirs.read_only.handlers.keys()
 
 
 def test_reads_and_watches_do_not_reach_the_member() -> None:
@@ -247,7 +240,7 @@ def test_reader_disconnects_a_client_with_too_many_crdt_watches() -> None:
 
 
 def test_large_answers_end_the_connection_and_not_the_reader(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(member, "MAX_ANSWERS_BYTES", 2 * len(LARGE))
+    monkeypatch.setattr(feed, "MAX_ANSWERS_BYTES", 2 * len(LARGE))
     world = delegating_world()
     reader, client = ask_for_much(world)
     world.settle()
@@ -359,8 +352,8 @@ def test_keep_alives_of_member_and_reader_are_due_together() -> None:
         world.pass_time(tick / 10, step=tick / 10)
 
     assert (
-        reader.core.frontend.connections.next_deadline()
-        == world.leader.frontend.connections.next_deadline()
+        reader.core.frontend.next_deadline(may_serve=True)
+        == world.leader.frontend.next_deadline(may_serve=True)
         < world.now + tick
     )
 
@@ -375,7 +368,7 @@ def test_keep_alive_at_a_multiple_of_the_tick_is_the_only_one_of_that_tick() -> 
         before = world.leader.raft.last_index
 
         for _ in range(3):
-            world.leader.frontend.connections.touch(client.connection)
+            world.leader.frontend._keep_alives.touch(client.connection)
             world.settle()
 
         assert world.leader.raft.last_index <= before + 1
@@ -383,9 +376,8 @@ def test_keep_alive_at_a_multiple_of_the_tick_is_the_only_one_of_that_tick() -> 
 
 def slow_reader(world: World) -> InlineReader:
     """Return a second reader of member 1. It handles one message in each turn, and the world does not run its turns."""
-    replica = world.replicas[MemberId(1)]
-    assert isinstance(replica, member.ReplicaWithReaders)
-    return InlineReader(replica, world.events.append, count().__next__)
+    surroundings = replace(world.leader.core.surroundings, stopwatch=count().__next__)
+    return InlineReader(world.parts[MemberId(1)], lambda: world.published[MemberId(1)], surroundings)
 
 
 def write_beside(slow: InlineReader, writer: Client, data: bytes, rounds: int) -> int:
@@ -414,8 +406,8 @@ def test_writes_slow_down_for_a_working_reader(data: bytes) -> None:
     assert slow.link.lag_bytes < 2 * link.WINDOW_BYTES
 
 
-@pytest.mark.parametrize(("data", "patience"), [(b"", 0.0), (LARGE * 3, 0.75)], ids=["small", "large"])
-def test_writes_hardly_wait_for_a_hung_reader(data: bytes, patience: float) -> None:
+@pytest.mark.parametrize(("data", "max_wait"), [(b"", 0.0), (LARGE * 3, 0.75)], ids=["small", "large"])
+def test_writes_hardly_wait_for_a_hung_reader(data: bytes, max_wait: float) -> None:
     world = World()
     reader, _, direct = parts(world)
     reader.is_delayed = True
@@ -430,7 +422,7 @@ def test_writes_hardly_wait_for_a_hung_reader(data: bytes, patience: float) -> N
         direct.take()
         world.pass_time(0.05)
 
-    assert waited <= patience
+    assert waited <= max_wait
 
 
 def test_member_sleeps_until_an_overloaded_reader_has_caught_up() -> None:
@@ -468,7 +460,7 @@ def test_batch_waits_a_limited_time_for_a_slow_reader(monkeypatch: pytest.Monkey
     world, followers = overloaded_followers()
     committed = world.leader.raft.commit_index
 
-    world.pass_time(member.MAX_WAIT)
+    world.pass_time(feed.MAX_WAIT)
 
     assert all(one.machine.applied_index >= committed for one in followers)
 
@@ -516,8 +508,8 @@ def test_many_large_answers_wait_for_room_in_the_link(is_busy: bool) -> None:
         client.request(OpCode.GET_DATA, GetDataRequest("/m/a", False))
     reader.turn(world.now)
     if is_busy:  # then the member takes all requests before it serves one
-        direct.connection.is_waiting = True
-        world.leader.frontend.connections.waiting.append(direct.connection)
+        direct.connection.inbox.is_scheduled = True
+        world.leader.frontend._backlog.scheduled.append(direct.connection)
 
     world.settle()
     assert link.WINDOW_BYTES < reader.link.lag_bytes < link.WINDOW_BYTES + 2 * len(LARGE)

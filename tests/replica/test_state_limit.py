@@ -1,6 +1,5 @@
 """The limit of the state is the leader's setting, and all members enforce it."""
 
-from coord.frontend.connection import Slot, ignore_outcome
 from coord.tree import commands
 from coord.tree.alerts import WritesRefused
 from coord_protocol.errors import Code
@@ -38,7 +37,7 @@ def test_leader_replaces_the_limit_of_another_member() -> None:
     follower = next(replica for replica in world.replicas.values() if not replica.raft.is_leader)
     applied = follower.machine.applied_index
 
-    follower.core.command_queue.add(commands.limit_state(1), Slot(None, 0, world.now, finish=ignore_outcome))
+    follower.core.command_queue.add(commands.limit_state(1))
     world.pass_time(1.0)
 
     assert follower.machine.applied_index == applied + 2

@@ -4,8 +4,8 @@ from itertools import count
 
 import pytest
 
-from coord.frontend import connections as replica_clients
-from coord.replica import replica as replicas
+from coord.frontend import output
+from coord.replica import applier
 from coord.tree import watches as tree_watches
 from coord.tree.acl import OPEN
 from coord.tree.outcomes import STEP
@@ -129,7 +129,7 @@ def test_turn_with_many_clients_stays_within_its_budget() -> None:
 
 
 def test_connection_is_closed_while_others_are_answered(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(replica_clients, "MAX_CHUNKS", 2)
+    monkeypatch.setattr(output, "MAX_CHUNKS", 2)
     world = World()
     clients = [world.client() for _ in range(10)]
     for client in clients:
@@ -147,7 +147,7 @@ def test_connection_is_closed_while_others_are_answered(monkeypatch: pytest.Monk
 def test_events_for_many_clients_are_sent_over_several_turns(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each client gets its event once. A client that closes its session meanwhile gets the answer to its last
     request."""
-    monkeypatch.setattr(replica_clients, "MAX_CHUNKS", 10)
+    monkeypatch.setattr(output, "MAX_CHUNKS", 10)
     world = World()
     watchers = [world.client() for _ in range(35)]
     for watcher in watchers:
@@ -168,7 +168,7 @@ def test_events_for_many_clients_are_sent_over_several_turns(monkeypatch: pytest
 
 
 def test_many_ended_leases_are_handled_over_several_turns(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(replicas, "MAX_ENDED", 10)
+    monkeypatch.setattr(applier, "MAX_ENDED", 10)
     world = World(stopwatch=count().__next__)
     client = world.client()
     client.connect()

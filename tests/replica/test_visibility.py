@@ -55,7 +55,7 @@ def owner_of_paths(world: World) -> Client:
 
 
 def info_of(owner: Client, viewer: Client) -> LeaseInfo:
-    return viewer.call(OpCode.LEASE_INFO, LeaseInfoRequest(owner.connection.session, 0, False), LeaseInfo)
+    return viewer.call(OpCode.LEASE_INFO, LeaseInfoRequest(owner.connection.caller.session, 0, False), LeaseInfo)
 
 
 def status_at(viewer: Client) -> ServerStatus:
@@ -122,7 +122,7 @@ def test_status_omits_a_policy_whose_znode_the_client_may_not_read() -> None:
 
 def test_server_without_a_quorum_shows_no_protected_path() -> None:
     world = World(3, read_only_mode=True)
-    session = owner_of_paths(world).connection.session
+    session = owner_of_paths(world).connection.caller.session
     world.cut_off |= set(world.replicas)
     world.pass_time(4, step=0.1)
 

@@ -6,10 +6,9 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from coord.frontend.connection import Connection
 from coord.frontend.inputs import ConnectionId
-from coord.frontend.request import BODY
-from coord.frontend.writes import WRITES
+from coord.frontend.request import BODY, Caller
+from coord.frontend.writes import write_handlers
 from coord.tree import commands
 from coord_protocol.errors import MarshallingError
 from coord_protocol.frames import REQUEST_HEADER
@@ -74,9 +73,9 @@ def test_fast_path_produces_the_same_command(
         body += struct.pack(">i", data_length) + data
     body += rest_of(opcode, number, is_open)
     frame = REQUEST_HEADER.pack(1, opcode) + body[: len(body) - cut] + extra
-    connection = Connection(ConnectionId(1), "", 0.0, session=7, epoch=8)
+    handler = write_handlers(lambda caller, path: None)[opcode]
     try:
-        command = WRITES[opcode][0](connection, frame)
+        command = handler.command(Caller(ConnectionId(1), "", session=7, epoch=8), frame)
     except MarshallingError:
         command = None
     assert command == command_of(opcode, frame)

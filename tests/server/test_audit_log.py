@@ -28,7 +28,7 @@ def file(tmp_path: Path) -> Path:
 
 def deletion(path: str) -> Audited:
     request = REQUEST_HEADER.pack(1, OpCode.DELETE) + DeleteRequest(path, -1).encode()
-    return Audited(5, path, "10.0.0.1", (("sasl", path),), False, request, None, 0)
+    return Audited(5, path, "10.0.0.1", (("sasl", path),), False, OpCode.DELETE, request, None, 0)
 
 
 def column(file: Path, name: str) -> list[Any]:
@@ -116,7 +116,7 @@ def test_flood_of_expensive_requests_displaces_no_record(file: Path) -> None:
     log = AuditLog(file, 1)
 
     for _ in range(50):
-        log.add(Audited(5, "\1" * 1024, "10.0.0.1", users, False, request, reply_encoding.ok(1, 1), 1))
+        log.add(Audited(5, "\1" * 1024, "10.0.0.1", users, False, OpCode.DELETE, request, reply_encoding.ok(1, 1), 1))
     log.add(deletion("/hidden"))
     with log:
         pass

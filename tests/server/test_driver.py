@@ -6,9 +6,11 @@ from types import coroutine
 
 import pytest
 
+from coord.assembly import build_server
 from coord.config import ReplicaConfig
 from coord.frontend.inputs import Received, Replies
 from coord.raft import Config, MemberId, Persist, Stored
+from coord.replica.core import Surroundings
 from coord.replica.inputs import FromPeer, Input, Persisted
 from coord.replica.leadership.proposer import MIN_BURST
 from coord.replica.messages import PeerMessage
@@ -24,7 +26,7 @@ class Enough(Exception):
     """The first turn is complete."""
 
 
-class Surroundings:
+class Recorder:
     """Hub, disk and clock that record their calls."""
 
     def __init__(self) -> None:
@@ -59,17 +61,22 @@ class Surroundings:
         return 0
 
 
+def single_member() -> Replica:
+    """Return the only member of a new cluster."""
+    config = ReplicaConfig(Config(member=ME, voters=(ME,), incarnation=1))
+    return build_server(config, Stored.nothing(), 1, 0.0, Surroundings(lambda: 0.5, bytes)).replica
+
+
 async def test_replies_are_sent_before_the_disk_is_flushed() -> None:
     """Clients work while the server waits for a fast disk. A slow disk and the peers work while clients are
     answered."""
-    config = ReplicaConfig(Config(member=ME, voters=(ME,), incarnation=1))
-    replica = Replica(config, Stored.nothing(), 1, 0.0, lambda: 0.5, bytes)
-    around = Surroundings()
+    replica = single_member()
+    recorder = Recorder()
 
     with pytest.raises(Enough):
-        await drive(replica, around, around, around)
+        await drive(replica, recorder, recorder, recorder)
 
-    assert around.asked == ["send", "submit", "reply", "send", "flush", "work"]
+    assert recorder.asked == ["send", "submit", "reply", "send", "flush", "work"]
 
 
 @coroutine
@@ -77,7 +84,7 @@ def suspend() -> Generator[None, None, None]:
     yield
 
 
-class Member(Surroundings):
+class Member(Recorder):
     """A replica with its driver, an instant network and an instant disk. Each turn takes one input; no time passes."""
 
     def __init__(self, replica: Replica, members: dict[MemberId, "Member"]) -> None:
@@ -130,8 +137,7 @@ def test_write_of_a_burst_takes_four_full_turns_and_four_frames() -> None:
 
 def test_single_member_starts_without_waiting_for_a_timer() -> None:
     """The disk's answer makes it the leader, so that turn must not be a short one."""
-    config = ReplicaConfig(Config(member=ME, voters=(ME,), incarnation=1))
-    replica = Replica(config, Stored.nothing(), 1, 0.0, lambda: 0.5, bytes)
+    replica = single_member()
     member = Member(replica, {})
 
     for _ in range(20):

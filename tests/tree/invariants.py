@@ -53,7 +53,7 @@ def _check_policies(machine: Machine) -> None:
         return
     index = Policies(machine.znodes, allows_types=policies.allows_types)
     assert policies.latest_close >= index.latest_close
-    same = vars(policies) | {name: vars(index)[name] for name in ("plans", "_last_asked", "latest_close")}
+    same = vars(policies) | {name: vars(index)[name] for name in ("version", "_last_asked", "latest_close")}
     assert same == vars(index), "the index of policies is outdated"
 
 

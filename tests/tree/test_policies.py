@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from coord.tree.outcomes import MultiFailed
-from coord.tree.policies import Policies
+from coord.tree.policies import Policies, SubtreeKind
 from coord.tree.snapshots import Loader, freeze
 from coord.tree.znode import Znode
 from coord_protocol.errors import Code
@@ -32,7 +32,7 @@ def client(world: World) -> Client:
 
 def needs_quorum(world: World, path: str) -> bool:
     policies = world.machine.tree.policies
-    return policies is not None and policies.need_quorum([path])
+    return policies is not None and policies.kind_of(path) in (SubtreeKind.LINEARIZABLE, SubtreeKind.CHAIN)
 
 
 def test_nearest_policy_applies(world: World, client: Client) -> None:

@@ -108,7 +108,7 @@ def _life_of_connections(scene: Scene) -> None:
 def _no_requests(scene: Scene) -> None:
     for opcode in _NO_REQUESTS:
         client = scene.connect()
-        session = client.connection.session
+        session = client.connection.caller.session
         scene.ask([(opcode, b"")], client, times=1, code=Code.UNIMPLEMENTED)
         scene.apply([commands.close_session(session, session)])
 

@@ -7,7 +7,6 @@ from collections.abc import Iterable, Sequence
 from itertools import count
 from typing import Final
 
-from coord.frontend.connection import Slot
 from coord.replica.leadership.expiry import MAX_CHECKED_ZNODES
 from coord.replica.status import MAX_SUBTREES
 from coord.tree import commands
@@ -114,9 +113,7 @@ class Scene:
     def attempt(self, encoded: Iterable[bytes]) -> list[Outcome]:
         """Put commands into the log as the server's own, and return their outcomes."""
         outcomes: list[Outcome] = []
-        slot = Slot(None, 0, self.world.now, finish=lambda slot, zxid, outcome: outcomes.append(outcome))
-        for command in encoded:
-            self.replica.core.command_queue.add(command, slot)
+        self.replica.core.command_queue.add_all(list(encoded), lambda zxid, outcome: outcomes.append(outcome))
         self.world.settle()
         return outcomes
 
