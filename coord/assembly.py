@@ -177,7 +177,7 @@ def build_reader(
     main process's additional backends.
     """
     config, clock = start.config, TurnClock(now)
-    machine.merging.set_listener(None)  # the copy must not reach the main process's deltas
+    machine.merging.detach_listener()  # the copy must not reach the main process's deltas
     uplink = Uplink(start)
     remote = RemoteBackend(uplink.send, on_status)
     chain_backend = ChainBackend(machine, clock)
