@@ -7,7 +7,7 @@ import pytest
 
 from coord.frontend import connections
 from coord.frontend.events import LimitReached
-from coord.frontend.reads import Reads
+from coord.frontend.view import TreeView
 from coord.raft.types import Index
 from coord.tree import commands
 from coord.tree.commands import CommandKind
@@ -82,8 +82,8 @@ def _find_earliest(leases: Leases, *_: object) -> int:
     return min(leases.table)
 
 
-def _copy_paths(reads: Reads, *_: object) -> Sized:
-    return list(reads._machine.znodes)
+def _copy_paths(view: TreeView, *_: object) -> Sized:
+    return list(view._machine.znodes)
 
 
 class Planted(NamedTuple):
@@ -104,7 +104,7 @@ _IN_UNDO = Planted(Tree, "undo_add", _copy_siblings, "children", HUGE, "undone m
 @pytest.mark.parametrize(
     "planted",
     [
-        Planted(Reads, "find", _copy_paths, "deep paths", 10_000, "exists"),
+        Planted(TreeView, "find", _copy_paths, "deep paths", 10_000, "exists"),
         pytest.param(_IN_POLICY, marks=pytest.mark.ci),
         pytest.param(_IN_UNDO, marks=pytest.mark.slow),
         pytest.param(Planted(Leases, "remove", _find_earliest, "leases", HUGE, "sessions"), marks=pytest.mark.slow),

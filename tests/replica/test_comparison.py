@@ -84,13 +84,13 @@ def test_new_leader_does_not_mix_the_comparison_with_its_last_one(
 def test_only_the_leader_is_believed(world: World) -> None:
     """And only about an index for which this member has sent a digest."""
     leader = world.leader.member
-    follower, differs = world.replicas[MemberId(leader % 3 + 1)], [StateDiffers(Index(1))]
+    follower, differs = world.replicas[MemberId(leader % 3 + 1)], StateDiffers(Index(1))
 
-    follower.handle(FromPeer(leader, differs))
+    follower.handle(FromPeer(leader, [differs]))
     comparison_of(follower, StateComparison)._digested = Index(1)
-    follower.handle(FromPeer(MemberId((leader + 1) % 3 + 1), differs))
+    follower.handle(FromPeer(MemberId((leader + 1) % 3 + 1), [differs]))
     with pytest.raises(StateDiverged):
-        follower.handle(FromPeer(leader, differs))
+        follower.handle(FromPeer(leader, [differs]))
 
 
 @pytest.mark.parametrize("is_leader", [True, False])
