@@ -45,6 +45,10 @@ class Backend(Protocol):
     has_own_data: bool
     """Whether `serve` gets the writes instead of the log. Such a backend also serves clients in read-only mode."""
 
+    def reads_like_plain_tree(self) -> bool:
+        """Return whether a read that arrives now needs no rule of this backend, neither `plan_read` nor a gate."""
+        return False
+
     def plan_read(self) -> ReadPlan:
         """Return when a read that arrives now is answered."""
         return ReadPlan.NOW

@@ -58,9 +58,8 @@ class Backlog:
 
     def count_held_output(self) -> None:
         """Count the output that was held since the last call."""
-        if self._output.held_bytes:
-            self.count(self._output.held_bytes)
-            self._output.held_bytes = 0
+        self.count(self._output.held_bytes)
+        self._output.held_bytes = 0
 
     def count(self, size: int) -> None:
         """Count bytes that begin to wait, and enforce the limit. This may close any connection."""

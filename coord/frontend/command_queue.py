@@ -61,8 +61,10 @@ class CommandQueue:
         self._fresh: list[bytes] = []
         """Commands that are not sealed yet."""
         self._sealed: deque[Sealed] = deque()
-        self.has_rest = False
+        self._has_rest = False
         """Whether the latest call of `seal` has left commands unsealed."""
+        self.is_congested = False
+        """Whether so many commands are not applied yet that no more requests should be read from clients."""
         self._next = 1
         """Number of the first command in `_fresh`."""
         self.applied = 0
@@ -85,11 +87,6 @@ class CommandQueue:
         """Whether `seal` would return a block."""
         return bool(self._fresh) and not self.is_full
 
-    @property
-    def is_congested(self) -> bool:
-        """Whether so many commands are not applied yet that no more requests should be read from clients."""
-        return self.is_full or self.has_rest
-
     def seal(self, now: float) -> list[bytes]:
         """Seal the added commands into blocks, as far as there is room, and return the new blocks. They are kept until
         applied. After `MAX_SEALED_BYTES`, the rest follows in the next turn."""
@@ -107,7 +104,8 @@ class CommandQueue:
             self.outstanding_bytes += sealed.size
             self.is_full = self.outstanding_bytes > self._max_bytes
             blocks.append(block)
-        self.has_rest = bool(self._fresh)
+        self._has_rest = bool(self._fresh)
+        self.is_congested = self.is_full or self._has_rest
         assert len(self.receivers) == self._next - 1 - self.applied + len(self._fresh), "each command has a receiver"
         return blocks
 
@@ -158,4 +156,5 @@ class CommandQueue:
         assert self.outstanding_bytes >= 0, "a block is dropped once"
         assert bool(sealed) == bool(self.outstanding_bytes), "only blocks that are kept are outstanding"
         self.is_full = self.outstanding_bytes > self._max_bytes
+        self.is_congested = self.is_full or self._has_rest
         return True

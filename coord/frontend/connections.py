@@ -63,8 +63,8 @@ class Connections:
         self.watches = Watches(self._send_event, max_watch_bytes, self._sinks)
         self.has_leader = False
         """Whether the server knows a leader."""
-        self._sent_events = self._withheld_events = 0
-        """Numbers of watch events since the server could last serve requests."""
+        self.sent_events = self.withheld_events = 0
+        """Numbers of watch events since the last turn that could serve requests."""
         self._past_traffic = Traffic()
         """Traffic that the counters of the open connections do not contain."""
 
@@ -163,25 +163,21 @@ class Connections:
 
     # Watch events
 
-    def reset_event_limits(self) -> None:
-        """Begin to count watch events anew. The frontend calls this in each turn that can serve requests."""
-        self._sent_events = self._withheld_events = 0
-
     def _send_event(self, connection_id: int, event_type: int, path: str, zxid: int, acl: Acl) -> None:
         """Send a watch event to a client, unless the client may not read the znode (CVE-2024-23944)."""
         connection = self.table.get(connection_id)  # type: ignore[call-overload]  # `Watches` has plain ints
         if connection is None:
             return
         if permits(acl, READ, connection.caller.identities):
-            self._sent_events += 1
-            if self._sent_events <= MAX_EVENTS:
+            self.sent_events += 1
+            if self.sent_events <= MAX_EVENTS:
                 gates = self._output.gates
                 if gate := gates.keeper.gate_for_event(path, zxid):
                     gates.close(connection, gate)
                 self._output.enqueue(connection, reply_encoding.notification(zxid, event_type, path))
             else:
                 self.close_at_limit(connection, f"too many watch events at once: MAX_EVENTS = {MAX_EVENTS}")
-        elif self._withheld_events < MAX_WITHHELD:
-            self._withheld_events += 1
+        elif self.withheld_events < MAX_WITHHELD:
+            self.withheld_events += 1
         else:
             self.close_at_limit(connection, f"it watches znodes that it may not read: MAX_WITHHELD = {MAX_WITHHELD}")

@@ -107,9 +107,9 @@ class Dispatcher:
         if opcode in handlers.external:
             serve = partial(self._serve_control, operation, partial(self._run, operation, handlers.external[opcode]))
         elif operation.kind is Kind.READ and opcode in handlers.reads.reads.handlers:
-            serve = partial(self._serve_read, operation, handlers.reads.reads.handlers[opcode])
+            serve = self._entry_for_read(operation, handlers.reads.reads.handlers[opcode])
         elif operation.kind is Kind.WRITE and opcode in handlers.writes:
-            serve = partial(self._serve_write, operation, handlers.writes[opcode])
+            serve = self._entry_for_write(operation, handlers.writes[opcode])
         else:
             assert opcode in handlers.connection, f"{opcode!r} has a row in `OPERATIONS`, but no handler of its kind"
             serve = partial(self._serve_control, operation, handlers.connection[opcode])
@@ -153,49 +153,58 @@ class Dispatcher:
 
     # Reads
 
-    def _serve_read(
-        self, operation: Operation, answer: Answer, connection: Connection, xid: int, frame: bytes
-    ) -> Served:
-        if connection.liveness.touched_at != self._clock.now:
-            self._keep_alives.touch(connection)
-        if self._router.has_mounts and (route := self._router.route_read(operation, frame)) is not None:
-            return self._mounted.read(route, connection, operation, xid, frame)
-        if connection.queue.pending or not operation.is_cheap:
-            return self._tree_reads.serve(connection, operation, xid, frame)
-        # `ReadScheduler.serve` would do the same for a cheap read: FIGURE
-        try:
-            reply = answer(connection.caller, xid, frame)
-        except Exception as error:
-            self._replies.send_failure(connection, xid, error)
-            return CHEAPLY
-        self._output.enqueue(connection, reply)  # type: ignore[arg-type]  # a cheap read has no steps
-        return AT_A_COST if connection.outbox.large_bytes else CHEAPLY
+    def _entry_for_read(self, operation: Operation, answer: Answer) -> _Serve:
+        clock, router, output = self._clock, self._router, self._output
+
+        def serve_read(connection: Connection, xid: int, frame: bytes) -> Served:
+            if connection.liveness.touched_at != clock.now:
+                self._keep_alives.touch(connection)
+            if router.has_mounts and (route := router.route_read(operation, frame)) is not None:
+                if connection.phase is not OPEN or not route.backend.reads_like_plain_tree():
+                    return self._mounted.read(route, connection, operation, xid, frame)
+                connection.queue.confirmed_xid = None
+            if connection.queue.pending or not operation.is_cheap:
+                return self._tree_reads.serve(connection, operation, xid, frame)
+            # `ReadScheduler.serve` would do the same for a cheap read: FIGURE
+            try:
+                reply = answer(connection.caller, xid, frame)
+            except Exception as error:
+                self._replies.send_failure(connection, xid, error)
+                return CHEAPLY
+            output.enqueue(connection, reply)  # type: ignore[arg-type]  # a cheap read has no steps
+            return AT_A_COST if connection.outbox.large_bytes else CHEAPLY
+
+        return serve_read
 
     # Writes
 
-    def _serve_write(
-        self, operation: Operation, handler: WriteHandler, connection: Connection, xid: int, frame: bytes
-    ) -> Served:
-        """Propose the command of a write, unless a backend serves the write."""
-        if self._router.with_own_data and (backend := self._mounted.backend_for_write(operation, frame)):
-            return self._serve_by_backend(operation, backend, connection, xid, frame)
-        queue = connection.queue
-        if len(frame) > LONG_WRITE_BYTES:
-            if len(frame) > LONG_MULTI_BYTES and handler.command_in_steps is not None:
-                return self._serve_long_write(operation, handler, connection, xid, frame)
-            queue.longest_write = max(queue.longest_write, len(frame))
-        if queue.weight > MAX_QUEUED_BYTES:
-            return connection.block()
-        observer = None if self._listener is None else self._listener.on_request(connection.caller, operation, frame)
-        try:
-            command = handler.command(connection.caller, frame)
-        except REFUSALS as error:
-            Reply(self._reply_factory, connection, xid, observer).refuse(error)
+    def _entry_for_write(self, operation: Operation, handler: WriteHandler) -> _Serve:
+        command_of, encode, command_in_steps = handler
+        clock, router, listener = self._clock, self._router, self._listener
+
+        def serve_write(connection: Connection, xid: int, frame: bytes) -> Served:
+            """Propose the command of a write, unless a backend serves the write."""
+            if router.with_own_data and (backend := self._mounted.backend_for_write(operation, frame)):
+                return self._serve_by_backend(operation, backend, connection, xid, frame)
+            queue = connection.queue
+            if len(frame) > LONG_WRITE_BYTES:
+                if len(frame) > LONG_MULTI_BYTES and command_in_steps is not None:
+                    return self._serve_long_write(operation, handler, connection, xid, frame)
+                queue.longest_write = max(queue.longest_write, len(frame))
+            if queue.weight > MAX_QUEUED_BYTES:
+                return connection.block()
+            observer = None if listener is None else listener.on_request(connection.caller, operation, frame)
+            try:
+                command = command_of(connection.caller, frame)
+            except REFUSALS as error:
+                Reply(self._reply_factory, connection, xid, observer).refuse(error)
+                return CHEAPLY
+            slot = Slot(connection, xid, clock.now, encode, observer)
+            queue.pending.append(slot)
+            self._replies.propose(slot, command, slot)
             return CHEAPLY
-        slot = Slot(connection, xid, self._clock.now, handler.encode, observer)
-        queue.pending.append(slot)
-        self._replies.propose(slot, command, slot)
-        return CHEAPLY
+
+        return serve_write
 
     def _serve_long_write(
         self, operation: Operation, handler: WriteHandler, connection: Connection, xid: int, frame: bytes

@@ -6,6 +6,7 @@ The owner of a frontend calls these methods in each turn, in this order:
     handle(input)                 for each input from a client, in the order of arrival
     finish_requests(may_serve)    before it takes the new commands from the command queue
     on_outcome(zxid, outcome)     for each of these commands that the machine applies
+    on_applied()                  after each entry batch
     take_replies()                at the end of the turn
 """
 
@@ -149,12 +150,14 @@ class Frontend:
 
     def begin_turn(self, *, may_read: bool) -> None:
         """Begin a turn. Unless `may_read`, a command is partly applied, and only pings are served."""
-        self._handshakes.close_silent()
-        self._backlog.count_held_output()
-        self._intake.begin_turn(may_read=may_read)
+        connections = self.connections
+        if connections.without_handshake:
+            self._handshakes.close_silent()
+        if self._output.held_bytes:
+            self._backlog.count_held_output()
+        self._intake.is_spent = not may_read
         if may_read:
-            self._router.update()
-            self.connections.reset_event_limits()
+            connections.sent_events = connections.withheld_events = 0
 
     def handle(self, item: ClientInput) -> None:
         """Handle an input from the hub. Requests are served at once, as far as the turn's budget allows."""
@@ -183,9 +186,7 @@ class Frontend:
 
     def take_replies(self) -> Replies:
         """End the turn, and return the output for the hub."""
-        if (latency := self._replies.take_latency()) is not None:
-            self._host.on_latency(latency)
-        if self._output.gates.may_open:
+        if self._output.gates.closed and self._output.gates.may_open:
             self.connections.open_gates()
         if self.watches.dropped:
             self.watches.drop_some()
@@ -193,10 +194,13 @@ class Frontend:
 
     def next_deadline(self, *, may_serve: bool) -> float:
         """Return the time at which the frontend needs a turn without any input. It may be in the past."""
-        if self._output.has_more or self.watches.dropped or (may_serve and self._backlog.scheduled):
+        connections = self.connections
+        if self._output.has_more() or self.watches.dropped or (may_serve and self._backlog.scheduled):
             return self._host.clock.now
-        deadline = min(self._keep_alives.next_deadline(), self._handshakes.next_deadline())
-        return deadline if self.connections.has_leader else min(deadline, self.read_only.next_deadline())
+        deadline = self._keep_alives.next_deadline()
+        if connections.without_handshake:
+            deadline = min(deadline, self._handshakes.next_deadline())
+        return deadline if connections.has_leader else min(deadline, self.read_only.next_deadline())
 
     # Changes of the cluster
 
@@ -208,6 +212,14 @@ class Frontend:
             self._handshakes.on_leader_known()
         else:
             self.read_only.on_leader_lost()
+
+    def on_applied(self) -> None:
+        """Take up the changes of an entry batch that the machine has completely applied."""
+        if self._host.machine.departed:
+            self.connections.close_departed()
+        self._router.update()
+        if (latency := self._replies.take_latency()) is not None:
+            self._host.on_latency(latency)
 
     def close_departed(self) -> None:
         """Disconnect the clients whose sessions the machine has ended or moved since the last call."""

@@ -77,8 +77,8 @@ class Gates:
 
     @property
     def may_open(self) -> bool:
-        """Whether gates are closed, and the stable index has advanced since the last call of `open`."""
-        return bool(self.closed) and self.keeper.stable_index > self._opened_index
+        """Whether the stable index has advanced since the last call of `open`."""
+        return self.keeper.stable_index > self._opened_index
 
     def open(self) -> list[Connection]:
         """Open the gates whose index is stable. Return the connections that may send more."""

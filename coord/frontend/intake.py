@@ -62,16 +62,12 @@ class Intake:
         self._on_event = on_event
         self._served_bytes = 0
         """Bytes of requests, of all connections, that were served since the budget was last checked."""
-        self._is_spent = False
-        """Whether this turn serves no more requests, except pings."""
-
-    def begin_turn(self, *, may_read: bool) -> None:
-        """Begin a turn. Unless `may_read`, a command is partly applied, and only pings are served."""
-        self._is_spent = not may_read
+        self.is_spent = False
+        """Whether this turn serves no more requests, except pings. The frontend sets it when a turn begins."""
 
     def receive(self, connection: Connection, data: bytes) -> None:
         """Serve the requests in bytes from a client, or keep them for later."""
-        if connection.inbox.unread or connection.pauses or self._backlog.scheduled or self._is_spent:
+        if connection.inbox.unread or connection.pauses or self._backlog.scheduled or self.is_spent:
             self._keep(connection, data)
             return
         size = len(data)
@@ -111,7 +107,7 @@ class Intake:
                 self._serve_unread(connection)
             else:
                 continue
-            if self._is_spent or self._budget.is_spent:
+            if self.is_spent or self._budget.is_spent:
                 break
 
     def _take_steps(self, connection: Connection, steps: Iterator[None]) -> None:
@@ -140,7 +136,7 @@ class Intake:
         if connection.pauses:
             self._wait(connection)
         elif len(inbox.unread) >= inbox.needed:
-            if self._backlog.scheduled or self._is_spent:
+            if self._backlog.scheduled or self.is_spent:
                 self._wait(connection)
             else:
                 self._serve_unread(connection)
@@ -159,7 +155,7 @@ class Intake:
 
     def _check_budget(self) -> None:
         self._served_bytes = 0
-        self._is_spent = self._is_spent or self._budget.is_spent
+        self.is_spent = self.is_spent or self._budget.is_spent
 
     def _serve_unread(self, connection: Connection) -> None:
         assert not connection.pauses, "no request of a paused connection is served"
@@ -196,7 +192,7 @@ class Intake:
             if served is AT_A_COST or offset > slice_end:
                 slice_end = offset + _SLICE_BYTES
                 self._check_budget()
-                if self._is_spent or self._backlog.scheduled:
+                if self.is_spent or self._backlog.scheduled:
                     needed = None
                     break
             if connection.pauses:

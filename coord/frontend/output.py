@@ -83,10 +83,9 @@ class Output:
         self.gates.drop_output(connection)
         self.held.pop(connection.id, None)
 
-    @property
     def has_more(self) -> bool:
-        """Whether output can be sent, or connections can be closed, in another turn."""
-        return bool(self._ready or self._closing) or self.gates.may_open
+        """Return whether output can be sent, or connections can be closed, in another turn."""
+        return bool(self._ready or self._closing or (self.gates.closed and self.gates.may_open))
 
     def take_replies(self) -> Replies:
         """Return one chunk for each connection that may receive data now, and hold the output of the other connections.
@@ -97,7 +96,8 @@ class Output:
         self.gates.turn += 1
         if not (self._ready or self._closing or self._reading):
             return _NO_REPLIES
-        ready, self._ready = self._ready[:MAX_CHUNKS], self._ready[MAX_CHUNKS:]
+        ready, self._ready = self._ready, self._ready[MAX_CHUNKS:]
+        del ready[MAX_CHUNKS:]
         replies, now, gated = Replies([]), self._clock.now, self.gates.closed
         for connection in ready:
             if not connection.is_covered(now) and connection.phase is not Phase.CLOSING:

@@ -68,7 +68,7 @@ class Router:
         self._recompute()
 
     def update(self) -> None:
-        """Take up changed policies. Call this after the machine has changed, and before requests are served."""
+        """Take up changed policies. This follows each entry batch; no request is served within a batch."""
         policies = self._machine.tree.policies
         if policies is not self._policies or (policies is not None and policies.version != self._version):
             self._recompute()

@@ -175,6 +175,9 @@ class Log:
     def following(self, index: Index, max_bytes: int) -> tuple[EntryBatch, ...]:
         """Return the entry batches after `index`, which must be a boundary at or after the start: at least one batch,
         then as many as fit in `max_bytes`, and at most `MAX_BATCHES`."""
+        newest = self.batches[-1]
+        if newest.first == index + 1:  # the steady state: see "Speed" in the package's docstring
+            return (newest,)
         start = bisect_right(self._lasts, index)
         assert self.batches[start].first == index + 1, f"{index} is inside an entry batch"
         following = self.batches[start : start + MAX_BATCHES]
@@ -189,6 +192,9 @@ class Log:
     def between(self, after: Index, until: Index, max_entries: int) -> list[EntryBatch]:
         """Return the entry batches in (after, until], which must be boundaries at or after the start: at least one
         batch, then as many as fit in `max_entries`."""
+        for batch in self.batches[-2:]:  # the steady state: see "Speed" in the package's docstring
+            if batch.first == after + 1 and batch.count == until - after:
+                return [batch]
         start = bisect_right(self._lasts, after)
         stop = bisect_right(self._lasts, min(until, after + max_entries))
         return self.batches[start : max(stop, start + 1)]

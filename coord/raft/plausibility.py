@@ -119,6 +119,9 @@ def _check_append(raft: "Raft", message: Append) -> None:
     and only after the last committed entry (Raft paper, sections 5.3 and 5.4)."""
     log, batches, commit_index = raft.log, message.batches, message.commit_index
     prev_index = message.prev_index
+    continues_log = prev_index == log.last_index and message.prev_term == log.last_term
+    if continues_log and commit_index <= prev_index and log.is_boundary(commit_index):
+        return  # the steady state: see "Speed" in the package's docstring
     if prev_index < log.start.index:
         # The follower continues after its commit index, up to which both logs are equal.
         prev_index = raft.commit_index

@@ -32,7 +32,7 @@ from coord.readers.messages import (
     ToReader,
 )
 from coord.readers.remote import RemoteBackend
-from coord.replica.applier import Applier, ApplyListener
+from coord.replica.applier import Applier
 from coord.replica.inputs import Input
 from coord.tree.acl import Acl
 from coord.tree.machine import Origin, Outcome
@@ -85,7 +85,7 @@ def _encode_block(member: int, incarnation: int, first: int, commands: list[byte
     return Commands(commands).encode()
 
 
-class Reader(ApplyListener):
+class Reader:
     """The turns of one reader. `coord.assembly.build_reader` creates it."""
 
     def __init__(
@@ -109,7 +109,7 @@ class Reader(ApplyListener):
         self._shared = shared
         self._published = published
         self._applier = Applier(
-            self.machine, batch_budget, start.origin, self._on_outcome, self._close_departed, [self]
+            self.machine, batch_budget, start.origin, self._on_outcome, self._close_departed, self._on_applied
         )
         self.inbox: deque[ToReader] = deque()
         """The main process's stream. A turn must follow each addition."""
@@ -271,8 +271,9 @@ class Reader(ApplyListener):
         self.frontend.close_departed()
         self.machine.ended.clear()
 
-    def on_applied(self, batch: EntryBatch) -> None:
+    def _on_applied(self, batch: EntryBatch) -> None:
         assert not self._within_batch, "within a batch, the main process answers only after its own commands"
-        self._close_departed()
+        self.frontend.on_applied()
+        self.machine.ended.clear()
         self.machine.tree.alerts.clear()  # the main process logs the alerts
         self.uplink.command_queue.trim()

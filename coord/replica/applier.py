@@ -3,7 +3,7 @@ two turns."""
 
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from typing import NamedTuple, Protocol
+from typing import Protocol
 
 from coord.frontend.budget import Budget
 from coord.raft.types import EntryBatch
@@ -32,11 +32,6 @@ class ApplyListener(Protocol):
         return
 
 
-class _Committed(NamedTuple):
-    batch: EntryBatch
-    committed_at: float
-
-
 class Applier:
     """The entry batches that are committed, and not completely applied."""
 
@@ -47,17 +42,21 @@ class Applier:
         origin: Origin,
         on_outcome: OnOutcome,
         on_many_ended: Callable[[], None],
-        listeners: Sequence[ApplyListener],
+        on_applied: Callable[[EntryBatch], None],
+        listeners: Sequence[ApplyListener] = (),
     ) -> None:
         """`on_outcome` is called after each command of `origin`. `on_many_ended` is called within a batch that has
-        ended more than `MAX_ENDED` sessions and leases, and must clear `Machine.ended`."""
+        ended more than `MAX_ENDED` sessions and leases, and must clear `Machine.ended`. `on_applied` is called after
+        each batch, and after the listeners."""
         self._machine = machine
         self._budget = budget
         self._origin = origin
         self._on_outcome = on_outcome
         self._on_many_ended = on_many_ended
+        self._on_applied = on_applied
         self._listeners = listeners
-        self._committed: deque[_Committed] = deque()
+        self.committed: deque[tuple[EntryBatch, float]] = deque()
+        """The batches, each with the time at which it was committed."""
         self._steps: Iterator[None] | None = None
         """Remaining steps of the first batch."""
         self.has_more = False
@@ -65,33 +64,29 @@ class Applier:
         self.is_interrupted = False
         """Whether a batch is partly applied. The state may then show half of a command, so nothing may read it."""
 
-    @property
-    def has_batches(self) -> bool:
-        return bool(self._committed)
-
     def add(self, batches: Sequence[EntryBatch], now: float) -> None:
         """Add batches behind all earlier batches."""
         for batch in batches:
-            self._committed.append(_Committed(batch, now))
+            self.committed.append((batch, now))
             self.has_more = True
 
     def clear(self) -> None:
         """Drop all batches, because the machine continues from another state."""
-        self._committed.clear()
+        self.committed.clear()
         self._steps = None
         self.has_more = self.is_interrupted = False
 
     def apply(self) -> None:
         """Apply batches until none is left, the budget is spent, or a listener makes a batch wait."""
         assert not self.is_interrupted or self._steps is not None, "the rest of a batch is not lost"
-        committed, budget = self._committed, self._budget
+        committed, budget = self.committed, self._budget
         budget.begin()
         while committed:
             batch, committed_at = committed[0]
-            steps = self._steps or self._begin(batch, committed_at)
-            if steps is None:
+            if self._steps is None and not self._try_begin(batch, committed_at):
                 self.has_more = False
                 return
+            steps = self._steps or self._machine.steps(batch, self._origin, self._on_outcome)
             for _ in steps:
                 # Not at each pause: closing the connections of ended sessions could drop the reply to a closeSession.
                 if len(self._machine.ended) > MAX_ENDED:
@@ -105,15 +100,16 @@ class Applier:
             committed.popleft()
             for listener in self._listeners:
                 listener.on_applied(batch)
+            self._on_applied(batch)
             if committed and budget.is_spent:
                 break
         self.has_more = bool(committed)
 
-    def _begin(self, batch: EntryBatch, committed_at: float) -> Iterator[None] | None:
-        """Return the steps that apply a batch, or None if a listener makes the batch wait."""
+    def _try_begin(self, batch: EntryBatch, committed_at: float) -> bool:
+        """Tell the listeners that a batch begins. Return False instead if a listener makes the batch wait."""
         for listener in self._listeners:
             if not listener.may_begin(committed_at):
-                return None
+                return False
         for listener in self._listeners:
             listener.on_begin(batch)
-        return self._machine.steps(batch, self._origin, self._on_outcome)
+        return True

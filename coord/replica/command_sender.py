@@ -12,7 +12,6 @@ from coord.frontend.clock import TurnClock
 from coord.frontend.command_queue import CommandQueue
 from coord.frontend.passwords import SECRET_BYTES
 from coord.raft import EntryBatch, MalformedMessage, MemberId, Raft
-from coord.replica.applier import ApplyListener
 from coord.replica.events import ContentRefused, Event
 from coord.replica.leadership.proposer import Proposer
 from coord.replica.messages import Forward
@@ -29,7 +28,7 @@ MAX_EARLY_BLOCKS = 1000
 their members send them again later."""
 
 
-class CommandSender(ApplyListener):
+class CommandSender:
     """The way from this member's command queue into the log."""
 
     def __init__(
@@ -72,6 +71,8 @@ class CommandSender(ApplyListener):
 
     def next_deadline(self) -> float:
         """Return the time at which `send` has work."""
+        if not self._queue.receivers and not self._must_resend:  # no command of this member is under way
+            return inf if self.proposer is None else self.proposer.held_until
         if self._queue.can_seal:
             return self._clock.now
         if not self._can_send():
@@ -84,6 +85,8 @@ class CommandSender(ApplyListener):
     def send(self) -> list[Forward]:
         """Pass on the new commands. Return the messages for the leader, if the leader is another member."""
         now, queue, proposer = self._clock.now, self._queue, self.proposer
+        if proposer is None and not queue.receivers and not self._must_resend:
+            return []
         blocks = queue.seal(now)
         if not self._can_send():
             self._must_resend = True
@@ -131,7 +134,7 @@ class CommandSender(ApplyListener):
             self._queue.add(commands.announce(self._raft.member, *addresses, config.directory_id, config.feature_level))
 
     def on_applied(self, batch: EntryBatch) -> None:
-        """Raises `AddedAgain`."""
+        """React to an entry batch that is completely applied. Raises `AddedAgain`."""
         raft, levels = self._raft, self._machine.feature_levels
         if self._queue.trim():
             self._progress_at = self._clock.now

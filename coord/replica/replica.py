@@ -81,7 +81,7 @@ class TurnListener(Protocol):
         """End a full turn. The replica has applied its entries, and the hub has not sent their replies yet."""
 
 
-class Replica(ApplyListener):
+class Replica:
     """One member. `coord.assembly.build_server` creates it."""
 
     def __init__(
@@ -102,8 +102,15 @@ class Replica(ApplyListener):
         self._turn_listener = turn_listener
         self._status = StatusCollector(core, frontend, self._subsystems)
         origin = Origin(self.member, core.command_queue.incarnation)
-        listeners = [*apply_listeners, self, core.reporter, core.sender]
-        self._applier = Applier(self.machine, core.budget, origin, frontend.on_outcome, self._on_many_ended, listeners)
+        self._applier = Applier(
+            self.machine,
+            core.budget,
+            origin,
+            frontend.on_outcome,
+            self._on_many_ended,
+            self._on_applied,
+            apply_listeners,
+        )
         self._postponed: list[SnapshotAnswer] = []
         """Inputs that may read the state, and that have arrived while a batch was partly applied."""
         self._message_handlers: dict[type, Callable[[MemberId, Any], None]] = {
@@ -154,17 +161,18 @@ class Replica(ApplyListener):
         elif type(item) is FromPeer:
             self._handle_messages(item)
         elif type(item) is Persisted:
-            self.raft.persisted(item.token, self.now)
+            self.raft.persisted(item.token, self.core.clock.now)
             self._subsystems.on_progress(may_read=not self._applier.is_interrupted)
         else:
             self._handle_rare(item)
 
     def _handle_messages(self, item: FromPeer) -> None:
+        now = self.core.clock.now
         try:
             for message in item.messages:
                 handler = self._message_handlers.get(type(message))
                 if handler is None:
-                    self.raft.step(item.sender, message, self.now)  # type: ignore[arg-type]  # see `_message_handlers`
+                    self.raft.step(item.sender, message, now)  # type: ignore[arg-type]  # the other types have handlers
                 else:
                     handler(item.sender, message)
         except MalformedMessage as error:
@@ -232,7 +240,7 @@ class Replica(ApplyListener):
             core.sender.next_deadline(),
             core.read_index.next_deadline(),
             core.snapshots.next_deadline(),
-            core.installation.next_deadline() if core.installation.is_under_way else inf,
+            core.installation.next_deadline(),
             self._subsystems.next_deadline(),
             inf if self._turn_listener is None else self._turn_listener.next_deadline(),
         )
@@ -291,7 +299,7 @@ class Replica(ApplyListener):
         if ready.persist is not None and ready.persist.values:
             core.snapshots.stored(ready.persist.values)
         core.reporter.on_raft_ready(ready.events)
-        notices: Frames = [(to, [notice]) for to, notice in ready.notices]
+        notices: Frames = [(to, [notice]) for to, notice in ready.notices] if ready.notices else []
         return ReplicaReady(self._frames(ready, forwards), notices, ready.persist, ready.committed, ready.reads)
 
     def _frames(self, ready: Ready, forwards: list[Forward]) -> Frames:
@@ -308,6 +316,8 @@ class Replica(ApplyListener):
             core.outbox.messages.clear()
         if core.snapshots.chunks:
             messages += core.snapshots.take_chunks()
+        if not messages:
+            return []
         frames: dict[MemberId, list[PeerMessage]] = {}
         for to, message in messages:
             frames.setdefault(to, []).append(message)
@@ -318,8 +328,9 @@ class Replica(ApplyListener):
         core, applier = self.core, self._applier
         for read in turn.reads:
             core.read_index.confirm(read.request, read.index)
-        applier.add(turn.committed, core.clock.now)
-        if applier.has_batches and not core.snapshots.is_freezing:
+        if turn.committed:
+            applier.add(turn.committed, core.clock.now)
+        if applier.committed and not core.snapshots.is_freezing:
             applier.apply()
             self._subsystems.on_progress(may_read=not applier.is_interrupted)
         if not applier.is_interrupted:
@@ -377,8 +388,9 @@ class Replica(ApplyListener):
         self.frontend.close_departed()
         self.core.reporter.report_ended()
 
-    def on_applied(self, batch: EntryBatch) -> None:
+    def _on_applied(self, batch: EntryBatch) -> None:
         assert self.machine.applied_index == batch.last, "the whole batch is applied"
         self.core.snapshots.applied(len(batch.data))
-        if self.machine.departed:
-            self.frontend.close_departed()
+        self.frontend.on_applied()
+        self.core.reporter.on_applied(batch)
+        self.core.sender.on_applied(batch)

@@ -6,14 +6,13 @@ from coord.frontend.clock import TurnClock
 from coord.raft import EntryBatch, Raft
 from coord.raft.configuration import Membership
 from coord.raft.ready import RaftEvent
-from coord.replica.applier import ApplyListener
 from coord.replica.event_log import EventLog
 from coord.replica.events import ClusterKnown, Event, FeatureLevelRaised, MembersKnown, SnapshotInstalled
 from coord.tree.leases import EndedLease
 from coord.tree.machine import Machine
 
 
-class Reporter(ApplyListener):
+class Reporter:
     """Remembers what it has reported, so that it reports each change once."""
 
     def __init__(
@@ -44,15 +43,16 @@ class Reporter(ApplyListener):
             self._on_event(event)
 
     def on_applied(self, batch: EntryBatch) -> None:
+        """Report what an entry batch has changed."""
         machine = self._machine
         if machine.feature_levels.in_force != self._feature_level:
             self._feature_level = machine.feature_levels.in_force
             self._on_event(FeatureLevelRaised(self._feature_level))
-        self.report_ended()
-        for alert in machine.tree.alerts:
-            self._on_event(alert)
-        machine.tree.alerts.clear()
-        if batch.data and not batch.is_configuration:
+        if machine.ended:
+            self.report_ended()
+        while machine.tree.alerts:
+            self._on_event(machine.tree.alerts.pop(0))
+        if not self._is_cluster_known and batch.data and not batch.is_configuration:
             self._report_cluster()
 
     def on_installed(self, index_before: int) -> None:
@@ -64,9 +64,8 @@ class Reporter(ApplyListener):
     def report_ended(self) -> None:
         """Report the sessions and leases in `Machine.ended`, and clear that list."""
         machine = self._machine
-        if machine.ended:
-            self.event_log.add_ended(machine.ended, machine.wall_ms, machine.znodes)
-            machine.ended.clear()
+        self.event_log.add_ended(machine.ended, machine.wall_ms, machine.znodes)
+        machine.ended.clear()
 
     def _report_cluster(self) -> None:
         cluster = self._machine.cluster

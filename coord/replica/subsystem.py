@@ -110,6 +110,8 @@ class Subsystems:
         self._schedule = schedule
         self._urgent = [subsystem for subsystem in subsystems if subsystem.is_urgent]
         self._background = [subsystem for subsystem in subsystems if not subsystem.is_urgent]
+        self._following = [one for one in subsystems if type(one).on_progress is not Subsystem.on_progress]
+        """The subsystems that override `on_progress`. Each write causes two calls of it on each member."""
         self._by_message: dict[type, list[Subsystem]] = {}
         for subsystem in subsystems:
             for message_type in subsystem.message_handlers:
@@ -130,7 +132,8 @@ class Subsystems:
         """Return the time at which a subsystem needs a full turn."""
         deadline = self._schedule.deadline
         for subsystem in self._urgent:
-            deadline = min(deadline, subsystem.next_deadline())
+            if (own := subsystem.next_deadline()) < deadline:
+                deadline = own
         return deadline
 
     def is_any_due(self, now: float) -> bool:
@@ -150,8 +153,9 @@ class Subsystems:
 
     def on_progress(self, *, may_read: bool) -> None:
         """Unless `may_read`, a command is partly applied, and only the urgent subsystems are called."""
-        for subsystem in self._all if may_read else self._urgent:
-            subsystem.on_progress()
+        for subsystem in self._following:
+            if may_read or subsystem.is_urgent:
+                subsystem.on_progress()
 
     def on_installed(self) -> None:
         for subsystem in self._all:

@@ -413,7 +413,11 @@ class Machine:
     def _set_data(
         self, data: bytes, body: int, end: int, session: Session, zxid: int, version: int, path_length: int
     ) -> Outcome:
-        path, content = decode_set_data(data, body, end, path_length)
+        if path_length < 0:
+            path, content = decode_set_data(data, body, end, path_length)
+        else:  # `decode_set_data` would do the same, but each member would spend 0.1 µs more of the 3.5 µs for a write
+            middle = body + path_length
+            path, content = data[body:middle].decode(), data[middle:end]
         outcome = set_data(self.tree, self.leases, session, path, content, version, zxid, self.wall_ms)
         if self._watching and type(outcome) is Znode:
             self.watches.fire_data_changed(path, zxid, outcome.acl)

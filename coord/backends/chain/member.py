@@ -97,6 +97,8 @@ class ChainMember(Subsystem):
     def on_progress(self) -> None:
         """Advance the stable index, and compute the next deadline."""
         machine, backend = self._machine, self.backend
+        if machine.tree.policies is None and not self._is_active:
+            return
         self._is_active = self._is_needed()
         if not self._is_active:
             self._deadline = inf

@@ -190,6 +190,8 @@ class SnapshotWriter:
             return False
         if self._waiting:
             return True
+        if self._log_bytes < self._config.snapshot_log_bytes:
+            return False
         due = max(self._config.snapshot_log_bytes, self.size)
         if self._log_bytes < due or self._machine.applied_index == self.newest.index:
             return False
