@@ -48,6 +48,84 @@ def test_every_module_has_a_docstring(trees: dict[str, ast.Module]) -> None:
     assert silent == []
 
 
+CORE = ("coord/frontend/", "coord/replica/")
+"""The packages that must not know their features."""
+
+MAY_NAME_FEATURES = ("coord/frontend/operations.py", "coord/replica/messages.py", "coord/replica/events.py")
+"""The table of operations, and the definitions of messages."""
+
+FEATURE_WORDS = re.compile("chain|crdt|merg|delta|reader|audit", re.IGNORECASE)
+
+INTERFACES = {"ApplyListener", "Subsystem", "View"}
+"""The protocols that classes of the core implement."""
+
+LIBRARY_BASES = {"Enum", "Exception", "NamedTuple", "Protocol", "msgspec.Struct", "RestartNeeded"}
+"""Bases that define a kind of class, and have no behaviour to override. `RestartNeeded` is an exception."""
+
+MAX_ATTRIBUTES = 20
+
+
+@pytest.fixture(scope="module")
+def core() -> dict[str, ast.Module]:
+    paths = [path for package in CORE for path in (ROOT / package).rglob("*.py")]
+    return {name_of(path): ast.parse(path.read_text(encoding="utf-8")) for path in paths}
+
+
+def classes_of(trees: dict[str, ast.Module]) -> Iterator[ast.ClassDef]:
+    return (node for tree in trees.values() for node in ast.walk(tree) if isinstance(node, ast.ClassDef))
+
+
+def identifiers_of(tree: ast.Module) -> Iterator[str]:
+    """Yield all names that a module defines, uses or imports. Strings and comments are not names."""
+    for node in ast.walk(tree):
+        for field in ("id", "attr", "name", "arg", "module"):
+            if isinstance(name := getattr(node, field, None), str):
+                yield name
+
+
+def assigned_attributes(node: ast.AST) -> Iterator[ast.Attribute]:
+    return (part for part in ast.walk(node) if isinstance(part, ast.Attribute) and isinstance(part.ctx, ast.Store))
+
+
+def test_core_names_no_feature(core: dict[str, ast.Module]) -> None:
+    """A feature implements an interface, and `coord.assembly` adds it: see coord/ARCHITECTURE.md."""
+    names = {
+        f"{module}: {name}"
+        for module, tree in core.items()
+        for name in identifiers_of(tree)
+        if FEATURE_WORDS.search(name) and module not in MAY_NAME_FEATURES
+    }
+    assert names == set()
+
+
+def test_no_class_of_the_core_inherits_from_a_concrete_class(core: dict[str, ast.Module]) -> None:
+    bases = {node.name: set(map(ast.unparse, node.bases)) for node in classes_of(core)}
+
+    assert [name for name in INTERFACES if "Protocol" not in bases[name]] == []
+    assert [name for name, used in bases.items() if used - INTERFACES - LIBRARY_BASES] == []
+
+
+@pytest.mark.ci
+def test_no_class_of_the_product_inherits_from_a_concrete_class_of_the_core(
+    core: dict[str, ast.Module], trees: dict[str, ast.Module]
+) -> None:
+    concrete = {node.name for node in classes_of(core) if "Protocol" not in map(ast.unparse, node.bases)}
+    product = {name: tree for name, tree in trees.items() if name.startswith("coord/")}
+
+    subclasses = [
+        node.name for node in classes_of(product) if set(map(ast.unparse, node.bases)) & concrete - LIBRARY_BASES
+    ]
+    assert subclasses == []
+
+
+def test_classes_of_the_core_are_small(core: dict[str, ast.Module]) -> None:
+    def attributes_of(node: ast.ClassDef) -> set[str]:
+        fields = {ast.unparse(line.target) for line in node.body if isinstance(line, ast.AnnAssign)}
+        return fields | {target.attr for target in assigned_attributes(node) if ast.unparse(target.value) == "self"}
+
+    assert [node.name for node in classes_of(core) if len(attributes_of(node)) > MAX_ATTRIBUTES] == []
+
+
 def test_every_dependency_has_a_comment() -> None:
     text = (ROOT / "pyproject.toml").read_text()
     block = text[text.index("dependencies = [") : text.index("[build-system]")]

@@ -101,7 +101,7 @@ class Served(Enum):
     """The connection is blocked, and the same request must be served again later."""
 
 
-# In Python 3.11, each access to a member of an Enum costs about 3 % of a read, and each read needs four accesses.
+# In Python 3.11, each access to a member of an Enum costs 2 % of a pipelined read, and each read needs four accesses.
 OPEN: Final = Phase.OPEN
 CHEAPLY: Final = Served.CHEAPLY
 AT_A_COST: Final = Served.AT_A_COST

@@ -30,7 +30,7 @@ from coord.frontend.reply import Reply, ReplyFactory
 from coord.frontend.request import Caller, Request, explained
 from coord.frontend.router import Route, Router
 from coord.frontend.view import View
-from coord.tree.acl import ADMIN
+from coord.tree.acl import ADMIN, CREATE
 from coord.tree.machine import Machine
 from coord_protocol.errors import Code
 
@@ -92,11 +92,16 @@ class MountedRequests:
         """Return the backend that serves a write, or None if the write belongs into the log."""
         for path in operation.paths(frame):
             route = self._router.route(path)
-            # The tree keeps the ACLs of all znodes that it has, also within the subtrees of backends.
-            is_for_tree = operation.permission == ADMIN and path in self._machine.znodes
-            if route is not None and route.backend.has_own_data and not is_for_tree:
+            if route is not None and route.backend.has_own_data and not self._is_for_tree(operation, path):
                 return route.backend
         return None
+
+    def _is_for_tree(self, operation: Operation, path: str) -> bool:
+        """Return whether the log serves a write although a backend has the znode's data. The log creates the root of a
+        fixed subtree, and keeps the ACLs of all znodes that the tree has."""
+        if operation.permission == CREATE:
+            return path in self._router.mounts.by_path
+        return operation.permission == ADMIN and path in self._machine.znodes
 
     def check_transactional(self, caller: Caller, path: str) -> None:
         """Raise `RequestRefused` if the log does not write this znode, so that it cannot be part of a multi."""

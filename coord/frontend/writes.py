@@ -61,8 +61,8 @@ class WriteHandler(NamedTuple):
 def _path_and_data(frame: bytes) -> tuple[bytes, bytes, int]:
     """Return the first two fields of nearly all creates and of setData, and the offset of the next field.
 
-    They are copied into the command unchanged, which takes a third of the time of decoding the record. The path is
-    empty if the record must be decoded: if a field is null or truncated, or the path has characters outside ASCII.
+    These fields are copied into the command unchanged. Decoding the record would make a pipelined write 8 % slower. The
+    path is empty if the record must be decoded, because a field is null or truncated, or the path is not ASCII.
     """
     try:
         path_end = _PATH + _unpack_int(frame, BODY)[0]
@@ -105,7 +105,7 @@ def _with_ttl(session: int, epoch: int, request: CreateTTLRequest) -> bytes:
 
 def _delete(caller: Caller, frame: bytes) -> bytes:
     path = frame[_PATH:-4]
-    if path and len(path) == _unpack_int(frame, BODY)[0] and path.isascii():  # as in `_path_and_data`
+    if path and len(path) == _unpack_int(frame, BODY)[0] and path.isascii():  # the same shortcut as `_path_and_data`
         return on_ascii_path(_DELETE, caller.session, caller.epoch, path, b"", _unpack_int(frame, -4)[0])
     request = DeleteRequest.decode(frame, BODY)
     return commands.delete(caller.session, caller.epoch, request.path, request.version)

@@ -85,7 +85,9 @@ class CommandSender:
     def send(self) -> list[Forward]:
         """Pass on the new commands. Return the messages for the leader, if the leader is another member."""
         now, queue, proposer = self._clock.now, self._queue, self.proposer
-        if proposer is None and not queue.receivers and not self._must_resend:
+        if not queue.receivers and not self._must_resend:  # no command of this member is under way
+            if proposer is not None:
+                proposer.propose(now, self._clock.wall_ms)
             return []
         blocks = queue.seal(now)
         if not self._can_send():

@@ -12,7 +12,6 @@ The driver (`coord.server.driver`) calls these methods in each turn. `end_short_
 """
 
 from collections.abc import Callable, Sequence
-from math import inf
 from typing import Any, Protocol, assert_never
 
 from coord.frontend.frontend import Frontend
@@ -230,20 +229,19 @@ class Replica:
     def next_deadline(self) -> float:
         """Return the time of the next turn without any input. It may be in the past."""
         core, now = self.core, self.core.clock.now
-        if self._applier.has_more or core.read_index.is_due:
+        if self._applier.has_more or core.read_index.is_due or core.installation.has_work():
             return now
-        if core.snapshots.has_work(now) or core.installation.has_work():
-            return now
-        return min(
+        deadline = min(
             self.raft.next_deadline(),
             self.frontend.next_deadline(may_serve=not core.command_queue.is_congested),
             core.sender.next_deadline(),
             core.read_index.next_deadline(),
-            core.snapshots.next_deadline(),
-            core.installation.next_deadline(),
+            core.snapshots.next_deadline(now),
             self._subsystems.next_deadline(),
-            inf if self._turn_listener is None else self._turn_listener.next_deadline(),
         )
+        if core.installation.is_under_way:
+            deadline = min(deadline, core.installation.next_deadline())
+        return deadline if self._turn_listener is None else min(deadline, self._turn_listener.next_deadline())
 
     def end_short_turn(self, batch: Sequence[Input]) -> Frames | None:
         """Return the frames to send after the inputs in `batch` were handled, or None if they need a full turn.

@@ -38,6 +38,10 @@ class Subsystem(Protocol):
     """A feature that takes part in the turns of a replica. It overrides only the members that it needs."""
 
     is_urgent: bool = False
+
+    is_idle: bool = False
+    """Whether an urgent subsystem has no work until it handles a message or `on_progress`. It then gets no tick."""
+
     message_handlers: MessageHandlers = MappingProxyType({})
     input_handlers: InputHandlers = MappingProxyType({})
 
@@ -132,8 +136,8 @@ class Subsystems:
         """Return the time at which a subsystem needs a full turn."""
         deadline = self._schedule.deadline
         for subsystem in self._urgent:
-            if (own := subsystem.next_deadline()) < deadline:
-                deadline = own
+            if not subsystem.is_idle:
+                deadline = min(deadline, subsystem.next_deadline())
         return deadline
 
     def is_any_due(self, now: float) -> bool:
@@ -149,7 +153,8 @@ class Subsystems:
 
     def tick_urgent(self, now: float) -> None:
         for subsystem in self._urgent:
-            subsystem.tick(now)
+            if not subsystem.is_idle:
+                subsystem.tick(now)
 
     def on_progress(self, *, may_read: bool) -> None:
         """Unless `may_read`, a command is partly applied, and only the urgent subsystems are called."""

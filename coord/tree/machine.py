@@ -415,7 +415,7 @@ class Machine:
     ) -> Outcome:
         if path_length < 0:
             path, content = decode_set_data(data, body, end, path_length)
-        else:  # `decode_set_data` would do the same, but each member would spend 0.1 µs more of the 3.5 µs for a write
+        else:  # `decode_set_data` would do the same, but would make a pipelined write 2.4 % slower
             middle = body + path_length
             path, content = data[body:middle].decode(), data[middle:end]
         outcome = set_data(self.tree, self.leases, session, path, content, version, zxid, self.wall_ms)

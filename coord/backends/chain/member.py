@@ -44,8 +44,8 @@ class ChainMember(Subsystem):
         self._relay = Relay(raft, core.machine, core.outbox, core.surroundings.on_event)
         longest = (MAX_DURATION_MS / 1000 - 1) * (1 - raft.config.max_clock_drift)  # see `_request_lease`
         self._duration = min(LEASE_DURATION * raft.config.election_timeout, longest)
-        self._is_active = False
-        """Whether `tick` may have work. False in a cluster without chain subtrees."""
+        self.is_idle = True
+        """True in a cluster without chain subtrees, unless work is left from a policy that was cleared."""
         self._deadline = inf
         """Time at which `tick` has work."""
         self._indexes: dict[int, int] = {}
@@ -65,7 +65,7 @@ class ChainMember(Subsystem):
 
     def _on_relayed(self, sender: MemberId, message: RelayedAppend) -> None:
         self._relay.receive(sender, message)
-        self._is_active = True
+        self.is_idle = False
 
     def _on_report(self, sender: MemberId, report: ChainReport) -> None:
         if sender in self._raft.configuration.members:
@@ -77,8 +77,6 @@ class ChainMember(Subsystem):
         return self._deadline
 
     def tick(self, now: float) -> None:
-        if not self._is_active:
-            return
         raft = self._raft
         self.backend.is_disk_stalled = raft.disk_silence(now) >= self._duration / 2  # sooner than the lease can end
         has_entries = raft.is_leader and raft.log.unsaved
@@ -97,10 +95,10 @@ class ChainMember(Subsystem):
     def on_progress(self) -> None:
         """Advance the stable index, and compute the next deadline."""
         machine, backend = self._machine, self.backend
-        if machine.tree.policies is None and not self._is_active:
+        if machine.tree.policies is None and self.is_idle:
             return
-        self._is_active = self._is_needed()
-        if not self._is_active:
+        self.is_idle = not self._is_needed()
+        if self.is_idle:
             self._deadline = inf
             return
         if backend.stable_index < machine.chain_index:  # otherwise no output waits
@@ -142,7 +140,7 @@ class ChainMember(Subsystem):
         """Return the time of the next request; infinity until the previous request is applied and stored."""
         is_applied = self._command_queue.applied >= self._request_number
         is_stored = self._raft.log.durable_index >= self._request_index
-        return self._renew_at if self._is_active and is_applied and is_stored else inf
+        return self._renew_at if not self.is_idle and is_applied and is_stored else inf
 
     def _request_lease(self, now: float) -> None:
         assert self._command_queue.applied >= self._request_number, "one request is under way at a time"
@@ -165,7 +163,7 @@ class ChainMember(Subsystem):
 
     def report(self, status: ServerStatus) -> ServerStatus:
         """Add the state of the chain as this member knows it, if the chain is needed."""
-        if not self._is_active:
+        if self.is_idle:
             return status
         machine = self._machine
         chain = ChainStatus(

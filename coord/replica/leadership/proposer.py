@@ -85,8 +85,8 @@ class Proposer:
 
     def advance_time(self, now: float) -> None:
         """Advance the lease clock by the time since the last call, but by at most `max_clock_step`."""
-        step = max(now - self._advanced_at, 0.0)
-        self._clock += min(step, self._max_step)
+        if now > self._advanced_at:
+            self._clock += min(now - self._advanced_at, self._max_step)
         self._advanced_at = now
 
     def commands_due(self, now: float) -> list[bytes]:

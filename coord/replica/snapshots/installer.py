@@ -46,6 +46,8 @@ class SnapshotInstaller:
         self._chunk_bytes = config.snapshot_piece_bytes
         self._resend_timeout = config.resend_after
         self._raft = raft
+        self.is_under_way = False
+        """Whether a snapshot is being received or loaded."""
         self.log_id = BEGINNING
         """Log position of the snapshot that is being received; BEGINNING if there is none."""
         self.source = MemberId(0)
@@ -73,11 +75,6 @@ class SnapshotInstaller:
         """Whether the loader has all pieces."""
         self._work: list[SnapshotWork] = []
 
-    @property
-    def is_under_way(self) -> bool:
-        """Whether a snapshot is being received or loaded."""
-        return self.log_id != BEGINNING
-
     # -- called in each turn
 
     def tick(self, now: float) -> None:
@@ -93,6 +90,7 @@ class SnapshotInstaller:
             return
         self._reset()
         self.source, self.log_id = offer
+        self.is_under_way = True
         self._moved_at = now
         self._work.append(BeginReceive(self.log_id))
 
@@ -191,7 +189,7 @@ class SnapshotInstaller:
             self.is_read = True
 
     def _reset(self) -> None:
-        self.log_id = BEGINNING
+        self.log_id, self.is_under_way = BEGINNING, False
         self._is_fetching = self.is_read = False
         self._loader = None
         self._id = self.size = self.written = self._arrived = self._asked = 0

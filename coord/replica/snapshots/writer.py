@@ -156,28 +156,23 @@ class SnapshotWriter:
 
     # -- one step per turn
 
-    def has_work(self, now: float) -> bool:
-        """Whether the next turn has something to do even without input."""
-        if self._work or self._compact_until:
-            return True
+    def next_deadline(self, now: float) -> float:
+        """Return the time at which `take_work` has work even without input."""
+        if self._work or self._compact_until or self.is_freezing:
+            return now
         if self._frozen is not None:
-            return self.is_freezing or now >= self.next_deadline()
-        return not self._is_ending and self._is_due(now)
-
-    def next_deadline(self) -> float:
-        """Return the time at which the next piece is to be encoded, if the disk has room for it."""
-        has_room = self._frozen is not None and self._pieces_under_way < PIECES_UNDER_WAY
-        return self._next_piece_at if has_room else inf
+            return self._next_piece_at if self._pieces_under_way < PIECES_UNDER_WAY else inf
+        return now if self._is_due(now) else inf
 
     def take_work(self, now: float) -> list[SnapshotWork]:
         """Take the next step of the snapshot and of the log's compaction. Return the new requests for the disk."""
         if self._frozen is None:
-            if not self._is_ending and self._is_due(now):
+            if self._is_due(now):
                 self._begun_at = now
                 self._begin()
         elif self.is_freezing:
             self._continue_freezing(self._frozen)
-        elif now >= self.next_deadline():
+        elif now >= self._next_piece_at and self._pieces_under_way < PIECES_UNDER_WAY:
             self._next_piece_at = now + self._config.snapshot_piece_pause
             self._write_next_piece(self._frozen)
         if self._compact_until:
@@ -186,12 +181,13 @@ class SnapshotWriter:
         return work
 
     def _is_due(self, now: float) -> bool:
-        if now < self._retry_at:
+        """Return whether to begin a snapshot now."""
+        if not self._waiting and self._log_bytes < self._config.snapshot_log_bytes:
+            return False
+        if self._is_ending or now < self._retry_at:
             return False
         if self._waiting:
             return True
-        if self._log_bytes < self._config.snapshot_log_bytes:
-            return False
         due = max(self._config.snapshot_log_bytes, self.size)
         if self._log_bytes < due or self._machine.applied_index == self.newest.index:
             return False
