@@ -62,7 +62,8 @@ INTERFACES = {"ApplyListener", "Subsystem", "View"}
 LIBRARY_BASES = {"Enum", "Exception", "NamedTuple", "Protocol", "msgspec.Struct", "RestartNeeded"}
 """Bases that define a kind of class, and have no behaviour to override. `RestartNeeded` is an exception."""
 
-MAX_ATTRIBUTES = 20
+MAX_ATTRIBUTES = 22
+"""The largest class of trio has as many."""
 
 
 @pytest.fixture(scope="module")

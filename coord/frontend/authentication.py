@@ -15,7 +15,7 @@ from coord.frontend import digest_md5, reply_encoding
 from coord.frontend.clock import TurnClock
 from coord.frontend.connection import Connection, Phase, Slot
 from coord.frontend.control import ConnectionHandler
-from coord.frontend.reply import ReplyFactory
+from coord.frontend.reply import ReplyContext
 from coord.frontend.request import BODY
 from coord.tree import commands
 from coord.tree.acl import SUPER, Identity, digest_of
@@ -31,15 +31,15 @@ class Authentication:
     """The handlers of `auth` and of SASL."""
 
     def __init__(
-        self, config: ReplicaConfig, clock: TurnClock, parts: ReplyFactory, entropy: Callable[[int], bytes]
+        self, config: ReplicaConfig, clock: TurnClock, context: ReplyContext, entropy: Callable[[int], bytes]
     ) -> None:
         self._super_digest = config.super_digest
         self._users = config.sasl_users
         self._clock = clock
-        self._machine = parts.machine
-        self._connections = parts.connections
-        self._output = parts.output
-        self._replies = parts.replies
+        self._machine = context.machine
+        self._connections = context.connections
+        self._output = context.output
+        self._replies = context.replies
         self._entropy = entropy
         self.handlers: Mapping[int, ConnectionHandler] = {OpCode.AUTH: self._auth, OpCode.SASL: self._sasl}
 

@@ -171,7 +171,7 @@ class Sink(Protocol):
 
 
 @dataclass(slots=True)
-class Inbox:
+class ClientInbox:
     """Bytes from the client that are not served yet (`coord.frontend.intake`)."""
 
     unread: bytearray = field(default_factory=bytearray)
@@ -214,7 +214,7 @@ class RequestQueue:
 
 
 @dataclass(slots=True)
-class Outbox:
+class ClientOutbox:
     """Replies and watch events that are not sent yet (`coord.frontend.output`)."""
 
     frames: list[bytes] = field(default_factory=list)
@@ -270,9 +270,9 @@ class Connection:
     pauses: set[Pause] = field(default_factory=set)
     """The next request is served only while this set is empty. Only `Backlog.resume` removes a reason."""
 
-    inbox: Inbox = field(default_factory=Inbox)
+    inbox: ClientInbox = field(default_factory=ClientInbox)
     queue: RequestQueue = field(default_factory=RequestQueue)
-    outbox: Outbox = field(default_factory=Outbox)
+    outbox: ClientOutbox = field(default_factory=ClientOutbox)
     liveness: Liveness = field(default_factory=Liveness)
 
     knows_read_only: bool = False

@@ -15,7 +15,7 @@ from coord.frontend.mounted import Lane, MountedRequests
 from coord.frontend.operations import OPERATIONS, Kind
 from coord.frontend.reads import Reads
 from coord.frontend.replies import REFUSALS
-from coord.frontend.reply import ReplyFactory
+from coord.frontend.reply import ReplyContext
 from coord.frontend.request import BODY, Caller
 from coord.frontend.router import Router
 from coord.tree import commands
@@ -38,7 +38,7 @@ class ControlRequests:
     def __init__(
         self,
         clock: TurnClock,
-        parts: ReplyFactory,
+        context: ReplyContext,
         backlog: Backlog,
         keep_alives: KeepAlives,
         router: Router,
@@ -46,11 +46,11 @@ class ControlRequests:
         reads: Reads,
     ) -> None:
         self._clock = clock
-        self._machine = parts.machine
-        self._connections = parts.connections
-        self._output = parts.output
-        self._replies = parts.replies
-        self._read_index = parts.read_index
+        self._machine = context.machine
+        self._connections = context.connections
+        self._output = context.output
+        self._replies = context.replies
+        self._read_index = context.read_index
         self._backlog = backlog
         self._keep_alives = keep_alives
         self._router = router
@@ -93,6 +93,7 @@ class ControlRequests:
         assert not connection.queue.pending, "earlier requests are answered before missed events are sent"
         for backend in self._router.with_own_data:
             if backend.view is None:  # only the process that has all views can compare the znodes with the watches
+                # No request is pending, so this call cannot block the connection.
                 self._mounted.pass_on(Lane(backend, Kind.READ), connection, OPERATIONS[opcode], xid, frame)
                 return
         self._backlog.serve_in_steps(connection, self._set_watches_in_steps(opcode, connection, xid, frame), len(frame))

@@ -1,5 +1,7 @@
 """Gives each request to its handler, under the rules that its row in the table of operations states.
 
+No request is served while the pending requests of its connection weigh more than `MAX_QUEUED_BYTES`, except a ping.
+
 The reply to a request whose body cannot be decoded is MarshallingError. An unknown opcode is answered with
 Unimplemented, and the connection is closed, as ZooKeeper does it.
 """
@@ -22,6 +24,7 @@ from coord.frontend.connection import (
     OPEN,
     Answer,
     Connection,
+    Observer,
     Phase,
     Served,
     Slot,
@@ -32,7 +35,7 @@ from coord.frontend.mounted import Lane, MountedRequests
 from coord.frontend.operations import OPERATIONS, Kind, Operation
 from coord.frontend.read_scheduler import ReadScheduler
 from coord.frontend.replies import REFUSALS
-from coord.frontend.reply import Handler, Reply, ReplyFactory
+from coord.frontend.reply import Handler, Reply, ReplyContext
 from coord.frontend.request import Request
 from coord.frontend.router import Router
 from coord.frontend.writes import WriteHandler
@@ -77,7 +80,7 @@ class Dispatcher:
         self,
         handlers: Handlers,
         clock: TurnClock,
-        parts: ReplyFactory,
+        context: ReplyContext,
         backlog: Backlog,
         keep_alives: KeepAlives,
         router: Router,
@@ -86,10 +89,10 @@ class Dispatcher:
         self._handshake = handlers.handshake
         self._tree_reads = handlers.reads
         self._clock = clock
-        self._reply_factory = parts
-        self._output = parts.output
-        self._replies = parts.replies
-        self._listener = parts.listener
+        self._context = context
+        self._output = context.output
+        self._replies = context.replies
+        self._listener = context.listener
         self._backlog = backlog
         self._keep_alives = keep_alives
         self._router = router
@@ -106,8 +109,8 @@ class Dispatcher:
         serve: _Serve
         if opcode in handlers.external:
             serve = partial(self._serve_control, operation, partial(self._run, operation, handlers.external[opcode]))
-        elif operation.kind is Kind.READ and opcode in handlers.reads.reads.handlers:
-            serve = self._entry_for_read(operation, handlers.reads.reads.handlers[opcode])
+        elif operation.kind is Kind.READ and opcode in handlers.reads.handlers:
+            serve = self._entry_for_read(operation, handlers.reads.handlers[opcode])
         elif operation.kind is Kind.WRITE and opcode in handlers.writes:
             serve = self._entry_for_write(operation, handlers.writes[opcode])
         else:
@@ -124,9 +127,12 @@ class Dispatcher:
         try:
             xid, opcode = _unpack_header(frame)
         except struct_error:
-            self._reply_factory.connections.close(connection)
+            self._context.connections.close(connection)
             return CHEAPLY
         connection.inbox.received += 1
+        if connection.queue.weight > MAX_QUEUED_BYTES and not (opcode in OPERATIONS and OPERATIONS[opcode].overtakes):
+            self._touch(connection)
+            return connection.block()
         if phase is not OPEN:
             return self._serve_read_only(connection, opcode, xid, frame)
         return (self._by_opcode.get(opcode) or self._serve_unknown)(connection, xid, frame)
@@ -134,8 +140,7 @@ class Dispatcher:
     def _serve_read_only(self, connection: Connection, opcode: int, xid: int, frame: bytes) -> Served:
         """Serve a request in read-only mode, or refuse it if it needs a quorum."""
         assert connection.phase is Phase.READ_ONLY, "no request is served while a connection attaches or closes"
-        # A placeholder session needs no keep-alive command. With this time, `_touch` does not ask for one.
-        connection.liveness.touched_at = self._clock.now
+        self._touch(connection)
         operation = OPERATIONS.get(opcode)
         if operation is None or operation.kind is Kind.UNSERVED:
             return self._serve_unknown(connection, xid, frame)
@@ -143,7 +148,7 @@ class Dispatcher:
             return self._by_opcode[opcode](connection, xid, frame)
         if operation.kind is Kind.WRITE and (backend := self._mounted.backend_for_write(operation, frame)):
             return self._serve_by_backend(operation, backend, connection, xid, frame)
-        self._reply_factory.reply_to(connection, operation, xid, frame).fail(Code.NOT_READ_ONLY)
+        self._context.reply_to(connection, operation, xid, frame).fail(Code.NOT_READ_ONLY)
         return AT_A_COST
 
     def _touch(self, connection: Connection) -> None:
@@ -191,13 +196,11 @@ class Dispatcher:
                 if len(frame) > LONG_MULTI_BYTES and command_in_steps is not None:
                     return self._serve_long_write(operation, handler, connection, xid, frame)
                 queue.longest_write = max(queue.longest_write, len(frame))
-            if queue.weight > MAX_QUEUED_BYTES:
-                return connection.block()
             observer = None if listener is None else listener.on_request(connection.caller, operation, frame)
             try:
                 command = command_of(connection.caller, frame)
             except REFUSALS as error:
-                Reply(self._reply_factory, connection, xid, observer).refuse(error)
+                self._refuse_write(connection, xid, observer, error)
                 return CHEAPLY
             slot = Slot(connection, xid, clock.now, encode, observer)
             queue.pending.append(slot)
@@ -205,6 +208,10 @@ class Dispatcher:
             return CHEAPLY
 
         return serve_write
+
+    def _refuse_write(self, connection: Connection, xid: int, observer: Observer | None, error: Exception) -> None:
+        self._touch(connection)  # no command of this request tells the log that the client is alive
+        Reply(self._context, connection, xid, observer).refuse(error)
 
     def _serve_long_write(
         self, operation: Operation, handler: WriteHandler, connection: Connection, xid: int, frame: bytes
@@ -220,7 +227,7 @@ class Dispatcher:
             try:
                 command = yield from in_steps(connection.caller, frame)
             except REFUSALS as error:
-                Reply(self._reply_factory, connection, xid, observer).refuse(error)
+                self._refuse_write(connection, xid, observer, error)
                 return
             assert not queue.pending, "later requests wait until this request is decoded"
             queue.longest_write = len(frame)
@@ -243,18 +250,17 @@ class Dispatcher:
         self, operation: Operation, handler: ConnectionHandler, connection: Connection, xid: int, frame: bytes
     ) -> Served:
         self._touch(connection)
-        queue = connection.queue
-        if queue.pending and not operation.overtakes and (operation.runs_alone or queue.weight > MAX_QUEUED_BYTES):
+        if operation.runs_alone and connection.queue.pending:
             return connection.block()
         try:
             handler(connection, xid, frame)
         except REFUSALS as error:
-            Reply(self._reply_factory, connection, xid).refuse(error)
+            Reply(self._context, connection, xid).refuse(error)
         return CHEAPLY if operation.is_cheap else AT_A_COST
 
     def _run(self, operation: Operation, handler: Handler, connection: Connection, xid: int, frame: bytes) -> None:
         """Call a handler from another package."""
-        reply = self._reply_factory.reply_to(connection, operation, xid, frame)
+        reply = self._context.reply_to(connection, operation, xid, frame)
         reply.run(handler, Request(connection.caller, operation.opcode, frame))
 
     def _serve_for_operator(
@@ -263,9 +269,7 @@ class Dispatcher:
         if connection.caller.is_operator:
             return serve(connection, xid, frame)
         self._touch(connection)
-        if connection.queue.weight > MAX_QUEUED_BYTES:
-            return connection.block()
-        self._reply_factory.reply_to(connection, operation, xid, frame).fail(Code.NOT_OPERATOR, HOW_TO_BECOME_OPERATOR)
+        self._context.reply_to(connection, operation, xid, frame).fail(Code.NOT_OPERATOR, HOW_TO_BECOME_OPERATOR)
         return AT_A_COST
 
     def _serve_unknown(self, connection: Connection, xid: int, frame: bytes) -> Served:

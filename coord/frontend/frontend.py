@@ -39,7 +39,7 @@ from coord.frontend.read_only import ReadOnlyMode
 from coord.frontend.read_scheduler import ReadScheduler
 from coord.frontend.reads import Reads
 from coord.frontend.replies import ReplyQueue
-from coord.frontend.reply import Handler, ReplyFactory, RequestListener
+from coord.frontend.reply import Handler, ReplyContext, RequestListener
 from coord.frontend.router import Mounts, Router
 from coord.frontend.view import TreeView, View
 from coord.frontend.writes import write_handlers
@@ -107,19 +107,24 @@ class Frontend:
         self.on_outcome = replies.on_outcome
         """Handles the outcome of the oldest command in the command queue: see `ReplyQueue.on_outcome`."""
 
-        parts = ReplyFactory(machine, connections, output, replies, host.read_index, features.listener)
-        mounted = MountedRequests(machine, router, parts, self._new_scheduler)
+        context = ReplyContext(machine, connections, output, replies, host.read_index, features.listener)
         tree_reads = self._new_scheduler(TreeView(machine))
-        self._all_reads = [scheduler.reads for scheduler in (tree_reads, *mounted.schedulers.values())]
-        control = ControlRequests(clock, parts, backlog, keep_alives, router, mounted, tree_reads.reads)
+
+        def scheduler_for(view: View) -> ReadScheduler:
+            """All views of the tree share one scheduler, and with it one cache of listings."""
+            return tree_reads if isinstance(view, TreeView) else self._new_scheduler(view)
+
+        mounted = MountedRequests(machine, router, context, scheduler_for)
+        self._all_reads = [scheduler.reads for scheduler in dict.fromkeys([tree_reads, *mounted.schedulers.values()])]
+        control = ControlRequests(clock, context, backlog, keep_alives, router, mounted, tree_reads.reads)
         handlers = Handlers(
             reads=tree_reads,
             writes={**write_handlers(mounted.check_transactional), **LeaseWrites(machine).handlers},
-            connection={**control.handlers, **Authentication(config, clock, parts, host.entropy).handlers},
+            connection={**control.handlers, **Authentication(config, clock, context, host.entropy).handlers},
             external=features.handlers,
             handshake=self._on_handshake,
         )
-        dispatcher = Dispatcher(handlers, clock, parts, backlog, keep_alives, router, mounted)
+        dispatcher = Dispatcher(handlers, clock, context, backlog, keep_alives, router, mounted)
         self._intake = Intake(
             dispatcher.serve,
             connections,

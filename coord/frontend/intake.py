@@ -1,6 +1,6 @@
 """Splits the bytes from clients into frames, and serves them in order, within the time budget of a turn.
 
-Bytes that cannot be served yet stay in the connection's `Inbox`, for one of these reasons:
+Bytes that cannot be served yet stay in the connection's `ClientInbox`, for one of these reasons:
 
 * The rest of the frame has not arrived.
 * The connection is paused: see `Pause`.
@@ -17,7 +17,7 @@ from typing import Final
 
 from coord.frontend.backlog import Backlog
 from coord.frontend.budget import Budget
-from coord.frontend.connection import AT_A_COST, CHEAPLY, NOT_YET, OPEN, Connection, Pause, Phase, Served
+from coord.frontend.connection import AT_A_COST, NOT_YET, OPEN, Connection, Pause, Phase, Served
 from coord.frontend.connections import Connections
 from coord.frontend.events import ClientEvent, FrameTooLong
 from coord.frontend.keep_alives import KeepAlives
@@ -85,7 +85,7 @@ class Intake:
         if served is NOT_YET:
             connection.inbox.unread += data
             self._backlog.count(size)
-        elif served is not CHEAPLY or self._served_bytes > _SLICE_BYTES:
+        if served is AT_A_COST or self._served_bytes > _SLICE_BYTES:
             self._check_budget()
 
     def on_drained(self, connection: Connection) -> None:

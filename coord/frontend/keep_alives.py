@@ -73,7 +73,7 @@ class KeepAlives:
         """Record that a message of the client has arrived in this turn."""
         liveness, now = connection.liveness, self._clock.now
         liveness.touched_at = now
-        if not liveness.is_touched:
+        if not liveness.is_touched and connection.phase is OPEN:  # the log does not know a read-only session
             liveness.is_touched = True
             self._touched.append(connection)
             if connection.id in self._output.held and not connection.is_covered(now):

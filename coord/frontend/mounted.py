@@ -19,14 +19,13 @@ from coord.frontend.connection import (
     AT_A_COST,
     CHEAPLY,
     LONG_WRITE_BYTES,
-    MAX_QUEUED_BYTES,
     OPEN,
     Connection,
     Served,
 )
 from coord.frontend.operations import Kind, Operation
 from coord.frontend.read_scheduler import ReadScheduler
-from coord.frontend.reply import Reply, ReplyFactory
+from coord.frontend.reply import Reply, ReplyContext
 from coord.frontend.request import Caller, Request, explained
 from coord.frontend.router import Route, Router
 from coord.frontend.view import View
@@ -53,26 +52,26 @@ class MountedRequests:
         self,
         machine: Machine,
         router: Router,
-        reply_factory: ReplyFactory,
-        new_scheduler: Callable[[View], ReadScheduler],
+        context: ReplyContext,
+        scheduler_for: Callable[[View], ReadScheduler],
     ) -> None:
-        """`new_scheduler` returns the object that serves the reads of a view."""
+        """`scheduler_for` returns the object that serves the reads of a view."""
         self._machine = machine
         self._router = router
-        self._reply_factory = reply_factory
+        self._context = context
         backends = [*router.mounts.by_kind.values(), *router.mounts.by_path.values()]
         views = dict.fromkeys(backend.view for backend in backends)
-        self.schedulers = {view: new_scheduler(view) for view in views if view is not None}
+        self.schedulers = {view: scheduler_for(view) for view in views if view is not None}
 
     def read(self, route: Route, connection: Connection, operation: Operation, xid: int, frame: bytes) -> Served:
         """Serve a read of a backend's znodes."""
         backend, queue = route.backend, connection.queue
         if connection.phase is not OPEN and not backend.has_own_data:
-            self._reply_factory.reply_to(connection, operation, xid, frame).fail(Code.NOT_READ_ONLY)
+            self._context.reply_to(connection, operation, xid, frame).fail(Code.NOT_READ_ONLY)
             return CHEAPLY
         if route.conflict:
             text = f"one request cannot read {route.name} znodes and {route.conflict} znodes: read them separately"
-            self._reply_factory.reply_to(connection, operation, xid, frame).refuse(explained(connection.caller, text))
+            self._context.reply_to(connection, operation, xid, frame).refuse(explained(connection.caller, text))
             return AT_A_COST
         if backend.view is None:
             return self.pass_on(Lane(backend, Kind.READ), connection, operation, xid, frame)
@@ -85,7 +84,7 @@ class MountedRequests:
             return AT_A_COST if served is CHEAPLY and backend.has_own_data else served
         if plan is ReadPlan.AFTER_QUORUM_ROUND:
             return scheduler.serve_when_current(connection, operation, xid, frame)
-        self._reply_factory.reply_to(connection, operation, xid, frame).send_away()
+        self._context.reply_to(connection, operation, xid, frame).send_away()
         return CHEAPLY
 
     def backend_for_write(self, operation: Operation, frame: bytes) -> Backend | None:
@@ -115,11 +114,11 @@ class MountedRequests:
     def pass_on(self, lane: Lane, connection: Connection, operation: Operation, xid: int, frame: bytes) -> Served:
         """Give a request to `Backend.serve`, unless it must wait for the earlier requests of its connection."""
         queue = connection.queue
-        if queue.pending and (queue.pending[-1].lane != lane or queue.weight > MAX_QUEUED_BYTES):
+        if queue.pending and queue.pending[-1].lane != lane:
             return connection.block()
-        reply = self._reply_factory.reply_to(connection, operation, xid, frame, lane)
+        reply = self._context.reply_to(connection, operation, xid, frame, lane)
         request = Request(connection.caller, operation.opcode, frame)
-        reply.run(partial(self._check_and_serve, lane.backend, operation), request, weight=len(frame))
+        reply.run(partial(self._check_and_serve, lane.backend, operation), request)
         if queue.pending and len(frame) > LONG_WRITE_BYTES:
             queue.longest_write = max(queue.longest_write, len(frame))
         return AT_A_COST

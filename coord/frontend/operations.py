@@ -159,6 +159,7 @@ _ROWS: Final = (
     _write(OpCode.SET_ACL, requests.SetACLRequest, ADMIN),
     # Only the log can apply a multi atomically, so it is never routed. Its handler checks each path as it decodes it.
     Operation(OpCode.MULTI, Kind.WRITE, is_audited=True),
+    # The SDK's request for CRDT znodes also reads them. It counts as a write, so that it keeps its order with writes.
     Operation(OpCode.CRDT, Kind.WRITE, extensions.CrdtRequest, is_audited=True, needs_replica=True),
     # Watches.
     _read(OpCode.ADD_WATCH, requests.AddWatchRequest, reply_size=ReplySize.SMALL),

@@ -7,7 +7,7 @@ and all limits apply to it. Its replies and its watches go to a `Sink` at once, 
 
 from coord.frontend.backlog import Backlog
 from coord.frontend.clock import TurnClock
-from coord.frontend.connection import Connection, Outbox, Pause, Phase, Sink
+from coord.frontend.connection import ClientOutbox, Connection, Pause, Phase, Sink
 from coord.frontend.connections import Connections
 from coord.frontend.inputs import ConnectionId
 from coord.frontend.request import Caller
@@ -26,7 +26,9 @@ class Proxies:
     def open(self, caller: Caller, sink: Sink) -> None:
         """Open a proxy for a client whose handshake the other process has answered. The input `Closed` ends it."""
         phase = Phase.OPEN if caller.has_session else Phase.READ_ONLY
-        self._connections.add(Connection(caller.connection, caller, self._clock.now, phase, outbox=Outbox(sink=sink)))
+        self._connections.add(
+            Connection(caller.connection, caller, self._clock.now, phase, outbox=ClientOutbox(sink=sink))
+        )
 
     def update(self, caller: Caller) -> None:
         """Take over the identities that a client has proved since its proxy was opened."""

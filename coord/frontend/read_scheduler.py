@@ -18,13 +18,14 @@ class ReadScheduler:
 
     def __init__(self, reads: Reads, clock: TurnClock, replies: ReplyQueue, read_index: ReadIndexWaiters) -> None:
         self.reads = reads
+        self.handlers = reads.handlers
         self._clock = clock
         self._replies = replies
         self._read_index = read_index
 
     def serve(self, connection: Connection, operation: Operation, xid: int, frame: bytes) -> Served:
         """Answer a read as soon as the earlier requests of its connection are answered."""
-        answer, queue = self.reads.handlers[operation.opcode], connection.queue
+        answer, queue = self.handlers[operation.opcode], connection.queue
         if not queue.pending:
             self._replies.answer_read(connection, operation, answer, xid, frame)
             return CHEAPLY if operation.is_cheap and not connection.outbox.large_bytes else AT_A_COST
@@ -44,7 +45,7 @@ class ReadScheduler:
         if queue.weight + weight <= MAX_QUEUED_BYTES:
             slot = replies.reserve(connection, xid, frame=frame, weight=weight)
             slot.read = operation
-            self._read_index.add(lambda index: replies.settle(slot, self.reads.handlers[operation.opcode]))
+            self._read_index.add(lambda index: replies.settle(slot, self.handlers[operation.opcode]))
             return CHEAPLY
         if not queue.pending:
             # The reply is long, and may need several turns. So a placeholder waits for the quorum round, and the read

@@ -25,7 +25,7 @@ from coord.frontend.request import Caller, Request, RequestRefused
 from coord.tree.machine import Machine, OnOutcome
 from coord_protocol.errors import Code
 
-__all__ = ["Encode", "Handler", "Observer", "Reply", "ReplyFactory", "RequestListener"]
+__all__ = ["Encode", "Handler", "Observer", "Reply", "ReplyContext", "RequestListener"]
 
 
 class RequestListener(Protocol):
@@ -34,14 +34,14 @@ class RequestListener(Protocol):
     def on_request(self, caller: Caller, operation: Operation, frame: bytes) -> Observer | None:
         """Return the function that gets the reply to a request, or None if the request is of no interest.
 
-        The frontend calls this once for each write, and for each request that is answered through a `Reply`. Some
-        replies are never decided, for example because the server installs a snapshot.
+        The frontend calls this once for each write, and for each request with a handler from another package.
+        Some replies are never decided, for example because the server installs a snapshot.
         """
 
 
 @dataclass(frozen=True, slots=True)
-class ReplyFactory:
-    """The parts of a frontend that every `Reply` needs."""
+class ReplyContext:
+    """The parts of a frontend that are needed to answer a request."""
 
     machine: Machine
     connections: Connections
@@ -63,13 +63,13 @@ class Reply:
 
     def __init__(
         self,
-        parts: ReplyFactory,
+        context: ReplyContext,
         connection: Connection,
         xid: int,
         observer: Observer | None = None,
         lane: Hashable | None = None,
     ) -> None:
-        self._parts = parts
+        self._context = context
         self._connection = connection
         self._xid = xid
         self._observer = observer
@@ -78,23 +78,24 @@ class Reply:
         """The request's slot. A request that is answered before its handler returns needs none."""
         self._is_answered = False
 
-    def run(self, handler: "Handler", request: Request, weight: int = 0) -> None:
-        """Call the handler of the request. `weight`: bytes that the request takes in memory while it has no reply."""
+    def run(self, handler: "Handler", request: Request) -> None:
+        """Call the handler of the request, and reserve the request's slot unless the handler has answered."""
         try:
             handler(request, self)
         except REFUSALS as error:
             self.refuse(error)
         if not self._is_answered and self._slot is None:
-            self._slot = self._parts.replies.reserve(self._connection, self._xid, weight=weight, lane=self._lane)
+            weight = len(request.frame)
+            self._slot = self._context.replies.reserve(self._connection, self._xid, weight=weight, lane=self._lane)
 
     def answer(self, encode: Encode) -> None:
         """Answer with the frame that `encode` returns. It is called when all earlier replies are sent, and may also be
         called before, for the listener."""
         assert not self._is_answered, "a request is answered once"
         self._is_answered = True
-        replies = self._parts.replies
+        replies = self._context.replies
         if self._observer is not None:
-            self._observer(encode(self._xid, self._parts.machine.applied_index), 0)
+            self._observer(encode(self._xid, self._context.machine.applied_index), 0)
         if self._slot is None:
             replies.answer_in_order(self._connection, self._xid, encode, self._lane)
         else:
@@ -110,17 +111,17 @@ class Reply:
 
     def refuse(self, error: Exception) -> None:
         """Answer with an error that a handler has raised."""
-        self.answer(self._parts.replies.encode_refusal(self._connection.caller, error))
+        self.answer(self._context.replies.encode_refusal(self._connection.caller, error))
 
     def send_away(self) -> None:
         """Close the connection, because this server cannot serve the request now. The client tries another server."""
         self._connection.pause(Pause.ENDING)
         self.fail(Code.CONNECTION_LOSS)
-        self._parts.connections.close_if_finished(self._connection)
+        self._context.connections.close_if_finished(self._connection)
 
     def answer_when_current(self, encode: Encode) -> None:
         """Call `answer` when this server has applied all entries that are committed now. This takes a quorum round."""
-        self._parts.read_index.add(lambda index: self.answer(encode))
+        self._context.read_index.add(lambda index: self.answer(encode))
 
     def propose(self, command: bytes, on_outcome: OnOutcome) -> None:
         """Propose a command in the order of the connection's writes. Only the handler itself may call this, once.
@@ -129,26 +130,27 @@ class Reply:
         """
         assert self._slot is None, "only a running handler proposes, and only once"
         proposal = command, on_outcome
-        self._slot = self._parts.replies.reserve(self._connection, self._xid, lane=self._lane, proposal=proposal)
+        self._slot = self._context.replies.reserve(self._connection, self._xid, lane=self._lane, proposal=proposal)
 
     # For a backend that has passed the request to another process. The arguments come from that process's `Sink`.
 
-    def restrain(self, gate: int, *, is_full: bool) -> None:
-        """Apply the other process's limits to the next output of the connection."""
+    def hold_next_output(self, gate: int, *, is_full: bool) -> None:
+        """Make the connection's next output wait until `gate` is stable. If `is_full`, also pause the connection."""
         if is_full:
             self._connection.pause(Pause.OUTPUT_FULL)
-        self._parts.output.gates.close(self._connection, gate)
+        self._context.output.gates.close(self._connection, gate)
 
     def relay_events(self, frames: bytes) -> None:
         """Send watch events that precede the reply."""
-        self._parts.output.enqueue(self._connection, frames)
+        self._context.output.enqueue(self._connection, frames)
 
     def relay(self, frame: bytes) -> None:
-        """Send an encoded reply of any length. All earlier requests of the connection must be answered."""
+        """Send an encoded reply of any length. All earlier requests of the connection must be answered. The listener is
+        not told, because the other process has told its own listener."""
         assert self._slot is not None, "the other process answers in a later turn"
         self._is_answered = True
-        self._parts.output.enqueue(self._connection, frame)
-        self._parts.replies.withdraw(self._slot)
+        self._context.output.enqueue(self._connection, frame)
+        self._context.replies.withdraw(self._slot)
 
 
 Handler = Callable[[Request, Reply], None]

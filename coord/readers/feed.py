@@ -14,7 +14,6 @@ from coord.raft.types import EntryBatch, MemberId
 from coord.readers.link import MAX_LAG_BYTES, MESSAGE_BYTES, PROBE_INTERVAL, ReaderLink, ReaderLinks
 from coord.readers.messages import (
     AddWatch,
-    Answer,
     Applied,
     Apply,
     AskIndex,
@@ -28,6 +27,7 @@ from coord.readers.messages import (
     LeaderIs,
     Numbered,
     ProxyDrained,
+    ProxyOutput,
     ToMain,
 )
 from coord.readers.reader import SharedState, Start
@@ -71,7 +71,9 @@ class _ProxySink(Sink):
             self._core.surroundings.on_event(LimitReached(self._caller.address, "disconnected", limit))
             self.close()
             return
-        link.add_answer(Answer(self._caller.connection, data, is_full, self._core.machine.applied_index, gate).encode())
+        link.add_answer(
+            ProxyOutput(self._caller.connection, data, is_full, self._core.machine.applied_index, gate).encode()
+        )
         self.answered_at = link.answer_bytes
         if link.has_many_answers:
             self._on_full(link)
@@ -178,22 +180,20 @@ class Feed(ApplyListener, TurnListener):
     def attach(self, link: ReaderLink) -> Start:
         """Add a reader between two turns. The reader must get a copy of the machine as it is now."""
         assert self.can_attach, "a reader begins between two entry batches"
-        self.links.open.append(link)
+        self.links.attached.append(link)
         link.add(LeaderIs(self._leader).encode())
         link.add(BackendState(self._sent_state).encode())
         queue = self._core.command_queue
         return Start(self._core.config, Origin(self._core.raft.member, queue.incarnation), queue.applied)
 
-    def count_proxies(self) -> int:
-        """Return the number of the proxies that the readers have not closed."""
-        return len(self._delegations.sinks)
-
     # The turn
 
     def next_deadline(self) -> float:
         now = self._core.clock.now
-        if not self._core.command_queue.is_congested and any(link.inbox for link in self.links.open):
-            return now
+        for link in self.links.attached:
+            # A short turn can add a reply to the stream, and only a full turn sends the stream.
+            if link.has_urgent_output or (link.inbox and not self._core.command_queue.is_congested):
+                return now
         if self._waits_until is None:
             return self._probe_at
         return min(self._probe_at, self._waits_until if self._must_wait(self._waits_until) else now)
@@ -202,7 +202,7 @@ class Feed(ApplyListener, TurnListener):
         self._delegations.resume_where_room()
         if self._core.command_queue.is_congested:
             return  # the main process's own clients wait too, so that neither kind of client starves the other kind
-        links = self.links.open
+        links = self.links.attached
         for link in links:
             taken_bytes = 0
             while link.inbox and taken_bytes * len(links) < MAX_SEALED_BYTES:
@@ -213,7 +213,7 @@ class Feed(ApplyListener, TurnListener):
         self.links.broadcast(LeaderIs(leader))
 
     def on_installed(self) -> None:
-        for link in self.links.open:
+        for link in self.links.attached:
             link.close(INSTALLED)
         self._begun_index = self._core.machine.applied_index
         self._is_within_batch, self._waits_until = False, None
@@ -225,7 +225,7 @@ class Feed(ApplyListener, TurnListener):
             self.links.broadcast(BackendState(state))
         if self._core.clock.now >= self._probe_at:
             self._probe()
-        for link in self.links.open:
+        for link in self.links.attached:
             link.end_turn()
 
     def _probe(self) -> None:
@@ -233,7 +233,7 @@ class Feed(ApplyListener, TurnListener):
         self._probe_at = self._core.clock.now + PROBE_INTERVAL
         is_in_long_batch = self._is_within_batch and self._begun_index == self._probed_index
         self._probed_index = self._begun_index
-        for link in self.links.open:
+        for link in self.links.attached:
             if is_in_long_batch:
                 link.extend_deadline()
             else:
@@ -255,7 +255,7 @@ class Feed(ApplyListener, TurnListener):
         """
         if self._core.sender.is_taking_over or self._core.clock.now >= until:
             return False
-        return any(link.is_overloaded for link in self.links.open)
+        return any(link.is_overloaded for link in self.links.attached)
 
     def on_begin(self, batch: EntryBatch) -> None:
         self._begun_index, self._is_within_batch = batch.last, True

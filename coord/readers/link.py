@@ -37,7 +37,7 @@ MESSAGE_BYTES: Final = 256
 _PROBE: Final = Probe().encode()
 
 
-class _Unanswered(NamedTuple):
+class _SentProbe(NamedTuple):
     """A probe that the reader has not answered yet."""
 
     tick: int
@@ -63,7 +63,7 @@ class ReaderLink:
         self.inbox: deque[ToMain] = deque()
         """Messages of the reader's clients. They wait here while the main process is congested."""
         self._unsent: list[bytes] = []
-        self._probes: deque[_Unanswered] = deque()
+        self._probes: deque[_SentProbe] = deque()
         self._tick = 0
         """Number of probe intervals so far."""
         self._answered_tick = 0
@@ -99,6 +99,11 @@ class ReaderLink:
         return not self.is_closed and self.lag_ticks < SLOW_TICKS
 
     @property
+    def has_urgent_output(self) -> bool:
+        """Whether the stream has unsent messages that clients of the reader may wait for."""
+        return self.has_clients and bool(self._unsent)
+
+    @property
     def has_many_answers(self) -> bool:
         return self.answer_bytes - self._answers_handled > WINDOW_BYTES
 
@@ -131,7 +136,7 @@ class ReaderLink:
             self.close(f"it lagged by more than {MAX_LAG_BYTES >> 20} MiB")
 
     def add_answer(self, frame: bytes) -> None:
-        """Add an encoded `Answer` to the stream."""
+        """Add an encoded `ProxyOutput` to the stream."""
         self.answer_bytes += len(frame)
         self.add(frame)
 
@@ -180,7 +185,7 @@ class ReaderLink:
             self.add(Congested(self._is_congested).encode())
 
     def _probe(self) -> None:
-        self._probes.append(_Unanswered(self._tick, self._added, self.answer_bytes, self._extensions))
+        self._probes.append(_SentProbe(self._tick, self._added, self.answer_bytes, self._extensions))
         self._probed = self._added
         self.add(_PROBE)
         self.flush()
@@ -190,13 +195,13 @@ class ReaderLinks:
     """The links to all readers of a server."""
 
     def __init__(self) -> None:
-        self.open: list[ReaderLink] = []
+        self.attached: list[ReaderLink] = []
         """The links in the order in which they were attached. A closed link stays here until `remove_closed`."""
 
     def broadcast(self, message: ToReader) -> None:
         """Add a message to the stream of each reader."""
         frame = message.encode()
-        for link in self.open:
+        for link in self.attached:
             link.add(frame)
 
     def fire(self, change: Change) -> None:
@@ -205,6 +210,6 @@ class ReaderLinks:
 
     def remove_closed(self) -> list[ReaderLink]:
         """Remove and return the closed links."""
-        closed = [link for link in self.open if link.is_closed]
-        self.open = [link for link in self.open if not link.is_closed]
+        closed = [link for link in self.attached if link.is_closed]
+        self.attached = [link for link in self.attached if not link.is_closed]
         return closed

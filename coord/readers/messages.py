@@ -114,7 +114,7 @@ class BackendState(Message, frozen=True):
     state: bytes
 
 
-class Answer(Message, frozen=True):
+class ProxyOutput(Message, frozen=True):
     """Output of a proxy: the reply to its oldest request, or the missed events of a setWatches."""
 
     connection: ConnectionId
@@ -166,7 +166,7 @@ ToReader = (
     | IndexKnown
     | LeaderIs
     | BackendState
-    | Answer
+    | ProxyOutput
     | AddWatch
     | Fire
     | Disconnect

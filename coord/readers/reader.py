@@ -14,7 +14,6 @@ from coord.frontend.read_index import ReadIndexWaiters
 from coord.raft.types import EntryBatch
 from coord.readers.messages import (
     AddWatch,
-    Answer,
     Applied,
     Apply,
     AskIndex,
@@ -28,6 +27,7 @@ from coord.readers.messages import (
     Numbered,
     Probe,
     ProbeReply,
+    ProxyOutput,
     ToMain,
     ToReader,
 )
@@ -206,7 +206,7 @@ class Reader:
                 self._apply(awaited)
             case Numbered():
                 self._numbered.append(message)
-            case Answer(connection=connection):
+            case ProxyOutput(connection=connection):
                 if connection in connections.table:
                     self._remote.on_answer(message)
             case IndexKnown(request, index):
@@ -237,7 +237,7 @@ class Reader:
     def _handle_within_batch(self) -> None:
         """Handle the messages up to the first answer that the main process has given at a later index."""
         messages = self._within_batch
-        while messages and not (type(messages[0]) is Answer and messages[0].index > self.machine.applied_index):
+        while messages and not (type(messages[0]) is ProxyOutput and messages[0].index > self.machine.applied_index):
             self._handle_message(messages.popleft())
 
     def _acl_of(self, path: str) -> Acl:

@@ -12,7 +12,7 @@ from coord.frontend.backend import Backend
 from coord.frontend.inputs import ConnectionId
 from coord.frontend.reply import Reply
 from coord.frontend.request import Caller, Request
-from coord.readers.messages import Answer, CloseProxy, Delegate, Describe, ProxyDrained, ToMain
+from coord.readers.messages import CloseProxy, Delegate, Describe, ProxyDrained, ProxyOutput, ToMain
 from coord_protocol.frames import REPLY_ZXID, frame
 from coord_protocol.requests import OpCode
 
@@ -21,7 +21,7 @@ _MISSED_EVENT: Final = (-1).to_bytes(8, signed=True)
 request."""
 
 
-class _Unanswered(NamedTuple):
+class _Delegated(NamedTuple):
     reply: Reply
     may_overtake: bool
     """Whether the request was passed on while earlier requests of its connection waited for the log."""
@@ -33,11 +33,15 @@ class _Proxy:
 
     caller: Caller | None = None
     """The client as it was last described to the main process."""
-    unanswered: deque[_Unanswered] = field(default_factory=deque)
+    unanswered: deque[_Delegated] = field(default_factory=deque)
 
 
 class RemoteBackend(Backend):
-    """Passes requests to the main process, and relays their replies."""
+    """Passes requests to the main process, and relays their replies.
+
+    It is mounted for each subtree whose backend has data of its own, and for each request type that needs the replica.
+    All these requests keep their order in the same way as the writes to such a subtree.
+    """
 
     view = None
     has_own_data = True
@@ -49,13 +53,13 @@ class RemoteBackend(Backend):
         self._proxies: dict[ConnectionId, _Proxy] = {}
 
     def serve(self, request: Request, reply: Reply) -> None:
-        self._delegate(request, _Unanswered(reply, may_overtake=False))
+        self._delegate(request, _Delegated(reply, may_overtake=False))
 
     def serve_at_once(self, request: Request, reply: Reply) -> None:
         """A `Handler` for a request that changes nothing, and therefore need not wait for earlier requests."""
-        self._delegate(request, _Unanswered(reply, may_overtake=True))
+        self._delegate(request, _Delegated(reply, may_overtake=True))
 
-    def _delegate(self, request: Request, unanswered: _Unanswered) -> None:
+    def _delegate(self, request: Request, unanswered: _Delegated) -> None:
         caller = request.caller
         proxy = self._proxies.get(caller.connection)
         if proxy is None:
@@ -68,13 +72,13 @@ class RemoteBackend(Backend):
         self._send(Delegate(caller.connection, frame(request.frame)))
         proxy.unanswered.append(unanswered)
 
-    def on_answer(self, answer: Answer) -> None:
+    def on_answer(self, answer: ProxyOutput) -> None:
         """Relay the output of a proxy. The main process answers the requests of a proxy in their order."""
         proxy = self._proxies.get(answer.connection)
         if proxy is None:
             return
         reply, may_overtake = proxy.unanswered[0]
-        reply.restrain(answer.gate, is_full=answer.is_full)
+        reply.hold_next_output(answer.gate, is_full=answer.is_full)
         if answer.data[REPLY_ZXID] == _MISSED_EVENT:
             reply.relay_events(answer.data)
             return

@@ -5,7 +5,7 @@ heartbeat. So turns with few requests, which are the most frequent turns, stay c
 ticks only while it may read the state.
 
 An *urgent* subsystem gets a tick in each full turn, after the leader's proposals and before Raft sends them. It must
-expect a state in which a command is partly applied.
+expect a state in which a command is partly applied. While it says that it is idle, it costs a turn nothing.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -55,7 +55,11 @@ class Subsystem(Protocol):
         return inf
 
     def on_progress(self) -> None:
-        """React to entries that the machine has applied, or to a write that the disk has confirmed."""
+        """React to entries that the machine has applied, or to a write that the disk has confirmed.
+
+        A short turn may follow, which sends nothing from the `Outbox`. So this method only answers clients, or asks for
+        a tick.
+        """
         return
 
     def on_installed(self) -> None:

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from coord.tree import system
 from coord.tree.acl import ADMIN, CREATE, DELETE, OPEN, READ, SUPER, WRITE, Acl, fix_up, permits
-from coord.tree.commands import AUTOMATIC, CONTAINER, EPHEMERAL, NO_SPACE, SEQUENTIAL
+from coord.tree.commands import AUTOMATIC, CONTAINER, EPHEMERAL, NO_SPACE, SEQUENTIAL, TTL_MODES
 from coord.tree.leases import Lease, Leases, Session
 from coord.tree.outcomes import Created
 from coord.tree.sizes import overhead_of
@@ -70,15 +70,10 @@ def create(
     if mode > _LAST_PLAIN_MODE:
         if mode not in tree.modes:
             return Code.QUOTA_EXCEEDED if mode == NO_SPACE else Code.BAD_ARGUMENTS
-        if mode == CONTAINER:
-            expiry = CONTAINER_EXPIRY
-        elif mode == AUTOMATIC:
-            expiry = AUTOMATIC_EXPIRY
-        elif 0 < ttl_ms <= MAX_TTL_MS:
-            expiry = Expiry(ttl_ms)
-            renewed_ms = tree.clock_ms
-        else:
+        expiry = _expiry_of(mode, ttl_ms)
+        if expiry == NO_EXPIRY:
             return Code.BAD_ARGUMENTS
+        renewed_ms = tree.clock_ms if mode in TTL_MODES else 0
         mode &= SEQUENTIAL
         lease_id = 0
     holder: Lease | None = session if mode & EPHEMERAL else None
@@ -130,6 +125,15 @@ def create(
     znode = Znode.new(data, acl, zxid, wall_ms, owner, expiry, renewed_ms)
     tree.add(path, znode, parent_path, parent, zxid)
     return Created(path, znode)
+
+
+def _expiry_of(mode: int, ttl_ms: int) -> Expiry:
+    """Return the expiry of a container, an automatic parent or a znode with a TTL; `NO_EXPIRY` for an invalid TTL."""
+    if mode == CONTAINER:
+        return CONTAINER_EXPIRY
+    if mode == AUTOMATIC:
+        return AUTOMATIC_EXPIRY
+    return Expiry(ttl_ms) if 0 < ttl_ms <= MAX_TTL_MS else NO_EXPIRY
 
 
 def _system_refusal(

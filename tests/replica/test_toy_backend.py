@@ -74,7 +74,7 @@ def test_backend_serves_its_subtree_and_the_log_does_not() -> None:
 
 def test_acl_protects_the_znodes_of_the_backend() -> None:
     _, toy, client = start()
-    read_only, closed = ([ACL(permissions, "world", "anyone")] for permissions in (READ | ADMIN, ADMIN))
+    read_only, closed = ((ACL(permissions, "world", "anyone"),) for permissions in (READ | ADMIN, ADMIN))
     assert client.ask(OpCode.SET_ACL, SetACLRequest("/toy", read_only, -1))[0] == Code.OK
 
     assert client.ask(OpCode.CREATE, CreateRequest("/toy/b", b"", OPEN, 0))[0] == Code.NO_AUTH

@@ -264,6 +264,9 @@ class World:
     def give(self, member: MemberId, item: Input) -> None:
         self._inbox[member].append(item)
 
+    def has_input(self, member: MemberId) -> bool:
+        return bool(self._inbox[member])
+
     def take_inbox(self, member: MemberId) -> bytes:
         """Remove and return the bytes that wait for this replica."""
         inputs = self._inbox.pop(member, [])

@@ -86,10 +86,10 @@ class ChainBackend(Backend, Gatekeeper):
         znode = znodes[path]
         return max(znode.mzxid, znode.pzxid, self._machine.acl_index)
 
-    # The copies in reader processes (`coord.readers.feed.SharedState`)
+    # The copies in reader processes (`coord.readers.reader.SharedState`)
 
     def export_state(self) -> bytes:
-        # No gate waits for an index above `chain_index`. So while only plain znodes change, this state stays the same.
+        # No gate waits for an index above `chain_index`. So the exported index need not follow plain writes.
         return _STATE.pack(self.lease_until, min(self.stable_index, self._machine.chain_index), self.is_disk_stalled)
 
     def import_state(self, state: bytes) -> None:

@@ -95,8 +95,8 @@ class ChainMember(Subsystem):
     def on_progress(self) -> None:
         """Advance the stable index, and compute the next deadline."""
         machine, backend = self._machine, self.backend
-        if machine.tree.policies is None and self.is_idle:
-            return
+        if self.is_idle and machine.tree.policies is None and not machine.chain_index:
+            return  # this cluster has never had a chain subtree
         self.is_idle = not self._is_needed()
         if self.is_idle:
             self._deadline = inf

@@ -57,8 +57,8 @@ class ProofRequests:
             return
         self._is_disk_busy = True
         connection, asked, reply = self._waiting.popleft()
-        on_proof, committed = partial(self._on_proof, connection, reply), Index(self._machine.applied_index)
-        self._outbox.disk_work.append(ReadProof(on_proof, committed, asked.old_size, asked.zxid))
+        on_proof, applied = partial(self._on_proof, connection, reply), Index(self._machine.applied_index)
+        self._outbox.disk_work.append(ReadProof(on_proof, applied, asked.old_size, asked.zxid))
 
     def _on_proof(self, connection: ConnectionId, reply: Reply, proof: HistoryProof | Index) -> None:
         self._is_disk_busy = False

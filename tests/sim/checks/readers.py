@@ -94,8 +94,8 @@ def leftovers_of(server: Server) -> Iterator[str]:
     if supervisor is None:
         return
     replica, feed, name = supervisor.replica, supervisor.feed, f"member {server.member}"
-    if not len(readers) == len(feed.links.open) == server.environment.hardware.readers:
-        yield f"{name} has {len(readers)} readers and {len(feed.links.open)} links"
+    if not len(readers) == len(feed.links.attached) == server.environment.hardware.readers:
+        yield f"{name} has {len(readers)} readers and {len(feed.links.attached)} links"
     if proxies := {*feed._delegations.sinks, *replica.frontend.connections.table} - supervisor.process.wires.keys():
         yield f"{name} keeps the proxies {sorted(proxies)}"
     for reader in readers:
