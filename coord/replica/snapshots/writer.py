@@ -17,6 +17,7 @@ still exist when the transfer is complete. The exception: the log has grown to f
 from collections.abc import Callable
 from itertools import islice
 from math import inf
+from typing import NamedTuple
 
 from coord.config import ReplicaConfig
 from coord.frontend.durations import Durations
@@ -57,6 +58,14 @@ Waiter = Callable[[LogId], None]
 """Callback for a durable snapshot that contains everything applied before it was requested."""
 
 
+class _Beginning(NamedTuple):
+    """The moment at which the snapshot that is being written began."""
+
+    time: float
+    log_bytes: int
+    """The part of `SnapshotWriter._log_bytes` that the snapshot contains."""
+
+
 class SnapshotWriter:
     """Decides when this member takes a snapshot, encodes it piece by piece, and reads snapshot files for other members
     and for backups."""
@@ -74,11 +83,9 @@ class SnapshotWriter:
         """Size of the newest snapshot in bytes; 0 if this process did not write it."""
         self.durations = Durations()
         """Times from the beginning of a snapshot until it was durable."""
-        self._begun_at = 0.0
         self._log_bytes = 0
         """Bytes of the entry batches applied, and of the values stored, since the newest snapshot."""
-        self._log_bytes_frozen = 0
-        """The part of `_log_bytes` that the snapshot being written contains."""
+        self._beginning = _Beginning(0.0, 0)
         self._frozen: Frozen | None = None
         """View of the state that is being encoded; None if no snapshot is being encoded."""
         self._log_id = newest
@@ -168,8 +175,7 @@ class SnapshotWriter:
         """Take the next step of the snapshot and of the log's compaction. Return the new requests for the disk."""
         if self._frozen is None:
             if self._is_due(now):
-                self._begun_at = now
-                self._begin()
+                self._begin(now)
         elif self.is_freezing:
             self._continue_freezing(self._frozen)
         elif now >= self._next_piece_at and self._pieces_under_way < PIECES_UNDER_WAY:
@@ -194,14 +200,14 @@ class SnapshotWriter:
         fetched_at = max(self.fetched_at.values(), default=-inf)
         return now >= fetched_at + TRANSFER_TIMEOUT or self._log_bytes >= MAX_LOG_GROWTH_FACTOR * due
 
-    def _begin(self) -> None:
+    def _begin(self, now: float) -> None:
         assert not self._pieces_under_way, "only one snapshot is written at a time"
         machine = self._machine
         index = Index(machine.applied_index)
         self._log_id = LogId(index, self._raft.log.term_at(index))
         self._frozen = Frozen(machine)
         self._continue_freezing(self._frozen)
-        self._log_bytes_frozen = self._log_bytes
+        self._beginning = _Beginning(now, self._log_bytes)
         self._served, self._waiting = self._waiting, []
         cluster = machine.cluster
         self._work.append(BeginSnapshot(self._log_id, cluster.id if cluster is not None else 0))
@@ -231,11 +237,11 @@ class SnapshotWriter:
         if saved.log_id != self._log_id or not self._is_ending:
             return  # this snapshot was abandoned, because another member's snapshot was installed meanwhile
         assert self._frozen is None, "a snapshot is saved only after its last piece was encoded"
-        assert self._log_bytes >= self._log_bytes_frozen, "bytes of the log are counted once"
+        assert self._log_bytes >= self._beginning.log_bytes, "bytes of the log are counted once"
         self._is_ending = False
-        self._log_bytes -= self._log_bytes_frozen
+        self._log_bytes -= self._beginning.log_bytes
         self._become_newest(saved)
-        self.durations.add(now - self._begun_at)
+        self.durations.add(now - self._beginning.time)
         self._on_event(SnapshotTaken(saved.log_id.index, saved.size))
         served, self._served = self._served, []
         for waiter in served:
