@@ -1,6 +1,7 @@
 """Bugs of sessions and leases, of the lease clock, and of commands and replies."""
 
 from collections import deque
+from math import inf
 from typing import Any
 
 import pytest
@@ -180,8 +181,10 @@ def leases_end_a_second_late(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.LEADER_DIES, "every wait ends", "every command is applied", is_slow=True)
 def commands_are_never_sent_again(patch: pytest.MonkeyPatch) -> None:
     """Commands that were forwarded to a failed leader are never answered."""
-    never = property(lambda self: False, lambda self, value: None)
-    patch.setattr(CommandSender, "_must_resend", never, raising=False)
+    always_false = property(lambda self: False, lambda self, value: None)
+    never_due = property(lambda self: inf, lambda self, value: None)
+    patch.setattr(CommandSender, "_must_resend", always_false, raising=False)
+    patch.setattr(CommandSender, "_progress_at", never_due, raising=False)
 
 
 @bug(scenarios.LOST_COMMANDS, "every command is applied", is_slow=True)
