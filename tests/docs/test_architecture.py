@@ -50,7 +50,7 @@ def test_example_adds_a_request_type(tmp_path: Path) -> None:
         shutil.copytree(ROOT / package, tmp_path / package, ignore=shutil.ignore_patterns("__pycache__"))
     (tmp_path / "tests").symlink_to(ROOT / "tests")
     (change,) = re.findall(r"```diff\n(.*?)```", PAGE, re.DOTALL)
-    subprocess.run(["git", "apply", "-"], input=change, text=True, cwd=tmp_path, check=True, timeout=60)
+    subprocess.run(["git", "apply", "-p0", "-"], input=change, text=True, cwd=tmp_path, check=True, timeout=60)
 
     environment = {**os.environ, "PYTHONPATH": str(tmp_path / "client")}
     command = [sys.executable, "-c", COUNT_CHILDREN]
