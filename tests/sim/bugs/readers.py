@@ -87,7 +87,13 @@ def readers_stay_through_an_installation(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.READERS, "a connection ends when its session ends or moves")
 def reader_ignores_the_end_of_a_session(patch: pytest.MonkeyPatch) -> None:
     """A reader keeps the connection of a session that has ended or moved."""
-    patch.setattr(Reader, "_close_departed", lambda self: None)
+    begin = Reader.__init__
+
+    def without_closing(self: Reader, *arguments: Any) -> None:
+        begin(self, *arguments)
+        patch.setattr(self.frontend.connections, "close_departed", lambda: None)
+
+    patch.setattr(Reader, "__init__", without_closing)
 
 
 @bug(scenarios.READERS, "event before the reply that reveals it", "a persistent watch fires once per change")
