@@ -51,7 +51,7 @@ NewBackend = Callable[[Machine, Notifier], Backend]
 
 @dataclass(frozen=True, slots=True)
 class ReaderHooks:
-    """What a server with reader processes adds to its main process."""
+    """The functions that a server with reader processes adds to its main process."""
 
     publish: Callable[[int], None]
     """Writes an index to the memory that the readers share: see "barrier" in `coord.readers`."""

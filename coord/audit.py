@@ -19,7 +19,8 @@ from coord.replica.events import Audited
 from coord.tree.machine import Machine
 
 MAX_UNDECIDED_BYTES: Final = 64 * 1024 * 1024
-"""Memory of the requests that wait for their replies. Above it, the oldest requests are reported without a reply."""
+"""Memory limit in bytes for the requests that wait for their replies. Above it, the oldest requests are reported
+without a reply."""
 
 
 class _Undecided(NamedTuple):
@@ -70,7 +71,7 @@ class Auditor(RequestListener):
         identities, name = caller.identities, ""
         session = self._machine.leases.session(caller.session)
         if session is not None and session.epoch == caller.epoch:
-            # The session is more recent than the caller, which misses an `auth` that is applied after a disconnect.
+            # The session is more recent than the caller, which lacks an `auth` that is applied after a disconnect.
             identities, name = session.identities, session.name
         self._on_event(
             Audited(

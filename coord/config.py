@@ -95,7 +95,7 @@ class ReplicaConfig:
 
     super_digest: str = ""
     """`super:base64(sha1("super:password"))`. A client that proves to know the password passes every ACL and is an
-    operator (`coord.frontend.operators`). Empty: there is no such password."""
+    operator (`coord.frontend.request.Caller.is_operator`). Empty: there is no such password."""
 
     closed_root: bool = False
     """Whether a new cluster begins with a closed root, if this member is its first leader (`Tree.close_root`)."""

@@ -66,7 +66,7 @@ class Authentication:
         """Serve one token of a SASL exchange. An empty token starts a new exchange."""
         token = GetSASLRequest.decode(frame, BODY).token or b""
         if not self._users:
-            self._send_token(connection, xid, None)  # as ZooKeeper without SASL does; its clients then do without it
+            self._send_token(connection, xid, None)  # as in ZooKeeper: the client then continues without SASL
             return
         if not token:
             connection.nonce = base64.b64encode(self._entropy(_NONCE_BYTES)).decode()
@@ -104,7 +104,8 @@ class Authentication:
         self._replies.propose(slot, last, partial(self._on_added, slot, reply))
 
     def _on_added(self, slot: Slot, reply: bytes | None, zxid: int, outcome: Outcome) -> None:
-        """Take over an identity that the log has added. `reply` is None if the request adds another identity."""
+        """Copy the session's identities to the connection, after the log has added an identity. `reply` is None if the
+        same request adds a further identity, whose outcome then sends the reply."""
         connection = slot.connection
         if connection.phase is not Phase.OPEN:
             return
@@ -116,7 +117,7 @@ class Authentication:
             self._connections.close(connection)
             return
         session = self._machine.leases.session(connection.caller.session)
-        assert session is not None, "the command has just found the session alive"
+        assert session is not None, "a session is alive when the command that adds its identity has succeeded"
         connection.caller.identities = session.identities
         if reply is not None:
             self._replies.settle(slot, lambda caller, xid, frame: reply)

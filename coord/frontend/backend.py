@@ -7,8 +7,9 @@ There are two kinds of backends:
 * A backend *with data of its own* also shows its znodes through a `View`, and serves the writes to them.
 
 The frontend applies its rules to both kinds (`coord.frontend.mounted`): ACLs, the order of replies, the limits for
-requests, replies and watches, and the listener. It also answers all read requests from the view. A backend with data
-of its own is responsible for the durability of that data, for its size, and for firing watches when it changes.
+requests, replies and watches, and the `RequestListener`. The frontend also answers all read requests from the view. A
+backend with data of its own is responsible for the durability of that data, for its size, and for firing watches when
+it changes.
 """
 
 from enum import Enum, auto
@@ -39,11 +40,11 @@ class Backend(Protocol):
     """The replication scheme of a subtree. `coord.assembly` mounts it."""
 
     view: View | None
-    """The znodes as clients see them. None if another process has them: `serve` then gets the reads too, and that
+    """The znodes as clients see them. None if another process has the znodes: `serve` then gets the reads too, and that
     process checks the ACLs."""
 
     has_own_data: bool
-    """Whether `serve` gets the writes instead of the log. Such a backend also serves clients in read-only mode."""
+    """Whether writes go to `serve` instead of into the log. Such a backend also serves clients in read-only mode."""
 
     def reads_like_plain_tree(self) -> bool:
         """Return whether a read that arrives now needs no rule of this backend, neither `plan_read` nor a gate."""
@@ -67,7 +68,7 @@ class Backend(Protocol):
 
 
 def check_permission(view: View, caller: Caller, path: str, permission: int) -> None:
-    """Raise `RequestRefused` unless a client may write to a znode. `permission`: see `Operation.permission`."""
+    """Raise `RequestRefused` unless a client may write to a znode. `Operation.permission` describes `permission`."""
     if not is_valid_path(path):
         raise RequestRefused(Code.BAD_ARGUMENTS)
     znode = view.find(parent_of(path) if permission in (CREATE, DELETE) else path)

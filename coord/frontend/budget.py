@@ -5,7 +5,8 @@ from collections.abc import Callable
 
 
 class Budget:
-    """Time that one turn may spend on client requests and on applying the log."""
+    """Time that one phase of a turn may take: serving client requests, applying the log, or answering the reads that
+    have waited for a quorum round."""
 
     def __init__(self, stopwatch: Callable[[], float], seconds: float) -> None:
         """`stopwatch` returns seconds since a fixed moment and never goes back."""
@@ -14,7 +15,7 @@ class Budget:
         self._ends_at = stopwatch() + seconds
 
     def begin(self) -> None:
-        """Start a new budget. The replica calls this when a turn begins."""
+        """Start the budget again. This is called at the beginning of each phase."""
         self._ends_at = self._stopwatch() + self._seconds
 
     @property
@@ -24,6 +25,6 @@ class Budget:
 
     @property
     def is_overspent(self) -> bool:
-        """Whether the turn has used twice its budget. Then even work that normally runs in one piece is interrupted.
+        """Whether the phase has used twice its budget. Then even work that normally runs in one piece is interrupted.
         Reads the stopwatch."""
         return self._stopwatch() > self._ends_at + self._seconds

@@ -5,7 +5,8 @@ from dataclasses import dataclass
 
 @dataclass(slots=True)
 class TurnClock:
-    """The time at which the current turn began. All parts of a process share one, so they never read a real clock."""
+    """The time at which the current turn began. All parts of a process share this object, and never read a real
+    clock."""
 
     now: float
     """Seconds on the monotonic clock."""

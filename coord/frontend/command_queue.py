@@ -3,10 +3,10 @@
 Commands are numbered 1, 2, 3 … during the life of this process (its incarnation). The commands of one turn are sealed
 into a *block*, or into several blocks if they are long. Blocks go to the leader: into its next entry batch if this
 member is the leader, otherwise in a `Forward` message. A block stays here until it is applied. All blocks are sent
-again, in order, whenever they may have been lost: the leader changed, the link to it broke, or it did not answer in
-time. The state machine remembers the last applied number of every member, so a block that arrives twice is applied
-once, and a block that arrives without its predecessors is not applied. Each command therefore has exactly one outcome,
-in the order of the numbers, also across leader changes.
+again, in order, whenever they may have been lost: the leader changed, the link to the leader broke, or the leader did
+not answer in time. The state machine remembers the last applied number of every member, so a block that arrives twice
+is applied once, and a block that arrives without its predecessors is not applied. Each command therefore has exactly
+one outcome, in the order of the numbers, also across leader changes.
 
 While more than `max_bytes` are outstanding, no further block is sealed. This limits what is sent to a new leader at
 once.
@@ -30,6 +30,8 @@ EncodeBlock = Callable[[int, int, int, list[bytes]], bytes]
 
 
 class Sealed(msgspec.Struct, frozen=True, gc=False):
+    """An encoded block that is not completely applied yet."""
+
     block: bytes
     last: int
     """Number of the last command in the block."""
@@ -153,8 +155,8 @@ class CommandQueue:
             return False
         while sealed and sealed[0].last <= self.applied:
             self.outstanding_bytes -= sealed.popleft().size
-        assert self.outstanding_bytes >= 0, "a block is dropped once"
-        assert bool(sealed) == bool(self.outstanding_bytes), "only blocks that are kept are outstanding"
+        assert self.outstanding_bytes >= 0, "the size of a block is subtracted once"
+        assert bool(sealed) == bool(self.outstanding_bytes), "only unapplied blocks count as outstanding"
         self.is_full = self.outstanding_bytes > self._max_bytes
         self.is_congested = self.is_full or self._has_rest
         return True

@@ -36,19 +36,22 @@ MAX_QUEUED_BYTES = 1024 * 1024
 
 MAX_UNSENT_BYTES = 32 * 1024 * 1024
 """Bytes of large replies that a client has not read, above which the client is disconnected. Only reads behind a write
-can reach this limit, if other clients have enlarged the znodes since: these reads cannot be put off."""
+can reach this limit, if other clients enlarge the znodes while the reads wait: these reads cannot be postponed."""
 
 MAX_ANSWERED_BYTES = 4 * 1024 * 1024
 """Bytes of the replies to the reads behind a single write, above which the client is disconnected."""
 
 LONG_WRITE_BYTES = 4096
-"""Length of a write from which on the reads behind it are weighed as if they returned the written data."""
+"""Length in bytes above which a write counts as long. The reads behind a long write are weighed as if they returned the
+written data."""
 
 SLOT_BYTES = 512
 """Memory of a `Slot` in bytes, without its frame."""
 
 
 class Phase(Enum):
+    """The stages in the life of a connection."""
+
     HANDSHAKE = auto()
     """The client has not sent its handshake yet."""
 
@@ -114,8 +117,8 @@ Answer = Callable[[Caller, int, bytes], bytes | ReplySteps]
 """Answers a request from the present state: (caller, xid, frame) → the frame of the reply, or steps that return it."""
 
 Observer = Callable[[bytes, int], None]
-"""Is called when the reply to a request is decided, also if its client has disconnected. The arguments are the frame of
-the reply, and the zxid of the log entry that has decided it, or 0 if no entry has."""
+"""A function that is called when the reply to a request is decided, even if the client has disconnected. The arguments
+are the frame of the reply, and the zxid of the log entry that has decided it, or 0 if no entry has."""
 
 
 class Slot(msgspec.Struct, eq=False):
@@ -145,7 +148,7 @@ class Slot(msgspec.Struct, eq=False):
     """Type of the request if it is a read, whose reply may have to wait at a gate (`coord.frontend.gates`)."""
 
     lane: Hashable | None = None
-    """The way of a request that does not pass the command queue (`coord.frontend.mounted.Lane`)."""
+    """The `coord.frontend.mounted.Lane` of a request that a backend serves. None for all other requests."""
 
 
 class HeldCommand(NamedTuple):
@@ -232,12 +235,12 @@ class ClientOutbox:
     """Number of replies and watch events."""
 
     sink: Sink | None = None
-    """Receives the output instead of `frames` if the connection is a proxy."""
+    """Destination of a proxy's output, which does not go into `frames`. None for a connection with a socket."""
 
 
 @dataclass(slots=True)
 class Liveness:
-    """What the server knows about the life of the client's session (`coord.frontend.keep_alives`)."""
+    """The signs of life of the client, and how far the log has recorded them (`coord.frontend.keep_alives`)."""
 
     timeout_ms: int = 0
     """The session timeout that the handshake has negotiated."""
@@ -260,7 +263,7 @@ class Liveness:
 
 @dataclass(slots=True, eq=False)
 class Connection:
-    """One connection of a client. Each of its parts is changed by the module that the part's docstring names."""
+    """One connection of a client. The docstring of each part names the module that is responsible for the part."""
 
     id: ConnectionId
     caller: Caller
@@ -293,7 +296,8 @@ class Connection:
         return NOT_YET
 
     def count_unsent(self, size: int) -> None:
-        """Count bytes of output that the client must read before it may cause much more."""
+        """Count bytes of large or held output. Above `MAX_LARGE_BYTES`, pause the connection until the client has read
+        its output."""
         self.outbox.large_bytes += size
         if self.outbox.large_bytes > MAX_LARGE_BYTES:
             self.pause(Pause.OUTPUT_FULL)

@@ -19,15 +19,19 @@ from coord.tree.watches import Watches
 from coord_protocol.requests import ConnectRequest
 
 MAX_EVENTS = 400_000
-"""Number of watch events that the server sends while it can serve no request: 0.7 s of work. One multi causes an event
-for each operation and each watcher, which could take minutes. The clients of further events are disconnected."""
+"""Limit for the watch events that the server sends between two turns that serve requests: 0.7 s of work. One multi
+causes an event for each operation and each watcher, which could take minutes. The clients of further events are
+disconnected."""
 
 MAX_WITHHELD = 250_000
-"""Number of watch events that ACLs withhold while the server can serve no request: 0.3 s of work. These events have a
-limit of their own, so that clients that watch a closed subtree cannot get its authorized watchers disconnected."""
+"""Limit for the watch events that ACLs withhold between two turns that serve requests: 0.3 s of work. These events have
+a limit of their own, so that clients that watch a subtree without permission cannot get its authorized watchers
+disconnected."""
 
 
 class Traffic(NamedTuple):
+    """Numbers of frames that were exchanged with clients."""
+
     received: int = 0
     """Number of requests."""
     sent: int = 0
@@ -42,7 +46,8 @@ class Arrival(NamedTuple):
 
 
 class Connections:
-    """All connections of one process, and the indexes that a connection leaves when it is closed."""
+    """All connections of one process, by id, by session, and by the state of their handshake. `forget` removes a
+    connection from all these tables."""
 
     def __init__(
         self, machine: Machine, output: Output, max_watch_bytes: int, on_event: Callable[[ClientEvent], None]
@@ -94,6 +99,7 @@ class Connections:
     # Opening and closing
 
     def add(self, connection: Connection) -> None:
+        """Add a new connection or a proxy to the table."""
         assert connection.id not in self.table, "connection ids never repeat"
         self.table[connection.id] = connection
         if connection.outbox.sink is None:
@@ -124,7 +130,7 @@ class Connections:
         self.watches.drop(connection_id)
 
     def close(self, connection: Connection) -> None:
-        """Send the remaining output of a connection, and then close it. No further request of it is served."""
+        """Send the remaining output of a connection, and then close the connection. No further request is served."""
         if connection.phase is not Phase.CLOSING:
             self._output.close(connection)
             self.forget(connection.id)

@@ -29,7 +29,7 @@ ConnectionHandler = Callable[[Connection, int, bytes], None]
 `REFUSALS` before it has changed anything."""
 
 _UNSEEN_ZXID: Final = 1 << 62
-"""A zxid that no client has seen."""
+"""A zxid that is higher than any zxid that a client can have seen."""
 
 
 class ControlRequests:
@@ -90,7 +90,7 @@ class ControlRequests:
 
     def _set_watches(self, opcode: int, connection: Connection, xid: int, frame: bytes) -> None:
         """Set the watches of a client that has reconnected, and send the events that it has missed before the reply."""
-        assert not connection.queue.pending, "earlier requests are answered before missed events are sent"
+        assert not connection.queue.pending, "a setWatches is served only when all earlier requests are answered"
         for backend in self._router.with_own_data:
             if backend.view is None:  # only the process that has all views can compare the znodes with the watches
                 # No request is pending, so this call cannot block the connection.
@@ -99,7 +99,7 @@ class ControlRequests:
         self._backlog.serve_in_steps(connection, self._set_watches_in_steps(opcode, connection, xid, frame), len(frame))
 
     def _set_watches_in_steps(self, opcode: int, connection: Connection, xid: int, frame: bytes) -> Iterator[None]:
-        """A client may have 100,000 watches, which take too long for one turn."""
+        """Serve a setWatches in steps. A client may have 100,000 watches, which take too long for one turn."""
         find = partial(self._find_watched, connection)
         try:
             for events in self._reads.restore_watches(connection.caller, opcode, frame, find):
@@ -129,7 +129,7 @@ class ControlRequests:
         if connection.phase is not OPEN:  # the log does not know the placeholder session of a read-only client
             self._replies.end(connection, xid, reply_encoding.ok)
             return
-        assert Pause.ENDING not in connection.pauses, "no request is served after the last request"
+        assert Pause.ENDING not in connection.pauses, "a connection that is ending serves no further request"
         connection.pause(Pause.ENDING)
         slot = Slot(connection, xid, self._clock.now)
         connection.queue.pending.append(slot)
@@ -137,7 +137,8 @@ class ControlRequests:
         self._replies.propose(slot, command, partial(self._on_session_closed, slot))
 
     def _on_session_closed(self, slot: Slot, zxid: int, outcome: Outcome) -> None:
-        """Reply in the order of the requests. `ReplyQueue` then closes the connection."""
+        """Reply to a closeSession, after the replies to all earlier requests. `ReplyQueue` then closes the
+        connection."""
         connection, gates = slot.connection, self._output.gates
         if connection.phase is OPEN:
             # Otherwise `Connections.close_departed` would close the connection while a reply may still wait.

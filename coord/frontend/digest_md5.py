@@ -30,7 +30,7 @@ def challenge(nonce: str) -> bytes:
     >>> challenge("abc")
     b'realm="zk-sasl-md5",nonce="abc",qop="auth",charset=utf-8,algorithm=md5-sess'
     """
-    assert '"' not in nonce, "the nonce is quoted"
+    assert '"' not in nonce, "a nonce contains no quote, because the challenge puts it in quotes"
     return f'realm="{REALM}",nonce="{nonce}",qop="auth",charset=utf-8,algorithm=md5-sess'.encode()
 
 
@@ -44,14 +44,14 @@ def check(response: bytes, nonce: str, users: Mapping[str, str]) -> tuple[str, b
     name = _text(directives.get("username", b""))
     password = users.get(name)
     claims_another = directives.get("authzid", b"") not in (b"", directives.get("username"))
-    is_ours = (
+    matches_challenge = (
         directives.get("nonce") == nonce.encode()
         and directives.get("nc") == _FIRST_USE
         and directives.get("qop", b"auth") == b"auth"
         and directives.get("digest-uri") == _URI
         and directives.get("realm", b"") in (REALM.encode(), b"")
     )
-    if password is None or claims_another or not is_ours or not directives.get("cnonce"):
+    if password is None or claims_another or not matches_challenge or not directives.get("cnonce"):
         raise InvalidProof
     # RFC 2831 requires Latin-1 for text that it can encode, but some clients always use UTF-8.
     for encoding in ("utf-8", "latin-1"):
@@ -90,7 +90,7 @@ def parse(text: bytes) -> dict[str, bytes]:
 
 def _digest(key: bytes, directives: Mapping[str, bytes], purpose: bytes) -> bytes:
     """Compute the digest of RFC 2831, section 2.1.2.1. `purpose` is `AUTHENTICATE:` for the client's proof and `:` for
-    the server's."""
+    the server's proof."""
     nonce, cnonce = directives["nonce"], directives["cnonce"]
     session_key = md5(b":".join((key, nonce, cnonce))).hexdigest().encode()
     request_hash = md5(purpose + directives["digest-uri"]).hexdigest().encode()

@@ -43,7 +43,7 @@ from coord_protocol.errors import Code
 from coord_protocol.frames import REQUEST_HEADER
 
 LONG_MULTI_BYTES: Final = 32 * 1024
-"""Length from which on a multi is decoded in steps. Decoding a shorter multi takes up to 5 ms."""
+"""Length in bytes above which a multi is decoded in steps. Decoding a shorter multi takes up to 5 ms."""
 
 HOW_TO_BECOME_OPERATOR: Final = (
     "run it on the server's machine as the server's user or as root, or use the credentials digest:super:PASSWORD;"
@@ -61,7 +61,7 @@ class Handlers:
     """The handlers of all request types, by opcode."""
 
     reads: ReadScheduler
-    """Has the handlers for reads of the plain tree."""
+    """The scheduler for reads of the plain tree, which has the handlers of these reads."""
 
     writes: Mapping[int, WriteHandler]
     connection: Mapping[int, ConnectionHandler]
@@ -74,7 +74,7 @@ class Handlers:
 
 
 class Dispatcher:
-    """Serves one frame at a time."""
+    """Decodes the header of each request, and calls the function that serves the request's type."""
 
     def __init__(
         self,
@@ -100,7 +100,8 @@ class Dispatcher:
         self._by_opcode = {opcode: self._entry_for(operation, handlers) for opcode, operation in OPERATIONS.items()}
 
     def _entry_for(self, operation: Operation, handlers: Handlers) -> _Serve:
-        """Return the function that serves a request type. It contains all decisions that depend only on the type."""
+        """Return the function that serves a request type. All decisions that depend only on the type are made here,
+        once."""
         opcode = operation.opcode
         if operation.kind is Kind.UNSERVED:
             return self._serve_unknown
@@ -218,7 +219,7 @@ class Dispatcher:
     ) -> Served:
         """Decode a write in steps, as soon as all earlier requests of its connection are answered."""
         queue, in_steps = connection.queue, handler.command_in_steps
-        assert in_steps is not None, "the handler can work in steps"
+        assert in_steps is not None, "a write is decoded in steps only if its handler has `command_in_steps`"
         if queue.pending:
             return connection.block()
         observer = None if self._listener is None else self._listener.on_request(connection.caller, operation, frame)

@@ -5,7 +5,7 @@ The owner of a frontend calls these methods in each turn, in this order:
     begin_turn(may_read)          after it has set the clock
     handle(input)                 for each input from a client, in the order of arrival
     finish_requests(may_serve)    before it takes the new commands from the command queue
-    on_outcome(zxid, outcome)     for each of these commands that the machine applies
+    on_outcome(zxid, outcome)     for each command of that queue that the machine applies
     on_applied()                  after each entry batch
     take_replies()                at the end of the turn
 """
@@ -48,14 +48,14 @@ from coord.tree.machine import Machine
 
 @dataclass(frozen=True, slots=True)
 class Host:
-    """What a frontend needs from the process in which it runs."""
+    """The parts that a frontend needs from the process in which it runs."""
 
     config: ReplicaConfig
     clock: TurnClock
     budget: Budget
 
     machine: Machine
-    """The state that reads are answered from. From now on, it fires the watches of this frontend's clients."""
+    """The state that reads are answered from. `Frontend` makes it fire the watches of the frontend's clients."""
 
     command_queue: CommandQueue
     """Takes the commands of writes. The process passes them to the log."""
@@ -74,7 +74,7 @@ class Host:
 
 @dataclass(frozen=True, slots=True)
 class Features:
-    """What other packages add to a frontend."""
+    """The backends, handlers and listeners that other packages add to a frontend."""
 
     mounts: Mounts
     gatekeeper: Gatekeeper
@@ -111,7 +111,8 @@ class Frontend:
         tree_reads = self._new_scheduler(TreeView(machine))
 
         def scheduler_for(view: View) -> ReadScheduler:
-            """All views of the tree share one scheduler, and with it one cache of listings."""
+            """Return the scheduler for a view. All views of the tree share one scheduler, and so one cache of
+            listings."""
             return tree_reads if isinstance(view, TreeView) else self._new_scheduler(view)
 
         mounted = MountedRequests(machine, router, context, scheduler_for)
@@ -219,7 +220,7 @@ class Frontend:
             self.read_only.on_leader_lost()
 
     def on_applied(self) -> None:
-        """Take up the changes of an entry batch that the machine has completely applied."""
+        """React to a completely applied entry batch: disconnect departed clients, and update the routes."""
         if self._host.machine.departed:
             self.connections.close_departed()
         self._router.update()
@@ -231,7 +232,7 @@ class Frontend:
         self.connections.close_departed()
 
     def on_installed(self) -> None:
-        """Disconnect all clients, because the machine has taken its state from a snapshot, and they have missed events.
+        """Disconnect all clients. The machine has taken its state from a snapshot, so the clients have missed events.
 
         When they reconnect, their watches are compared with the new state, and they repeat unanswered requests.
         """

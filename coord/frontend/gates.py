@@ -1,7 +1,7 @@
 """Output that waits until an index of the log is stable.
 
-Some subtrees promise that no client sees a change before certain members have it. An index is *stable* when they do.
-A `Gatekeeper` knows the stable index, and which output shows a later change.
+Some subtrees promise that no client sees a change before certain members have it. An index is *stable* when these
+members have the log up to that index. A `Gatekeeper` knows the stable index, and which output shows a later change.
 
 A *gate* is a position in the output of one connection. The replies and events before the gate can be sent. All later
 output waits until the gate's index is stable, so the client still receives its output in order. Other connections are
@@ -72,7 +72,7 @@ class Gates:
         if gates and (index <= gates[-1].index or gates[-1].turn == self.turn):
             gates[-1].index = max(index, gates[-1].index)
         else:
-            assert not gates or gates[-1].position <= position, "output behind a gate is not sent"
+            assert not gates or gates[-1].position <= position, "the positions of a connection's gates never decrease"
             gates.append(_Gate(index, position, self.turn))
 
     @property
@@ -83,7 +83,7 @@ class Gates:
     def open(self) -> list[Connection]:
         """Open the gates whose index is stable. Return the connections that may send more."""
         stable = self.keeper.stable_index
-        assert stable > self._opened_index, "the stable index has advanced"
+        assert stable > self._opened_index, "`open` is called only after the stable index has advanced"
         self._opened_index = stable
         opened = [connection for connection, gates in self.closed.items() if gates[0].index <= stable]
         for connection in opened:

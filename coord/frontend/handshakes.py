@@ -101,7 +101,7 @@ class Handshakes:
 
     def attach(self, connection: Connection, request: ConnectRequest) -> None:
         """Attach the connection to the requested session, or to a new session, as soon as a leader is known."""
-        assert connection.phase is Phase.ATTACHING, "the connection's handshake is decoded"
+        assert connection.phase is Phase.ATTACHING, "a connection gets a session only after its handshake is decoded"
         if request.read_only:
             self._connections.accepting_read_only[connection.id] = Arrival(connection, request)
         if self._connections.has_leader:
@@ -117,13 +117,13 @@ class Handshakes:
             self._attach_with_leader(connection, request)
 
     def needs_new_session(self, request: ConnectRequest) -> bool:
-        """Return whether the client has no session, or the placeholder of a read-only server, which can be replaced."""
+        """Return whether the client has no session, or only a placeholder session from a read-only server."""
         return not request.session_id or (request.session_id < 0 and self._knows_password(request))
 
     def accept_read_only(self, connection: Connection) -> None:
         """Answer a handshake with a placeholder session. Such a session owns nothing, so no reply can make the client
         believe in a lock that it has lost."""
-        assert connection.phase is Phase.ATTACHING, "the connection's handshake is decoded"
+        assert connection.phase is Phase.ATTACHING, "a connection gets a session only after its handshake is decoded"
         assert not self._connections.has_leader, "with a leader, clients get real sessions"
         caller = connection.caller
         connection.phase = Phase.READ_ONLY
@@ -234,7 +234,7 @@ class Handshakes:
 
 
 def _identity_of_socket(caller: Caller) -> Identity | None:
-    """Return the identity that a client has without a request: by the operator socket, or by its certificate."""
+    """Return the identity that a client gets from the operator socket or from its certificate, or None."""
     if caller.is_operator:
         return SUPER
     return ("x509", caller.subject) if caller.subject else None

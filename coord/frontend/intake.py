@@ -150,7 +150,7 @@ class Intake:
         self._limit_reading(connection)
 
     def _limit_reading(self, connection: Connection) -> None:
-        """Read from a socket only while few of its requests wait. A frame that has begun may always be completed."""
+        """Read from a socket only while few of its requests wait. The rest of an incomplete frame is always read."""
         inbox = connection.inbox
         self._output.set_reading(connection, may_read=len(inbox.unread) <= max(MAX_UNREAD_BYTES, inbox.needed))
 

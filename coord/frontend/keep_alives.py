@@ -22,12 +22,12 @@ from coord.tree.machine import Machine, Outcome
 from coord_protocol.frames import PING_XID
 
 MAX_PINGS = 100
-"""Number of pings of one client that are answered in one tick. Clients send a few pings per minute, and do not count
-the replies."""
+"""Maximum number of pings of one client that are answered in one tick. Clients send a few pings per minute, and do not
+count the replies."""
 
 
 class _SignOfLife(NamedTuple):
-    """What a keep-alive command covers for one connection."""
+    """One connection's part of a keep-alive command: the messages that the command confirms."""
 
     connection: Connection
     touched_at: float
@@ -127,7 +127,7 @@ class KeepAlives:
         self._unconfirmed_at = min(self._unconfirmed_at, self._deadline_of(connection))
 
     def close_unconfirmed(self) -> None:
-        """Close the connections whose sessions other members could soon end. The frontend calls this in each turn.
+        """Close the connections whose sessions the leader could soon end. The frontend calls this in each turn.
 
         A known leader may be unreachable too. But while a leader is known, only clients with unconfirmed messages are
         disconnected: a silent client keeps its connection until its session expires.

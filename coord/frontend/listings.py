@@ -26,7 +26,7 @@ CHUNK: Final = 1000
 """Number of children in a chunk."""
 
 MAX_ENCODED: Final = 10_000
-"""Number of names that one call of `Listings.update` encodes: two or three milliseconds of work."""
+"""Base number of names that one call of `Listings.update` encodes: two or three milliseconds of work."""
 
 ATTEMPTS_PER_SPEEDUP: Final = 50
 """Number of unsuccessful calls of `Listings.update` for one request after which each call encodes `MAX_ENCODED` more
@@ -80,7 +80,7 @@ class Listing:
         """Memory in bytes of a complete listing."""
         return sum(chunk.size for chunk in self.chunks)
 
-    def follow(self, znode: Znode, limit: int) -> bool:
+    def catch_up(self, znode: Znode, limit: int) -> bool:
         """Bring the listing up to date with the children of `znode`, encoding about `limit` names. Return whether the
         listing is complete."""
         state = znode.pzxid, znode.creates, znode.child_count
@@ -153,7 +153,7 @@ class Listings:
         `attempt` counts the calls for one request. Later calls do more work, so that the listing gets complete even if
         other clients create and delete children all the time.
         """
-        is_complete = listing.follow(znode, MAX_ENCODED * (1 + listing.passes + attempt // ATTEMPTS_PER_SPEEDUP))
+        is_complete = listing.catch_up(znode, MAX_ENCODED * (1 + listing.passes + attempt // ATTEMPTS_PER_SPEEDUP))
         _, before = self._cached.pop(listing.path, (None, 0))
         self._cached_bytes -= before
         if is_complete:  # an incomplete listing is kept in memory only by its requests

@@ -35,10 +35,10 @@ from coord_protocol.errors import Code
 
 
 class Lane(NamedTuple):
-    """A way on which requests keep their order.
+    """A class of requests that keep their order among each other: the reads, or the writes, of one backend.
 
-    Reads and writes have different lanes. A process that answers a read behind a write does so in the middle of an
-    entry batch. If that is another process, a watch that the read sets would miss the rest of the batch.
+    Reads and writes have different lanes, because a read behind a write is answered in the middle of an entry batch.
+    If another process answered such a read, a watch that the read sets would miss the rest of the batch.
     """
 
     backend: Backend
@@ -88,7 +88,7 @@ class MountedRequests:
         return CHEAPLY
 
     def backend_for_write(self, operation: Operation, frame: bytes) -> Backend | None:
-        """Return the backend that serves a write, or None if the write belongs into the log."""
+        """Return the backend that serves a write, or None if the write belongs in the log."""
         for path in operation.paths(frame):
             route = self._router.route(path)
             if route is not None and route.backend.has_own_data and not self._is_for_tree(operation, path):
@@ -134,6 +134,7 @@ class MountedRequests:
         backend.serve(request, reply)
 
     def _has_departed(self, caller: Caller) -> bool:
-        """Return whether the caller's session has ended or moved. Another process may pass on a request after that."""
+        """Return whether the caller's session has ended or moved to another connection. A request that another process
+        has passed on can arrive after such a change."""
         session = self._machine.leases.session(caller.session)
         return caller.has_session and (session is None or session.epoch != caller.epoch)

@@ -31,11 +31,12 @@ class Kind(Enum):
     """By a handler that replies whenever it is ready: requests about the connection, the server or the cluster."""
 
     UNSERVED = auto()
-    """Not at all. The opcode exists in ZooKeeper, but clients do not send it as a request of its own."""
+    """With Unimplemented. The opcode exists in ZooKeeper, but clients do not send it as a request of its own."""
 
 
 class ReplySize(Enum):
-    """What the length of a read's reply depends on. Only reads with short replies may wait behind a write."""
+    """The property of a znode on which the length of a read's reply depends. Only reads with short replies may wait
+    behind a write."""
 
     SMALL = auto()
     DATA = auto()
@@ -77,7 +78,8 @@ class Operation:
     be decoded: the handler for the plain tree then reports that."""
 
     permission: int = 0
-    """ACL permission that a write to one znode needs: `CREATE` and `DELETE` at the parent, others at the znode."""
+    """ACL permission that a write to one znode needs; 0 for other requests. `CREATE` and `DELETE` are checked at the
+    parent, and other permissions at the znode itself."""
 
     reply_size: ReplySize = ReplySize.UNKNOWN
 
@@ -91,7 +93,7 @@ class Operation:
     """Whether the request waits until all earlier requests of its connection are answered."""
 
     overtakes: bool = False
-    """Whether the request is served however many earlier requests of its connection wait for their replies."""
+    """Whether the request is served even while its connection's pending requests weigh more than `MAX_QUEUED_BYTES`."""
 
     is_audited: bool = False
     """Whether the audit log records the request."""

@@ -15,13 +15,15 @@ from coord.frontend.gates import Gates
 from coord.frontend.inputs import ConnectionId, Replies
 
 MAX_CHUNKS = 300
-"""Number of connections that receive data in one turn, and number of connections that are closed in one turn. Each
-needs a system call of up to 20 µs."""
+"""Limit for the connections that receive data in one turn, and for the connections that are closed in one turn. Each
+connection needs a system call of up to 20 µs."""
 
 _NO_REPLIES = Replies([])
 
 
 class _Closing(NamedTuple):
+    """A closed connection that the hub has not been told to close yet."""
+
     connection: Connection
     was_held: bool
     """Whether the connection's output was held when it was closed. Such output is never sent."""

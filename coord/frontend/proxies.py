@@ -1,8 +1,9 @@
 """Connections whose sockets belong to another process of the server.
 
-That process serves most requests of its clients itself. For the remaining requests, it opens a *proxy* of the client's
-connection here, and passes them on as `Received` inputs. A proxy is an ordinary `Connection`, so all rules for order
-and all limits apply to it. Its replies and its watches go to a `Sink` at once, in the order of the log.
+The process with the socket serves most requests itself. For the remaining requests, it opens a *proxy* of the client's
+connection in this frontend, and passes these requests on as `Received` inputs. A proxy is an ordinary `Connection`, so
+all rules for order and all limits apply to it. Its replies and its watches go to a `Sink` at once, in the order of the
+log.
 """
 
 from coord.frontend.backlog import Backlog
@@ -31,7 +32,7 @@ class Proxies:
         )
 
     def update(self, caller: Caller) -> None:
-        """Take over the identities that a client has proved since its proxy was opened."""
+        """Give a proxy the identities that a client has proved since the proxy was opened."""
         if (connection := self._connections.table.get(caller.connection)) is not None:
             connection.caller.identities, connection.caller.is_operator = caller.identities, caller.is_operator
 

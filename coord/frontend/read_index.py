@@ -36,6 +36,8 @@ class IndexSource(Protocol):
 
 @dataclass(slots=True)
 class _Round:
+    """A ReadIndex request that is not answered yet."""
+
     asked_at: float
     waiters: list[Waiter] = field(default_factory=list)
 
@@ -62,7 +64,7 @@ class ReadIndexWaiters:
         self._fresh.append(waiter)
 
     def ask(self, source: IndexSource, now: float) -> None:
-        """Send one ReadIndex request for all new waiters and for those whose request was not answered within
+        """Send one ReadIndex request for all new waiters, and for the waiters whose request was not answered within
         `retry_after`."""
         if self._asked and self._oldest() + self._retry_after <= now:
             for request in [number for number, one in self._asked.items() if one.asked_at + self._retry_after <= now]:
@@ -93,7 +95,7 @@ class ReadIndexWaiters:
         budget.begin()
         while due:
             index, waiter = due.popleft()
-            assert index <= applied, "a read sees everything that was committed before it"
+            assert index <= applied, "a read sees everything that was committed before the read began"
             waiter(index)
             if not len(due) % _STEP and budget.is_spent:
                 break

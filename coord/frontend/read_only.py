@@ -5,16 +5,16 @@ is alive, and with it their locks: kazoo changes from SUSPENDED to CONNECTED, an
 only a quorum knows whether a session is alive, and it may already have given the session's locks to another client. The
 answer therefore depends on the session:
 
-  no session            The client holds nothing. It gets a session id that no other server knows, and may be answered.
+  no session            The client holds nothing. The server answers it with a session id that no other server knows.
   a session             The client waits without an answer, as at any server without a leader. It must not be told that
                         its session has expired either: without a quorum, sessions do not expire. ZooKeeper refuses such
                         clients, too (ZOOKEEPER-3863). A client that prefers to read can start a new session.
-  a session of a        The client never held anything. It gets another such session here, and a real one from a server
-  read-only server      with a leader. So kazoo, which presents this session there, need not report an expired session.
+  a session of a        The client never held anything. It gets another such session here, and a real session from a
+  read-only server      server with a leader. So kazoo, which presents its session there, need not report an expiry.
 
 When there is a leader again, read-only connections are closed, as ZooKeeper does. The clients reconnect at once and get
 full service. Without this, kazoo might never reconnect: it looks for a better server by itself, but only asks the first
-one in its list.
+server in its list.
 """
 
 from math import inf
@@ -34,7 +34,7 @@ two timeouts for each split vote. By default, four timeouts are 2 s, the same ti
 
 
 class ReadOnlyMode:
-    """Decides when the mode begins and ends. The table of operations says which requests it serves."""
+    """Decides when read-only mode begins and ends. The table of operations says which requests are served in it."""
 
     def __init__(
         self,
@@ -55,7 +55,7 @@ class ReadOnlyMode:
         self._leaderless_since = clock.now
         """Time since which no leader is known; infinity while there is a leader."""
         self._has_begun = False
-        """Whether the clients that had arrived before the mode began have been accepted."""
+        """Whether `tick` has accepted the clients that were waiting when the mode began."""
         self._accepted: list[Connection] = []
         self._silent_at = inf
         """Earliest time at which one of the accepted clients may have been silent for its session timeout."""
@@ -74,6 +74,7 @@ class ReadOnlyMode:
         return self._leaderless_since + self._delay if is_wanted else inf
 
     def on_leader_lost(self) -> None:
+        """Record the time since which no leader is known."""
         self._leaderless_since = min(self._leaderless_since, self._clock.now)
 
     def on_leader_known(self) -> None:

@@ -2,8 +2,8 @@
 
 Each handler takes (caller, xid, frame) and returns the reply frame. It is called when all earlier requests of the
 connection are answered, so a session sees its own writes. It sees other clients' writes when this server has applied
-them; a client that needs them all sends `sync` first. A watch is set only if the request succeeds, except for `exists`
-of a missing znode.
+them; a client that needs all these writes sends `sync` first. A watch is set only if the request succeeds, except for
+`exists` of a missing znode.
 """
 
 from collections.abc import Callable, Generator, Iterator, Sequence
@@ -404,8 +404,8 @@ class Reads:
             raise ReplyTooLarge(f"a {request} with a longer answer", f"limits.max_frame_bytes = {self._max_reply}")
 
     def _maybe_long(self, caller: Caller, path: str, reply: bytes) -> bytes:
-        """Return the reply, and report it if it is too long. A client that does not accept such a reply disconnects,
-        and then asks again, endlessly."""
+        """Return the reply, and report it if it is longer than clients accept by default. A client that does not accept
+        such a reply disconnects, and then asks again, endlessly."""
         if len(reply) - LENGTH.size > self._max_reply:
             self.long_replies += 1
             self._on_event(ReplyTooLong(caller.address, path, len(reply) - LENGTH.size, self._max_reply))

@@ -48,7 +48,7 @@ Encode = Callable[[int, int], bytes]
 """Encodes a reply when all earlier replies are sent: (xid, the applied index at that time) → frame."""
 
 REFUSALS: Final = (RequestRefused, MarshallingError, ReplyTooLarge, TooManyWatches)
-"""Errors of a handler that its client gets as a reply. Any other error is a defect, and closes the connection."""
+"""Errors of a handler that the client gets as a reply. Any other error is a defect, and closes the connection."""
 
 
 class ReplyQueue:
@@ -167,8 +167,8 @@ class ReplyQueue:
         """Remove a reserved slot without a reply. No other request of its connection may be pending before it."""
         connection, queue = slot.connection, slot.connection.queue
         if connection.phase is not Phase.CLOSING:
-            assert queue.pending[0] is slot, "the earlier requests are answered"
-            assert queue.held[0] is slot, "the slot is reserved"
+            assert queue.pending[0] is slot, "a slot is withdrawn only when all earlier requests are answered"
+            assert queue.held[0] is slot, "only a reserved slot is withdrawn"
             queue.pending.popleft()
             queue.held.popleft()
             queue.weight -= slot.weight
@@ -202,7 +202,7 @@ class ReplyQueue:
 
     def end(self, connection: Connection, xid: int, encode: Encode) -> None:
         """Send the last reply of a connection after all earlier replies, and then close the connection."""
-        assert Pause.ENDING not in connection.pauses, "no request is served after the last request"
+        assert Pause.ENDING not in connection.pauses, "a connection that is ending serves no further request"
         connection.pause(Pause.ENDING)
         self.answer_in_order(connection, xid, encode)
         self._connections.close_if_finished(connection)
@@ -223,7 +223,7 @@ class ReplyQueue:
     def _answer(
         self, connection: Connection, read: Operation | None, answer: Answer, xid: int, frame: bytes
     ) -> Iterator[None] | None:
-        """Call `answer`, and send its reply. If it works in steps, return the steps, which the caller must take."""
+        """Call `answer`, and send its reply. If `answer` works in steps, return the steps: the caller must run them."""
         try:
             reply = answer(connection.caller, xid, frame)
         except Exception as error:
@@ -245,7 +245,7 @@ class ReplyQueue:
             self._send(connection, read, frame, reply)
 
     def _send(self, connection: Connection, read: Operation | None, frame: bytes, reply: bytes) -> None:
-        # A read of a plain znode may need a gate too: its subtree can have got a policy while the read waited.
+        # A read of a plain znode may need a gate too: its subtree may have received a policy while the read waited.
         if read is not None and (gate := self._gates.keeper.gate_for_read(read, frame)):
             self._gates.close(connection, gate)
         self._output.enqueue(connection, reply)

@@ -34,7 +34,9 @@ class RequestListener(Protocol):
     def on_request(self, caller: Caller, operation: Operation, frame: bytes) -> Observer | None:
         """Return the function that gets the reply to a request, or None if the request is of no interest.
 
-        The frontend calls this once for each write, and for each request with a handler from another package.
+        The frontend calls this once for each write, and for each request with a handler from another package. It also
+        calls this for some other requests, such as a read that is refused in read-only mode.
+
         Some replies are never decided, for example because the server installs a snapshot.
         """
 
@@ -89,8 +91,8 @@ class Reply:
             self._slot = self._context.replies.reserve(self._connection, self._xid, weight=weight, lane=self._lane)
 
     def answer(self, encode: Encode) -> None:
-        """Answer with the frame that `encode` returns. It is called when all earlier replies are sent, and may also be
-        called before, for the listener."""
+        """Answer with the frame that `encode` returns. `encode` is called when all earlier replies are sent. If a
+        listener observes the request, `encode` is also called at once."""
         assert not self._is_answered, "a request is answered once"
         self._is_answered = True
         replies = self._context.replies
@@ -147,7 +149,7 @@ class Reply:
     def relay(self, frame: bytes) -> None:
         """Send an encoded reply of any length. All earlier requests of the connection must be answered. The listener is
         not told, because the other process has told its own listener."""
-        assert self._slot is not None, "the other process answers in a later turn"
+        assert self._slot is not None, "a reply from another process arrives after its slot was reserved"
         self._is_answered = True
         self._context.output.enqueue(self._connection, frame)
         self._context.replies.withdraw(self._slot)

@@ -26,7 +26,7 @@ HEAD_BYTES = 16  # the reply header alone, without a body, as in most error repl
 _STAT_REPLY_BYTES = HEAD_BYTES + STAT_STRUCT.size
 _pack_length = struct.Struct(">i").pack
 
-_FIRST_OF_OURS = -1000
+_HIGHEST_EXTENSION_CODE = -1000
 """Highest of coord's own error codes. A reply with such a code has an `ExtensionFailure` as its body."""
 
 _TEXTS = {
@@ -43,7 +43,7 @@ def ok(xid: int, zxid: int, body: bytes = b"", rest: bytes = b"") -> bytes:
 
 def error(xid: int, zxid: int, code: Code, text: str = "", leader_hint: str = "") -> bytes:
     """Encode an error reply. Only a reply with one of coord's own error codes has room for `text`."""
-    if code > _FIRST_OF_OURS:
+    if code > _HIGHEST_EXTENSION_CODE:
         return pack_head(HEAD_BYTES, xid, zxid, code)
     failure = ExtensionFailure(code, text or _TEXTS.get(code, ""), leader_hint, zxid).encode()
     return pack_head(HEAD_BYTES + len(failure), xid, zxid, code) + failure

@@ -42,10 +42,10 @@ class Route(NamedTuple):
     backend: Backend
 
     name: str
-    """Word for the backend's subtrees in error messages."""
+    """Name of the backend's subtrees in error messages: their kind, or the path of a fixed subtree."""
 
     conflict: str = ""
-    """Name of a second backend of the same request, if the two cannot answer a read together."""
+    """Name of a second backend of the same request, if the two backends cannot answer a read together; otherwise ""."""
 
 
 class Router:
@@ -62,13 +62,14 @@ class Router:
         self.has_mounts = False
         """Whether any path may have a backend."""
         self.with_own_data: list[Backend] = []
-        """The backends with data of their own that some path has."""
+        """The backends that have data of their own, and are mounted for at least one subtree."""
         self._cache: dict[bytes, Route | None] = {}
         """Routes of recent reads. Without this cache, a pipelined read under a policy takes three times as long."""
         self._recompute()
 
     def update(self) -> None:
-        """Take up changed policies. This follows each entry batch; no request is served within a batch."""
+        """Recompute the routes if the policies have changed. The frontend calls this after each entry batch; no request
+        is routed within a batch."""
         policies = self._machine.tree.policies
         if policies is not self._policies or (policies is not None and policies.version != self._version):
             self._recompute()
@@ -83,7 +84,8 @@ class Router:
         self._cache.clear()
 
     def needs_read_only_mode(self) -> bool:
-        """Return whether a policy promises service without a quorum, so that the mode is on whatever the settings."""
+        """Return whether a policy promises service without a quorum, so that read-only mode is used whatever the
+        settings are."""
         policies = self._machine.tree.policies
         return policies is not None and policies.is_any_served_without_quorum()
 

@@ -17,7 +17,7 @@ from coord.tree.znode import Znode
 from coord_protocol.paths import parent_of
 
 MAX_CHECKED_ENTRIES: Final = 4000
-"""Number of ACL entries after which a reply takes no more paths: a few milliseconds of work."""
+"""Number of checked ACL entries after which no more paths are added to a reply: a few milliseconds of work."""
 
 
 class Viewer:
@@ -39,6 +39,7 @@ class Viewer:
 
     @classmethod
     def of(cls, caller: Caller, znodes: Mapping[str, Znode]) -> Self:
+        """Return a viewer with the identities of a client."""
         return cls(znodes, caller.identities, is_operator=caller.is_operator)
 
     @property

@@ -40,8 +40,9 @@ INSTALLED: Final = "its main process installed a snapshot"
 """Reason for the end of a reader that has not failed."""
 
 MAX_ANSWERS_BYTES: Final = MAX_LAG_BYTES // 2
-"""Lag of a reader, in bytes, from which a client with a large delegated reply is disconnected. Above `WINDOW_BYTES`,
-only requests that were already pending are answered. Without this limit, they could have the reader replaced."""
+"""Lag of a reader, in bytes, above which a client with a large delegated reply is disconnected. Above `WINDOW_BYTES`,
+only requests that were already pending are answered. Without this limit, their replies could exceed `MAX_LAG_BYTES`,
+and the reader would be replaced."""
 
 MAX_WAIT: Final = 0.5
 """Seconds that a committed batch may wait for overloaded readers. Writes at other members do not slow down, so a longer
@@ -92,14 +93,15 @@ class _Delegations:
         self._core = core
         self._frontend = frontend
         self.sinks: dict[ConnectionId, _ProxySink] = {}
-        """A proxy stays here until `CloseProxy`, also if the frontend has closed it. So a late `Describe` does not open
-        it again."""
+        """Sink of each proxy. A sink stays here until `CloseProxy`, even if the frontend has closed the proxy. So a
+        late `Describe` does not open the proxy again."""
         self._busy: set[ConnectionId] = set()
         """Proxies that may have a request without a reply."""
         self._full_links: list[ReaderLink] = []
         """Links whose proxies are paused, because each further request may cause a megabyte of replies."""
 
     def describe(self, link: ReaderLink, caller: Caller) -> None:
+        """Open the proxy of a client, or update the identities of its proxy."""
         if caller.connection in self.sinks:
             self._frontend.proxies.update(caller)
             return
@@ -109,6 +111,7 @@ class _Delegations:
             self._frontend.proxies.pause(caller.connection)
 
     def serve(self, request: Delegate) -> None:
+        """Give a delegated request to its proxy."""
         if request.connection in self.sinks:
             self._busy.add(request.connection)
             self._frontend.handle(Received(request.connection, request.data))

@@ -14,18 +14,19 @@ PROBE_BYTES: Final = 1024 * 1024
 
 # Lag is counted in probe intervals in which the main process ran. So a pause of the machine replaces no reader.
 SLOW_TICKS: Final = 2
-"""Lag from which a reader gets no new clients."""
+"""Lag, in probe intervals, from which a reader gets no new clients."""
 MAX_LAG_TICKS: Final = 20
-"""Lag at which a reader is replaced: 5 s."""
+"""Lag, in probe intervals, at which a reader is replaced: 5 s."""
 
 WINDOW_BYTES: Final = 4 * PROBE_BYTES
 """Unhandled bytes of delegated replies above which proxies are paused. The same number of other unhandled bytes marks a
 reader as overloaded. The two windows are separate, so that neither kind of bytes starves the other kind."""
 WORKING_TICKS: Final = 3
-"""Probe intervals after its answer to a probe in which a reader counts as working. Later, no batch waits for it."""
+"""Number of probe intervals for which a reader counts as working after it has answered a probe. After that time, no
+batch waits for the reader."""
 
 MAX_LAG_BYTES: Final = 128 * 1024 * 1024
-"""Unhandled bytes of the stream at which a reader is replaced. The longest entry batch has half as many."""
+"""Unhandled bytes of the stream at which a reader is replaced. The longest entry batch has half this size."""
 
 MAX_DELEGATED_BYTES: Final = 4 * 1024 * 1024
 """Bytes of delegated requests after which a reader takes nothing from its clients, until the main process has
@@ -59,7 +60,7 @@ class ReaderLink:
         self.is_closed = False
         self.has_clients = False
         """Whether the stream is sent after each turn. Otherwise it is sent with the probes, so that an unused reader
-        delays no write. The owner of the sockets sets it, and then calls `flush`."""
+        delays no write. The owner of the sockets sets this flag, and then calls `flush`."""
         self.inbox: deque[ToMain] = deque()
         """Messages of the reader's clients. They wait here while the main process is congested."""
         self._unsent: list[bytes] = []
@@ -78,7 +79,7 @@ class ReaderLink:
         """Bytes of delegated requests since `inbox` was last empty."""
         self._is_congested = False
         self.answer_bytes = 0
-        """Bytes of all answers so far."""
+        """Bytes of all `ProxyOutput` messages that were added to the stream."""
         self._answers_handled = 0
         """The part of `answer_bytes` that the reader has confirmed."""
         self._added = self._probed = self._handled = 0
@@ -96,6 +97,7 @@ class ReaderLink:
 
     @property
     def takes_clients(self) -> bool:
+        """Whether the reader keeps up well enough to get new clients."""
         return not self.is_closed and self.lag_ticks < SLOW_TICKS
 
     @property
@@ -105,6 +107,7 @@ class ReaderLink:
 
     @property
     def has_many_answers(self) -> bool:
+        """Whether more than `WINDOW_BYTES` of replies are unconfirmed, so that the reader's proxies must pause."""
         return self.answer_bytes - self._answers_handled > WINDOW_BYTES
 
     @property

@@ -45,7 +45,7 @@ class Describe(Message, frozen=True):
 
 
 class Delegate(Message, frozen=True):
-    """One request for a proxy, with its length."""
+    """One request for a proxy. `data` is the request's frame, with its length."""
 
     connection: ConnectionId
     data: bytes
@@ -89,7 +89,8 @@ class Applied(Message, frozen=True):
 
 
 class Numbered(Message, frozen=True):
-    """Answer to `Commands`: their numbers in the main process's queue. It precedes the batches with them."""
+    """Answer to `Commands`: the commands' numbers in the main process's queue. This message precedes the entry batches
+    that contain these commands."""
 
     first: int
     last: int

@@ -56,11 +56,11 @@ class SharedState(Protocol):
         """Return the state. The main process calls this in each turn."""
 
     def import_state(self, state: bytes) -> None:
-        """Take over a result of `export_state`."""
+        """Replace the state in a reader with a result of `export_state`."""
 
 
 class Uplink:
-    """A reader's way to the main process, which stands in for Raft."""
+    """Collects a reader's messages for the main process, including the commands and quorum rounds that need Raft."""
 
     def __init__(self, start: Start) -> None:
         self.outbox: list[bytes] = []
@@ -143,7 +143,7 @@ class Reader:
         """Handle the main process's stream, and then the inputs from clients. Return the replies."""
         frontend, applier, budget = self.frontend, self._applier, self.host.budget
         self.host.clock.now = now
-        if not self._behind_barrier:  # the barrier stays while inputs wait, because a moving one might never be reached
+        if not self._behind_barrier:  # waiting inputs keep their barrier: they might never reach a moving barrier
             self._barrier = self._published()
         self._behind_barrier += [item for item in inputs if isinstance(item, ClientInput)]
         if self.inbox or applier.has_more:

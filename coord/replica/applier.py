@@ -10,7 +10,7 @@ from coord.raft.types import EntryBatch
 from coord.tree.machine import Machine, OnOutcome, Origin
 
 MAX_ENDED = 500
-"""Number of ended sessions and leases that are handled together: less than a millisecond of work."""
+"""Number of ended sessions and leases that may accumulate within a batch. Handling them takes less than 1 ms."""
 
 
 class ApplyListener(Protocol):
@@ -78,7 +78,7 @@ class Applier:
 
     def apply(self) -> None:
         """Apply batches until none is left, the budget is spent, or a listener makes a batch wait."""
-        assert not self.is_interrupted or self._steps is not None, "the rest of a batch is not lost"
+        assert not self.is_interrupted or self._steps is not None, "an interrupted batch keeps its remaining steps"
         committed, budget = self.committed, self._budget
         budget.begin()
         while committed:

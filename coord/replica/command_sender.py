@@ -29,7 +29,7 @@ their members send them again later."""
 
 
 class CommandSender:
-    """The way from this member's command queue into the log."""
+    """Takes the blocks of this member's command queue to the leader's proposer."""
 
     def __init__(
         self,
@@ -53,7 +53,7 @@ class CommandSender:
         self._entropy = entropy
         self._on_event = on_event
         self.proposer: Proposer | None = None
-        """Exists while this member is the leader, from the moment at which it can propose."""
+        """The proposer while this member is the leader and can propose; otherwise None."""
         self._early_blocks: list[bytes] = []
         """Blocks from other members that wait until this leader can propose."""
         self._must_resend = True
@@ -125,7 +125,8 @@ class CommandSender:
             self._must_resend = True
 
     def on_leader_changed(self) -> None:
-        """React to a new term or leader. The previous leader may have lost commands, and may have been this member."""
+        """React to a new term or leader. The previous leader may have lost commands, also if this member was that
+        leader."""
         self._must_resend = True
         self.proposer = None
         self._early_blocks = []
@@ -143,11 +144,13 @@ class CommandSender:
         if batch.is_configuration:
             self._check_not_added_again()
             if self.proposer is not None:
-                self.proposer.members_are((CLUSTER_SENDER, *self._machine.members.membership.configuration.members))
+                self.proposer.forget_removed_members(
+                    (CLUSTER_SENDER, *self._machine.members.membership.configuration.members)
+                )
         elif not batch.data and raft.is_leader and batch.term == raft.term:
             self._start_proposing()
         if levels.in_force < levels.known and not levels.behind(raft.configuration.members):
-            self._schedule.wake_now()  # the leader raises the level at once: a new cluster's first clients may need it
+            self._schedule.wake_now()  # the leader raises the feature level at once, for the first clients
 
     def on_installed(self) -> None:
         """Drop the commands that a snapshot of another member contains. Raises `AddedAgain`."""
@@ -173,8 +176,8 @@ class CommandSender:
         self._schedule.wake_now()
 
     def _check_not_added_again(self) -> None:
-        """Raise `AddedAgain` if the cluster has forgotten the numbers of this member's commands, because it would then
-        ignore all new commands."""
+        """Raise `AddedAgain` if the cluster has forgotten the numbers of this member's commands, because the cluster
+        would then ignore all new commands."""
         machine, queue = self._machine, self._queue
         taken = machine.origins.get(queue.member)
         is_counted = taken is not None and (taken.incarnation, taken.last_seq) >= (queue.incarnation, queue.applied)

@@ -36,7 +36,7 @@ class Surroundings:
     """Returns the given number of unpredictable bytes, for secrets."""
 
     stopwatch: Callable[[], float] = lambda: 0.0
-    """Returns seconds since any fixed time. It limits the length of a turn."""
+    """Returns seconds since any fixed time. The `Budget` of a turn is measured with it."""
 
     on_event: Callable[[Event], None] = lambda event: None
     """Gets the events for the server's log."""

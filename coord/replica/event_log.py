@@ -31,10 +31,10 @@ from coord.tree.znode import Znode
 from coord_protocol.status import EventKind, ServerEvent
 
 KEPT: Final = 50
-"""Number of events about members that are kept, and number of events about sessions and leases."""
+"""Number of kept events about members. The same number of events about sessions and leases is kept."""
 
 MAX_QUOTED: Final = 200
-"""Number of characters of a name or path in an event. Clients choose them, and all events must fit into one reply."""
+"""Maximum length of a name or path in an event. Clients choose these texts, and all events must fit into one reply."""
 
 
 class _LeaseEvent(NamedTuple):
@@ -50,7 +50,8 @@ class EventLog:
     """The recent events that one member has seen."""
 
     def __init__(self, member: MemberId, on_ended: Callable[[Sequence[EndedLease], int], None]) -> None:
-        """`on_ended` gets all ends that `add_ended` records, including the ends for which this log has no room."""
+        """`on_ended` gets all ended sessions and leases that `add_ended` records, even if this log has no room for
+        them."""
         self._on_ended = on_ended
         self._member = member
         self._count = 0
@@ -76,6 +77,7 @@ class EventLog:
         return tuple(sorted((*self._member_events, *lease_events), key=attrgetter("id")))
 
     def peer_lost(self, member: MemberId, at_ms: int) -> None:
+        """Record that the link to a member has broken. `at_ms` is the wall clock."""
         if member not in self._lost:
             self._lost.add(member)
             self._add(at_ms, EventKind.MEMBER_LOST, f"member {member} is gone", "the connection broke")
@@ -83,11 +85,13 @@ class EventLog:
             self._cause = f"the connection to member {member} broke"
 
     def peer_up(self, member: MemberId, at_ms: int) -> None:
+        """Record that a lost member is connected again. `at_ms` is the wall clock."""
         if member in self._lost:
             self._lost.remove(member)
             self._add(at_ms, EventKind.MEMBER_BACK, f"member {member} is back")
 
     def on_raft_event(self, event: RaftEvent, at_ms: int) -> None:
+        """Record an event of Raft if it concerns operators, or remember it as the cause of the next election."""
         match event:
             case ElectionStarted(_, pre, silence):
                 self._on_election_started(pre, silence)
@@ -146,7 +150,8 @@ class EventLog:
         self._is_in_pre_vote = pre
 
     def _on_leader(self, term: Term, leader: MemberId, at_ms: int) -> None:
-        """Record a new leader. Also called when this member finds the same leader again; that is not an election."""
+        """Record a new leader. This is also called when this member finds the same leader again; that is not an
+        election."""
         self._is_in_pre_vote = False
         if self._led_by != (term, leader):
             self._led_by = (term, leader)

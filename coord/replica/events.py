@@ -67,7 +67,7 @@ class PeerRefused(msgspec.Struct, frozen=True, gc=False):
 
 
 class Audited(msgspec.Struct, frozen=True, gc=False):
-    """A client has requested a change. `coord.audit` emits it if `ReplicaConfig.audit` is set."""
+    """A client has requested a change. `coord.audit` emits this event if `ReplicaConfig.audit` is set."""
 
     session: int
     session_name: str

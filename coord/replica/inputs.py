@@ -51,7 +51,7 @@ class DataLost(msgspec.Struct, frozen=True, gc=False):
 
 
 class DiskRoom(msgspec.Struct, frozen=True, gc=False):
-    """The disk has no more space for new data, or has it again."""
+    """The disk has no more space for new data, or has space again."""
 
     has_room: bool
 
@@ -67,7 +67,7 @@ Input = Received | FromPeer | Persisted | RareInput
 
 
 class ReplicaReady(msgspec.Struct, gc=False):
-    """Work that follows from the inputs of a turn, in this order. `apply` takes `committed` and `reads`."""
+    """Work that follows from the inputs of a turn. `Replica.apply` takes `committed` and `reads`."""
 
     messages: list[tuple[MemberId, Sequence[PeerMessage]]]
     """One item for each member that gets a frame."""

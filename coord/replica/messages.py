@@ -38,8 +38,8 @@ class SnapshotChunk(msgspec.Struct, frozen=True, gc=False):
 
 
 class NoRoom(msgspec.Struct, frozen=True, gc=False):
-    """Tells the leader that the sender's disk has no room for new data. From the leader, it says that most disks are
-    full (`coord.replica.integrity.disk_space`)."""
+    """Tells the leader that the sender's disk has no room for new data. If the leader sends this message, most disks
+    are full (`coord.replica.integrity.disk_space`)."""
 
 
 class CompareState(msgspec.Struct, frozen=True, gc=False):
@@ -77,7 +77,7 @@ class StateDiffers(msgspec.Struct, frozen=True, gc=False):
 
 
 class Deltas(msgspec.Struct, frozen=True):
-    """Changes of deltas that the receiver lacks (`coord.backends.crdt.exchange`)."""
+    """Changes of CRDT deltas that the receiver lacks (`coord.backends.crdt.exchange`)."""
 
     writer: str
     """Name of the sender's process."""
@@ -91,7 +91,7 @@ class Deltas(msgspec.Struct, frozen=True):
 
 
 class ChainReport(msgspec.Struct, frozen=True, gc=False):
-    """Tells the other members how far the sender has the log (`coord.backends.chain.member`)."""
+    """Tells the other members how far the sender has applied and stored the log (`coord.backends.chain.member`)."""
 
     index: int
     """Index up to which the sender has applied and stored the log."""

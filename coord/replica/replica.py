@@ -1,6 +1,6 @@
 """The turn of one member, without I/O.
 
-The driver (`coord.server.driver`) calls these methods in each turn. `end_short_turn` may replace the last three:
+The driver (`coord.server.driver`) calls these methods in each turn. `end_short_turn` may replace the last three calls:
 
     advance_time(now, wall_ms)   sets the time of the turn
     handle(input)                takes one input; it is called for each input, in the order of arrival
@@ -115,7 +115,7 @@ class Replica:
         self._message_handlers: dict[type, Callable[[MemberId, Any], None]] = {
             **dict.fromkeys(REPLICA_MESSAGES, self._subsystems.on_message),
             Forward: core.sender.on_forward,
-            FetchSnapshot: lambda sender, fetch: core.snapshots.lend(sender, fetch, self.now),
+            FetchSnapshot: lambda sender, fetch: core.snapshots.read_for_member(sender, fetch, self.now),
             SnapshotChunk: core.installation.on_chunk,
         }
         """Handlers of all messages that are not for Raft."""
@@ -387,7 +387,7 @@ class Replica:
         self.core.reporter.report_ended()
 
     def _on_applied(self, batch: EntryBatch) -> None:
-        assert self.machine.applied_index == batch.last, "the whole batch is applied"
+        assert self.machine.applied_index == batch.last, "`_on_applied` is called only when the whole batch is applied"
         self.core.snapshots.applied(len(batch.data))
         self.frontend.on_applied()
         self.core.reporter.on_applied(batch)

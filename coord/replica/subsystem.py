@@ -5,7 +5,7 @@ heartbeat. So turns with few requests, which are the most frequent turns, stay c
 ticks only while it may read the state.
 
 An *urgent* subsystem gets a tick in each full turn, after the leader's proposals and before Raft sends them. It must
-expect a state in which a command is partly applied. While it says that it is idle, it costs a turn nothing.
+expect a state in which a command is partly applied. While its `is_idle` is true, it gets no tick.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -35,9 +35,11 @@ InputHandlers = Mapping[type, Callable[[Any], None]]
 
 
 class Subsystem(Protocol):
-    """A feature that takes part in the turns of a replica. It overrides only the members that it needs."""
+    """A feature that takes part in the turns of a replica. It overrides only the attributes and methods that it
+    needs."""
 
     is_urgent: bool = False
+    """Whether the subsystem gets a tick in each full turn, instead of working in the background."""
 
     is_idle: bool = False
     """Whether an urgent subsystem has no work until it handles a message or `on_progress`. It then gets no tick."""
@@ -118,20 +120,23 @@ class Subsystems:
         self._schedule = schedule
         self._urgent = [subsystem for subsystem in subsystems if subsystem.is_urgent]
         self._background = [subsystem for subsystem in subsystems if not subsystem.is_urgent]
-        self._following = [one for one in subsystems if type(one).on_progress is not Subsystem.on_progress]
-        """The subsystems that override `on_progress`. Each write causes two calls of it on each member."""
+        self._progress_listeners = [one for one in subsystems if type(one).on_progress is not Subsystem.on_progress]
+        """The subsystems that override `on_progress`. Only these are called, because each write causes two calls on
+        each member."""
         self._by_message: dict[type, list[Subsystem]] = {}
         for subsystem in subsystems:
             for message_type in subsystem.message_handlers:
                 self._by_message.setdefault(message_type, []).append(subsystem)
 
     def on_message(self, sender: MemberId, message: ReplicaMessage) -> None:
+        """Give a message of another member to each subsystem that has a handler for its type."""
         for subsystem in self._by_message[type(message)]:
             if not subsystem.is_urgent:
                 self._schedule.wake()
             subsystem.message_handlers[type(message)](sender, message)
 
     def on_input(self, item: object) -> None:
+        """Give an input from the disk to each subsystem that has a handler for its type."""
         for subsystem in self._all:
             if type(item) in subsystem.input_handlers:
                 subsystem.input_handlers[type(item)](item)
@@ -149,7 +154,7 @@ class Subsystems:
         return now >= self._schedule.due_at or now >= self.next_deadline()
 
     def tick_background(self, now: float) -> None:
-        assert now >= self._schedule.due_at, "there is a pause between two ticks"
+        assert now >= self._schedule.due_at, "the background subsystems get a tick only when the schedule says so"
         self._schedule.begin_pause()
         for subsystem in self._background:
             subsystem.tick(now)
@@ -161,8 +166,9 @@ class Subsystems:
                 subsystem.tick(now)
 
     def on_progress(self, *, may_read: bool) -> None:
-        """Unless `may_read`, a command is partly applied, and only the urgent subsystems are called."""
-        for subsystem in self._following:
+        """Call `Subsystem.on_progress`. Unless `may_read`, a command is partly applied, and only the urgent subsystems
+        are called."""
+        for subsystem in self._progress_listeners:
             if may_read or subsystem.is_urgent:
                 subsystem.on_progress()
 

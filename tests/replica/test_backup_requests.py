@@ -90,7 +90,7 @@ def test_members_and_clients_read_snapshots_at_the_same_time() -> None:
     zxid = snapshot(client)
     place = leader.core.snapshots.newest
 
-    leader.core.snapshots.lend(MemberId(99), FetchSnapshot(place, 0, 0, 10), world.now)
+    leader.core.snapshots.read_for_member(MemberId(99), FetchSnapshot(place, 0, 0, 10), world.now)
     chunk = read(client, zxid, length=10)
     world.settle()
 

@@ -12,7 +12,7 @@ backups, quotas, ACLs and the audit log need no code for it. The chain decides t
 
 Terms
 -----
-read lease   The right of a member to answer reads alone. Each member renews its lease with a command in the log
+read lease   The permission of a member to answer reads alone. Each member renews its lease with a command in the log
              (`coord.tree.chain`). The holders of the leases are the chain.
 head, tail   The head is the leader. The other holders follow in the order in which they joined; the last is the tail.
 stable       An index is stable when every holder, down to the tail, has applied and stored the log up to that index.
@@ -33,9 +33,10 @@ Why reads are linearizable
 --------------------------
 No client sees a change before it is stable. So a read is correct if the member has applied every stable entry.
 
-* A member with a valid lease has applied them. The member uses the lease only after it has applied its own request, and
-  so all earlier entries. No later entry becomes stable without this member until the log ends the lease. The member
-  stops using the lease before that, provided that the rates of the clocks differ by at most `max_clock_drift`.
+* A member with a valid lease has applied these entries. The member uses the lease only after it has applied its own
+  request, and so all earlier entries. No later entry becomes stable without this member until the log ends the lease.
+  The member stops using the lease before that, provided that the rates of the clocks differ by at most
+  `max_clock_drift`.
 * A member without a lease first asks a majority, as for `reads=linearizable`. Every stable entry is committed.
 
 A member that has not applied the policy answers plain reads. The command that sets the policy therefore waits for all

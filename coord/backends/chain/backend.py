@@ -1,4 +1,4 @@
-"""Decides when reads of chain znodes are answered, and which output waits. Each process of a server has one backend.
+"""Decides when reads of chain znodes are answered, and which output waits. Each process has one `ChainBackend`.
 
 A read is always answered from the current tree. If a znode is dirty, the reply waits on its connection until the change
 that it shows is stable. Waiting first and reading afterwards would starve the clients that read a znode which is
@@ -43,7 +43,8 @@ class ChainBackend(Backend, Gatekeeper):
         self.stable_index = max(self.stable_index, index)
 
     def reads_like_plain_tree(self) -> bool:
-        """This server has a lease, and no znode is dirty. Without this shortcut, a pipelined read takes 55 % longer."""
+        """Return whether this server has a read lease, and no znode is dirty. Without this shortcut, a pipelined read
+        takes 55 % longer."""
         return self._clock.now < self.lease_until and self._machine.chain_index <= self.stable_index
 
     def plan_read(self) -> ReadPlan:

@@ -155,7 +155,7 @@ class ChainMember(Subsystem):
         assert zxid > self._request_index, "requests are applied in order"
         self._request_index, self._request_ms = zxid, self._machine.clock_ms
         if outcome is None:
-            assert self._raft.member in self._machine.chain.leases, "the log has granted the lease"
+            assert self._raft.member in self._machine.chain.leases, "a granted read lease is in the state"
             # This member counts from its request. The log counts from a later time, so it ends the lease later.
             self.backend.lease_until = requested_at + self._duration
         elif outcome == READ_LEASE_REFUSED:

@@ -118,7 +118,7 @@ class Relay:
         batches = tuple(raft.log.unsaved)  # the entries that this turn has appended
         if not batches or now < self._paused_until or not self._can_relay(batches):
             return
-        assert batches[-1].last == raft.last_index, "the newest entries are not handed to the disk yet"
+        assert batches[-1].last == raft.last_index, "the unsaved entries reach to the end of the log"
         previous = Index(batches[0].first - 1)
         route = self._route(leader, previous)
         size = sum(len(batch.data) for batch in batches)
@@ -126,7 +126,7 @@ class Relay:
         if len(route) <= 1 or waiting > raft.config.max_inflight_bytes or len(batches) > MAX_BATCHES:
             return
         for peer in route:
-            assert peer.match_index <= previous, "no peer has the new entries"
+            assert peer.match_index <= previous, "no peer has acknowledged the entries that this turn has appended"
             peer.relayed_index = raft.last_index
         timeout = raft.config.heartbeat_interval + sum((peer.round_trip or 0.0) + size / SLOWEST_LINK for peer in route)
         if not self._in_flight:
@@ -134,7 +134,7 @@ class Relay:
         self._in_flight.append(_InFlight(raft.last_index, route, size, now, timeout))
         append = Append(raft.term, previous, raft.log.term_at(previous), raft.commit_index, leader.round, batches)
         successor, *rest = (peer.member for peer in route)
-        assert raft.member not in (successor, *rest), "the leader is the head"
+        assert raft.member not in (successor, *rest), "the route of a relayed Append does not contain the leader"
         self._outbox.send(successor, RelayedAppend(append, tuple(rest)))
 
     def _route(self, leader: Leader, previous: Index) -> list[Progress]:
@@ -145,8 +145,9 @@ class Relay:
         return [peer for peer in replicating if previous in (peer.sent_index, peer.relayed_index)]
 
     def _can_relay(self, batches: tuple[EntryBatch, ...]) -> bool:
-        """Return whether new entries contain only chain writes and heartbeats. Heartbeats alone are relayed only behind
-        other entries: Raft would have to send those entries again."""
+        """Return whether new entries contain only chain writes and heartbeats. Heartbeats alone are relayed only while
+        earlier relayed entries are unacknowledged: to send the heartbeats itself, Raft would have to send these earlier
+        entries again."""
         policies = self._machine.tree.policies
         if policies is None or any(batch.is_configuration or not batch.data for batch in batches):
             return False
@@ -164,7 +165,7 @@ class Relay:
     def _pass_on(self, sender: MemberId, message: RelayedAppend, now: float) -> None:
         """Give a relayed Append to Raft, and send it to the successor."""
         raft, append = self._raft, message.append
-        assert not raft.is_leader, "the leader is the head"
+        assert not raft.is_leader, "the leader does not pass on a relayed Append"
         if raft.leader is None or append.term != raft.term:
             return  # only the leader itself can introduce its term
         # An Append that does not continue the log is dropped. A rejection would make the leader search for a conflict.

@@ -122,11 +122,12 @@ class CrdtBackend(Backend, Subsystem):
         """Token of the write to the disk that contains these changes."""
 
     def plan_read(self) -> ReadPlan:
-        """The view is incomplete for a short time after a restart or a new snapshot."""
+        """Send clients to another server while the view is incomplete: for a short time after a restart or a new
+        snapshot."""
         return ReadPlan.NOW if self._store.is_ready() else ReadPlan.ELSEWHERE
 
     def accepts_writes(self, caller: Caller) -> bool:
-        """A member accepts writes only if the cluster will wait for them before it ends a policy or removes the member.
+        """Return whether the cluster will wait for a new write before it ends a policy or removes this member.
 
         The state must not be older than the member's latest hand-over. A session proves that, because it was attached
         through the log after this process started. Without a session, the data directory must be the directory that the
@@ -227,7 +228,7 @@ class CrdtBackend(Backend, Subsystem):
     def _accept(self, path: str, data: bytes, seen: bytes | None = None, addition: AdditionId | None = None) -> Znode:
         """Add a write to the own delta if all limits allow it, and return the znode after the write."""
         machine, store, view, type_ = self._machine, self._store, self._store.view, self._type(path)
-        assert machine.tree.policies is not None, "the znode has a type"
+        assert machine.tree.policies is not None, "a znode with a data type has a policy"
         if machine.tree.policies.is_closed(path):
             raise Unsupported(
                 "this subtree accepts no writes while its policy is cleared; if that was interrupted, run"
@@ -252,7 +253,7 @@ class CrdtBackend(Backend, Subsystem):
         assert view.exists(parent_of(path)) or not is_new, "a write creates at most one znode"
         store.accept(changes)
         znode = view.find(path)
-        assert znode is not None, "the znode was just written"
+        assert znode is not None, "the view shows a znode after a write to it"
         assert znode.data == after.data, "the limits were checked for the value that clients read"
         return znode
 

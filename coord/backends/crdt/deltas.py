@@ -71,7 +71,7 @@ class UnmergedDelta:
     """This process's copy of a delta, and the history of the changes of that copy, which other members read in parts.
 
     A *position* numbers the changes in the order in which this process took them. It means nothing for other copies: a
-    copy whose transfer was interrupted can have a late write and lack an early one.
+    copy whose transfer was interrupted can have a late write and lack an early write.
     """
 
     delta: Delta
@@ -138,7 +138,7 @@ class UnmergedDelta:
 
         Outdated items of the history count towards `max_changes`, so a part can be empty.
         """
-        assert after < self.position, "the receiver lacks a change"
+        assert after < self.position, "a part is requested only if the receiver lacks a change"
         assert max_changes > 0, "each part makes progress"
         changes, size = Changes(self.delta.id, {}, {}), 0
         start = bisect_right(self._history, after, key=itemgetter(0))
@@ -381,7 +381,7 @@ class DeltaStore(MergeListener):
 
     def on_merged(self, merged: Delta) -> Iterator[None]:
         """Drop the copy of a delta that the tree now contains, in steps. The copy may have other entries."""
-        assert self._machine.merging.has(merged.id), "the tree contains the delta"
+        assert self._machine.merging.has(merged.id), "`on_merged` is called after the tree has merged the delta"
         copy = self._drop(merged.id) if merged.id in self.unmerged else Delta(merged.id)
         if not copy.entries and not self.unmerged and not self._repeated:
             return

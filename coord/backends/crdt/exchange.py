@@ -4,9 +4,9 @@
 members that it reaches.
 
 *Deltas of other processes.* Members pass on their copies until the log has merged them. A process that has ended can no
-longer propose its deltas, so the leader does. Any member may have writes that all others lack: the disk of the ended
-process may be lost or restored from a copy, and a transfer may have been interrupted. So the leader waits until it has
-read the whole copy of each member.
+longer propose its deltas, so the leader does. Any member may have writes that all other members lack: the disk of the
+ended process may be lost or restored from a copy, and a transfer may have been interrupted. So the leader waits until
+it has read the whole copy of each member.
 
 *Transfer.* Each process numbers the changes of its copy of a delta (`UnmergedDelta`). A message contains changes, the
 sender's latest position in each copy, and the positions up to which the sender has read the receiver's copies. Changes

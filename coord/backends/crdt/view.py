@@ -114,6 +114,7 @@ class DeltaView:
         return self._new_children.get(path, {})
 
     def exists(self, path: str) -> bool:
+        """Return whether the tree or an unmerged delta has a znode."""
         return path in self._machine.znodes or path in self._new
 
     def acl_of(self, path: str) -> Acl:
@@ -128,6 +129,7 @@ class DeltaView:
         return work_for(self._machine.znodes.get(path)) + path.count("/") // _ANCESTORS_PER_WORK_UNIT
 
     def type_of(self, path: str) -> DataType | None:
+        """Return the data type that a znode's policy sets, or None outside of CRDT subtrees."""
         policies = self._machine.tree.policies
         return policies.type_of(path) if policies is not None else None
 

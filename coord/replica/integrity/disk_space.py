@@ -1,4 +1,4 @@
-"""What the cluster does when disks are full.
+"""The reaction of the cluster to full disks.
 
 A member whose disk has no room for new data reports that to the leader, once per second. If fewer than a majority of
 the voters have room, the leader refuses the commands that need space. All other commands continue in the space that is
@@ -32,7 +32,7 @@ WARNING_LASTS: Final = 1.5
 
 
 class DiskSpace(Subsystem):
-    """Knows whether this member's disk is full, and whether most disks of the cluster are."""
+    """Knows whether this member's disk is full, and whether most disks of the cluster are full."""
 
     def __init__(self, core: Core) -> None:
         self._core = core
@@ -89,7 +89,8 @@ class DiskSpace(Subsystem):
                     self._core.outbox.send(member, NoRoom())
 
     def _full_majority(self, now: float) -> list[MemberId]:
-        """Return the members whose disks are full, if the other members are no majority; otherwise an empty list."""
+        """Return the members whose disks are full, if the remaining voters are not a majority; otherwise an empty
+        list."""
         self._reports = {member: at for member, at in self._reports.items() if now - at < REPORT_LASTS}
         full = {*self._reports, *([] if self.has_room else [self._raft.member])}
         if not full or all(is_majority(voters, set(voters) - full) for voters in self._raft.configuration.majorities):

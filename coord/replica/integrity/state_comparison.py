@@ -2,7 +2,8 @@
 
 Every few minutes the leader names a log index that is not applied yet. Each member computes a digest of its state at
 that index, in steps of a millisecond, and sends the digest to the leader. The leader tells each member whose digest
-differs from the majority's digest. Such a member restarts without its data, and restores the state from the others.
+differs from the majority's digest. Such a member restarts without its data, and restores the state from the other
+members.
 """
 
 from math import inf
@@ -83,7 +84,7 @@ class StateComparison(Subsystem, ApplyListener):
     def _begin(self) -> None:
         """Ask all members to compare the state after the next entry batch."""
         raft = self._raft
-        assert raft.is_leader, "the leader names the index"
+        assert raft.is_leader, "only the leader begins a comparison"
         request = CompareState(Index(raft.last_index + 1))
         self._on_request(raft.member, request)
         for member in raft.configuration.members:

@@ -1,7 +1,7 @@
 """Deletion of empty containers and of znodes whose TTL has passed.
 
 The leader looks for such znodes and proposes a command that deletes them. When members apply the command, they check
-each znode again (`Znode.is_over`), at the lease clock of the entry batch: a znode that was written or got a child in
+each znode again (`Znode.is_expired`), at the lease clock of the entry batch: a znode that was written or got a child in
 the meantime stays. ZooKeeper does the same once a minute, but by the wall clock.
 """
 
@@ -34,8 +34,8 @@ class Expiry:
         return self._check_at if self._unchecked or self._machine.tree.expirable else inf
 
     def tick(self, now: float, clock_ms: int) -> bytes | None:
-        """Return the command that deletes the znodes that have expired, or None if there are none. Called in each turn.
-        `clock_ms`: lease clock.
+        """Return the command that deletes the znodes that have expired, or None if no znode has expired.
+        `clock_ms` is the lease clock in milliseconds.
         """
         if now < self._check_at:
             return None

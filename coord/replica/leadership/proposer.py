@@ -4,9 +4,9 @@ A proposer is created when the leader has applied the no-op entry of its term. F
 everything that earlier leaders committed, so it knows the lease clock and the last command of every member. The
 proposer is dropped, with all its state, when leadership ends.
 
-The lease clock advances with the local monotonic clock, but by at most `max_step` between two calls of `advance_time`.
-A leader process that was stopped, or a leader that was partitioned, therefore never advances the clock by more than
-`max_step` at once. So leases do not expire because of time in which clients could not renew them.
+The lease clock advances with the local monotonic clock, but by at most `max_clock_step` between two calls of
+`advance_time`. A leader process that was stopped, or a leader that was partitioned, therefore never advances the clock
+by more than `max_clock_step` at once. So leases do not expire because of time in which clients could not renew them.
 
 Group commit: blocks are held while the previous entry batch waits for its majority, because the disks are busy anyway.
 The next batch is then fuller, and its Append carries the commit index, which saves each follower a turn.
@@ -45,7 +45,7 @@ does not end a long burst."""
 
 
 class Proposer:
-    """The leader's queue of commands, and its lease clock. Exists for one term."""
+    """The leader's queue of commands, and its lease clock. A proposer exists for one term."""
 
     def __init__(
         self, config: ReplicaConfig, raft: Raft, machine: Machine, snapshots: SnapshotWriter, now: float
@@ -111,9 +111,9 @@ class Proposer:
             return inf  # nothing can expire, or an entry that is already proposed will end it
         return now + max(0.0, (ends_ms + 1) / 1000 - self._clock)
 
-    def members_are(self, members: Collection[int]) -> None:
-        """Forget members that were removed. If one of them returns with an empty directory, its sequence numbers start
-        at 1 again."""
+    def forget_removed_members(self, members: Collection[int]) -> None:
+        """Forget all members that are not in `members`. If a removed member returns with an empty directory, its
+        sequence numbers start at 1 again."""
         self._last_taken = {member: last for member, last in self._last_taken.items() if member in members}
 
     def accept(self, block: bytes) -> None:

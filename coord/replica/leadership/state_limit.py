@@ -19,8 +19,8 @@ class StateLimit:
         """The limit that a proposed command replaces; None if no command is under way."""
 
     def tick(self) -> bytes | None:
-        """Return the command that sets the limit, if the limit differs from the setting. Called in each turn, because a
-        late command of the previous leader may change the limit again."""
+        """Return the command that sets the limit, if the limit differs from the setting. The limit is checked in each
+        tick, because a late command of the previous leader may change the limit again."""
         limit = self._machine.tree.max_bytes
         if limit == self._max_bytes:
             self._replacing = None

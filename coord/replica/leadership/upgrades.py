@@ -1,7 +1,7 @@
 """Raise the feature level (`coord.tree.feature_levels`) when all members support it.
 
-Members announce their highest feature level to every new leader. The level that a member supports can only fall with a
-restart, after which the member announces itself again.
+Members announce their highest feature level to every new leader. The feature level that a member supports can only fall
+with a restart, after which the member announces itself again.
 """
 
 from coord.raft import MemberId, Raft
@@ -19,8 +19,8 @@ class Upgrades:
         """The feature level that was proposed last, and the members at that time."""
 
     def tick(self) -> bytes | None:
-        """Return the command that raises the feature level, if all members support a higher level. Called in each
-        turn."""
+        """Return the command that raises the feature level, if all members support a higher feature level; otherwise
+        None."""
         levels = self._machine.feature_levels
         if levels.in_force >= levels.known:
             return None

@@ -46,7 +46,8 @@ class FreshnessRequests:
             raise RequestRefused(Code.NOT_READ_ONLY)
 
     def _encode_reply(self, max_age_ms: int, xid: int, zxid: int) -> bytes:
-        """Return the age of the present state, or an error if it exceeds `max_age_ms`. A negative limit means none."""
+        """Return the age of the present state, or an error if it exceeds `max_age_ms`. A negative value means no
+        limit."""
         age_ms, member = self._age_ms(), self._raft.member
         if max_age_ms < 0 or (age_ms != UNKNOWN_AGE and age_ms <= max_age_ms):
             return reply_encoding.ok(xid, zxid, Freshness(member, age_ms).encode())

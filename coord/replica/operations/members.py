@@ -28,7 +28,8 @@ from coord_protocol.requests import ANY_VERSION, GetDataResponse, OpCode, Reconf
 
 
 class MemberRequests(Subsystem):
-    """The handlers of these requests. As a subsystem, it learns when a change has ended."""
+    """The handlers of the requests that change the members or the leader. The class is also a subsystem, so that it
+    learns when a change has ended."""
 
     def __init__(self, core: Core) -> None:
         self._is_reconfig_on = core.config.reconfig
@@ -104,7 +105,7 @@ class MemberRequests(Subsystem):
             self._waiting.append(reply)
             self.on_progress()
         else:
-            assert isinstance(outcome, Code | Refusal), "a change has no result"
+            assert isinstance(outcome, Code | Refusal), "the outcome of a membership change is None or an error"
             reply.fail(outcome.code if isinstance(outcome, Refusal) else outcome)
 
     def on_progress(self) -> None:

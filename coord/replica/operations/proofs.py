@@ -36,7 +36,7 @@ class ProofRequests:
         self._machine = core.machine
         self._outbox = core.outbox
         self._waiting: deque[_Waiting] = deque()
-        """Requests that the disk has not got yet."""
+        """Requests that were not given to the disk yet."""
         self._counts: Counter[ConnectionId] = Counter()
         """Number of proofs for which each connection waits, including the proof that the disk computes."""
         self._is_disk_busy = False
@@ -52,7 +52,7 @@ class ProofRequests:
         self._ask_disk()
 
     def _ask_disk(self) -> None:
-        """Give the oldest request to the disk, unless the disk computes a proof."""
+        """Give the oldest request to the disk, unless the disk is busy with another proof."""
         if self._is_disk_busy or not self._waiting:
             return
         self._is_disk_busy = True

@@ -4,7 +4,7 @@ Snapshots are separate files, so this work is not ordered with `Persist` and doe
 work in the order of the requests. Its answers come back as inputs of the replica.
 
   request            answer
-  BeginSnapshot      none; begins a snapshot of our own state
+  BeginSnapshot      none; begins a snapshot of this member's state
   WritePiece         SnapshotWritten, one for each piece
   EndSnapshot        SnapshotSaved, when the file is durable under its final name
                      If the disk is full, the answer to WritePiece and to EndSnapshot is SnapshotAbandoned.

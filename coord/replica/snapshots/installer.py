@@ -2,8 +2,8 @@
 deleted.
 
   offered     the leader announces the log position of its snapshot (`raft.follower`)
-  asked       our disk checks which part of that file it already has: after a crash the transfer continues
-  fetched     we request the file chunk by chunk, a few at a time, so that we control the rate; log entries still arrive
+  asked       the disk checks which part of that file it already has: after a crash the transfer continues
+  fetched     this member requests a few chunks of the file at a time, and so controls the rate; entries still arrive
   loaded      the file is complete, checked and durable; its state is built beside the old state, a piece per turn
   installed   log and state are replaced in one turn
 
@@ -57,7 +57,7 @@ class SnapshotInstaller:
         self.size = 0
         """Size of the snapshot file in bytes; 0 if not known yet."""
         self.written = 0
-        """Bytes of the file that our disk has."""
+        """Bytes of the file that this member's disk has."""
         self._arrived = 0
         """Contiguous bytes that have arrived, from the beginning of the file."""
         self._asked = 0
@@ -75,7 +75,7 @@ class SnapshotInstaller:
         """Whether the loader has all pieces."""
         self._work: list[SnapshotWork] = []
 
-    # -- called in each turn
+    # The turn
 
     def tick(self, now: float) -> None:
         """Accept the leader's snapshot offer, if there is one and no transfer makes progress."""
@@ -129,7 +129,7 @@ class SnapshotInstaller:
             self._reset()
         return state
 
-    # -- answers
+    # Answers of the disk and of the source
 
     def on_received(self, received: SnapshotReceived, now: float) -> None:
         """Handle the disk's answer about the received file."""

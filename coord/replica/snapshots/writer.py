@@ -128,23 +128,23 @@ class SnapshotWriter:
             self._log_bytes += max(size, _SECTOR)
 
     def request(self, waiter: Waiter) -> None:
-        """Call `waiter` when a durable snapshot contains everything that is applied now. Begins a snapshot if the
-        newest one is older."""
+        """Call `waiter` when a durable snapshot contains everything that is applied now. If the newest snapshot lacks
+        applied entries, a new snapshot begins."""
         if self._machine.applied_index <= self.newest.index:
             waiter(self.newest)
         else:
             self._waiting.append(waiter)
 
-    # -- for other members and for operators
+    # Snapshot files for other members and for operators
 
-    def lend(self, member: MemberId, fetch: FetchSnapshot, now: float) -> None:
+    def read_for_member(self, member: MemberId, fetch: FetchSnapshot, now: float) -> None:
         """Send bytes of a snapshot file to a member as soon as the disk has read them."""
         self.fetched_at[member] = now
         self._work.append(ReadChunk(member, fetch.log_id, fetch.id, fetch.offset, fetch.length))
 
     def read(self, index: int, id_: int, offset: int, length: int, on_read: OnChunk, now: float) -> None:
         """Read bytes of the newest or the previous snapshot file for a client. While clients read, the next snapshot is
-        delayed, as it is for `lend`."""
+        delayed, as it is for `read_for_member`."""
         self.fetched_at[CLIENTS] = now
         log_id = next((log_id for log_id in (self.newest, self._previous) if log_id.index == index), BEGINNING)
         self._work.append(ReadChunk(on_read, log_id, id_, offset, length))
@@ -161,7 +161,7 @@ class SnapshotWriter:
         chunks, self.chunks = self.chunks, []
         return chunks
 
-    # -- one step per turn
+    # One step per turn
 
     def next_deadline(self, now: float) -> float:
         """Return the time at which `take_work` has work even without input."""
@@ -227,7 +227,7 @@ class SnapshotWriter:
             self._pieces_under_way += 1
             self._work.append(WritePiece(piece))
 
-    # -- answers of the disk
+    # Answers of the disk
 
     def on_written(self, log_id: LogId) -> None:
         if log_id == self._log_id and self._pieces_under_way:
