@@ -39,7 +39,7 @@ class Suspects:
     """Requests that were lost with a connection and have not been answered since."""
 
     def __init__(self, rng: Random) -> None:
-        self._chance = rng
+        self._rng = rng
         self._losses: dict[int, _Losses] = {}
         """Losses by the hash of the request's content. Normally empty."""
 
@@ -66,7 +66,7 @@ class Suspects:
         losses = self._losses.get(_key(request)) if self._losses else None
         if losses is None or losses.number < LOSSES_TO_PAUSE:
             return
-        await anyio.sleep(self._chance.uniform(0, LONGEST_PAUSE))
+        await anyio.sleep(self._rng.uniform(0, LONGEST_PAUSE))
         if losses.number >= LOSSES_TO_REFUSE and anyio.current_time() < losses.last_at + REFUSED_FOR:
             raise ConnectionLost(
                 f"not sent again: {losses.number} connections ended at this request of {request.size} bytes; it or its"

@@ -34,7 +34,7 @@ async def serving(super_digest: str = SUPER_DIGEST) -> AsyncIterator[int]:
         nursery.cancel_scope.cancel()
 
 
-async def say(port: int, request: bytes) -> bytes:
+async def send_raw(port: int, request: bytes) -> bytes:
     """Send bytes and return everything that the server sends until it closes the connection."""
     with trio.fail_after(5.0):
         async with await trio.open_tcp_stream("127.0.0.1", port) as stream:
@@ -123,7 +123,7 @@ async def test_only_get_is_allowed(method: str) -> None:
 
 async def test_head_has_no_body() -> None:
     async with serving() as port:
-        answer = await say(port, b"HEAD /commands/ruok HTTP/1.0\r\n\r\n")
+        answer = await send_raw(port, b"HEAD /commands/ruok HTTP/1.0\r\n\r\n")
 
     assert answer.startswith(b"HTTP/1.1 200")
     assert answer.endswith(b"\r\n\r\n")
@@ -131,7 +131,7 @@ async def test_head_has_no_body() -> None:
 
 async def test_too_long_header_is_refused() -> None:
     async with serving() as port:
-        answer = await say(port, b"GET /commands HTTP/1.1\r\nHost: x\r\nCookie: " + b"x" * MAX_HEAD_BYTES)
+        answer = await send_raw(port, b"GET /commands HTTP/1.1\r\nHost: x\r\nCookie: " + b"x" * MAX_HEAD_BYTES)
 
     assert answer.startswith(b"HTTP/1.1 431")
 
@@ -139,13 +139,13 @@ async def test_too_long_header_is_refused() -> None:
 @pytest.mark.parametrize("noise", [b"\0\0\0\x2d\0\0\0\0\r\n\r\n", b"ruok\n\r\n\r\n"])
 async def test_invalid_http_is_a_bad_request(noise: bytes) -> None:
     async with serving() as port:
-        assert (await say(port, noise)).startswith(b"HTTP/1.1 400")
+        assert (await send_raw(port, noise)).startswith(b"HTTP/1.1 400")
 
 
 async def test_silent_connection_is_closed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http, "CONNECTION_TIMEOUT", 0.05)
     async with serving() as port:
-        assert await say(port, b"GET /comm") == b""
+        assert await send_raw(port, b"GET /comm") == b""
 
 
 async def test_error_for_a_used_address_names_the_flag() -> None:

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from tests.apps.application import Application, Site, State
-from tests.apps.hosts import PATIENCE, POLL_PAUSE, Host, log, until
+from tests.apps.hosts import POLL_PAUSE, WAIT_TIMEOUT, Host, log, until
 from tests.bench.ensembles import Ensemble, Kind
 from tests.bench.kinds import Coord, ZooKeeper
 
@@ -115,7 +115,7 @@ class Run:
                 states.add(state)
                 if state.leader and now - begin >= seconds:
                     return outage, states
-            assert now - begin < PATIENCE, f"the application has not recovered within {PATIENCE:.0f} s"
+            assert now - begin < WAIT_TIMEOUT, f"the application has not recovered within {WAIT_TIMEOUT:.0f} s"
 
     def _settle(self) -> None:
         """Wait until the application works, and record its state."""

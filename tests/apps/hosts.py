@@ -17,8 +17,8 @@ import psutil
 from coord.local.ports import LOOPBACK
 from tests.bench.machine import environment_with_bytecode
 
-PATIENCE: Final = 180.0  # seconds; several JVMs start on a busy machine
-HTTP_PATIENCE: Final = 20.0  # seconds; a slow answer on a busy machine must not count as an outage
+WAIT_TIMEOUT: Final = 180.0  # seconds; several JVMs start on a busy machine
+HTTP_TIMEOUT: Final = 20.0  # seconds; a slow answer on a busy machine must not count as an outage
 POLL_PAUSE: Final = 0.25
 
 T = TypeVar("T")
@@ -94,10 +94,10 @@ class Host:
 
 
 def until(what: str, condition: Callable[[], T | None]) -> T:
-    """Wait until `condition` returns a true value, and return that value. Fails after `PATIENCE`."""
+    """Wait until `condition` returns a true value, and return that value. Fails after `WAIT_TIMEOUT`."""
     begin = time.monotonic()
     while not (value := condition()):
-        assert time.monotonic() - begin < PATIENCE, f"not within {PATIENCE:.0f} s: {what}"
+        assert time.monotonic() - begin < WAIT_TIMEOUT, f"not within {WAIT_TIMEOUT:.0f} s: {what}"
         time.sleep(POLL_PAUSE)
     log.info("%s (%.1f s)", what, time.monotonic() - begin)
     return value
@@ -106,7 +106,7 @@ def until(what: str, condition: Callable[[], T | None]) -> T:
 def request(port: int, path: str, body: bytes | None = None) -> str | None:
     """Return the body of an HTTP response, or None if the request fails or its status is an error."""
     try:
-        with _opener.open(f"http://{LOOPBACK}:{port}{path}", body, HTTP_PATIENCE) as response:
+        with _opener.open(f"http://{LOOPBACK}:{port}{path}", body, HTTP_TIMEOUT) as response:
             return str(response.read().decode())
     except (OSError, HTTPException):
         return None

@@ -10,7 +10,7 @@ import psutil
 
 from coord.local.ports import LOOPBACK, free_ports
 from tests.apps.application import Application, Site, State
-from tests.apps.hosts import PATIENCE, Host, get_json, until
+from tests.apps.hosts import WAIT_TIMEOUT, Host, get_json, until
 
 VERSIONS: Final = Path("/usr/lib/postgresql")
 PROGRAMS: Final = max(VERSIONS.glob("*/bin"), default=VERSIONS)
@@ -56,7 +56,7 @@ class Node(Host):
     def query(self, statement: str) -> str:
         """Return the output of a statement; empty if it fails."""
         command = [str(PROGRAMS / "psql"), "-XAtc", statement, f"host={LOOPBACK} port={self._port} user=postgres"]
-        return subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE, check=False).stdout.strip()
+        return subprocess.run(command, capture_output=True, text=True, timeout=WAIT_TIMEOUT, check=False).stdout.strip()
 
 
 class Patroni:

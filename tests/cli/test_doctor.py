@@ -242,13 +242,13 @@ def test_server_short_of_file_descriptors_is_bad() -> None:
 def test_doctor_checks_real_server(coord_address: str) -> None:
     shell = Shell(coord_address)
 
-    told = shell.ask("doctor", "--json")
+    outcome = shell.ask("doctor", "--json")
     printed = shell.ask("doctor")
 
-    assert told.code == printed.code == 0
-    found = {finding["check"]: finding["verdict"] for finding in told.document["findings"]}
+    assert outcome.code == printed.code == 0
+    found = {finding["check"]: finding["verdict"] for finding in outcome.document["findings"]}
     assert found[f"server {coord_address}"] == found["leader"] == found["clocks"] == "ok"
-    assert found["voters"] == told.document["verdict"] == "warn", "it is alone"
+    assert found["voters"] == outcome.document["verdict"] == "warn", "it is alone"
     assert any(line.startswith("ok    leader") for line in printed.lines)
     assert any(line.strip().startswith("→ run three") for line in printed.lines)
 
@@ -301,9 +301,9 @@ def test_doctor_reads_hidden_acls_as_an_operator() -> None:
         shell = Shell(server.address)
         for path, acl in ("/zookeeper", ""), ("/zookeeper/quota", "c"), ("/", "cdw"):
             assert shell.ask("acl", "set", path, f"world:anyone:{acl}").code == 0
-        told = shell.ask("doctor", "--json")
+        outcome = shell.ask("doctor", "--json")
 
-    found = {finding["check"]: finding for finding in told.document["findings"]}
+    found = {finding["check"]: finding for finding in outcome.document["findings"]}
     assert found[f"server {server.address}"]["verdict"] == found["leader"]["verdict"] == "ok"
     assert found["ACL of /"]["message"].startswith("/ is open to all (world:anyone:cdw)")
     assert found["ACL of a system znode"]["message"].startswith("/zookeeper/quota is open to all")
@@ -338,19 +338,19 @@ async def test_refused_write_leads_to_the_finding_of_a_full_state(tmp_path: Path
         ask = partial(trio.to_thread.run_sync, Shell(cluster.servers).ask)
         assert (await ask("create", "/large", "x" * 990_000)).code == 0
 
-        refused, told = await ask("create", "/more", "x" * 10_000), await ask("doctor")
+        refused, outcome = await ask("create", "/more", "x" * 10_000), await ask("doctor")
 
     assert "`coord quota list` shows the quotas, and `coord doctor`" in refused.stderr
-    assert any(line.startswith("BAD   state") and "of 1,000,000 bytes" in line for line in told.lines)
+    assert any(line.startswith("BAD   state") and "of 1,000,000 bytes" in line for line in outcome.lines)
 
 
 @pytest.mark.needs("zookeeper")
 @pytest.mark.e2e
 def test_doctor_names_checks_impossible_with_zookeeper(zookeeper_address: str) -> None:
-    told = Shell(zookeeper_address).ask("doctor", "--json")
+    outcome = Shell(zookeeper_address).ask("doctor", "--json")
 
-    assert told.code == 0
-    found = {finding["check"]: finding for finding in told.document["findings"]}
+    assert outcome.code == 0
+    found = {finding["check"]: finding for finding in outcome.document["findings"]}
     assert found[f"server {zookeeper_address}"]["verdict"] == "ok"
     assert found["members"]["verdict"] == "unknown"
     assert "plain ZooKeeper" in found["members"]["message"]
@@ -377,9 +377,9 @@ async def test_doctor_finds_paused_member(tmp_path: Path) -> None:
         leader = await cluster.leader()
         still = next(member for member in cluster.members if member != leader)
         with paused(cluster, still):
-            told = await trio.to_thread.run_sync(Shell(cluster.address(leader)).ask, "doctor", "--json")
+            outcome = await trio.to_thread.run_sync(Shell(cluster.address(leader)).ask, "doctor", "--json")
 
-    assert told.code == 1
-    found = {finding["check"]: finding["verdict"] for finding in told.document["findings"]}
+    assert outcome.code == 1
+    found = {finding["check"]: finding["verdict"] for finding in outcome.document["findings"]}
     assert found[f"server {cluster.address(still)}"] == "bad"
     assert found["leader"] == found["voters"] == "ok"

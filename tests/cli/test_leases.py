@@ -111,7 +111,7 @@ def test_lease_list_without_server_exits_with_3() -> None:
 
 @pytest.mark.needs("zookeeper")
 def test_lease_list_of_zookeeper_exits_with_5(zookeeper_address: str) -> None:
-    told = Shell(zookeeper_address).coord("lease", "list")
+    outcome = Shell(zookeeper_address).coord("lease", "list")
 
-    assert told.code == 5
-    assert "plain ZooKeeper" in told.stderr
+    assert outcome.code == 5
+    assert "plain ZooKeeper" in outcome.stderr

@@ -64,11 +64,11 @@ def test_shared_holders_run_together_and_writer_alone(shell: Shell, tmp_path: Pa
 def test_command_gets_lock_in_environment(shell: Shell) -> None:
     ended = shell.coord("lock", "/l", "--", "env")
 
-    told = dict(line.split("=", 1) for line in ended.lines if line.startswith("COORD_"))
-    assert told["COORD_LOCK_PATH"] == "/l"
-    assert told["COORD_LOCK_ZNODE"].startswith("/l/")
-    assert int(told["COORD_LOCK_TOKEN"]) > 0
-    assert told["COORD_SERVERS"] == shell.servers
+    variables = dict(line.split("=", 1) for line in ended.lines if line.startswith("COORD_"))
+    assert variables["COORD_LOCK_PATH"] == "/l"
+    assert variables["COORD_LOCK_ZNODE"].startswith("/l/")
+    assert int(variables["COORD_LOCK_TOKEN"]) > 0
+    assert variables["COORD_SERVERS"] == shell.servers
     assert shell.ask("ls", "/l").lines == [], "the lock is free again"
 
 

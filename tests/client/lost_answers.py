@@ -44,10 +44,10 @@ def at_every_write(story: Callable[[InlineServer], Awaitable[None]]) -> Callable
             server = InlineServer()
             server.on_request = fault = AtWrite(action, position)
 
-            async def told(server: InlineServer = server) -> None:
+            async def run_with_server(server: InlineServer = server) -> None:
                 await story(server)
 
-            on_both_backends(told)(backend)
+            on_both_backends(run_with_server)(backend)
             if not fault.is_over:
                 assert position > 0, "a story without a write"
                 return

@@ -19,7 +19,7 @@ from coord_protocol.errors import LocalProtocolError, NodeExists
 WORKERS = 2
 TURNS = 10
 
-say = functools.partial(print, flush=True)  # the tests read the output
+report = functools.partial(print, flush=True)  # the tests read the output
 
 
 def forgets_to_close(server: str) -> None:
@@ -46,7 +46,7 @@ def waits_for_a_lock_until_ctrl_c(server: str) -> None:
         with client.lock("/lock"):
             raise AssertionError("got the lock, although the test holds it")
     except KeyboardInterrupt:
-        say("interrupted;", len(client.get_children("/lock")), "in the queue")
+        report("interrupted;", len(client.get_children("/lock")), "in the queue")
 
 
 def reads_events_until_ctrl_c(server: str) -> None:
@@ -56,9 +56,9 @@ def reads_events_until_ctrl_c(server: str) -> None:
             with client.watch("/") as events:
                 client.create("/watching")
                 for event in events:
-                    say(event.type.name, "of", event.path)
+                    report(event.type.name, "of", event.path)
         except KeyboardInterrupt:
-            say("interrupted;", client.state.value)
+            report("interrupted;", client.state.value)
 
 
 def connects_without_free_descriptors(server: str) -> None:
@@ -68,10 +68,10 @@ def connects_without_free_descriptors(server: str) -> None:
     try:
         connect(server)
     except OSError as error:
-        say(errno.errorcode[error.errno or 0])
+        report(errno.errorcode[error.errno or 0])
     resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
     with connect(server) as client:
-        say(client.state.value)
+        report(client.state.value)
 
 
 # fork.

@@ -50,9 +50,9 @@ async def test_errors_contain_the_path() -> None:
             (NotEmpty, client.delete("/a")),
             (NoNode, client.get("/x")),
         ):
-            with pytest.raises(error, match=r"^/") as told:
+            with pytest.raises(error, match=r"^/") as raised:
                 await refused
-            assert told.value.definite
+            assert raised.value.definite
 
 
 @on_both_backends

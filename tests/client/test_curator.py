@@ -156,7 +156,7 @@ async def test_skipped_curator_candidate_joins_election_again(world: World) -> N
             assert leader.name == "curator"
             await curator.release()
 
-        async def stand() -> None:
+        async def run_candidate() -> None:
             async with world.recipes.Election(client, PATH, layout="curator", name="two"):
                 log.append("two leads")
                 await standing(client, 2)  # Curator's candidate has joined again
@@ -164,7 +164,7 @@ async def test_skipped_curator_candidate_joins_election_again(world: World) -> N
         async with world.recipes.Election(client, PATH, layout="curator", name="one") as leadership:
             tasks.start_soon(curator_stands)
             await standing(client, 2)
-            tasks.start_soon(stand)
+            tasks.start_soon(run_candidate)
             await standing(client, 3)
             await leadership.hand_over("two")
 

@@ -69,7 +69,7 @@ class Reigns:
         self.server = server
         self.led: list[str] = []
 
-    async def stand(self, name: str) -> None:
+    async def run_candidate(self, name: str) -> None:
         async with client_of(self.server, name=name) as client, client.election(PATH):
             self.led.append(name)
             await anyio.sleep(1.0)
@@ -90,7 +90,7 @@ class Reigns:
                 client.election(PATH) as leadership,
             ):
                 for name in names:
-                    tasks.start_soon(self.stand, name)
+                    tasks.start_soon(self.run_candidate, name)
                     await anyio.sleep(0.1)
                 yield client, leadership
 

@@ -52,14 +52,14 @@ async def test_released_lock_is_no_longer_valid() -> None:
 @asynccontextmanager
 async def losing(lock: Lock, reason: str) -> AsyncIterator[Held]:
     """Hold the lock until the body is cancelled because of `reason`."""
-    told = ""
+    error_text = ""
     try:
         async with lock as held:
             yield held
             await anyio.sleep(600)
     except LockLost as error:
-        told = str(error)
-    assert reason in told
+        error_text = str(error)
+    assert reason in error_text
 
 
 async def note_end(held: Held, notes: list[tuple[str, float]]) -> None:

@@ -156,12 +156,12 @@ async def test_blocking_body_raises_lease_loss_afterwards() -> None:
 async def test_uncancelled_code_can_check_or_wait_for_loss() -> None:
     """Threads and tasks outside the body are not cancelled."""
     server = InlineServer()
-    told: list[tuple[str, float]] = []
+    losses: list[tuple[str, float]] = []
 
     async def watch_over(lease: Lease) -> None:
-        told.append((await lease.wait_lost(), anyio.current_time()))
+        losses.append((await lease.wait_lost(), anyio.current_time()))
         assert lease.remaining() == 0.0
-        with pytest.raises(LeaseLost, match=told[-1][0]):
+        with pytest.raises(LeaseLost, match=losses[-1][0]):
             lease.check()
 
     async with client_of(server, timeout=60.0) as client, anyio.create_task_group() as tasks:
@@ -179,8 +179,8 @@ async def test_uncancelled_code_can_check_or_wait_for_loss() -> None:
             tasks.start_soon(watch_over, left)
             await anyio.sleep(1.0)
 
-    assert [reason for reason, _ in told] == ["the lease could not be confirmed in time", "it was given up"]
-    assert told[0][1] == pytest.approx(started + 9.0 * 0.95)
+    assert [reason for reason, _ in losses] == ["the lease could not be confirmed in time", "it was given up"]
+    assert losses[0][1] == pytest.approx(started + 9.0 * 0.95)
 
 
 @on_both_backends

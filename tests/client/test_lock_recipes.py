@@ -295,7 +295,7 @@ async def test_skipped_candidates_join_the_election_again(world: World) -> None:
         async def kazoo_stands() -> None:
             await in_thread(lambda: kazoo.Election(PATH, "kazoo").run(led.append, "kazoo"))
 
-        async def stand(name: str) -> None:
+        async def run_candidate(name: str) -> None:
             async with world.recipes.Election(others, PATH, name=name):
                 led.append(name)
                 if name == "three":
@@ -304,9 +304,9 @@ async def test_skipped_candidates_join_the_election_again(world: World) -> None:
         async with world.recipes.Election(one, PATH) as leadership:
             tasks.start_soon(kazoo_stands)
             await standing(one, 2)
-            tasks.start_soon(stand, "two")
+            tasks.start_soon(run_candidate, "two")
             await standing(one, 3)
-            tasks.start_soon(stand, "three")
+            tasks.start_soon(run_candidate, "three")
             await standing(one, 4)
             await leadership.hand_over("three")
 
@@ -322,14 +322,14 @@ async def test_leader_hands_over_to_kazoo_candidate(world: World) -> None:
         async def kazoo_stands() -> None:
             await in_thread(lambda: kazoo.Election(PATH, "kazoo").run(led.append, "kazoo"))
 
-        async def stand() -> None:
+        async def run_candidate() -> None:
             async with world.recipes.Election(one, PATH, name="two"):
                 led.append("two")
 
         async with world.recipes.Election(one, PATH) as leadership:
             with pytest.raises(NoCandidate, match="other candidates: none"):
                 await leadership.hand_over("kazoo")
-            tasks.start_soon(stand)
+            tasks.start_soon(run_candidate)
             await standing(one, 2)
             tasks.start_soon(kazoo_stands)
             await standing(one, 3)

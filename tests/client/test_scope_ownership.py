@@ -18,7 +18,7 @@ from tests.client.ways import World, in_every_way
 
 pytestmark = pytest.mark.e2e
 
-PATIENCE = 10.0
+WAIT_TIMEOUT = 10.0
 on_both_loops = in_every_way(extensions=True, cancels_body=True)
 
 
@@ -29,7 +29,7 @@ async def all_scopes(world: World, client: Client) -> list[Any]:
         world.connect_to(world.server),
         client.lock("/lock", timeout=0),
         recipes.ReadWriteLock(client, "/files", timeout=0).write(),
-        recipes.Semaphore(client, "/permits", 1, timeout=PATIENCE),
+        recipes.Semaphore(client, "/permits", 1, timeout=WAIT_TIMEOUT),
         client.election("/election", timeout=0),
         client.election("/election").watch_leader(),
         client.lease(ttl=10),
@@ -41,7 +41,7 @@ async def all_scopes(world: World, client: Client) -> list[Any]:
         recipes.TreeCache(client, "/tree"),
         recipes.ConfigCache(client, "/config", parse=bytes, default=b""),
         recipes.KeyValueMap(client, "/map"),
-        recipes.LockingQueue(client, "/queue").take(timeout=PATIENCE),
+        recipes.LockingQueue(client, "/queue").take(timeout=WAIT_TIMEOUT),
         recipes.DoubleBarrier(client, "/round", 1),
     ]
 
@@ -90,7 +90,7 @@ async def test_any_task_can_leave_scopes_in_any_order(world: World) -> None:
         for wrap in (InClass, in_generator):
             for enter, leave in [(in_new_task, in_new_task), (in_this_task, in_new_task), (in_this_task, in_this_task)]:
                 scopes: list[Any] = [wrap(scope) for scope in await all_scopes(world, client)]
-                with anyio.fail_after(PATIENCE):
+                with anyio.fail_after(WAIT_TIMEOUT):
                     for scope in scopes:
                         await enter(scope.__aenter__)
                     for scope in scopes:
@@ -102,7 +102,7 @@ async def test_any_task_can_leave_scopes_in_any_order(world: World) -> None:
 @on_both_loops
 async def test_scopes_outlive_the_task_group_that_entered_them_and_their_client(world: World) -> None:
     connection = world.connect()
-    with anyio.fail_after(PATIENCE):
+    with anyio.fail_after(WAIT_TIMEOUT):
         client = await connection.__aenter__()
     scopes = await all_scopes(world, client)
     async with anyio.create_task_group() as tasks:
@@ -112,7 +112,7 @@ async def test_scopes_outlive_the_task_group_that_entered_them_and_their_client(
     await connection.__aexit__(None, None, None)
 
     for scope in scopes:
-        with anyio.fail_after(PATIENCE), suppress(LockLost, LeaseLost):
+        with anyio.fail_after(WAIT_TIMEOUT), suppress(LockLost, LeaseLost):
             await scope.__aexit__(None, None, None)
     with pytest.raises(ClientClosed):
         await world.recipes.TreeCache(client, "/tree").__aenter__()
@@ -131,7 +131,7 @@ async def test_lost_lock_cancels_its_body_through_any_wrapper(world: World) -> N
             await anyio.sleep_forever()
 
     async with world.connect() as client:
-        with anyio.fail_after(PATIENCE):
+        with anyio.fail_after(WAIT_TIMEOUT):
             for wrap in WRAPPERS:
                 with pytest.raises(LockLost):
                     await hold(client, wrap(client.lock("/lock")))
@@ -164,7 +164,7 @@ async def test_inner_lock_cancels_its_body_after_outer_lock_was_left(world: Worl
             await anyio.sleep_forever()
 
     async with world.connect() as client:
-        with anyio.fail_after(PATIENCE), pytest.raises(LockLost, match="/inner"):
+        with anyio.fail_after(WAIT_TIMEOUT), pytest.raises(LockLost, match="/inner"):
             await hand_over_hand(client)
 
 
@@ -224,13 +224,13 @@ def test_lost_lock_does_not_affect_other_work_of_entering_thread(client: sync.Cl
     ]
     with ThreadPoolExecutor(1) as pool:
         for scope, enter in entries:
-            held = pool.submit(enter).result(PATIENCE)
+            held = pool.submit(enter).result(WAIT_TIMEOUT)
             waiting = pool.submit(held.wait_lost)
 
             client.delete(held.znode)
 
-            assert waiting.result(PATIENCE)
-            assert pool.submit(client.exists, "/").result(PATIENCE)
+            assert waiting.result(WAIT_TIMEOUT)
+            assert pool.submit(client.exists, "/").result(WAIT_TIMEOUT)
             with pytest.raises(LockLost):
                 scope.__exit__(None, None, None)
 
@@ -253,7 +253,7 @@ def test_lost_lock_interrupts_generator_that_changed_threads(client: sync.Client
 
     steps = stream()
     with ThreadPoolExecutor(1) as pool:
-        pool.submit(lambda: next(steps)).result(PATIENCE)
+        pool.submit(lambda: next(steps)).result(WAIT_TIMEOUT)
 
     with pytest.raises(LockLost):
         next(steps)
@@ -271,7 +271,7 @@ def test_connect_ends_if_all_tasks_are_cancelled_at_its_start() -> None:
         await asyncio.sleep(0)
         for task in asyncio.all_tasks() - {asyncio.current_task()}:
             task.cancel()
-        await asyncio.wait([worker], timeout=PATIENCE)
+        await asyncio.wait([worker], timeout=WAIT_TIMEOUT)
         assert worker.cancelled()
 
     asyncio.run(main())

@@ -30,7 +30,7 @@ from coord_protocol.errors import (
 
 pytestmark = pytest.mark.e2e
 
-PATIENCE = 10.0
+WAIT_TIMEOUT = 10.0
 
 
 @pytest.fixture
@@ -64,7 +64,7 @@ def test_threads_can_share_one_client(client: Client) -> None:
 
     with ThreadPoolExecutor(8) as threads:
         for each in [threads.submit(add) for _ in range(8)]:
-            each.result(PATIENCE)
+            each.result(WAIT_TIMEOUT)
 
     assert client.get("/sum").data == b"80"
 
@@ -75,7 +75,7 @@ def test_threads_hold_a_lock_one_after_the_other(client: Client) -> None:
 
     def hold(number: int) -> None:
         nonlocal most
-        with client.lock("/lock", timeout=PATIENCE):
+        with client.lock("/lock", timeout=WAIT_TIMEOUT):
             inside.append(number)
             most = max(most, len(inside))
             client.exists("/lock")
@@ -135,7 +135,7 @@ def test_closing_client_wakes_waiting_thread(server: str) -> None:
         client.close()
 
         with pytest.raises(ClientClosed):
-            waiting.result(PATIENCE)
+            waiting.result(WAIT_TIMEOUT)
 
 
 def test_traceback_starts_in_the_calling_thread(client: Client) -> None:
@@ -160,7 +160,7 @@ def test_lost_lock_blocks_client_calls_of_its_thread(client: Client) -> None:
     def work() -> None:
         with client.lock("/lock") as held, ThreadPoolExecutor(1) as threads:
             client.delete(held.znode)
-            threads.submit(send_late, held).result(PATIENCE)
+            threads.submit(send_late, held).result(WAIT_TIMEOUT)
             log.append("computed")
             client.get("/")
             log.append("went on")
@@ -181,7 +181,7 @@ def test_thread_can_read_remaining_time_and_loss(client: Client) -> None:
             held.check()
             watching = threads.submit(held.wait_lost)
             client.delete(held.znode)
-            assert watching.result(PATIENCE) == held.lost
+            assert watching.result(WAIT_TIMEOUT) == held.lost
             assert held.remaining() == 0
             with pytest.raises(LockLost):
                 held.check()
@@ -194,8 +194,8 @@ def test_scopes_can_be_left_in_any_order_and_thread(client: Client) -> None:
     """An object may enter a scope in `start` and leave it in `stop`."""
     first, second = client.lock("/first"), client.lock("/second")
     with ThreadPoolExecutor(1) as threads:
-        threads.submit(first.__enter__).result(PATIENCE)
-        threads.submit(second.__enter__).result(PATIENCE)
+        threads.submit(first.__enter__).result(WAIT_TIMEOUT)
+        threads.submit(second.__enter__).result(WAIT_TIMEOUT)
     events = client.watch("/")
     events.__enter__()
     first.__exit__(None, None, None)
@@ -269,13 +269,13 @@ def test_closing_client_closes_scope_during_entry(server: str) -> None:
     holder, client = connect(server), connect(server)
     with holder.lock("/lock"), ThreadPoolExecutor(1) as threads:
         entering = threads.submit(client.lock("/lock").__enter__)
-        give_up_at = time.monotonic() + PATIENCE
+        give_up_at = time.monotonic() + WAIT_TIMEOUT
         while len(holder.get_children("/lock")) < 2:
             assert time.monotonic() < give_up_at
         client.close()
 
         with pytest.raises(ClientClosed):
-            entering.result(PATIENCE)
+            entering.result(WAIT_TIMEOUT)
         assert len(holder.get_children("/lock")) == 1
     holder.close()
 

@@ -15,7 +15,7 @@ from tests.client import sync_programs
 
 pytestmark = [pytest.mark.e2e, pytest.mark.ci]
 
-PATIENCE = 20.0
+WAIT_TIMEOUT = 20.0
 
 
 @pytest.fixture
@@ -47,12 +47,12 @@ def running(program: Callable[[str], None], server: str) -> Iterator["subprocess
 
 def end_of(process: "subprocess.Popen[str]") -> tuple[int, str, str]:
     """Exit status, output and error output of the process."""
-    output, errors = process.communicate(timeout=PATIENCE)
+    output, errors = process.communicate(timeout=WAIT_TIMEOUT)
     return process.returncode, output, errors
 
 
 def wait_until(condition: Callable[[], bool]) -> None:
-    end = time.monotonic() + PATIENCE
+    end = time.monotonic() + WAIT_TIMEOUT
     while not condition():
         assert time.monotonic() < end
 

@@ -73,12 +73,12 @@ async def test_cache_reads_missed_changes_after_reconnect() -> None:
             assert (await anext(changes)).kind is STALE
             assert not cache.is_live
             assert cache.since == pytest.approx(lost_at, abs=0.1)
-            told = set()
+            reported = set()
             while (change := await anext(changes)).kind is not LIVE:
-                told.add((change.kind, change.path))
+                reported.add((change.kind, change.path))
 
             assert cache.is_live
-            assert told == {
+            assert reported == {
                 (CHANGED, "/app/a"),
                 (ADDED, "/app/new"),
                 (ADDED, "/app/new/child"),
@@ -333,15 +333,15 @@ class Gardener:
 
     def __init__(self, client: Client, rng: random.Random) -> None:
         self._client = client
-        self._chance = rng
+        self._rng = rng
 
     def _path(self) -> str:
-        return "/app" + "".join(f"/{self._chance.choice('abc')}" for _ in range(self._chance.randint(0, 3)))
+        return "/app" + "".join(f"/{self._rng.choice('abc')}" for _ in range(self._rng.randint(0, 3)))
 
     async def write(self) -> None:
-        path, data = self._path(), str(self._chance.random()).encode()
+        path, data = self._path(), str(self._rng.random()).encode()
         try:
-            match self._chance.randrange(5):
+            match self._rng.randrange(5):
                 case 0 | 1:
                     await self._client.create(path, data, make_parents=True)
                 case 2:

@@ -26,7 +26,7 @@ from tests.conformance.exemptions import Exemption
 from tests.conformance.kinds import Kind
 from tests.replica.world import Client, World
 
-PATIENCE: Final = 5.0
+WAIT_TIMEOUT: Final = 5.0
 """Seconds of virtual time within which each request must be answered. A session lasts 6 s without a request."""
 
 TIME_STEP: Final = 0.05
@@ -65,11 +65,11 @@ class Stage:
         self.world.pass_time(seconds, TIME_STEP)
 
     def until(self, condition: Callable[[], object]) -> None:
-        """Let time pass until `condition` is true. Fails after `PATIENCE`."""
-        deadline = self.world.now + PATIENCE
+        """Let time pass until `condition` is true. Fails after `WAIT_TIMEOUT`."""
+        deadline = self.world.now + WAIT_TIMEOUT
         self.world.settle()
         while not condition():
-            assert self.world.now < deadline, f"it does not happen within {PATIENCE} s"
+            assert self.world.now < deadline, f"it does not happen within {WAIT_TIMEOUT} s"
             self.pass_time(TIME_STEP)
 
     def isolate(self, member: MemberId) -> None:

@@ -72,7 +72,7 @@ def campaign(arena: Arena, seeds: range, options: argparse.Namespace) -> int:
 def replay(arena: Arena, path: Path) -> int:
     steps = read(path.read_text().splitlines())
     difference = arena.contest(steps).difference
-    print("no difference without a name" if difference is None else difference.told(steps))
+    print("no difference without a name" if difference is None else difference.description(steps))
     return 0 if difference is None else 1
 
 

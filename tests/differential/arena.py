@@ -33,10 +33,10 @@ class Arena:
         small = shrink(steps, self._differs)
         difference = self.contest(small).difference
         if difference is None:
-            return f"seed {seed} differs now and then: {comparison.difference.told(steps)}\n", comparison
-        told = difference.told(small)
+            return f"seed {seed} differs now and then: {comparison.difference.description(steps)}\n", comparison
+        description = difference.description(small)
         lines = "\n".join(map(line_of, small))
-        return f"seed {seed}: {len(small)} of {len(steps)} steps are enough\n{told}\n\n{lines}\n", comparison
+        return f"seed {seed}: {len(small)} of {len(steps)} steps are enough\n{description}\n\n{lines}\n", comparison
 
     def _differs(self, steps: Sequence[Step]) -> int | None:
         difference = self.contest(steps).difference

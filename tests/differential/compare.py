@@ -20,7 +20,7 @@ class Difference:
     zookeeper: str
     coord: str
 
-    def told(self, steps: Sequence[Step]) -> str:
+    def description(self, steps: Sequence[Step]) -> str:
         """Describe the difference. The step may be one past the last, when the sessions are closed."""
         step = line_of(steps[self.step]) if self.step < len(steps) else "the end of the sequence"
         return (

@@ -317,5 +317,5 @@ class Drawer:
     def _flag(self) -> bool:
         return self._random.random() < 0.5
 
-    def _odd(self, usual: T, odd: tuple[T, ...], chance: float = 0.05) -> T:
-        return self._random.choice(odd) if self._random.random() < chance else usual
+    def _odd(self, usual: T, odd: tuple[T, ...], probability: float = 0.05) -> T:
+        return self._random.choice(odd) if self._random.random() < probability else usual

@@ -80,10 +80,10 @@ class Masks:
             results = decode_multi_response(body, 0)
         except MarshallingError:
             return f"undecodable {body.hex()}"
-        told = ", ".join(
+        listed = ", ".join(
             f"{opcode.name} {self._record(record) if record is not None else 'ok'}" for opcode, record in results
         )
-        return f"[{told}]" + ("" if encode_multi_response(results) == body else f" encoded as {body.hex()}")
+        return f"[{listed}]" + ("" if encode_multi_response(results) == body else f" encoded as {body.hex()}")
 
     def _record(self, record: Record) -> str:
         return ", ".join(f"{name}={self._value(name, getattr(record, name))}" for name in type(record).wire_fields)

@@ -160,7 +160,7 @@ class Player:
         request = ConnectRequest(0, _zxid(client, step.seen), 30_000, client.session, password, False)
         self._greet(client, request)
         if former is not None and step.seen is not Seen.FUTURE:
-            self._say(client, "the former connection is closed" if former.receive() is None else "it stands")
+            self._record_line(client, "the former connection is closed" if former.receive() is None else "it stands")
         if former is not None:
             former.close()
 
@@ -174,14 +174,14 @@ class Player:
         response = ConnectResponse.decode(answer)
         if response.timeout_ms <= 0:
             client.session = 0
-            self._say(client, f"session expired, {response.password!r}")
+            self._record_line(client, f"session expired, {response.password!r}")
             self._expect_end(client)
             return
         is_same = (response.session_id, response.password) == (client.session, client.password)
         client.session, client.password = response.session_id, response.password or b""
         self.masks.sessions.setdefault(client.session, f"client {self.busy}")
         kind = "same session" if is_same else "new session"
-        self._say(
+        self._record_line(
             client,
             f"{kind}, version {response.protocol_version}, {response.timeout_ms} ms, "
             f"{len(client.password)} bytes of password, read-only: {response.read_only}",
@@ -197,10 +197,10 @@ class Player:
         if client.wire is not None and client.wire.receive() is None:
             self._closed(client)
         else:
-            self._say(client, "more, where the end should be")
+            self._record_line(client, "more, where the end should be")
 
     def _closed(self, client: Client) -> None:
-        self._say(client, "closed")
+        self._record_line(client, "closed")
         if client.wire is not None:
             client.wire.close()
         client.wire = None
@@ -210,7 +210,7 @@ class Player:
 
     def _ask(self, client: Client, step: Ask) -> None:
         if client.wire is None:
-            self._say(client, "not connected")
+            self._record_line(client, "not connected")
             return
         if step.opcode == OpCode.CLOSE_SESSION:
             self._close_session(client, step)
@@ -269,12 +269,12 @@ class Player:
         xid, zxid, code = REPLY_HEADER.unpack_from(answer)
         body = answer[REPLY_HEADER.size :]
         if xid == NOTIFICATION_XID:
-            self._say(client, self.masks.event(body))
+            self._record_line(client, self.masks.event(body))
             return
         waiting = client.waiting.popleft()
         if zxid > 0:
             if zxid < client.last_zxid:
-                self._say(client, "a zxid that is lower than the one before")
+                self._record_line(client, "a zxid that is lower than the one before")
             client.last_zxid = max(client.last_zxid, zxid)
         if not code and waiting.opcode in _WRITES:
             self.masks.learn_zxid(zxid, f"@{waiting.step}")
@@ -293,7 +293,7 @@ class Player:
         elif code in _MAY_END_IT and not client.waiting:
             self._drain(client)
 
-    def _say(self, client: Client, text: str) -> None:
+    def _record_line(self, client: Client, text: str) -> None:
         client.lines.append(Line(self.number, text))
 
 

@@ -61,7 +61,7 @@ def test_missing_answer_is_a_difference() -> None:
     comparison = compare(steps, {0: [Line(0, "new"), Line(1, "ok")]}, {0: [Line(0, "new")]})
 
     assert comparison.difference is not None
-    assert comparison.difference.told(steps) == (
+    assert comparison.difference.description(steps) == (
         "step 1, client 0: Ask(0, OpCode.DELETE, DeleteRequest(path='~/a', version=-1))\n"
         "  ZooKeeper: ok\n"
         "  coord:     nothing more"

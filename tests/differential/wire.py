@@ -7,7 +7,7 @@ from typing import Final
 from coord_protocol.address import Address
 from coord_protocol.frames import FrameSplitter
 
-PATIENCE: Final = 10.0  # seconds for a frame; an answer takes milliseconds
+FRAME_TIMEOUT: Final = 10.0  # seconds for a frame; an answer takes milliseconds
 _READ_BYTES: Final = 65_536
 _MAX_ANSWER_BYTES: Final = 1 << 26
 
@@ -17,8 +17,8 @@ class Silence(Exception):
 
 
 class Wire:
-    def __init__(self, address: Address, patience: float = PATIENCE) -> None:
-        self._socket = socket.create_connection(address, patience)
+    def __init__(self, address: Address, timeout: float = FRAME_TIMEOUT) -> None:
+        self._socket = socket.create_connection(address, timeout)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._splitter = FrameSplitter(_MAX_ANSWER_BYTES)
         self._frames: deque[bytes] = deque()

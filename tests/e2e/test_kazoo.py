@@ -114,7 +114,7 @@ def test_kazoo_election_has_one_leader_at_a_time(coord_cluster: Cluster) -> None
     at_once: list[int] = []
     over = threading.Event()
 
-    def stand(name: str) -> None:
+    def run_candidate(name: str) -> None:
         def lead() -> None:
             leading.append(name)
             at_once.append(len(leading))
@@ -134,7 +134,7 @@ def test_kazoo_election_has_one_leader_at_a_time(coord_cluster: Cluster) -> None
         goal = len(reigns) + 3
         until(lambda: len(reigns) >= goal)
 
-    with beside(over, partial(stand, "a"), partial(stand, "b")):
+    with beside(over, partial(run_candidate, "a"), partial(run_candidate, "b")):
         kill_leaders(coord_cluster, until_three_reigned)
     assert max(at_once) == 1
     assert set(reigns) == {"a", "b"}

@@ -114,7 +114,7 @@ async def use_in_logins(address: str, replies: list[bytes]) -> None:
 
 
 async def use_everywhere(address: str, replies: list[bytes]) -> None:
-    async with trio.open_nursery() as nursery:  # at the same time, so that the member and its reader both get clients
+    async with trio.open_nursery() as nursery:  # at the same time, so that main process and reader both get clients
         nursery.start_soon(use_in_logins, address, replies)
         for parent in SUBTREES:
             nursery.start_soon(use_in_acls, address, parent, replies)

@@ -80,18 +80,18 @@ async def test_zkcli_reads_without_quorum_and_reconnects(tmp_path: Path) -> None
         shell = await trio.lowlevel.open_process(command, stdin=pipe, stdout=pipe, stderr=both)
         try:
             await hear(shell, "state:ConnectedReadOnly")
-            await say(shell, "get /a", "old")
-            await say(shell, "create /b", "Not a read-only call: /b")
+            await expect_answer(shell, "get /a", "old")
+            await expect_answer(shell, "create /b", "Not a read-only call: /b")
 
             await cluster.start(*OTHERS)
             await hear(shell, "state:SyncConnected")
-            await say(shell, "create /b", "Created /b")
+            await expect_answer(shell, "create /b", "Created /b")
         finally:
             shell.kill()
             await shell.wait()
 
 
-async def say(shell: trio.Process, line: str, answer: str) -> None:
+async def expect_answer(shell: trio.Process, line: str, answer: str) -> None:
     assert shell.stdin is not None
     await shell.stdin.send_all(f"{line}\n".encode())
     await hear(shell, answer)

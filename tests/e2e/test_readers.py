@@ -62,12 +62,12 @@ async def test_clients_of_one_server_see_each_others_writes_without_sync(tmp_pat
     async def expect_last(client: Client) -> None:
         assert await client.exists("/last")
 
-    async with running(tmp_path, 1, READERS) as cluster, one_at_each(cluster) as (at_member, *at_readers):
+    async with running(tmp_path, 1, READERS) as cluster, one_at_each(cluster) as (at_main, *at_readers):
         readers = readers_of(cluster)
         for pid in readers:
             os.kill(pid, signal.SIGSTOP)
-        await at_member.create("/large", bytes(1_000_000))  # more than a reader receives in one turn
-        await at_member.create("/last")
+        await at_main.create("/large", bytes(1_000_000))  # more than a reader receives in one turn
+        await at_main.create("/last")
         async with trio.open_nursery() as nursery:
             for client in at_readers:
                 nursery.start_soon(expect_last, client)

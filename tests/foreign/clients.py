@@ -34,12 +34,12 @@ async def zkcli(script: Path, address: str) -> list[str]:
     `printwatches`, whose answer is known. (For `redo` and `history`, the n-th command of a scenario has the number 2n.)
     """
     commands = commands_of(script)
-    told = []
+    input_lines = []
     for command in (*commands, f"create {LAST}", f"stat -w {LAST}", f"delete {LAST}"):
-        told += [command, "printwatches"]
+        input_lines += [command, "printwatches"]
     last = f"WatchedEvent state:SyncConnected type:NodeDeleted path:{LAST}"
     environment = {"CLIENT_JVMFLAGS": " ".join(SHORT_LIVED)}
-    printed = await run([ZKCLI, "-server", address], told, last=last, environment=environment)
+    printed = await run([ZKCLI, "-server", address], input_lines, last=last, environment=environment)
     printed = [line for line in printed if line not in ("", "WATCHER::") and not line.startswith("SLF4J: ")]
     events = [line for line in printed if line.startswith("WatchedEvent ")]
     answers = iter(line for line in printed if not line.startswith("WatchedEvent "))
@@ -55,8 +55,8 @@ async def zkcli(script: Path, address: str) -> list[str]:
 
 async def c_client(script: Path, address: str) -> list[str]:
     """Run commands with cli_mt, which does not wait for answers, but names the path in each."""
-    told = [*commands_of(script), f"create {LAST}", f"get {LAST}", f"delete {LAST}"]
-    printed = await run([CLI_MT, "-h", address], told, "Got a new session id", f"for path {LAST}")
+    input_lines = [*commands_of(script), f"create {LAST}", f"get {LAST}", f"delete {LAST}"]
+    printed = await run([CLI_MT, "-h", address], input_lines, "Got a new session id", f"for path {LAST}")
     # Drop lines with durations and data lengths.
     printed = [line for line in printed if not line.startswith(("time = ", " value_len = "))]
     over = next(number for number, line in enumerate(printed) if line.startswith(f"[{LAST}]"))
@@ -89,7 +89,7 @@ def commands_of(script: Path) -> list[str]:
 
 async def run(
     command: Sequence[str],
-    told: Sequence[str] = (),
+    input_lines: Sequence[str] = (),
     first: str = "",
     last: str = "",
     environment: Mapping[str, str] = MappingProxyType({}),
@@ -108,7 +108,7 @@ async def run(
     )
     assert process.stdin is not None
     assert process.stdout is not None
-    commands = "".join(f"{line}\n" for line in told).encode()
+    commands = "".join(f"{line}\n" for line in input_lines).encode()
     printed = []
     try:
         with trio.fail_after(TEST_TIMEOUT):

@@ -78,34 +78,34 @@ async def difference(scenario: str, run: Run, addresses: tuple[str, str]) -> str
 
 @scenarios("zkcli/*.txt")
 async def test_zkcli_prints_the_same(scenario: Path, addresses: tuple[str, str]) -> None:
-    told = await difference(f"zkcli/{scenario.stem}", partial(clients.zkcli, scenario), addresses)
+    diff = await difference(f"zkcli/{scenario.stem}", partial(clients.zkcli, scenario), addresses)
 
-    assert told == "", told
+    assert diff == "", diff
 
 
 @pytest.mark.needs("zookeeper-bin")
 @scenarios("c/*.txt")
 async def test_c_client_prints_the_same(scenario: Path, addresses: tuple[str, str]) -> None:
-    told = await difference(f"c/{scenario.stem}", partial(clients.c_client, scenario), addresses)
+    diff = await difference(f"c/{scenario.stem}", partial(clients.c_client, scenario), addresses)
 
-    assert told == "", told
+    assert diff == "", diff
 
 
 @pytest.mark.needs("ecj")
 @scenarios("java/*.java")
 async def test_java_program_prints_the_same(scenario: Path, classes: Path, addresses: tuple[str, str]) -> None:
     """Uses ZooKeeper's own jars: the client, and the recipes for locks, elections and queues."""
-    told = await difference(f"java/{scenario.stem}", partial(clients.java, classes, scenario.stem), addresses)
+    diff = await difference(f"java/{scenario.stem}", partial(clients.java, classes, scenario.stem), addresses)
 
-    assert told == "", told
+    assert diff == "", diff
 
 
 @pytest.mark.needs("node")
 @scenarios("node/*.js")
 async def test_node_program_prints_the_same(scenario: Path, modules: Path, addresses: tuple[str, str]) -> None:
-    told = await difference(f"node/{scenario.stem}", partial(clients.node, scenario, modules), addresses)
+    diff = await difference(f"node/{scenario.stem}", partial(clients.node, scenario, modules), addresses)
 
-    assert told == "", told
+    assert diff == "", diff
 
 
 def test_every_command_of_zkcli_is_in_a_scenario(addresses: tuple[str, str]) -> None:

@@ -74,14 +74,14 @@ def assert_serves(server: Server, root: str) -> None:
 
 @pytest.mark.e2e
 def test_random_data_at_both_ports_disturbs_no_client(server: Server) -> None:
-    chance = random.Random(1)
+    rng = random.Random(1)
     hello = pack(">i", len(GREETING)) + GREETING
     assert_serves(server, "/before")
 
     for _ in range(CONNECTIONS):
-        noise = chance.randbytes(chance.randrange(200))
-        throw(server.client, chance.choice((b"", hello, pack(">i", len(noise)))) + noise)
-        throw(server.peer, chance.choice((b"", b"CRDP\0\x2e", b"CRDN\xff\xff")) + noise)
+        noise = rng.randbytes(rng.randrange(200))
+        throw(server.client, rng.choice((b"", hello, pack(">i", len(noise)))) + noise)
+        throw(server.peer, rng.choice((b"", b"CRDP\0\x2e", b"CRDN\xff\xff")) + noise)
 
     assert_serves(server, "/after")
 

@@ -16,7 +16,7 @@ from .test_storms import USUAL
 
 Bug = Callable[[pytest.MonkeyPatch], None]
 
-WEATHER = NetworkProfile(
+NETWORK = NetworkProfile(
     loss=0.05,
     delay=0.02,
     crashes=1.0,
@@ -173,10 +173,10 @@ BUGS: list[tuple[Bug, int]] = [
 @pytest.mark.parametrize(("bug", "seed"), BUGS, ids=[bug.__name__ for bug, _ in BUGS])
 def test_random_schedule_finds_bug(bug: Bug, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """The same seed passes without the bug."""
-    storm = Storm(seed, 3, WEATHER, USUAL)
+    storm = Storm(seed, 3, NETWORK, USUAL)
     run_storm(seed, 3.0, storm)
 
     bug(monkeypatch)
 
     with pytest.raises(AssertionError):
-        run_storm(seed, 3.0, Storm(seed, 3, WEATHER, USUAL))
+        run_storm(seed, 3.0, Storm(seed, 3, NETWORK, USUAL))

@@ -7,8 +7,8 @@ from tests.replica.world import World
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     mark = metafunc.definition.get_closest_marker
-    if mark("also_at_readers") and not mark("only_at_members"):
-        metafunc.parametrize("process", ["member", pytest.param("reader", marks=pytest.mark.ci)], indirect=True)
+    if mark("also_at_readers") and not mark("only_at_main_process"):
+        metafunc.parametrize("process", ["main", pytest.param("reader", marks=pytest.mark.ci)], indirect=True)
 
 
 @pytest.fixture(autouse=True)

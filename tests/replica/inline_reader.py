@@ -14,7 +14,7 @@ from coord_protocol.frames import FrameSplitter
 from tests.sim.readers import fork_machine
 
 _decode_to_reader = msgspec.msgpack.Decoder(ToReader).decode
-_decode_to_member = msgspec.msgpack.Decoder(ToMain).decode
+_decode_to_main = msgspec.msgpack.Decoder(ToMain).decode
 
 
 class InlineReader:
@@ -30,9 +30,9 @@ class InlineReader:
         self.inputs: list[Input] = []
         self.stream: list[bytes] = []
         self.is_delayed = False
-        """Whether the member's stream does not arrive."""
+        """Whether the main process's stream does not arrive."""
         self.reasons: list[str] = []
-        """Why the member has stopped it."""
+        """Reason for which the main process has stopped the reader."""
         self.link = ReaderLink(self.stream.append, self.reasons.append)
         self.link.has_clients = True
         start = parts.feed.attach(self.link)
@@ -51,7 +51,7 @@ class InlineReader:
             inputs, self.inputs = self.inputs, []
         replies = self.core.turn(inputs, now)
         for frame in _take_frames(self.core.uplink.outbox):
-            self.link.receive(_decode_to_member(frame))
+            self.link.receive(_decode_to_main(frame))
         return replies
 
 

@@ -60,7 +60,7 @@ def test_request_with_any_body_has_one_record(body: bytes) -> None:
             assert len(take_records(world)) == 1, op
 
 
-@pytest.mark.only_at_members  # at a reader, the create waits for the auth, and ends with the connection
+@pytest.mark.only_at_main_process  # at a reader, the create waits for the auth, and ends with the connection
 def test_client_that_disconnects_at_once_is_recorded_without_its_secrets() -> None:
     world = World(3, audit=True)
     client = joined(world, 2)

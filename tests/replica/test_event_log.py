@@ -13,7 +13,7 @@ from coord_protocol.status import EventKind
 from tests.replica.world import World
 
 
-def told_by(replica: Replica, what: EventKind) -> list[tuple[str, str]]:
+def reported_by(replica: Replica, what: EventKind) -> list[tuple[str, str]]:
     return [(event.text, event.why) for event in replica.status().events if event.what is what]
 
 
@@ -27,8 +27,8 @@ def test_all_members_report_the_first_election() -> None:
     leader = world.leader
 
     text = f"member {leader.member} leads term {leader.raft.term}"
-    assert told_by(leader, EventKind.ELECTION) == [(text, "no leader was known")]
-    assert all(told_by(follower, EventKind.ELECTION)[-1][0] == text for follower in followers_of(world))
+    assert reported_by(leader, EventKind.ELECTION) == [(text, "no leader was known")]
+    assert all(reported_by(follower, EventKind.ELECTION)[-1][0] == text for follower in followers_of(world))
 
 
 def test_election_reports_how_long_the_leader_was_silent() -> None:
@@ -40,10 +40,10 @@ def test_election_reports_how_long_the_leader_was_silent() -> None:
     world.pass_time(1.5)
 
     new = next(follower for follower in followers if follower.raft.is_leader)
-    text, why = told_by(new, EventKind.ELECTION)[-1]
+    text, why = reported_by(new, EventKind.ELECTION)[-1]
     assert text == f"member {new.member} leads term {new.raft.term}"
     assert why.startswith(f"member {old.member} was silent for 0.")
-    assert told_by(old, EventKind.QUORUM_LOST)
+    assert reported_by(old, EventKind.QUORUM_LOST)
 
 
 def test_election_reports_a_broken_connection_to_the_leader() -> None:
@@ -57,23 +57,23 @@ def test_election_reports_a_broken_connection_to_the_leader() -> None:
     world.pass_time(0.3)
 
     new = next(follower for follower in followers if follower.raft.is_leader)
-    assert told_by(new, EventKind.MEMBER_LOST) == [(f"member {old.member} is gone", "the connection broke")]
-    assert told_by(new, EventKind.ELECTION)[-1][1] == f"the connection to member {old.member} broke"
+    assert reported_by(new, EventKind.MEMBER_LOST) == [(f"member {old.member} is gone", "the connection broke")]
+    assert reported_by(new, EventKind.ELECTION)[-1][1] == f"the connection to member {old.member} broke"
 
 
 def test_broken_connection_without_a_new_leader_is_not_an_election() -> None:
     world = World(3)
     follower = followers_of(world)[0]
-    before = told_by(follower, EventKind.ELECTION)
+    before = reported_by(follower, EventKind.ELECTION)
 
     world.give(follower.member, PeerLost(world.leader.member))
     world.settle()
     world.give(follower.member, PeerUp(world.leader.member))
     world.settle()
 
-    assert told_by(follower, EventKind.MEMBER_BACK) == [(f"member {world.leader.member} is back", "")]
+    assert reported_by(follower, EventKind.MEMBER_BACK) == [(f"member {world.leader.member} is back", "")]
     world.pass_time(0.2)
-    assert len(told_by(follower, EventKind.ELECTION)) <= len(before) + 1, "at most the one that it stood for itself"
+    assert len(reported_by(follower, EventKind.ELECTION)) <= len(before) + 1, "at most the one that it stood for itself"
 
 
 def test_leadership_transfer_is_reported_with_its_election() -> None:
@@ -86,8 +86,8 @@ def test_leadership_transfer_is_reported_with_its_election() -> None:
     new = world.leader
     assert new is not old
     text = f"member {old.member} hands over to member {new.member}"
-    assert told_by(old, EventKind.HAND_OVER) == [(text, "a leadership transfer was requested")]
-    assert told_by(new, EventKind.ELECTION)[-1][1] == f"member {old.member} handed over"
+    assert reported_by(old, EventKind.HAND_OVER) == [(text, "a leadership transfer was requested")]
+    assert reported_by(new, EventKind.ELECTION)[-1][1] == f"member {old.member} handed over"
 
 
 def test_all_members_report_an_expired_session_with_its_znodes() -> None:
@@ -100,9 +100,9 @@ def test_all_members_report_an_expired_session_with_its_znodes() -> None:
 
     world.pass_time(8.0)
 
-    told = [told_by(replica, EventKind.SESSION_EXPIRED) for replica in world.replicas.values()]
+    reported = [reported_by(replica, EventKind.SESSION_EXPIRED) for replica in world.replicas.values()]
     text = f'session {session:#x} "worker 7" expired, with it /lock'
-    assert told == [[(text, "no sign of life for 6 s")]] * 3
+    assert reported == [[(text, "no sign of life for 6 s")]] * 3
     stamps = {replica.status().events[-1].at_ms for replica in world.replicas.values()}
     assert len(stamps) == 1
 
@@ -116,7 +116,7 @@ def test_closed_session_is_reported_only_if_it_had_ephemerals() -> None:
             client.ask(OpCode.CREATE, CreateRequest(path, b"", OPEN_ACL_UNSAFE, 1))
         client.ask(OpCode.CLOSE_SESSION)
 
-    (text, why), *others = told_by(world.leader, EventKind.SESSION_CLOSED)
+    (text, why), *others = reported_by(world.leader, EventKind.SESSION_CLOSED)
 
     assert text.endswith(" from 10.1.2.3 closed, with it /held")
     assert why == ""
@@ -129,7 +129,7 @@ def test_many_expiries_do_not_push_out_other_events() -> None:
 
     event_log.add_ended([EndedLease(Lease(number, 1000), End.EXPIRED) for number in range(1000)], 7, {})
 
-    told = event_log.events(Viewer({}))
-    assert told[0].what is EventKind.MEMBER_LOST
-    assert len(told) == KEPT + 1
-    assert [each.id for each in told] == [1, *range(1002 - KEPT, 1002)]
+    reported = event_log.events(Viewer({}))
+    assert reported[0].what is EventKind.MEMBER_LOST
+    assert len(reported) == KEPT + 1
+    assert [each.id for each in reported] == [1, *range(1002 - KEPT, 1002)]

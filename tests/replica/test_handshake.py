@@ -25,10 +25,10 @@ def test_session_timeout_is_limited(asked: int, given: int) -> None:
     assert greet(ConnectRequest(0, 0, asked, 0, bytes(16), False)).timeout_ms == given
 
 
-@pytest.mark.parametrize(("asked", "told"), [(None, None), (False, False), (True, False)])
-def test_response_has_read_only_field_only_if_the_request_has_it(asked: bool | None, told: bool | None) -> None:
+@pytest.mark.parametrize(("asked", "answered"), [(None, None), (False, False), (True, False)])
+def test_response_has_read_only_field_only_if_the_request_has_it(asked: bool | None, answered: bool | None) -> None:
     """Clients up to 3.3 do not know the field `readOnly`, and would treat the byte as part of the next packet."""
-    assert greet(ConnectRequest(0, 0, 5000, 0, bytes(16), asked)).read_only is told
+    assert greet(ConnectRequest(0, 0, 5000, 0, bytes(16), asked)).read_only is answered
 
 
 @pytest.mark.parametrize("version", [10, 12, 42, -1])

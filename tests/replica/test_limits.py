@@ -62,7 +62,7 @@ def limits_reached(world: World) -> list[str]:
 
 
 @pytest.mark.parametrize("is_returning", [False, True])
-@pytest.mark.only_at_members
+@pytest.mark.only_at_main_process
 def test_clients_that_disconnect_without_a_leader_leave_no_state(is_returning: bool) -> None:
     world = World(3)
     known = world.client(3).connect() if is_returning else None

@@ -33,10 +33,10 @@ LARGE = 300_000
 class Pipeline:
     """Random requests of one client below its own path, with the expected answers."""
 
-    def __init__(self, client: Client, root: str, chance: Random) -> None:
+    def __init__(self, client: Client, root: str, rng: Random) -> None:
         self.client = client
         self.root = root
-        self.chance = chance
+        self.rng = rng
         self.values = {"a": b"", "b": b""}
         self.children: list[str] = []
         self.data = b""
@@ -48,12 +48,12 @@ class Pipeline:
         self.expected.append(answer)
 
     def set(self, name: str) -> SetDataRequest:
-        length = LARGE if self.chance.random() < 0.1 else 1
+        length = LARGE if self.rng.random() < 0.1 else 1
         self.values[name] = str(len(self.expected)).encode().ljust(length)
         return SetDataRequest(f"{self.root}/{name}", self.values[name], -1)
 
     def grow(self) -> None:
-        match self.chance.randrange(8):
+        match self.rng.randrange(8):
             case 0 | 1:
                 self.add(OpCode.SET_DATA, self.set("a"), None)
             case 2:
@@ -71,12 +71,12 @@ class Pipeline:
             case 5:
                 self.add(OpCode.GET_CHILDREN, GetChildrenRequest(f"{self.root}/c", False), sorted(self.children))
             case _:
-                name = self.chance.choice("ab")
+                name = self.rng.choice("ab")
                 self.add(OpCode.GET_DATA, GetDataRequest(f"{self.root}/{name}", False), self.values[name])
 
     def send_some(self) -> None:
         if not self.client.is_stopped:
-            size = self.chance.choice((1, 100, 1000, 1_000_000))
+            size = self.rng.choice((1, 100, 1000, 1_000_000))
             self.client.send(self.data[:size])
             self.data = self.data[size:]
 
@@ -98,23 +98,23 @@ class Pipeline:
 @pytest.mark.parametrize("size", [1, 3])
 @pytest.mark.parametrize("seed", seeds(range(8), default=3))
 def test_pipelined_requests_see_only_earlier_writes(seed: int, size: int) -> None:
-    chance = Random(seed)
+    rng = Random(seed)
     world = World(size, stopwatch=RandomStopwatch(seed))
     pipelines = []
     for number in range(3):
-        client = world.client(chance.randint(1, size))
+        client = world.client(rng.randint(1, size))
         client.connect()
         for path in (f"/{number}", f"/{number}/a", f"/{number}/b", f"/{number}/c"):
             client.ask(OpCode.CREATE, CreateRequest(path, b"", OPEN, 0))
-        pipelines.append(Pipeline(client, f"/{number}", chance))
+        pipelines.append(Pipeline(client, f"/{number}", rng))
     for pipeline in pipelines:
-        for _ in range(chance.randrange(150)):
+        for _ in range(rng.randrange(150)):
             pipeline.grow()
 
     while any(pipeline.data for pipeline in pipelines):
         for pipeline in pipelines:
             pipeline.send_some()
-        world.take_turns(chance.randrange(6))
+        world.take_turns(rng.randrange(6))
     world.pass_time(0.5, step=0.1)
 
     for pipeline in pipelines:

@@ -140,6 +140,6 @@ def test_too_long_listing_is_reported_with_its_path() -> None:
     with pytest.raises(FrameTooLarge) as refused:  # coord's own client refuses it, too
         client.ask(OpCode.GET_CHILDREN, GetChildrenRequest("/many", False))
 
-    told = [event for event in world.events if isinstance(event, ReplyTooLong)]
-    assert told == [ReplyTooLong("10.1.2.3", "/many", refused.value.length, 1_048_575)]
+    reported = [event for event in world.events if isinstance(event, ReplyTooLong)]
+    assert reported == [ReplyTooLong("10.1.2.3", "/many", refused.value.length, 1_048_575)]
     assert world.leader.frontend.count_long_replies() == 1

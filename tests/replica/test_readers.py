@@ -1,5 +1,5 @@
 """What only readers have: the barrier, lag, shared command numbers and proxies. For the guarantees that they share with
-members, see the mark `also_at_readers`."""
+main processes, see the mark `also_at_readers`."""
 
 from dataclasses import replace
 from itertools import count
@@ -44,7 +44,7 @@ def with_readers(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def parts(world: World) -> tuple[InlineReader, Client, Client]:
-    """Return the reader of member 1, a client of it, and a client of the member itself."""
+    """Return the reader of member 1, a client of the reader, and a client of the main process."""
     direct = world.client(is_operator=True)
     direct.connect()
     return world.readers[MemberId(1)], joined(world, 1), direct
@@ -54,7 +54,7 @@ def create(path: str, data: bytes = b"") -> tuple[OpCode, CreateRequest]:
     return OpCode.CREATE, CreateRequest(path, data, OPEN, 0)
 
 
-def test_reads_and_watches_do_not_reach_the_member() -> None:
+def test_reads_and_watches_do_not_reach_the_main_process() -> None:
     world = World()
     reader, client, _ = parts(world)
 
@@ -126,7 +126,7 @@ def test_pause_of_the_whole_machine_replaces_no_reader() -> None:
 
 
 @pytest.mark.parametrize("is_delayed", [False, True])
-def test_member_keeps_a_limited_stream(is_delayed: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_main_process_keeps_a_limited_stream(is_delayed: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(link, "MAX_LAG_BYTES", 2 * link.PROBE_BYTES)
     reader, _, direct = parts(World())
     reader.is_delayed = is_delayed
@@ -176,7 +176,7 @@ def test_chain_change_has_one_event_before_the_reply_that_shows_it() -> None:
     assert GetDataResponse.decode(client.take()[3]).data == b"new"
 
 
-def test_chain_read_does_not_reach_the_member() -> None:
+def test_chain_read_does_not_reach_the_main_process() -> None:
     world = chain_world(1)
     reader, client, _ = parts(world)
 
@@ -291,7 +291,7 @@ def test_crdt_change_reaches_only_permitted_watchers_without_its_acl_in_the_stre
     assert (len(friend.frames), len(stranger.frames)) == (2, 0)
 
 
-def test_delegated_writes_congest_the_reader_of_a_congested_member() -> None:
+def test_delegated_writes_congest_the_reader_of_a_congested_main_process() -> None:
     world = World(3, max_outstanding_bytes=len(LARGE), audit=True)
     reader, clients = world.readers[MemberId(1)], [joined(world, 1) for _ in range(30)]
     world.cut_off = {MemberId(1)}
@@ -318,7 +318,7 @@ def test_close_session_is_answered_when_the_machine_pauses_before_its_outcome() 
     assert client.ask(OpCode.CLOSE_SESSION)[0] == Code.OK
 
 
-def test_delegated_answer_may_be_as_long_as_at_the_member(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_delegated_answer_may_be_as_long_as_at_the_main_process(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(replies, "MAX_ANSWERED_BYTES", len(LARGE) // 2)
     _, client, direct = parts(delegating_world())
     direct.ask(*create("/m/a", LARGE))
@@ -327,7 +327,7 @@ def test_delegated_answer_may_be_as_long_as_at_the_member(monkeypatch: pytest.Mo
     assert read(client, "/m/a") == LARGE
 
 
-def test_reader_may_take_as_long_for_a_batch_as_its_member() -> None:
+def test_reader_may_take_as_long_for_a_batch_as_its_main_process() -> None:
     reasons: list[str] = []
     silent = link.ReaderLink(lambda data: None, reasons.append)
     long = 2 * link.MAX_LAG_TICKS
@@ -341,7 +341,7 @@ def test_reader_may_take_as_long_for_a_batch_as_its_member() -> None:
     assert reasons
 
 
-def test_keep_alives_of_member_and_reader_are_due_together() -> None:
+def test_keep_alives_of_main_process_and_reader_are_due_together() -> None:
     world = World()
     reader, *clients = parts(world)
     tick = world.leader.config.tick
@@ -425,7 +425,7 @@ def test_writes_hardly_wait_for_a_hung_reader(data: bytes, max_wait: float) -> N
     assert waited <= max_wait
 
 
-def test_member_sleeps_until_an_overloaded_reader_has_caught_up() -> None:
+def test_main_process_sleeps_until_an_overloaded_reader_has_caught_up() -> None:
     world = World()
     reader, _, direct = parts(world)
     reader.is_delayed = True
@@ -507,7 +507,7 @@ def test_many_large_answers_wait_for_room_in_the_link(is_busy: bool) -> None:
     for client in clients:
         client.request(OpCode.GET_DATA, GetDataRequest("/m/a", False))
     reader.turn(world.now)
-    if is_busy:  # then the member takes all requests before it serves one
+    if is_busy:  # then the main process takes all requests before it serves one
         direct.connection.inbox.is_scheduled = True
         world.leader.frontend._backlog.scheduled.append(direct.connection)
 
@@ -560,21 +560,21 @@ def test_reads_behind_a_large_audited_write_are_answered() -> None:
 @pytest.mark.parametrize("has_expired", [False, True], ids=["moved", "expired"])
 def test_late_crdt_write_of_a_departed_session_is_refused(has_expired: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     world = World()
-    old, to_member = world.client(), world.readers[MemberId(1)].link
+    old, to_main = world.client(), world.readers[MemberId(1)].link
     welcome = old.connect()
     policy = f"{POLICY_PATH}/m", b"kind=crdt type=register"
     for path, data in (("/m", b""), (POLICY_PATH, b""), policy, ("/m/a", b"")):
         assert old.ask(*create(path, data))[0] == Code.OK
     late: list[ToMain] = []
-    receive = to_member.receive
-    monkeypatch.setattr(to_member, "receive", lambda one: (receive if type(one) is ProbeReply else late.append)(one))
+    receive = to_main.receive
+    monkeypatch.setattr(to_main, "receive", lambda one: (receive if type(one) is ProbeReply else late.append)(one))
     old.request(OpCode.SET_DATA, SetDataRequest("/m/a", b"old", -1))
     world.pass_time(8 if has_expired else 0.1)
     new = world.client(is_operator=True)
     new.connect(0 if has_expired else welcome.session_id, welcome.password)
     new.ask(OpCode.SET_DATA, SetDataRequest("/m/a", b"new", -1))
 
-    to_member.inbox += late
+    to_main.inbox += late
     world.settle()
 
     assert read(new, "/m/a") == b"new"

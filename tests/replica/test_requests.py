@@ -383,7 +383,7 @@ def test_writes_survive_a_failed_leader() -> None:
     assert any(one.raft.is_leader for member, one in world.replicas.items() if member != leader)
 
 
-@pytest.mark.only_at_members
+@pytest.mark.only_at_main_process
 def test_congestion_is_reported_and_ends() -> None:
     world = World(1, max_outstanding_bytes=1000)
     client = connected(world)
@@ -482,7 +482,7 @@ def status_for(client: Client) -> ServerStatus:
     return decode_status(client.call(OpCode.STATUS, StatusRequest(), StatusResponse).json)
 
 
-@pytest.mark.only_at_members
+@pytest.mark.only_at_main_process
 def test_status_describes_the_cluster() -> None:
     world = World(3)
     client = connected(world, world.leader.member)

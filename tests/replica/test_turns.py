@@ -158,10 +158,10 @@ def test_events_for_many_clients_are_sent_over_several_turns(monkeypatch: pytest
     watchers[0].request(OpCode.CREATE, CreateRequest("/a", b"", OPEN, 0))
 
     world.take_turns(2)
-    told = sum(bool(watcher.frames) for watcher in watchers)
+    notified = sum(bool(watcher.frames) for watcher in watchers)
     world.settle()
 
-    assert 0 < told <= 20
+    assert 0 < notified <= 20
     assert [len(watcher.frames) for watcher in watchers[:-1]] == [2] + 33 * [1]
     assert leaving.is_closed
     assert leaving.frames

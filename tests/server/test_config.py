@@ -185,7 +185,7 @@ def test_joining_member_has_no_initial_configuration(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "listens", "told"),
+    ("text", "listens", "announced"),
     [
         ("", None, ""),
         ("peer = 'a:1'", Address("a", 1), "a:1"),
@@ -194,9 +194,9 @@ def test_joining_member_has_no_initial_configuration(tmp_path: Path) -> None:
         ("[members]\n1 = 'a:2'\n2 = 'b:2'", Address("a", 2), "a:2"),
     ],
 )
-def test_peer_address_is_never_a_wildcard(tmp_path: Path, text: str, listens: Address | None, told: str) -> None:
+def test_peer_address_is_never_a_wildcard(tmp_path: Path, text: str, listens: Address | None, announced: str) -> None:
     """The server listens at `peer`, or else at its address in [members]. A wildcard is not published."""
     settings = load(tmp_path, text)
     assert settings.listens_to_members == listens
-    assert settings.peer_address == told
-    assert settings.infos[0].address == told
+    assert settings.peer_address == announced
+    assert settings.infos[0].address == announced

@@ -67,22 +67,22 @@ def test_legacy_string_types_are_read_as_utf_8(tag: int, value: bytes, text: str
     assert name_of(name([(CN, tag, value)])) == text
 
 
-def random_name(chance: random.Random) -> bytes:
+def random_name(rng: random.Random) -> bytes:
     """Return a name on which all releases of Java agree: no BMPString, and only ASCII outside of a UTF8String."""
 
     def pair() -> Pair:
-        oid = chance.choice([CN, O, EMAIL, UID, "550404", "550406", "550407", "550408", "550409", "55040b", "2a0304"])
-        tag = chance.choice([UTF8, UTF8, PRINTABLE, LATIN, IA5, 0x12, 0x1A, 0x1B, 0x1C])
+        oid = rng.choice([CN, O, EMAIL, UID, "550404", "550406", "550407", "550408", "550409", "55040b", "2a0304"])
+        tag = rng.choice([UTF8, UTF8, PRINTABLE, LATIN, IA5, 0x12, 0x1A, 0x1B, 0x1C])
         letters = ' \r\n\t\0,=+<>#;"\\ab' + ("é😀" if tag == UTF8 else "")
-        return oid, tag, "".join(chance.choices(letters, k=chance.randrange(8))).encode()
+        return oid, tag, "".join(rng.choices(letters, k=rng.randrange(8))).encode()
 
-    return name(*([pair() for _ in range(chance.choice([1, 1, 1, 2]))] for _ in range(chance.randrange(5))))
+    return name(*([pair() for _ in range(rng.choice([1, 1, 1, 2]))] for _ in range(rng.randrange(5))))
 
 
 @pytest.mark.needs("java", "ci group")
 def test_random_names_equal_java_output() -> None:
-    chance = random.Random(1)
-    subjects = [random_name(chance) for _ in range(2000)]
+    rng = random.Random(1)
+    subjects = [random_name(rng) for _ in range(2000)]
 
     lines = "".join(f"{der(0x30, subject).hex()}\n" for subject in subjects)
     command = [sys.executable, "-m", "tests.server.java_names"]
@@ -111,14 +111,14 @@ def test_subject_is_read_from_a_certificate() -> None:
 
 def test_damaged_certificate_raises_only_value_error() -> None:
     """OpenSSL has checked all certificates before, but invalid data must still cause only a `ValueError`."""
-    chance = random.Random(1)
+    rng = random.Random(1)
     whole = certificate_of(x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "alice")]))
     refused = 0
     for _ in range(5000):
-        damaged = bytearray(whole[: chance.randrange(len(whole))] if chance.random() < 0.2 else whole)
-        for _ in range(chance.randrange(4)):
+        damaged = bytearray(whole[: rng.randrange(len(whole))] if rng.random() < 0.2 else whole)
+        for _ in range(rng.randrange(4)):
             if damaged:
-                damaged[chance.randrange(min(120, len(damaged)))] = chance.randrange(256)
+                damaged[rng.randrange(min(120, len(damaged)))] = rng.randrange(256)
         try:
             subject_of(bytes(damaged))
         except ValueError:

@@ -50,25 +50,25 @@ def test_source_removed_in_the_same_call_is_not_called(poll: Poll[list[str]]) ->
         first.victim, second.victim = second, first
         at_one.send(b"x")
         at_two.send(b"x")
-        told: list[str] = []
+        dispatched: list[str] = []
 
-        assert poll.dispatch(told, 1.0, 100) == 1
-        assert poll.dispatch(told, 0.0, 100) == 1
+        assert poll.dispatch(dispatched, 1.0, 100) == 1
+        assert poll.dispatch(dispatched, 0.0, 100) == 1
 
-        assert told in (["first", "first"], ["second", "second"])
+        assert dispatched in (["first", "first"], ["second", "second"])
 
 
 def test_closed_pipe_is_reported_as_readable(poll: Poll[list[str]]) -> None:
     """For a pipe whose writer is closed, epoll reports only a hang-up. The source learns about it by reading."""
 
     class End:
-        told = 0
+        dispatched = 0
 
         def fileno(self) -> int:
             return reader
 
         def on_readable(self, batch: list[str]) -> int:
-            self.told += 1
+            self.dispatched += 1
             return 0
 
         def on_writable(self) -> int:
@@ -81,7 +81,7 @@ def test_closed_pipe_is_reported_as_readable(poll: Poll[list[str]]) -> None:
 
     poll.dispatch([], 1.0, 100)
 
-    assert end.told == 1
+    assert end.dispatched == 1
     os.close(reader)
 
 
@@ -91,12 +91,12 @@ def test_sources_omitted_by_the_limit_come_first_next_time(poll: Poll[list[str]]
     for number, (ours, theirs) in enumerate(pairs):
         Reader(poll, str(number), ours)
         theirs.send(b"x")
-    told: list[str] = []
+    dispatched: list[str] = []
 
     for _ in range(3):
-        poll.dispatch(told, 0.0, 1)
+        poll.dispatch(dispatched, 0.0, 1)
 
-    assert sorted(told) == list("01234")
+    assert sorted(dispatched) == list("01234")
     for pair in pairs:
         for sock in pair:
             sock.close()
@@ -113,12 +113,12 @@ async def test_wait_ends_for_a_descriptor_that_an_inner_set_gets_meanwhile(poll:
             await trio.testing.wait_all_tasks_blocked()
             Reader(inner, "new", ours)
             theirs.send(b"x")
-        told: list[str] = []
+        dispatched: list[str] = []
 
-        poll.dispatch(told, 0.0, 100)
-        inner.dispatch(told, 0.0, 100)
+        poll.dispatch(dispatched, 0.0, 100)
+        inner.dispatch(dispatched, 0.0, 100)
 
-        assert told == ["inner", "new"]
+        assert dispatched == ["inner", "new"]
 
 
 async def test_wait_lasts_until_it_is_cancelled(poll: Poll[list[str]]) -> None:

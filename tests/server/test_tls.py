@@ -159,13 +159,13 @@ async def test_client_without_a_valid_certificate_is_refused(
         (late, "certificate has expired", "certificate expired"),
     ]
     async with stage(strict) as one:
-        for papers, logged, told in refused:
+        for papers, logged, client_error in refused:
 
             def be_refused(papers: Papers | None = papers) -> bytes:
                 with knock(one.address, authority.client_context(papers)) as sock:
                     return sock.recv(1)
 
-            with pytest.raises(ssl.SSLError, match=told):
+            with pytest.raises(ssl.SSLError, match=client_error):
                 await while_it_serves(one, be_refused)
             assert logged in caplog.text
         assert one.seen == []
@@ -366,17 +366,17 @@ async def test_unfinished_handshakes_are_closed_for_new_ones(
 
 async def test_invalid_data_closes_only_its_own_connection(authority: Authority, certificates: Certificates) -> None:
     """Invalid data is sent before, during and after the handshake."""
-    chance = random.Random(1)
+    rng = random.Random(1)
     hello = client_hello(authority)
     async with stage(certificates) as one:
         with await while_it_serves(one, lambda: knock(one.address, authority.client_context())) as honest:
             for _ in range(300):
                 damaged = bytearray(hello)
-                for _ in range(chance.randrange(5)):
-                    damaged[chance.randrange(len(damaged))] = chance.randrange(256)
-                noise = chance.choice((b"", b"\x16\x03\x01\x40\x00")) + chance.randbytes(chance.randrange(100))
+                for _ in range(rng.randrange(5)):
+                    damaged[rng.randrange(len(damaged))] = rng.randrange(256)
+                noise = rng.choice((b"", b"\x16\x03\x01\x40\x00")) + rng.randbytes(rng.randrange(100))
                 with one.client() as sock:
-                    sock.sendall(b"\x16" + damaged[1 : chance.randrange(1, len(hello))] + noise)
+                    sock.sendall(b"\x16" + damaged[1 : rng.randrange(1, len(hello))] + noise)
                     await one.gather(0.001)
             sealed = await while_it_serves(one, lambda: knock(one.address, authority.client_context()))
             with socket.socket(fileno=sealed.detach()) as below:

@@ -197,12 +197,12 @@ async def test_member_that_lost_data_is_told(
     credentials = certified() if method == "tls" else secret(OLD) if method == "secret" else Credentials()
     async with member(ONE) as one, member(TWO) as two:
         one.credentials = two.credentials = credentials
-        told, teller = (one, two) if forgetful == ONE else (two, one)
-        teller.directories[forgetful] = 99
+        receiver, sender = (one, two) if forgetful == ONE else (two, one)
+        sender.directories[forgetful] = 99
         async with running(one, two):
-            await test_links.until(lambda: told.losses > 0)
+            await test_links.until(lambda: receiver.losses > 0)
 
-        assert (teller.losses, one.links, two.links) == (0, [], [])
+        assert (sender.losses, one.links, two.links) == (0, [], [])
 
 
 async def test_member_that_does_not_require_credentials_believes_a_stranger() -> None:

@@ -124,7 +124,7 @@ class Member:
         """Number of times that this member was told that it has lost data."""
         self.problem_with: Callable[[MemberId], str] = lambda member: ""
         self._news, self._adopted = trio.open_memory_channel[Link](100)
-        self._told: Callable[[], None] = lambda: None
+        self._on_members_changed: Callable[[], None] = lambda: None
 
     @property
     def address(self) -> str:
@@ -157,7 +157,7 @@ class Member:
     def learn(self, index: int, configuration: Configuration) -> None:
         """Set a new configuration, as if it came with the log."""
         self.membership = Membership(Index(index), configuration)
-        self._told()
+        self._on_members_changed()
 
     def handshake_state(self) -> HandshakeState:
         return HandshakeState(
@@ -174,7 +174,7 @@ class Member:
 
     async def run(self, join: str = "") -> None:
         links = Links(self.handshake_state, self, join, lambda: self.credentials, self._count_loss)
-        self._told, self.problem_with = links.members_changed, links.problem_with
+        self._on_members_changed, self.problem_with = links.members_changed, links.problem_with
         await links.run(self.listener)
 
 

@@ -43,14 +43,14 @@ def acl(*entries: tuple[int, str, str]) -> tuple[ACL, ...]:
 
 def test_long_acl_permits_same_as_its_entries() -> None:
     """`LongAcl` uses an index. The result must be the same as when each entry is checked."""
-    chance = random.Random(1)
+    rng = random.Random(1)
     ids = [("world", "anyone"), ("digest", "a:b"), ("digest", "c:d"), ("sasl", "a"), ("ip", "10.0.0.0/8")]
     ids += [("ip", "10.1.0.0/16"), ("ip", "10.1.0.1"), ("ip", "::1"), ("ip", "fe80::/10")]
     clients = [("ip", "10.1.0.1"), ("ip", "10.9.9.9"), ("ip", "::1"), ("digest", "a:b"), ("sasl", "a"), SUPER]
     for _ in range(2000):
-        entries = acl(*((chance.randrange(32), *chance.choice(ids)) for _ in range(chance.randrange(1, 4))))
-        identities = tuple(chance.sample(clients, chance.randrange(4)))
-        perms = chance.randrange(32)
+        entries = acl(*((rng.randrange(32), *rng.choice(ids)) for _ in range(rng.randrange(1, 4))))
+        identities = tuple(rng.sample(clients, rng.randrange(4)))
+        perms = rng.randrange(32)
         assert LongAcl(entries).permits(perms, identities) == permits(entries, perms, identities)
 
 

@@ -145,13 +145,13 @@ def test_last_holdings_are_kept_without_answers() -> None:
 
 def test_events_of_all_members_are_merged() -> None:
     """The leader reports the cause of an election. A follower reports it half a second later, without the cause."""
-    told = [
+    reported = [
         event(1.5, EventKind.ELECTION, "member 2 leads term 7"),
         event(3, EventKind.MEMBER_BACK, "member 1 is back"),
     ]
     known = [event(1.0, EventKind.ELECTION, "member 2 leads term 7", "member 1 was silent for 0.61 s")]
 
-    model = seen([answer(1, events=told), answer(2, events=known)], [answer(1, events=told)])
+    model = seen([answer(1, events=reported), answer(2, events=known)], [answer(1, events=reported)])
 
     assert model.events == [
         ClusterEvent(NOON_MS + 1000, "election", "member 2 leads term 7", "member 1 was silent for 0.61 s"),
@@ -160,12 +160,12 @@ def test_events_of_all_members_are_merged() -> None:
 
 
 def test_late_report_of_election_is_merged() -> None:
-    told = [
+    reported = [
         event(at, EventKind.ELECTION, "member 2 leads term 7", why)
         for at, why in ((0, "member 1 handed over"), (60, ""))
     ]
 
-    assert len(seen([answer(1, events=told[:1]), answer(3, events=told[1:])]).events) == 1
+    assert len(seen([answer(1, events=reported[:1]), answer(3, events=reported[1:])]).events) == 1
 
 
 def test_own_sessions_cause_no_events() -> None:
@@ -181,10 +181,10 @@ def test_repeated_event_is_shown_again() -> None:
 
 
 def test_events_remain_after_their_member_has_died() -> None:
-    told = [event(0, EventKind.ELECTION, "member 2 leads term 7")]
+    reported = [event(0, EventKind.ELECTION, "member 2 leads term 7")]
     dead = replace(answer(2), why_silent="no answer", since=1.0)
 
-    assert seen([answer(2, events=told)], [dead]).events
+    assert seen([answer(2, events=reported)], [dead]).events
 
 
 @pytest.mark.parametrize(
@@ -207,10 +207,10 @@ def test_lock_hand_over_is_an_event(leases: list[Any], why: str) -> None:
 
 def test_busy_lock_does_not_displace_elections() -> None:
     history = SampleHistory()
-    told = [event(0, EventKind.ELECTION, "member 2 leads term 7")]
+    reported = [event(0, EventKind.ELECTION, "member 2 leads term 7")]
     for second in range(300):
         leases = [lease_info(second, f"w{second}", kazoo("/leader", second))]
-        model = history.observe(Sample(float(second), [answer(1, second, events=told)], leases))
+        model = history.observe(Sample(float(second), [answer(1, second, events=reported)], leases))
 
     assert model.events[0].what == "election"
     assert len(model.events) <= 201

@@ -18,7 +18,7 @@ import org.apache.zookeeper.ZooKeeper;
 /** Features without a command in zkCli.sh: transactions, asynchronous requests, sessions that survive a connection. */
 public final class Client {
     private static final int SESSION_MS = 30_000;
-    private static final int PATIENCE_SECONDS = 15;
+    private static final int WAIT_TIMEOUT_SECONDS = 15;
 
     /** Results of callbacks and watchers. Only the main thread prints them, so that the order of lines is fixed. */
     private static final BlockingQueue<String> HEARD = new LinkedBlockingQueue<>();
@@ -127,7 +127,7 @@ public final class Client {
 
     private static void tell(int count) throws InterruptedException {
         for (int number = 0; number < count; number++) {
-            System.out.println(HEARD.poll(PATIENCE_SECONDS, TimeUnit.SECONDS));
+            System.out.println(HEARD.poll(WAIT_TIMEOUT_SECONDS, TimeUnit.SECONDS));
         }
     }
 }

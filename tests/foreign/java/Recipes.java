@@ -15,7 +15,7 @@ import org.apache.zookeeper.recipes.queue.DistributedQueue;
 /** The recipes that come with ZooKeeper, each with two contenders. */
 public final class Recipes {
     private static final int SESSION_MS = 30_000;
-    private static final int PATIENCE_SECONDS = 15;
+    private static final int WAIT_TIMEOUT_SECONDS = 15;
 
     public static void main(String[] arguments) throws Exception {
         try (Person ann = new Person("ann", arguments[0]);
@@ -114,7 +114,7 @@ public final class Recipes {
         void tellUntil(String last) throws InterruptedException {
             String event;
             do {
-                event = heard.poll(PATIENCE_SECONDS, TimeUnit.SECONDS);
+                event = heard.poll(WAIT_TIMEOUT_SECONDS, TimeUnit.SECONDS);
                 System.out.println(name + ": " + event);
             } while (event != null && !event.equals(last));
         }
