@@ -13,6 +13,7 @@ from coord.backends.chain.backend import ChainBackend
 from coord.backends.chain.member import ChainMember
 from coord.backends.crdt.backend import CrdtBackend
 from coord.backends.crdt.deltas import DeltaStore
+from coord.backends.crdt.departures import Departures
 from coord.backends.crdt.exchange import Exchange
 from coord.backends.linearizable import LinearizableBackend
 from coord.backends.notifier import Notifier
@@ -148,7 +149,7 @@ def build_server(
             LogComparison(core),
             disk_space,
             exchange,
-            LeaderTasks(core),
+            LeaderTasks(core, Departures(core)),
             chain,
             crdt_backend,
             members,
@@ -186,11 +187,11 @@ def build_reader(
     features = Features(
         mounts=Mounts(
             by_kind=_backends_by_kind(machine, chain_backend, remote),
-            by_opcode=dict.fromkeys(delegated - {OpCode.FRESHNESS}, remote),
+            by_opcode={opcode: remote for opcode in delegated if not OPERATIONS[opcode].is_independent},
             by_path=dict.fromkeys(mounts, remote),
         ),
         gatekeeper=chain_backend,
-        handlers={OpCode.FRESHNESS: remote.serve_at_once},  # a client sends it before each read with a `max_age`
+        handlers={opcode: remote.serve_at_once for opcode in delegated if OPERATIONS[opcode].is_independent},
     )
     budget, batch_budget = (Budget(surroundings.stopwatch, config.turn_budget) for _ in range(2))
     host = Host(

@@ -65,7 +65,7 @@ class Client(BaseClient):
     # Extensions. They raise `ExtensionUnavailable` if the server is a ZooKeeper.
 
     async def status(self) -> ServerStatus:
-        """Return the server's status: its own state and that of its cluster."""
+        """Return the server's status: its own state and its cluster's state."""
         return await read_status(self.session)
 
     async def head(self) -> HistoryHead:

@@ -104,7 +104,7 @@ def with_sequence(path: str, counter: int) -> str:
 
 
 def sequence_of(path: str) -> int | None:
-    """Return the number at the end of a sequential znode's name; None if there is none.
+    """Return the number at the end of a sequential znode's name; None if the name has no number.
 
     Counters from 2^31 on wrap to negative numbers. Their minus sign cannot be told from a dash at the end of the name,
     so the result is never negative.

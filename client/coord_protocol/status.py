@@ -161,7 +161,7 @@ class FeatureLevelStatus:
 
 @dataclass(frozen=True, kw_only=True)
 class MemberStatus:
-    """What the server knows about a member. The fields from `match_index` on are None unless the server is the
+    """A member as the server knows it. The fields from `match_index` on are None unless the server is the
     leader."""
 
     client: str
@@ -193,7 +193,7 @@ class ChangeStatus:
     """The latest change of the cluster's members."""
 
     doing: str
-    """Description of the change in progress; "" if there is none."""
+    """Description of the change in progress; "" if no change is in progress."""
 
     failure: str
     """Reason why the last change was given up; "" if it was completed."""
@@ -236,7 +236,7 @@ class ChainStatus:
 
 @dataclass(frozen=True, kw_only=True)
 class ReaderStatus:
-    """An additional process of the server for clients. The server's numbers include those of its readers. Counters
+    """An additional process of the server for clients. The server's numbers include its readers' numbers. Counters
     continue over the restarts of a reader."""
 
     number: int

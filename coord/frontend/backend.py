@@ -10,6 +10,9 @@ The frontend applies its rules to both kinds (`coord.frontend.mounted`): ACLs, t
 requests, replies and watches, and the `RequestListener`. The frontend also answers all read requests from the view. A
 backend with data of its own is responsible for the durability of that data, for its size, and for firing watches when
 it changes.
+
+ACLs always live in the tree. A znode that only a backend has must have the ACL of its nearest ancestor in the tree,
+because the server's other processes use that ACL to decide which clients get the znode's watch events.
 """
 
 from enum import Enum, auto

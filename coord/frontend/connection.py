@@ -23,6 +23,7 @@ from coord.frontend.operations import Operation
 from coord.frontend.reply_encoding import EncodeOutcome
 from coord.frontend.request import Caller
 from coord.tree.machine import OnOutcome
+from coord.tree.watches import WatchTable
 
 MAX_LARGE_BYTES = 1024 * 1024
 """Bytes of large replies that a client is sent before it must read them. A request of thirty bytes can ask for a
@@ -166,7 +167,7 @@ class Sink(Protocol):
         """Pass on a reply. The client must not get it before the index `gate` is stable. If `is_full`, no further
         request is served until the frontend gets `Drained`."""
 
-    def add_watch(self, table: int, path: str) -> None:
+    def add_watch(self, table: WatchTable, path: str) -> None:
         """Pass on a watch that a request has set. The arguments are the same as for `Watches.add`."""
 
     def close(self) -> None:

@@ -50,8 +50,6 @@ HOW_TO_BECOME_OPERATOR: Final = (
     " if you have used them, the password is wrong or the server has no super digest"
 )
 
-_unpack_header: Final = REQUEST_HEADER.unpack_from
-
 _Serve = Callable[[Connection, int, bytes], Served]
 """Serves the requests of one type: (connection, xid, frame)."""
 
@@ -126,7 +124,7 @@ class Dispatcher:
             self._handshake(connection, frame)
             return CHEAPLY
         try:
-            xid, opcode = _unpack_header(frame)
+            xid, opcode = REQUEST_HEADER.unpack_from(frame)
         except struct_error:
             self._context.connections.close(connection)
             return CHEAPLY
@@ -163,7 +161,7 @@ class Dispatcher:
         clock, router, output = self._clock, self._router, self._output
 
         def serve_read(connection: Connection, xid: int, frame: bytes) -> Served:
-            if connection.liveness.touched_at != clock.now:
+            if connection.liveness.touched_at != clock.now:  # a call of `_touch` costs 2 % of a pipelined read
                 self._keep_alives.touch(connection)
             if router.has_mounts and (route := router.route_read(operation, frame)) is not None:
                 if connection.phase is not OPEN or not route.backend.reads_like_plain_tree():

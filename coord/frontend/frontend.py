@@ -27,7 +27,7 @@ from coord.frontend.dispatcher import Dispatcher, Handlers
 from coord.frontend.events import ClientEvent
 from coord.frontend.gates import Gatekeeper, Gates
 from coord.frontend.handshakes import Handshakes
-from coord.frontend.inputs import ClientInput, Closed, Drained, Opened, Received, Replies
+from coord.frontend.inputs import ClientInput, Closed, ConnectionId, Drained, Opened, Received, Replies
 from coord.frontend.intake import Intake
 from coord.frontend.keep_alives import KeepAlives
 from coord.frontend.lease_requests import LeaseWrites
@@ -44,6 +44,7 @@ from coord.frontend.router import Mounts, Router
 from coord.frontend.view import TreeView, View
 from coord.frontend.writes import write_handlers
 from coord.tree.machine import Machine
+from coord.tree.watches import TooManyWatches, WatchTable
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,6 +94,7 @@ class Frontend:
         self._host = host
         self._output = output = Output(clock, Gates(features.gatekeeper))
         self.connections = connections = Connections(machine, output, config.max_watch_bytes, host.on_event)
+        """Other packages use this only to count and list the connections."""
         self.watches = connections.watches
         machine.use_watches(self.watches)
         self._backlog = backlog = Backlog(connections, output, config.max_waiting_bytes)
@@ -240,6 +242,28 @@ class Frontend:
             if connection.phase is not Phase.HANDSHAKE:
                 self.connections.close(connection)
         self._router.update()
+
+    # For a process whose connections have proxies in another process
+
+    def has_connection(self, connection: ConnectionId) -> bool:
+        return connection in self.connections.table
+
+    def disconnect(self, connection: ConnectionId) -> None:
+        """Close a connection after its remaining output, unless it is closed already."""
+        if connection in self.connections.table:
+            self.connections.close(self.connections.table[connection])
+
+    def add_watch(self, connection: ConnectionId, table: WatchTable, path: str) -> None:
+        """Add a watch that a request has set in the other process, which has already answered with success. So the
+        client is disconnected if it has too many watches."""
+        if connection in self.connections.table:
+            try:
+                self.watches.add(table, connection, path)
+            except TooManyWatches as refused:
+                limit = f"limits.max_watch_bytes = {refused.limit}"
+                self.connections.close_at_limit(self.connections.table[connection], limit)
+
+    # Statistics
 
     def count_long_replies(self) -> int:
         """Return the number of replies since the start that were longer than ZooKeeper's clients accept by default."""

@@ -32,8 +32,6 @@ socket."""
 _SLICE_BYTES: Final = 2048
 """Bytes of requests after which the time budget is checked. It is also checked after each expensive request."""
 
-_unpack_length: Final = LENGTH.unpack_from
-
 _PING: Final = frame(REQUEST_HEADER.pack(PING_XID, OpCode.PING))
 
 
@@ -71,7 +69,7 @@ class Intake:
             self._keep(connection, data)
             return
         size = len(data)
-        if size > _SLICE_BYTES or size < 4 or _unpack_length(data)[0] != size - 4 or size > self._max_frame_bytes:
+        if size > _SLICE_BYTES or size < 4 or LENGTH.unpack_from(data)[0] != size - 4 or size > self._max_frame_bytes:
             self._serve_frames(connection, data)
             return
         # Nearly always, the bytes are one short request. `_serve_frames` would do the same, but would add 0.4 µs to the
@@ -174,7 +172,7 @@ class Intake:
         needed: int | None = LENGTH.size  # length of the incomplete frame at `offset`; None if the loop stops early
         slice_end = _SLICE_BYTES
         while offset + 4 <= size:
-            (length,) = _unpack_length(data, offset)
+            (length,) = LENGTH.unpack_from(data, offset)
             if not 0 <= length <= self._max_frame_bytes:
                 self._on_event(FrameTooLong(connection.caller.address, length, self._max_frame_bytes))
                 self._connections.close(connection)

@@ -29,9 +29,10 @@ from coord.frontend.reply import Reply, ReplyContext
 from coord.frontend.request import Caller, Request, explained
 from coord.frontend.router import Route, Router
 from coord.frontend.view import View
-from coord.tree.acl import ADMIN, CREATE
+from coord.tree.acl import CREATE
 from coord.tree.machine import Machine
 from coord_protocol.errors import Code
+from coord_protocol.requests import OpCode
 
 
 class Lane(NamedTuple):
@@ -98,9 +99,9 @@ class MountedRequests:
     def _is_for_tree(self, operation: Operation, path: str) -> bool:
         """Return whether the log serves a write although a backend has the znode's data. The log creates the root of a
         fixed subtree, and keeps the ACLs of all znodes that the tree has."""
-        if operation.permission == CREATE:
+        if operation.permission == CREATE:  # all five opcodes that create a znode
             return path in self._router.mounts.by_path
-        return operation.permission == ADMIN and path in self._machine.znodes
+        return operation.opcode == OpCode.SET_ACL and path in self._machine.znodes
 
     def check_transactional(self, caller: Caller, path: str) -> None:
         """Raise `RequestRefused` if the log does not write this znode, so that it cannot be part of a multi."""

@@ -22,16 +22,16 @@ class Kind(Enum):
     """How the server answers a request."""
 
     READ = auto()
-    """From the state of this server, when all earlier requests of the connection are answered."""
+    """The server answers from its own state, when all earlier requests of the connection are answered."""
 
     WRITE = auto()
-    """With the outcome of a command in the log, or by the backend of the znode's subtree."""
+    """The server answers with the outcome of a command in the log, or the backend of the znode's subtree answers."""
 
     CONTROL = auto()
-    """By a handler that replies whenever it is ready: requests about the connection, the server or the cluster."""
+    """A handler replies whenever it is ready. These requests concern the connection, the server or the cluster."""
 
     UNSERVED = auto()
-    """With Unimplemented. The opcode exists in ZooKeeper, but clients do not send it as a request of its own."""
+    """The server answers with Unimplemented. ZooKeeper has the opcode, but clients never send it as a request."""
 
 
 class ReplySize(Enum):
@@ -91,6 +91,10 @@ class Operation:
 
     runs_alone: bool = False
     """Whether the request waits until all earlier requests of its connection are answered."""
+
+    is_independent: bool = False
+    """Whether the request changes nothing and shows no znode, so that it may start before earlier requests of its
+    connection are answered, even in another process."""
 
     overtakes: bool = False
     """Whether the request is served even while its connection's pending requests weigh more than `MAX_QUEUED_BYTES`."""
@@ -195,7 +199,12 @@ _ROWS: Final = (
         works_without_quorum=True,
     ),
     Operation(
-        OpCode.FRESHNESS, Kind.CONTROL, extensions.FreshnessRequest, needs_replica=True, works_without_quorum=True
+        OpCode.FRESHNESS,
+        Kind.CONTROL,
+        extensions.FreshnessRequest,
+        is_independent=True,
+        needs_replica=True,
+        works_without_quorum=True,
     ),
     Operation(OpCode.HISTORY, Kind.CONTROL, extensions.HistoryRequest, needs_replica=True),
     # The handler of `reconfig` checks for an operator itself, because ZooKeeper reports other errors first.

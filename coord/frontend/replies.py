@@ -119,8 +119,8 @@ class ReplyQueue:
         if gate := self._gates.keeper.gate_for_write(zxid):
             self._gates.close(connection, gate)
         self._output.enqueue(connection, slot.encode(slot.xid, zxid, outcome))
-        # Most writes are followed by another write of their connection, or by no request. `_drain` then has no work.
-        if pending[0].answer is not None if pending else connection.pauses or queue.longest_write:
+        # `_drain` has work only if a reply waits behind this write, or if this was the last pending request.
+        if not pending or pending[0].answer is not None:
             self._drain(connection)
 
     def take_latency(self) -> float | None:

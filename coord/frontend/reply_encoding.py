@@ -13,6 +13,7 @@ from coord.tree.outcomes import Created, MultiDone, MultiFailed, Outcome
 from coord.tree.znode import Znode
 from coord_protocol.errors import Code
 from coord_protocol.extensions import ExtensionFailure
+from coord_protocol.frames import LENGTH
 from coord_protocol.multi import END, encode_multi_failure, encode_result
 from coord_protocol.records import STAT_STRUCT, KeeperState, WatcherEvent
 from coord_protocol.requests import OpCode, SetSASLResponse
@@ -24,7 +25,6 @@ _HEAD = struct.Struct(">iiqi")  # frame length, then the reply header: xid, zxid
 pack_head = _HEAD.pack
 HEAD_BYTES = 16  # the reply header alone, without a body, as in most error replies
 _STAT_REPLY_BYTES = HEAD_BYTES + STAT_STRUCT.size
-_pack_length = struct.Struct(">i").pack
 
 _HIGHEST_EXTENSION_CODE = -1000
 """Highest of coord's own error codes. A reply with such a code has an `ExtensionFailure` as its body."""
@@ -85,7 +85,7 @@ def created(xid: int, zxid: int, outcome: Outcome) -> bytes:
         return error(xid, zxid, outcome)
     assert isinstance(outcome, Created)
     path = outcome.path.encode()
-    return pack_head(HEAD_BYTES + 4 + len(path), xid, zxid, 0) + _pack_length(len(path)) + path
+    return ok(xid, zxid, LENGTH.pack(len(path)) + path)
 
 
 def created2(xid: int, zxid: int, outcome: Outcome) -> bytes:
@@ -94,7 +94,7 @@ def created2(xid: int, zxid: int, outcome: Outcome) -> bytes:
         return error(xid, zxid, outcome)
     assert isinstance(outcome, Created)
     path = outcome.path.encode()
-    return ok(xid, zxid, _pack_length(len(path)) + path + outcome.znode.stat_bytes())
+    return ok(xid, zxid, LENGTH.pack(len(path)) + path + outcome.znode.stat_bytes())
 
 
 def multi(xid: int, zxid: int, outcome: Outcome) -> bytes:
@@ -114,7 +114,7 @@ def _multi_result(opcode: int, result: Outcome) -> bytes:
     if type(result) is not Created:
         return encode_result(opcode)
     path = result.path.encode()
-    body = _pack_length(len(path)) + path
+    body = LENGTH.pack(len(path)) + path
     if opcode == OpCode.CREATE:
         return encode_result(OpCode.CREATE, body)
     return encode_result(OpCode.CREATE2, body + result.znode.stat_bytes())

@@ -1,8 +1,8 @@
 """The znodes that read requests are answered from."""
 
-import sys
 from typing import Protocol
 
+from coord.config import LARGEST_FRAME_BYTES
 from coord.frontend.pages import Page
 from coord.tree.machine import Machine
 from coord.tree.znode import Znode
@@ -24,7 +24,7 @@ class View(Protocol):
 
     def longest_data(self) -> int:
         """Return an upper bound for the length of any znode's data."""
-        return sys.maxsize
+        return LARGEST_FRAME_BYTES
 
 
 class TreeView(View):

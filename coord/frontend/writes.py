@@ -36,11 +36,11 @@ _PATH: Final = BODY + 4
 
 _unpack_int: Final = Struct(">i").unpack_from
 
-_CONTAINER: Final = int(CreateMode.CONTAINER)
-_CREATE, _DELETE, _SET_DATA = int(CommandKind.CREATE), int(CommandKind.DELETE), int(CommandKind.SET_DATA)
-
 _PLAIN_MODES: Final = {OPEN_ACL_BYTES + mode.to_bytes(4, "big"): mode for mode in range(CreateMode.CONTAINER)}
 """Modes of creates with the open ACL, by the last two fields of the request."""
+
+_NO_SESSION: Final = (0, 0)
+"""Session and epoch in the operations of a multi. Only the multi itself names its session."""
 
 CheckPath = Callable[[Caller, str], None]
 """Raises `RequestRefused` if a znode cannot be part of a multi."""
@@ -80,11 +80,11 @@ def _create(caller: Caller, frame: bytes) -> bytes:
     invalid."""
     path, data, rest = _path_and_data(frame)
     if path and (plain_mode := _PLAIN_MODES.get(frame[rest:])) is not None:
-        return on_ascii_path(_CREATE, caller.session, caller.epoch, path, data, plain_mode)
+        return on_ascii_path(CommandKind.CREATE, caller.session, caller.epoch, path, data, plain_mode)
     request = CreateRequest.decode(frame, BODY)
     mode = request.flags
-    if mode >= _CONTAINER:
-        mode = 0 if mode == _CONTAINER else commands.NO_SUCH_MODE
+    if mode >= CreateMode.CONTAINER:
+        mode = 0 if mode == CreateMode.CONTAINER else commands.NO_SUCH_MODE
     return commands.create(caller.session, caller.epoch, request.path, request.data, request.acl, mode)
 
 
@@ -106,7 +106,7 @@ def _with_ttl(session: int, epoch: int, request: CreateTTLRequest) -> bytes:
 def _delete(caller: Caller, frame: bytes) -> bytes:
     path = frame[_PATH:-4]
     if path and len(path) == _unpack_int(frame, BODY)[0] and path.isascii():  # the same shortcut as `_path_and_data`
-        return on_ascii_path(_DELETE, caller.session, caller.epoch, path, b"", _unpack_int(frame, -4)[0])
+        return on_ascii_path(CommandKind.DELETE, caller.session, caller.epoch, path, b"", _unpack_int(frame, -4)[0])
     request = DeleteRequest.decode(frame, BODY)
     return commands.delete(caller.session, caller.epoch, request.path, request.version)
 
@@ -114,7 +114,9 @@ def _delete(caller: Caller, frame: bytes) -> bytes:
 def _set_data(caller: Caller, frame: bytes) -> bytes:
     path, data, rest = _path_and_data(frame)
     if path and len(frame) >= rest + 4:
-        return on_ascii_path(_SET_DATA, caller.session, caller.epoch, path, data, _unpack_int(frame, rest)[0])
+        return on_ascii_path(
+            CommandKind.SET_DATA, caller.session, caller.epoch, path, data, _unpack_int(frame, rest)[0]
+        )
     request = SetDataRequest.decode(frame, BODY)
     return commands.set_data(caller.session, caller.epoch, request.path, request.data, request.version)
 
@@ -141,15 +143,15 @@ def _multi_in_steps(check_path: CheckPath, caller: Caller, frame: bytes) -> Gene
     for opcode, request in iterate_multi_request(frame, BODY):
         match request:
             case CreateTTLRequest():
-                operation = _with_ttl(0, 0, request)
+                operation = _with_ttl(*_NO_SESSION, request)
             case CreateRequest():
-                operation = commands.create(0, 0, request.path, request.data, request.acl, request.flags)
+                operation = commands.create(*_NO_SESSION, request.path, request.data, request.acl, request.flags)
             case DeleteRequest():
-                operation = commands.delete(0, 0, request.path, request.version)
+                operation = commands.delete(*_NO_SESSION, request.path, request.version)
             case SetDataRequest():
-                operation = commands.set_data(0, 0, request.path, request.data, request.version)
+                operation = commands.set_data(*_NO_SESSION, request.path, request.data, request.version)
             case CheckVersionRequest():
-                operation = commands.check(0, 0, request.path, request.version)
+                operation = commands.check(*_NO_SESSION, request.path, request.version)
             case _:
                 raise MarshallingError(detail=f"{type(request).__name__} has no place in a multi")
         check_path(caller, request.path)

@@ -8,7 +8,7 @@ from contextlib import suppress
 from importlib import import_module
 from pathlib import Path
 from types import ModuleType
-from typing import Final, NamedTuple
+from typing import Final
 
 _PR_SET_PDEATHSIG: Final = 1  # operations of prctl(2)
 _PR_SET_NAME: Final = 15
@@ -18,15 +18,6 @@ _M_TRIM_THRESHOLD: Final = -1  # parameters of mallopt(3)
 _M_MMAP_THRESHOLD: Final = -3
 
 _library: Final = ctypes.CDLL(None)
-
-
-class ThreadStatistics(NamedTuple):
-    """Totals of the threads of a process since its start."""
-
-    wake_ups: int
-    preemptions: int
-    other_threads_ns: int
-    """CPU time outside of the main thread."""
 
 
 def die_with_parent() -> None:
@@ -86,20 +77,6 @@ def resident_bytes(pid: int | None = None) -> int | None:
         return int(Path(f"/proc/{pid or 'self'}/statm").read_bytes().split()[1]) * resource.getpagesize()
     except OSError:  # also if no file descriptor is left, or the process has ended
         return None
-
-
-def thread_statistics(pid: int) -> ThreadStatistics:
-    """Return the totals of a process's threads; zeros if the kernel does not tell."""
-    wake_ups = preemptions = other_threads_ns = 0
-    with suppress(OSError):
-        for thread in Path(f"/proc/{pid}/task").iterdir():
-            with suppress(OSError):  # the thread has ended
-                status = dict(line.partition(":")[::2] for line in (thread / "status").read_text().splitlines())
-                wake_ups += int(status.get("voluntary_ctxt_switches", 0))
-                preemptions += int(status.get("nonvoluntary_ctxt_switches", 0))
-                if thread.name != str(pid):
-                    other_threads_ns += int((thread / "schedstat").read_text().split()[0])
-    return ThreadStatistics(wake_ups, preemptions, other_threads_ns)
 
 
 def load_readline() -> ModuleType | None:

@@ -336,7 +336,7 @@ class Leader:
         raft.emit(PeerRecovers(raft.term, member))
 
     def _continue_recovery(self, raft: "Raft", peer: Progress, recovery: Recovery, now: float) -> None:
-        """Tell a peer that it has lost data, or that it is intact again, if the conditions hold (`recovery`). The
+        """Tell a peer that it has lost data, or that it is intact again, under the rules of `recovery`. The
         message is repeated with each heartbeat until the peer's replies confirm it."""
         if not recovery.is_reported:
             raft.send(peer.member, SetIntegrity(raft.term, recovery.integrity, ANY_INCARNATION))

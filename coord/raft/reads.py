@@ -61,7 +61,7 @@ class ReadRounds:
         return confirmed
 
     def take_all(self, commit_index: Index) -> list[tuple[Index, ReadRequest]]:
-        """Remove and return all reads, in order of arrival. For a leader that holds a lease."""
+        """Remove and return all reads, in order of arrival. A leader with a lease needs no round for them."""
         confirmed = [(index, request) for _, index, requests in self.under_way for request in requests]
         confirmed += [(commit_index, request) for request in self.waiting]
         self.under_way.clear()

@@ -35,11 +35,12 @@ from coord.replica.applier import ApplyListener
 from coord.replica.core import Core
 from coord.replica.replica import TurnListener
 from coord.tree.machine import Origin
+from coord.tree.watches import WatchTable
 
 INSTALLED: Final = "its main process installed a snapshot"
 """Reason for the end of a reader that has not failed."""
 
-MAX_ANSWERS_BYTES: Final = MAX_LAG_BYTES // 2
+MAX_PROXY_LAG_BYTES: Final = MAX_LAG_BYTES // 2
 """Lag of a reader, in bytes, above which a client with a large delegated reply is disconnected. Above `WINDOW_BYTES`,
 only requests that were already pending are answered. Without this limit, their replies could exceed `MAX_LAG_BYTES`,
 and the reader would be replaced."""
@@ -66,9 +67,9 @@ class _ProxySink(Sink):
         link = self.link
         if self._is_cut_off:
             return
-        if len(data) > SMALL_BYTES and link.lag_bytes + len(data) > MAX_ANSWERS_BYTES:
+        if len(data) > SMALL_BYTES and link.lag_bytes + len(data) > MAX_PROXY_LAG_BYTES:
             self._is_cut_off = True
-            limit = f"MAX_ANSWERS_BYTES = {MAX_ANSWERS_BYTES}"
+            limit = f"MAX_PROXY_LAG_BYTES = {MAX_PROXY_LAG_BYTES}"
             self._core.surroundings.on_event(LimitReached(self._caller.address, "disconnected", limit))
             self.close()
             return
@@ -79,7 +80,7 @@ class _ProxySink(Sink):
         if link.has_many_answers:
             self._on_full(link)
 
-    def add_watch(self, table: int, path: str) -> None:
+    def add_watch(self, table: WatchTable, path: str) -> None:
         self.link.add(AddWatch(table, self._caller.connection, path).encode())
 
     def close(self) -> None:

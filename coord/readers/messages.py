@@ -8,7 +8,7 @@ import msgspec
 from coord.frontend.inputs import ConnectionId
 from coord.frontend.request import Caller
 from coord.raft.types import EntryBatch, Index, MemberId
-from coord.tree.watches import Change
+from coord.tree.watches import Change, WatchTable
 from coord_protocol.frames import frame
 
 
@@ -133,8 +133,8 @@ class ProxyOutput(Message, frozen=True):
 class AddWatch(Message, frozen=True):
     """A delegated request has set a watch. The fields are the arguments of `Watches.add`."""
 
-    table: int
-    connection: int
+    table: WatchTable
+    connection: ConnectionId
     path: str
 
 

@@ -9,7 +9,7 @@ from coord.config import ReplicaConfig
 from coord.frontend.budget import Budget
 from coord.frontend.command_queue import CommandQueue
 from coord.frontend.frontend import Frontend, Host
-from coord.frontend.inputs import ClientInput, Closed, ConnectionId, Drained, Replies
+from coord.frontend.inputs import ClientInput, Closed, Drained, Replies
 from coord.frontend.read_index import ReadIndexWaiters
 from coord.raft.types import EntryBatch
 from coord.readers.messages import (
@@ -36,7 +36,6 @@ from coord.replica.applier import Applier
 from coord.replica.inputs import Input
 from coord.tree.acl import Acl
 from coord.tree.machine import Origin, Outcome
-from coord.tree.watches import TooManyWatches
 from coord_protocol.paths import parent_of
 
 
@@ -191,7 +190,6 @@ class Reader:
                 break
 
     def _handle_message(self, message: ToReader) -> None:
-        connections = self.frontend.connections
         match message:
             case Apply(batch, has_answers):
                 self._begun_index = batch.last
@@ -207,18 +205,17 @@ class Reader:
             case Numbered():
                 self._numbered.append(message)
             case ProxyOutput(connection=connection):
-                if connection in connections.table:
+                if self.frontend.has_connection(connection):
                     self._remote.on_answer(message)
             case IndexKnown(request, index):
                 self.uplink.waiters.confirm(request, index)
-            case AddWatch():
-                self._add_watch(message)
+            case AddWatch(table, connection, path):
+                self.frontend.add_watch(connection, table, path)
             case Fire(change):
                 self.frontend.watches.fire(change, self._acl_of(change.path), self._acl_of(parent_of(change.path)))
                 self.frontend.watches.deliver_waiting()
             case Disconnect(connection):
-                if connection in connections.table:
-                    connections.close(connections.table[connection])
+                self.frontend.disconnect(connection)
             case LeaderIs(leader):
                 self.frontend.on_leader(is_known=leader is not None)
             case BackendState(state):
@@ -246,15 +243,6 @@ class Reader:
         while path not in znodes:
             path = parent_of(path)
         return znodes[path].acl
-
-    def _add_watch(self, watch: AddWatch) -> None:
-        connections = self.frontend.connections
-        connection = connections.table.get(ConnectionId(watch.connection))
-        if connection is not None:
-            try:
-                self.frontend.watches.add(watch.table, connection.id, watch.path)
-            except TooManyWatches as refused:  # the main process has already answered with success
-                connections.close_at_limit(connection, f"limits.max_watch_bytes = {refused.limit}")
 
     def _on_outcome(self, zxid: int, outcome: Outcome) -> None:
         """Count an applied command of the main process, and reply if the command came from this reader."""

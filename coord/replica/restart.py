@@ -20,6 +20,6 @@ class StateDiverged(RestartNeeded):
 
     def __init__(self, index: Index) -> None:
         super().__init__(
-            f"the data of this member differs from that of the others at index {index}: it restores the data from them."
+            f"the data of this member differs from the others' data at index {index}: it restores the data from them."
             " Check the memory of this machine"
         )

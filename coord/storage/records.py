@@ -172,7 +172,7 @@ def encode_batch(batch: EntryBatch, log_hash: bytes) -> tuple[bytes, bytes]:
 
 
 def encode_hard_state(state: HardState, log_hash: bytes) -> bytes:
-    """Return a complete record, including its data."""
+    """Return the record that stores a term and a vote: its head, followed by its data."""
     data = VOTE_DATA.pack(state.voted_for or 0)
     return encode_record(RecordKind.HARD_STATE, data, log_hash, term=state.term)[0] + data
 

@@ -91,7 +91,7 @@ class Recovered:
     next_number: int = 1
     """Number of the next write batch."""
     sequence: int = 0
-    """Number of the last segment, to which the next batch is written; 0 if there is none."""
+    """Number of the last segment, to which the next batch is written; 0 if the log has no segment."""
     seed: int = 0
     """Seed for the checksums of the last segment's batch heads."""
     last_batch: int = 0
@@ -155,7 +155,7 @@ class Segment:
         return all(chunk == ZEROS[: len(chunk)] for _, chunk in self._chunks(offset))
 
     def end_of_data(self, offset: int) -> int:
-        """Return the offset after the last non-zero byte, or `offset` if there is none."""
+        """Return the offset after the last non-zero byte, or `offset` if all bytes are zero."""
         end = offset
         for start, chunk in self._chunks(offset):
             if chunk != ZEROS[: len(chunk)]:

@@ -107,7 +107,7 @@ class Unproven(Refusal):
 
 
 class KnownData(NamedTuple):
-    """What a member knows about the data of another member."""
+    """One member's knowledge about the data of another member."""
 
     directory: int
     """Id of the data directory that the other member has announced; 0 if it is not known."""
@@ -136,7 +136,7 @@ class Versions(NamedTuple):
 
 
 SUPPORTED_VERSIONS = Versions(1, 1)
-"""Versions that this release supports. A release that changes a frame must add a version and keep the previous one, so
+"""Versions that this release supports. A release that changes a frame must add a version and keep the older version, so
 that members of both releases can run together during an upgrade."""
 
 
@@ -170,7 +170,7 @@ class LinkHello:
     """Id of the sender's data directory."""
 
     configuration: Index
-    """Index of the newest configuration in the sender's log; 0 if there is none."""
+    """Index of the newest configuration in the sender's log; 0 if that log has no configuration."""
 
     incarnation_before: int = 0
     """Incarnation of the sender's previous start with the same data directory; 0 for the first start."""

@@ -320,7 +320,7 @@ class Links:
                 await self._attempt(ANY_MEMBER, self._join, attempts)
 
     async def _attempt(self, peer: MemberId, address: str, attempts: _Attempts) -> None:
-        """Make one link and wait until it is lost, or log why there is none. Then pause."""
+        """Make one link and wait until it is lost, or log why the link failed. Then pause."""
         level, limit, problem, detail = logging.INFO, MAX_PAUSE, "", ""
         try:
             if await self._dial_once(peer, address) >= LASTING_SECONDS:

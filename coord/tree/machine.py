@@ -249,11 +249,6 @@ class Machine:
         """Memory that counts for the limit of the state (`Tree.max_bytes`): znodes and plain leases."""
         return self.tree.memory + self.leases.plain_bytes
 
-    def awaits_hand_over(self, member: int, change_index: int) -> bool:
-        """Return whether a member that the change at this index removes may still have writes that the log lacks."""
-        has_crdt_subtrees = self.tree.policies is not None and bool(self.tree.policies.types)
-        return has_crdt_subtrees and self.merging.hand_over_of(member).leaves_at != change_index
-
     def digest(self) -> bytes:
         """Return a digest (16 bytes) of the whole replicated state, which is equal on all members at the same
         `applied_index`. This visits every znode without a pause."""

@@ -215,7 +215,7 @@ class Members:
         self.failure = reason
 
     def doing(self) -> str:
-        """Return a description of the change in progress for messages, or "" if there is none."""
+        """Return a description of the change in progress for messages, or "" if no change is in progress."""
         desired, present = self.desired, self.membership.configuration
         if desired is None:
             return ""

@@ -22,7 +22,7 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from itertools import islice
 from types import MappingProxyType
-from typing import Final, NamedTuple, Protocol
+from typing import Final, NamedTuple, NewType, Protocol
 
 from coord.tree.acl import Acl
 from coord.tree.outcomes import MAX_EVENTS_PER_STEP
@@ -39,11 +39,13 @@ The function may drop watches, even the watches of connections that have not rec
 """
 
 
-# Numbers of the tables: their indexes in `Watches._tables`.
-_DATA: Final = 0
-_CHILD: Final = 1
-_PERSISTENT: Final = 2
-_RECURSIVE: Final = 3
+WatchTable = NewType("WatchTable", int)
+"""One of the four tables of watches: its index in `Watches._tables`."""
+
+_DATA: Final = WatchTable(0)
+_CHILD: Final = WatchTable(1)
+_PERSISTENT: Final = WatchTable(2)
+_RECURSIVE: Final = WatchTable(3)
 
 _TABLES_OF: Final = {
     WatcherType.CHILDREN: (_CHILD,),
@@ -88,7 +90,7 @@ class Change(NamedTuple):
 class WatchKeeper(Protocol):
     """Takes the watches of a connection that belongs to another process."""
 
-    def add_watch(self, table: int, path: str) -> None: ...
+    def add_watch(self, table: WatchTable, path: str) -> None: ...
 
 
 class TooManyWatches(Exception):
@@ -104,7 +106,7 @@ class TooManyWatches(Exception):
 class ConnectionWatches:
     """The watches of one connection."""
 
-    keys: dict[tuple[int, str], None] = field(default_factory=dict)
+    keys: dict[tuple[WatchTable, str], None] = field(default_factory=dict)
     """Table number and path of each watch, in the order in which the watches were added."""
 
     size: int = 0
@@ -313,7 +315,7 @@ class Watches:
                 seen.add(path)
                 yield path
 
-    def add(self, table: int, connection: int, path: str) -> None:
+    def add(self, table: WatchTable, connection: int, path: str) -> None:
         """Add a watch to the table with this number. All other methods that add watches call this method. Raises
         `TooManyWatches`."""
         if connection in self._elsewhere:
@@ -339,18 +341,18 @@ class Watches:
         self.connections[connection] = own
         self._tables[table].setdefault(path, {})[connection] = None
 
-    def _keys_of(self, connection: int) -> Collection[tuple[int, str]]:
+    def _keys_of(self, connection: int) -> Collection[tuple[WatchTable, str]]:
         own = self.connections.get(connection)
         return () if own is None else own.keys
 
-    def _remove(self, table: int, connection: int, path: str) -> None:
+    def _remove(self, table: WatchTable, connection: int, path: str) -> None:
         """Remove a watch from its table."""
         watchers = self._tables[table][path]
         del watchers[connection]
         if not watchers:
             del self._tables[table][path]
 
-    def _forget(self, table: int, connection: int, path: str) -> None:
+    def _forget(self, table: WatchTable, connection: int, path: str) -> None:
         """Remove a watch from its connection's watches, and release its memory."""
         own = self.connections.get(connection)
         is_dropped = own is None
@@ -368,7 +370,7 @@ class Watches:
     def _without_dropped(self, watchers: dict[int, None]) -> dict[int, None]:
         return {connection: None for connection in watchers if connection not in self.dropped}
 
-    def _take(self, table: int, path: str) -> dict[int, None]:
+    def _take(self, table: WatchTable, path: str) -> dict[int, None]:
         """Remove the watches of `path` from a one-shot table and return their connections."""
         watchers = self._tables[table].pop(path, None)
         if watchers is None:

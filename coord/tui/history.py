@@ -71,7 +71,7 @@ class Rates:
 
 
 def _own_requests(status: ServerStatus) -> int:
-    """Return the number of requests that the server's main process has received, without those of its readers."""
+    """Return the number of requests that the server's main process has received, without its readers' requests."""
     return status.requests.received - sum(reader.requests for reader in status.readers)
 
 

@@ -17,7 +17,7 @@ CONFIRMATION: Final = "yes"
 
 
 class Sort(StrEnum):
-    """Sort orders of the list. The key `s` selects the next one."""
+    """Sort orders of the list. The key `s` selects the next order."""
 
     REMAINING = "remaining"
     """Shortest remaining time first."""

@@ -69,10 +69,11 @@ def test_damaged_backup_is_refused_with_file_and_offset(backup: Path, tmp_path: 
 
 def test_directory_without_backup_is_refused(coord_address: str, tmp_path: Path) -> None:
     (tmp_path / "letters.txt").write_text("mine")
-    for command in (("backup", str(tmp_path)), ("restore", str(tmp_path), "--data", str(tmp_path / "new"))):
+    backup, restore = ("backup", str(tmp_path)), ("restore", str(tmp_path), "--data", str(tmp_path / "new"))
+    for command, reason in ((backup, "does not contain a backup"), (restore, "there is no backup")):
         ended = Shell(coord_address).ask(*command)
         assert ended.code == 1
-        assert "no backup" in ended.stderr
+        assert reason in ended.stderr
 
 
 def test_backup_without_server_writes_nothing(tmp_path: Path) -> None:

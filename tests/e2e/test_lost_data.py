@@ -257,6 +257,6 @@ async def test_member_with_other_data_restores_it(tmp_path: Path, changes_log: b
                 while "restored all lost data" not in log.read_text():
                     await client.create("/tick-", sequence=True)
                     await trio.sleep(0.05)
-        assert "the data of this member differs from that of the others at index" in log.read_text()
+        assert "the data of this member differs from the others' data at index" in log.read_text()
         async with connect(cluster.address(VICTIM), connect_timeout=20) as client:
             assert (await client.get("/account")).data == b"balance=100"

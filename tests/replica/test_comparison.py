@@ -56,7 +56,7 @@ def test_member_that_differs_is_found(world: World, is_leader: bool) -> None:
     znodes = world.replicas[victim].machine.znodes
     znodes["/b"] = replace(znodes["/b"], data=b"y")
 
-    with pytest.raises(StateDiverged, match="the data of this member differs from that of the others at index"):
+    with pytest.raises(StateDiverged, match="the data of this member differs from the others' data at index"):
         written(world)
 
 
@@ -101,7 +101,7 @@ def test_member_with_another_log_is_found(world: World, is_leader: bool) -> None
     victim = leader if is_leader else MemberId(leader % 3 + 1)
     world.disks[victim].log_hash = bytes([1]) * 16
 
-    with pytest.raises(StateDiverged, match="the data of this member differs from that of the others at index"):
+    with pytest.raises(StateDiverged, match="the data of this member differs from the others' data at index"):
         world.pass_time(3.0, step=0.1)
 
 

@@ -240,13 +240,13 @@ def test_reader_disconnects_a_client_with_too_many_crdt_watches() -> None:
 
 
 def test_large_answers_end_the_connection_and_not_the_reader(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(feed, "MAX_ANSWERS_BYTES", 2 * len(LARGE))
+    monkeypatch.setattr(feed, "MAX_PROXY_LAG_BYTES", 2 * len(LARGE))
     world = delegating_world()
     reader, client = ask_for_much(world)
     world.settle()
 
     assert (client.is_closed, reader.reasons) == (True, [])
-    assert any(isinstance(event, LimitReached) and "MAX_ANSWERS_BYTES" in event.limit for event in world.events)
+    assert any(isinstance(event, LimitReached) and "MAX_PROXY_LAG_BYTES" in event.limit for event in world.events)
 
 
 @pytest.mark.parametrize("end", ["disconnect", "close", "crash"])

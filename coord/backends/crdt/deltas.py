@@ -54,7 +54,7 @@ _decode_entry: Final = msgspec.msgpack.Decoder(tuple[int, Entry]).decode
 _decode_additions: Final = msgspec.msgpack.Decoder(Additions).decode
 
 _Name: TypeAlias = str | tuple[bytes, int]
-"""The path of an entry, or the client and number of an addition."""
+"""Identifies one change within a delta: an entry by its path, or an addition by its client and number."""
 
 
 class AdditionId(NamedTuple):

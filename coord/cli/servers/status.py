@@ -30,7 +30,7 @@ OTHER_CLUSTER: Final = "other cluster"
 
 @dataclass(slots=True)
 class StatusAnswer:
-    """Status of the server at `address`, or the reason why there is none."""
+    """Status of the server at `address`, or the reason why its status is unknown."""
 
     address: Address
     status: ServerStatus | None = None

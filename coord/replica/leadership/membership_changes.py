@@ -9,7 +9,7 @@
 
 A new member that makes no progress for `member_change_timeout` is given up, and the old members are restored. A wrong
 address therefore costs only that time. The requested change is in the log, so the next leader continues it.
-Unless the operator forces it, a change is also given up if a leaving member is down and there are CRDT subtrees.
+A `ChangeGuard` can delay the last step, or have the change given up, if a leaving member has data that the log lacks.
 
 The leader also writes the data directory ids that members announce into the configuration. A member knows the
 configuration as soon as it has read its log, so it can detect a peer that comes back with another directory and has
@@ -17,7 +17,7 @@ lost its data.
 """
 
 from collections.abc import Iterable
-from math import inf
+from typing import Protocol
 
 from msgspec.structs import replace
 
@@ -38,6 +38,16 @@ slowly than the log grows."""
 LEADERSHIP_TRANSFER_ATTEMPTS = 3
 """Number of attempts to transfer leadership before the leader removes its own vote; the leader then steps down when
 that change is committed."""
+
+
+class ChangeGuard(Protocol):
+    """Protects data that only a leaving member may have. The leader asks it before the steps of a change."""
+
+    def why_impossible(self, desired: Desired, present: Configuration, now: float, *, has_newcomers: bool) -> str:
+        """Return the reason to give up a change that the operator has not forced, or "" to continue it."""
+
+    def may_complete(self, desired: Desired, present: Configuration, now: float) -> bool:
+        """Return whether the leaving members may be removed now. All other conditions for that step are met."""
 
 
 class _Newcomer:
@@ -82,10 +92,8 @@ class MembershipChanges:
         self._given_up = 0
         """Log index of the newest change that was given up."""
         self._leadership_transfers = 0
-        self._waits_since = inf
-        """Time since which the change waits only for the unmerged writes of leaving members."""
 
-    def tick(self, now: float) -> bytes | None:
+    def tick(self, now: float, guard: ChangeGuard) -> bytes | None:
         """Take the next step, at most once per heartbeat interval. Return the command that gives up a change, if the
         leader has decided that."""
         raft, members = self._raft, self._machine.members
@@ -102,7 +110,7 @@ class MembershipChanges:
             return None  # this leader steps down with its next heartbeat
         desired = members.desired
         if desired is not None:
-            return self._advance(desired, newest.configuration, now)
+            return self._advance(desired, newest.configuration, now, guard)
         self._newcomers = {}
         present = newest.configuration
         kept = replace(present, infos=_infos((), present, present.members, members))
@@ -110,7 +118,7 @@ class MembershipChanges:
             raft.change_members(kept, now)
         return None
 
-    def _advance(self, desired: Desired, present: Configuration, now: float) -> bytes | None:
+    def _advance(self, desired: Desired, present: Configuration, now: float, guard: ChangeGuard) -> bytes | None:
         """Take the next step towards the requested members. Return the command that gives up the change, or None."""
         assert not present.is_joint, "a step begins only after the previous step is committed"
         assert desired.index >= self._change_index, "changes are made one after another"
@@ -118,11 +126,10 @@ class MembershipChanges:
             self._change_index = desired.index
             self._newcomers = {}
             self._leadership_transfers = 0
-            self._waits_since = inf
         if desired.needs_hand_over:
             if self._given_up == desired.index:
                 return None
-            if reason := self._failed_hand_over(desired, present, now):
+            if reason := guard.why_impossible(desired, present, now, has_newcomers=bool(self._newcomers)):
                 self._given_up = desired.index
                 return commands.give_up_change(desired.index, reason)
         raft, members = self._raft, self._machine.members
@@ -146,7 +153,7 @@ class MembershipChanges:
         assert isinstance(role, Leader)
         if final.voters != present.voters and not role.can_decide(final.voters):
             return None  # wait until the new voters have restored their lost data
-        if not self._have_left(desired, present, now):
+        if not guard.may_complete(desired, present, now):
             return None
         if (
             raft.member in desired.voters
@@ -155,44 +162,6 @@ class MembershipChanges:
         ):
             raft.change_members(final, now)
         return None
-
-    def _have_left(self, desired: Desired, present: Configuration, now: float) -> bool:
-        """Return whether the members that are to be removed have handed over their unmerged writes to CRDT subtrees
-        (`coord.backends.crdt.exchange`). A forced change does not wait for members that do not answer, and waits for
-        the other members at most `member_change_timeout`."""
-        silences = self._not_handed_over(desired, present, now).values()
-        if not silences:
-            return True
-        self._waits_since = min(self._waits_since, now)
-        is_silent = min(silences) >= self._raft.config.election_timeout
-        return not desired.needs_hand_over and (is_silent or now - self._waits_since >= self._change_timeout)
-
-    def _not_handed_over(self, desired: Desired, present: Configuration, now: float) -> dict[MemberId, float]:
-        """Return the leaving members that have not handed over yet, with the seconds since their last answer."""
-        role = self._raft.role
-        assert isinstance(role, Leader)
-        return {
-            member: now - role.progress[member].contact if member in role.progress else 0.0
-            for member in sorted(set(present.members).difference(desired.voters, desired.learners))
-            if self._machine.awaits_hand_over(member, desired.index)
-        }
-
-    def _failed_hand_over(self, desired: Desired, present: Configuration, now: float) -> str:
-        """Return why a leaving member cannot hand over its writes, or ""."""
-        # Giving up also removes the new members, which may have received much data by now.
-        timeout = self._change_timeout if self._newcomers else self._raft.config.election_timeout
-        for member, silence in self._not_handed_over(desired, present, now).items():
-            if silence >= timeout:
-                return (
-                    f"member {member} is down or cut off, and may have writes to CRDT subtrees that no other member"
-                    " has: start it first, or give up these writes with `coord member remove|replace --force`"
-                )
-            if now - self._waits_since >= self._change_timeout:
-                return (
-                    f"member {member} has writes to CRDT subtrees that were not merged within"
-                    f" {self._change_timeout:g} s: start the members that are down and check its disk, or use `--force`"
-                )
-        return ""
 
     def _are_ready(self, newcomers: list[MemberId], now: float) -> bool:
         """Update the progress of the new members. Return whether all of them have caught up and support the cluster's

@@ -25,7 +25,7 @@ from coord.config import MAX_BATCH_BYTES, ReplicaConfig
 from coord.raft import MemberId, Raft
 from coord.raft.leader import Leader
 from coord.replica.leadership.expiry import Expiry
-from coord.replica.leadership.membership_changes import MembershipChanges
+from coord.replica.leadership.membership_changes import ChangeGuard, MembershipChanges
 from coord.replica.leadership.state_limit import StateLimit
 from coord.replica.leadership.upgrades import Upgrades
 from coord.replica.snapshots.writer import SnapshotWriter
@@ -89,11 +89,11 @@ class Proposer:
             self._clock += min(now - self._advanced_at, self._max_step)
         self._advanced_at = now
 
-    def commands_due(self, now: float) -> list[bytes]:
+    def commands_due(self, now: float, guard: ChangeGuard) -> list[bytes]:
         """Run the periodic tasks, and return the commands that they need."""
         self._is_lease_due = self._lease_deadline(now) <= now
         found = (
-            self._changes.tick(now),
+            self._changes.tick(now, guard),
             self._upgrades.tick(),
             self._state_limit.tick(),
             self._expiry.tick(now, int(self._clock * 1000)),

@@ -49,7 +49,7 @@ class SnapshotInstaller:
         self.is_under_way = False
         """Whether a snapshot is being received or loaded."""
         self.log_id = BEGINNING
-        """Log position of the snapshot that is being received; BEGINNING if there is none."""
+        """Log position of the snapshot that is being received; BEGINNING between two transfers."""
         self.source = MemberId(0)
         """Member that sends the snapshot. Valid only while `is_under_way`."""
         self._id = 0

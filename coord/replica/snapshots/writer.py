@@ -58,12 +58,15 @@ Waiter = Callable[[LogId], None]
 """Callback for a durable snapshot that contains everything applied before it was requested."""
 
 
-class _Beginning(NamedTuple):
-    """The moment at which the snapshot that is being written began."""
+class _Current(NamedTuple):
+    """The snapshot that is being written, or else the snapshot that was written or installed last."""
 
-    time: float
-    log_bytes: int
+    log_id: LogId
+    begun_at: float = 0.0
+    log_bytes: int = 0
     """The part of `SnapshotWriter._log_bytes` that the snapshot contains."""
+    waiters: tuple[Waiter, ...] = ()
+    """Waiters that the snapshot will serve."""
 
 
 class SnapshotWriter:
@@ -78,18 +81,16 @@ class SnapshotWriter:
         self._machine = machine
         self._on_event = on_event
         self.newest = newest
-        """Log position of the newest snapshot; BEGINNING if there is none."""
+        """Log position of the newest snapshot; BEGINNING if this member has no snapshot."""
         self.size = 0
         """Size of the newest snapshot in bytes; 0 if this process did not write it."""
         self.durations = Durations()
         """Times from the beginning of a snapshot until it was durable."""
         self._log_bytes = 0
         """Bytes of the entry batches applied, and of the values stored, since the newest snapshot."""
-        self._beginning = _Beginning(0.0, 0)
+        self._current = _Current(newest)
         self._frozen: Frozen | None = None
         """View of the state that is being encoded; None if no snapshot is being encoded."""
-        self._log_id = newest
-        """Log position of the snapshot being written."""
         self.is_freezing = False
         """Whether the state is being copied into the frozen view. No entry batch may be applied meanwhile."""
         self._pieces_under_way = 0
@@ -105,8 +106,6 @@ class SnapshotWriter:
         """Size in bytes at which `_compact_log` stops shortening the log in memory."""
         self._waiting: list[Waiter] = []
         """Waiters that need a snapshot which has not begun yet."""
-        self._served: list[Waiter] = []
-        """Waiters that the snapshot being written will serve."""
         self.fetched_at: dict[MemberId, float] = {}
         """Time when each member last requested a chunk of a snapshot. All clients share the key `CLIENTS`."""
         self._work: list[SnapshotWork] = []
@@ -204,13 +203,12 @@ class SnapshotWriter:
         assert not self._pieces_under_way, "only one snapshot is written at a time"
         machine = self._machine
         index = Index(machine.applied_index)
-        self._log_id = LogId(index, self._raft.log.term_at(index))
+        log_id = LogId(index, self._raft.log.term_at(index))
         self._frozen = Frozen(machine)
         self._continue_freezing(self._frozen)
-        self._beginning = _Beginning(now, self._log_bytes)
-        self._served, self._waiting = self._waiting, []
+        self._current, self._waiting = _Current(log_id, now, self._log_bytes, tuple(self._waiting)), []
         cluster = machine.cluster
-        self._work.append(BeginSnapshot(self._log_id, cluster.id if cluster is not None else 0))
+        self._work.append(BeginSnapshot(self._current.log_id, cluster.id if cluster is not None else 0))
 
     def _continue_freezing(self, frozen: Frozen) -> None:
         frozen.copy_some()
@@ -221,7 +219,7 @@ class SnapshotWriter:
         if piece is None:
             self._frozen = None
             self._is_ending = True
-            self._work.append(EndSnapshot(self._log_id))
+            self._work.append(EndSnapshot(self._current.log_id))
         else:
             assert self._pieces_under_way < PIECES_UNDER_WAY, "a piece is encoded only if the disk's queue has room"
             self._pieces_under_way += 1
@@ -230,36 +228,38 @@ class SnapshotWriter:
     # Answers of the disk
 
     def on_written(self, log_id: LogId) -> None:
-        if log_id == self._log_id and self._pieces_under_way:
+        if log_id == self._current.log_id and self._pieces_under_way:
             self._pieces_under_way -= 1
 
     def on_saved(self, saved: SnapshotSaved, now: float) -> None:
-        if saved.log_id != self._log_id or not self._is_ending:
+        if saved.log_id != self._current.log_id or not self._is_ending:
             return  # this snapshot was abandoned, because another member's snapshot was installed meanwhile
         assert self._frozen is None, "a snapshot is saved only after its last piece was encoded"
-        assert self._log_bytes >= self._beginning.log_bytes, "bytes of the log are counted once"
+        assert self._log_bytes >= self._current.log_bytes, "bytes of the log are counted once"
         self._is_ending = False
-        self._log_bytes -= self._beginning.log_bytes
+        self._log_bytes -= self._current.log_bytes
         self._become_newest(saved)
-        self.durations.add(now - self._beginning.time)
+        self.durations.add(now - self._current.begun_at)
         self._on_event(SnapshotTaken(saved.log_id.index, saved.size))
-        served, self._served = self._served, []
-        for waiter in served:
+        for waiter in self._take_waiters():
             waiter(saved.log_id)
 
     def on_abandoned(self, log_id: LogId, now: float) -> None:
         """Abandon the snapshot, because the disk is full. The next attempt is after `RETRY_AFTER`."""
-        if log_id == self._log_id and (self._frozen is not None or self._is_ending):
+        if log_id == self._current.log_id and (self._frozen is not None or self._is_ending):
             self._drop()
             self._retry_at = now + RETRY_AFTER
+
+    def _take_waiters(self) -> tuple[Waiter, ...]:
+        waiters, self._current = self._current.waiters, self._current._replace(waiters=())
+        return waiters
 
     def _drop(self) -> None:
         """Forget the snapshot that is being written. Its waiters wait for the next snapshot."""
         self._frozen = None
         self.is_freezing = self._is_ending = False
         self._pieces_under_way = 0
-        self._waiting += self._served
-        self._served = []
+        self._waiting += self._take_waiters()
 
     def installed(self, log_id: LogId) -> None:
         """Handle the installation of another member's snapshot. The snapshot being written is dropped."""
@@ -269,7 +269,7 @@ class SnapshotWriter:
         self._log_bytes = 0
         self.size = 0
         self._previous = self.newest
-        self.newest = self._log_id = log_id
+        self.newest, self._current = log_id, _Current(log_id)
 
     def _become_newest(self, saved: SnapshotSaved) -> None:
         assert saved.keeps_from.index <= saved.log_id.index, "the log after the newest snapshot is kept"

@@ -3,7 +3,7 @@
 All keys are in the table of `coord/README.md`. Their types are in `settings.py`, which does not need cattrs.
 
 Invalid input raises `ConfigError`, which names the key, its value and the expected value. Without any input, the
-settings are those of a one-member cluster on 127.0.0.1:2181.
+settings describe a one-member cluster on 127.0.0.1:2181.
 """
 
 from collections.abc import Mapping, Sequence

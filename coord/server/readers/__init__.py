@@ -6,7 +6,7 @@ supervisor       starts the readers, and replaces those that end
 forking          forks a reader, and cleans up what the child inherits
 main_process     passes the clients' sockets to the readers
 survey           keeps the readers' statistics, and asks for new ones
-totals           adds the readers' statistics to those of the main process
+totals           adds the readers' statistics to the main process's statistics
 
 In a reader:
 

@@ -128,7 +128,7 @@ class VirtualDisk:
                     self._pass_summaries()
 
     def _finish_cut(self) -> None:
-        """Let the deletions of old log files reach the disk. If a write is in progress, they reach the disk with it."""
+        """Let the deletions of old log files reach the disk. During a write, they wait for that write's sync."""
         if not self._process.has_ended and not self._in_progress:
             self.files.settle()
 

@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from coord.cli.bench.load import LoadError
-from coord.platform.process import thread_statistics
 from tests.bench.trace.marks import Count, Phase, Span
+from tests.bench.trace.threads import thread_statistics
 
 SYSTEM_CALLS: Final = {
     Count.EPOLL: "epoll_calls",

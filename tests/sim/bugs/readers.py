@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 from coord.assembly import build_reader
+from coord.frontend.frontend import Frontend
 from coord.raft.types import Index
 from coord.readers.feed import Feed, _Delegations
 from coord.readers.link import ReaderLink
@@ -40,7 +41,7 @@ def changes_outside_the_log_fire_no_watch_of_a_reader(patch: pytest.MonkeyPatch)
 @bug(scenarios.READERS_OF_A_COUNTER, "event before the reply that reveals it")
 def watch_of_a_delegated_read_is_lost(patch: pytest.MonkeyPatch) -> None:
     """A reader does not add the watches that its main process reports."""
-    patch.setattr(Reader, "_add_watch", lambda self, watch: None)
+    patch.setattr(Frontend, "add_watch", lambda self, connection, table, path: None)
 
 
 @bug(scenarios.AUDITED_READERS, "a persistent watch fires once per change", "zxid of a session never falls")

@@ -63,7 +63,7 @@ def log_is_cut_before_the_snapshot_is_durable(patch: pytest.MonkeyPatch) -> None
     def write_and_cut(self: SnapshotWriter, frozen: Any) -> None:
         write_next_piece(self, frozen)
         if self._is_ending:
-            self._work.append(CutLog(self._log_id.index))
+            self._work.append(CutLog(self._current.log_id.index))
 
     patch.setattr(SnapshotWriter, "_write_next_piece", write_and_cut)
 

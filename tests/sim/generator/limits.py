@@ -51,7 +51,7 @@ SCALED: Final = (
     "readers.link.MAX_LAG_BYTES",
     "readers.link.PROBE_BYTES",
     "readers.link.WINDOW_BYTES",
-    "readers.feed.MAX_ANSWERS_BYTES",
+    "readers.feed.MAX_PROXY_LAG_BYTES",
     "config.PIECE_BYTES",
     "storage.recovery.WINDOW_BYTES",
     "storage.snapshot_files.SYNC_BYTES",
