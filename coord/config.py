@@ -108,7 +108,7 @@ class ReplicaConfig:
 
     read_only_mode: bool = False
     """Whether clients that allow read-only sessions are served possibly stale data while no leader is known
-    (`coord.frontend.read_only`)."""
+    (`coord.frontend.sessions.read_only`)."""
 
     member_change_timeout: float = 60.0
     """Seconds after which the leader gives up a membership change if a new member makes no progress in catching up."""

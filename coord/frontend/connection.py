@@ -62,7 +62,7 @@ class Phase(Enum):
     OPEN = auto()
 
     READ_ONLY = auto()
-    """The server has no quorum, and serves the client from its own state (`coord.frontend.read_only`)."""
+    """The server has no quorum, and serves the client from its own state (`coord.frontend.sessions.read_only`)."""
 
     CLOSING = auto()
     """The remaining output is sent, and then the socket is closed."""
@@ -176,7 +176,7 @@ class Sink(Protocol):
 
 @dataclass(slots=True)
 class ClientInbox:
-    """Bytes from the client that are not served yet (`coord.frontend.intake`)."""
+    """Bytes from the client that are not served yet (`coord.frontend.flow.intake`)."""
 
     unread: bytearray = field(default_factory=bytearray)
 
@@ -198,7 +198,7 @@ class ClientInbox:
 
 @dataclass(slots=True)
 class RequestQueue:
-    """Requests that were served, and wait for their replies (`coord.frontend.replies`)."""
+    """Requests that were served, and wait for their replies (`coord.frontend.flow.reply_queue`)."""
 
     pending: deque[Slot] = field(default_factory=deque)
     """One slot for each request, the oldest first."""
@@ -219,7 +219,7 @@ class RequestQueue:
 
 @dataclass(slots=True)
 class ClientOutbox:
-    """Replies and watch events that are not sent yet (`coord.frontend.output`)."""
+    """Replies and watch events that are not sent yet (`coord.frontend.flow.output`)."""
 
     frames: list[bytes] = field(default_factory=list)
 
@@ -241,7 +241,8 @@ class ClientOutbox:
 
 @dataclass(slots=True)
 class Liveness:
-    """The signs of life of the client, and how far the log has recorded them (`coord.frontend.keep_alives`)."""
+    """The signs of life of the client, and how far the log has recorded them
+    (`coord.frontend.sessions.keep_alives`)."""
 
     timeout_ms: int = 0
     """The session timeout that the handshake has negotiated."""

@@ -11,8 +11,8 @@ from typing import NamedTuple
 from coord.frontend import reply_encoding
 from coord.frontend.connection import Connection, Pause, Phase, Sink
 from coord.frontend.events import ClientEvent, LimitReached, RequestFailed
+from coord.frontend.flow.output import Output
 from coord.frontend.inputs import ConnectionId
-from coord.frontend.output import Output
 from coord.tree.acl import READ, Acl, permits
 from coord.tree.machine import Machine
 from coord.tree.watches import Watches

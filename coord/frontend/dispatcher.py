@@ -14,7 +14,6 @@ from typing import Final
 
 from coord.frontend import reply_encoding
 from coord.frontend.backend import Backend
-from coord.frontend.backlog import Backlog
 from coord.frontend.clock import TurnClock
 from coord.frontend.connection import (
     AT_A_COST,
@@ -29,16 +28,17 @@ from coord.frontend.connection import (
     Served,
     Slot,
 )
-from coord.frontend.control import ConnectionHandler
-from coord.frontend.keep_alives import KeepAlives
+from coord.frontend.flow.backlog import Backlog
+from coord.frontend.flow.read_scheduler import ReadScheduler
+from coord.frontend.flow.reply_queue import REFUSALS
+from coord.frontend.handlers.control import ConnectionHandler
+from coord.frontend.handlers.writes import WriteHandler
 from coord.frontend.mounted import Lane, MountedRequests
 from coord.frontend.operations import OPERATIONS, Kind, Operation
-from coord.frontend.read_scheduler import ReadScheduler
-from coord.frontend.replies import REFUSALS
 from coord.frontend.reply import Handler, Reply, ReplyContext
 from coord.frontend.request import Request
 from coord.frontend.router import Router
-from coord.frontend.writes import WriteHandler
+from coord.frontend.sessions.keep_alives import KeepAlives
 from coord_protocol.errors import Code
 from coord_protocol.frames import REQUEST_HEADER
 

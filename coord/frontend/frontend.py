@@ -15,34 +15,34 @@ from dataclasses import dataclass, field
 from typing import assert_never
 
 from coord.config import ReplicaConfig
-from coord.frontend.authentication import Authentication
-from coord.frontend.backlog import Backlog
 from coord.frontend.budget import Budget
 from coord.frontend.clock import TurnClock
 from coord.frontend.command_queue import CommandQueue
 from coord.frontend.connection import Connection, Phase
 from coord.frontend.connections import Connections
-from coord.frontend.control import ControlRequests
 from coord.frontend.dispatcher import Dispatcher, Handlers
 from coord.frontend.events import ClientEvent
+from coord.frontend.flow.backlog import Backlog
+from coord.frontend.flow.intake import Intake
+from coord.frontend.flow.output import Output
+from coord.frontend.flow.read_scheduler import ReadScheduler
+from coord.frontend.flow.reply_queue import ReplyQueue
 from coord.frontend.gates import Gatekeeper, Gates
-from coord.frontend.handshakes import Handshakes
+from coord.frontend.handlers.authentication import Authentication
+from coord.frontend.handlers.control import ControlRequests
+from coord.frontend.handlers.leases import LeaseWrites
+from coord.frontend.handlers.reads import Reads
+from coord.frontend.handlers.writes import write_handlers
 from coord.frontend.inputs import ClientInput, Closed, ConnectionId, Drained, Opened, Received, Replies
-from coord.frontend.intake import Intake
-from coord.frontend.keep_alives import KeepAlives
-from coord.frontend.lease_requests import LeaseWrites
 from coord.frontend.mounted import MountedRequests
-from coord.frontend.output import Output
 from coord.frontend.proxies import Proxies
 from coord.frontend.read_index import ReadIndexWaiters
-from coord.frontend.read_only import ReadOnlyMode
-from coord.frontend.read_scheduler import ReadScheduler
-from coord.frontend.reads import Reads
-from coord.frontend.replies import ReplyQueue
 from coord.frontend.reply import Handler, ReplyContext, RequestListener
 from coord.frontend.router import Mounts, Router
+from coord.frontend.sessions.handshakes import Handshakes
+from coord.frontend.sessions.keep_alives import KeepAlives
+from coord.frontend.sessions.read_only import ReadOnlyMode
 from coord.frontend.view import TreeView, View
-from coord.frontend.writes import write_handlers
 from coord.tree.machine import Machine
 from coord.tree.watches import TooManyWatches, WatchTable
 

@@ -5,7 +5,8 @@ Order
     connection. It therefore starts only when all pending requests of the connection are in the same `Lane`.
 Sessions and ACLs
     A write reaches the backend only if its session is alive, and if the ACL in the backend's view permits the write.
-    Reads are answered by the same code as for the plain tree (`coord.frontend.reads`), which checks the ACLs too.
+    Reads are answered by the same code as for the plain tree (`coord.frontend.handlers.reads`), which checks the ACLs
+    too.
 Read-only mode
     Only backends with data of their own serve clients while the server has no quorum.
 """
@@ -23,8 +24,8 @@ from coord.frontend.connection import (
     Connection,
     Served,
 )
+from coord.frontend.flow.read_scheduler import ReadScheduler
 from coord.frontend.operations import Kind, Operation
-from coord.frontend.read_scheduler import ReadScheduler
 from coord.frontend.reply import Reply, ReplyContext
 from coord.frontend.request import Caller, Request, explained
 from coord.frontend.router import Route, Router

@@ -6,10 +6,10 @@ all rules for order and all limits apply to it. Its replies and its watches go t
 log.
 """
 
-from coord.frontend.backlog import Backlog
 from coord.frontend.clock import TurnClock
 from coord.frontend.connection import ClientOutbox, Connection, Pause, Phase, Sink
 from coord.frontend.connections import Connections
+from coord.frontend.flow.backlog import Backlog
 from coord.frontend.inputs import ConnectionId
 from coord.frontend.request import Caller
 

@@ -17,10 +17,10 @@ from typing import Protocol
 from coord.frontend import reply_encoding
 from coord.frontend.connection import Connection, Observer, Pause, Slot
 from coord.frontend.connections import Connections
+from coord.frontend.flow.output import Output
+from coord.frontend.flow.reply_queue import REFUSALS, Encode, ReplyQueue
 from coord.frontend.operations import Operation
-from coord.frontend.output import Output
 from coord.frontend.read_index import ReadIndexWaiters
-from coord.frontend.replies import REFUSALS, Encode, ReplyQueue
 from coord.frontend.request import Caller, Request, RequestRefused
 from coord.tree.machine import Machine, OnOutcome
 from coord_protocol.errors import Code

@@ -108,7 +108,7 @@ def multi(xid: int, zxid: int, outcome: Outcome) -> bytes:
 
 
 def _multi_result(opcode: int, result: Outcome) -> bytes:
-    """Encode the result of one operation with this opcode (`coord.frontend.writes`)."""
+    """Encode the result of one operation with this opcode (`coord.frontend.handlers.writes`)."""
     if type(result) is Znode:
         return encode_result(OpCode.SET_DATA, result.stat_bytes())
     if type(result) is not Created:

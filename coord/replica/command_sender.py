@@ -10,7 +10,7 @@ from math import inf
 from coord.config import ReplicaConfig
 from coord.frontend.clock import TurnClock
 from coord.frontend.command_queue import CommandQueue
-from coord.frontend.passwords import SECRET_BYTES
+from coord.frontend.sessions.passwords import SECRET_BYTES
 from coord.raft import EntryBatch, MalformedMessage, MemberId, Raft
 from coord.replica.events import ContentRefused, Event
 from coord.replica.leadership.proposer import Proposer

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from coord.backup.bootstrap import machine_without_clients
 from coord.backup.errors import BootstrapError
-from coord.frontend.passwords import SECRET_BYTES
+from coord.frontend.sessions.passwords import SECRET_BYTES
 from coord.raft.types import Index, LogId, Term
 from coord.storage.records import LOG_HASH_BYTES
 from coord.tree.feature_levels import LATEST_FEATURE_LEVEL

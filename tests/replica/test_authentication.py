@@ -7,7 +7,7 @@ from types import MappingProxyType
 
 import pytest
 
-from coord.frontend.digest_md5 import REALM, InvalidProof, parse
+from coord.frontend.handlers.digest_md5 import REALM, InvalidProof, parse
 from coord_protocol.errors import Code
 from coord_protocol.records import ACL
 from coord_protocol.requests import (

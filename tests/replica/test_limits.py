@@ -7,8 +7,8 @@ import pytest
 from coord.config import MAX_BATCH_BYTES
 from coord.frontend.connection import MAX_QUEUED_BYTES, SLOT_BYTES
 from coord.frontend.events import LimitReached
-from coord.frontend.intake import MAX_UNREAD_BYTES
-from coord.frontend.keep_alives import MAX_PINGS
+from coord.frontend.flow.intake import MAX_UNREAD_BYTES
+from coord.frontend.sessions.keep_alives import MAX_PINGS
 from coord.raft import Raft
 from coord.raft.types import Index, MemberId
 from coord.replica.replica import Replica

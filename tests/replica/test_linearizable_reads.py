@@ -3,7 +3,7 @@
 import pytest
 
 from coord.frontend.connection import Pause
-from coord.frontend.reads import MAX_QUEUED_CHILDREN
+from coord.frontend.handlers.reads import MAX_QUEUED_CHILDREN
 from coord.raft.types import MemberId
 from coord_protocol.extensions import ChangeMembersRequest, JoiningMember
 from coord_protocol.policies import POLICY_PATH, policy_path

@@ -8,8 +8,8 @@ from timeit import repeat
 import pytest
 from msgspec.structs import replace
 
-from coord.frontend import listings as module
-from coord.frontend.listings import (
+from coord.frontend.handlers import listings as module
+from coord.frontend.handlers.listings import (
     ATTEMPTS_PER_SPEEDUP,
     CHUNK,
     MAX_CACHED_BYTES,

@@ -5,7 +5,7 @@ from itertools import count
 
 import pytest
 
-from coord.frontend import listings, reads
+from coord.frontend.handlers import listings, reads
 from coord.tree.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.jute import Record

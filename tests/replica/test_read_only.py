@@ -6,7 +6,7 @@ from collections.abc import Callable
 import pytest
 
 from coord.frontend.connection import MAX_LARGE_BYTES
-from coord.frontend.read_only import ELECTION_TIMEOUTS
+from coord.frontend.sessions.read_only import ELECTION_TIMEOUTS
 from coord.raft.types import MemberId
 from coord.tree.acl import OPEN
 from coord.tree.leases import MAX_IDENTITIES

@@ -6,9 +6,9 @@ from itertools import count
 
 import pytest
 
-from coord.frontend import replies
 from coord.frontend.connection import MAX_LARGE_BYTES
 from coord.frontend.events import LimitReached
+from coord.frontend.flow import reply_queue as replies
 from coord.raft.types import MemberId
 from coord.readers import feed, link
 from coord.readers.messages import ProbeReply, ToMain

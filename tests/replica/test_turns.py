@@ -4,7 +4,7 @@ from itertools import count
 
 import pytest
 
-from coord.frontend import output
+from coord.frontend.flow import output
 from coord.replica import applier
 from coord.tree import watches as tree_watches
 from coord.tree.acl import OPEN

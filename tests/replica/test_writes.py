@@ -6,9 +6,9 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from coord.frontend.handlers.writes import write_handlers
 from coord.frontend.inputs import ConnectionId
 from coord.frontend.request import BODY, Caller
-from coord.frontend.writes import write_handlers
 from coord.tree import commands
 from coord_protocol.errors import MarshallingError
 from coord_protocol.frames import REQUEST_HEADER

@@ -4,7 +4,7 @@ import time
 from typing import Final
 
 from coord.backup.bootstrap import PIECE_BYTES, PIECE_ZNODES, NewMember, machine_without_clients
-from coord.frontend.passwords import SECRET_BYTES
+from coord.frontend.sessions.passwords import SECRET_BYTES
 from coord.local.ports import LOOPBACK
 from coord.raft.types import BEGINNING, MemberId
 from coord.storage.bootstrap import bootstrap_directory

@@ -2,9 +2,9 @@
 
 import pytest
 
-from coord.frontend import output
 from coord.frontend.budget import Budget
 from coord.frontend.command_queue import CommandQueue
+from coord.frontend.flow import output
 from coord.frontend.read_index import ReadIndexWaiters
 from coord.raft.log import Log
 from coord.replica.leadership.proposer import Proposer
@@ -57,7 +57,7 @@ def batch_is_applied_without_a_pause(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Budget, "is_overspent", False)
 
 
-@bug(BUSY.but(limits={"frontend.output.MAX_CHUNKS": 1}), "the work of a turn is bounded")
+@bug(BUSY.but(limits={"frontend.flow.output.MAX_CHUNKS": 1}), "the work of a turn is bounded")
 def all_connections_are_served_in_one_turn(patch: pytest.MonkeyPatch) -> None:
     """A turn writes to each connection that has output."""
     take_replies = output.Output.take_replies

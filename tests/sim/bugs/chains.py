@@ -14,8 +14,8 @@ from coord.backends.chain.backend import ChainBackend
 from coord.backends.chain.member import ChainMember
 from coord.frontend.backend import ReadPlan
 from coord.frontend.connections import Connections
+from coord.frontend.flow.reply_queue import ReplyQueue
 from coord.frontend.gates import NO_GATE, Gates
-from coord.frontend.replies import ReplyQueue
 from coord.tree.chain import Chain, LeaseRequest
 from coord.tree.outcomes import Outcome
 from tests.sim import scenarios

@@ -8,15 +8,15 @@ import pytest
 
 from coord.frontend import reply_encoding
 from coord.frontend.connection import CHEAPLY, Answer, Connection, Served, Slot
-from coord.frontend.control import ControlRequests
 from coord.frontend.dispatcher import Dispatcher
-from coord.frontend.handshakes import Handshakes
-from coord.frontend.keep_alives import KeepAlives
+from coord.frontend.flow.read_scheduler import ReadScheduler
+from coord.frontend.flow.reply_queue import Encode, ReplyQueue
+from coord.frontend.handlers.control import ControlRequests
 from coord.frontend.operations import Operation
-from coord.frontend.read_only import ReadOnlyMode
-from coord.frontend.read_scheduler import ReadScheduler
-from coord.frontend.replies import Encode, ReplyQueue
 from coord.frontend.request import Caller
+from coord.frontend.sessions.handshakes import Handshakes
+from coord.frontend.sessions.keep_alives import KeepAlives
+from coord.frontend.sessions.read_only import ReadOnlyMode
 from coord.replica.command_sender import CommandSender
 from coord.replica.leadership.proposer import Proposer
 from coord.tree import commands

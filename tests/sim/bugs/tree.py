@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from coord.frontend import reads
-from coord.frontend.output import Output
+from coord.frontend.flow.output import Output
+from coord.frontend.handlers import reads
 from coord.tree import commands, machine, multi, transactions
 from coord.tree.machine import Machine
 from coord.tree.multi import Multi

@@ -25,10 +25,10 @@ from coord.audit import MAX_UNDECIDED_BYTES
 from coord.config import SNAPSHOT_LOG_BYTES, ReplicaConfig
 from coord.crdt import delta
 from coord.frontend.connection import MAX_UNSENT_BYTES
+from coord.frontend.flow.output import MAX_CHUNKS
+from coord.frontend.handlers.listings import MAX_CACHED_BYTES
 from coord.frontend.inputs import Replies
-from coord.frontend.listings import MAX_CACHED_BYTES
 from coord.frontend.mounted import Lane
-from coord.frontend.output import MAX_CHUNKS
 from coord.raft import Persist
 from coord.raft.log import COMMITTED, Log
 from coord.raft.types import EntryBatch, MemberId

@@ -10,9 +10,9 @@ Operators can end leases and sessions without a secret.
 from collections.abc import Mapping
 
 from coord.frontend import reply_encoding
-from coord.frontend.passwords import is_password_of, password_of
+from coord.frontend.handlers.writes import WriteHandler
 from coord.frontend.request import BODY, Caller, RequestRefused
-from coord.frontend.writes import WriteHandler
+from coord.frontend.sessions.passwords import is_password_of, password_of
 from coord.tree import commands
 from coord.tree.leases import MAX_LEASES_BYTES, Lease
 from coord.tree.machine import Machine

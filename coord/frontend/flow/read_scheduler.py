@@ -7,10 +7,10 @@ earlier requests are answered.
 
 from coord.frontend.clock import TurnClock
 from coord.frontend.connection import AT_A_COST, CHEAPLY, MAX_QUEUED_BYTES, SLOT_BYTES, Connection, Served, Slot
+from coord.frontend.flow.reply_queue import ReplyQueue
+from coord.frontend.handlers.reads import Reads
 from coord.frontend.operations import Operation
 from coord.frontend.read_index import ReadIndexWaiters
-from coord.frontend.reads import Reads
-from coord.frontend.replies import ReplyQueue
 
 
 class ReadScheduler:

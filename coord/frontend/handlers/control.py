@@ -7,17 +7,17 @@ from typing import Final
 from msgspec.structs import replace
 
 from coord.frontend import reply_encoding
-from coord.frontend.backlog import Backlog
 from coord.frontend.clock import TurnClock
 from coord.frontend.connection import OPEN, Connection, Pause, Slot
-from coord.frontend.keep_alives import KeepAlives
+from coord.frontend.flow.backlog import Backlog
+from coord.frontend.flow.reply_queue import REFUSALS
+from coord.frontend.handlers.reads import Reads
 from coord.frontend.mounted import Lane, MountedRequests
 from coord.frontend.operations import OPERATIONS, Kind
-from coord.frontend.reads import Reads
-from coord.frontend.replies import REFUSALS
 from coord.frontend.reply import ReplyContext
 from coord.frontend.request import BODY, Caller
 from coord.frontend.router import Router
+from coord.frontend.sessions.keep_alives import KeepAlives
 from coord.tree import commands
 from coord.tree.machine import Outcome
 from coord.tree.znode import Znode

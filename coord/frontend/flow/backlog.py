@@ -10,7 +10,7 @@ from typing import Final
 
 from coord.frontend.connection import SMALL_BYTES, Connection, Pause, Phase
 from coord.frontend.connections import Connections
-from coord.frontend.output import Output
+from coord.frontend.flow.output import Output
 
 _DECODED_FACTOR: Final = 7
 """Memory of a decoded request with many short strings, as a multiple of the length of its frame (measured)."""

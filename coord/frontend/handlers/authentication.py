@@ -1,5 +1,5 @@
 """Authentication of clients: `auth` requests and SASL add identities to a connection. A client certificate or the
-operator socket adds an identity during the handshake (`coord.frontend.handshakes`).
+operator socket adds an identity during the handshake (`coord.frontend.sessions.handshakes`).
 
 Identities are replicated, because every member checks ACLs when it applies a command. Each identity therefore goes
 through the log, and the client receives the reply when it is applied. Identities belong to the connection; the client
@@ -11,10 +11,11 @@ from collections.abc import Callable, Mapping
 from functools import partial
 
 from coord.config import ReplicaConfig
-from coord.frontend import digest_md5, reply_encoding
+from coord.frontend import reply_encoding
 from coord.frontend.clock import TurnClock
 from coord.frontend.connection import Connection, Phase, Slot
-from coord.frontend.control import ConnectionHandler
+from coord.frontend.handlers import digest_md5
+from coord.frontend.handlers.control import ConnectionHandler
 from coord.frontend.reply import ReplyContext
 from coord.frontend.request import BODY
 from coord.tree import commands

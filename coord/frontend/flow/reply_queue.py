@@ -14,7 +14,6 @@ from collections.abc import Callable, Hashable, Iterator
 from typing import Final
 
 from coord.frontend import reply_encoding
-from coord.frontend.backlog import Backlog
 from coord.frontend.clock import TurnClock
 from coord.frontend.command_queue import CommandQueue
 from coord.frontend.connection import (
@@ -32,9 +31,10 @@ from coord.frontend.connection import (
 )
 from coord.frontend.connections import Connections
 from coord.frontend.events import ClientEvent, LimitReached
+from coord.frontend.flow.backlog import Backlog
+from coord.frontend.flow.output import Output
+from coord.frontend.handlers.reads import ReplyTooLarge
 from coord.frontend.operations import Operation
-from coord.frontend.output import Output
-from coord.frontend.reads import ReplyTooLarge
 from coord.frontend.request import Caller, RequestRefused, explained
 from coord.tree.machine import Machine, OnOutcome, Outcome
 from coord.tree.outcomes import MAX_EVENTS_PER_STEP

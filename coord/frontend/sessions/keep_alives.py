@@ -16,7 +16,7 @@ from coord.frontend.clock import TurnClock
 from coord.frontend.command_queue import CommandQueue
 from coord.frontend.connection import OPEN, Connection, Pause
 from coord.frontend.connections import Connections
-from coord.frontend.output import Output
+from coord.frontend.flow.output import Output
 from coord.tree import commands
 from coord.tree.machine import Machine, Outcome
 from coord_protocol.frames import PING_XID

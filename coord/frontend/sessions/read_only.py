@@ -23,8 +23,8 @@ from coord.config import ReplicaConfig
 from coord.frontend.clock import TurnClock
 from coord.frontend.connection import Connection, Phase
 from coord.frontend.connections import Connections
-from coord.frontend.handshakes import Handshakes
 from coord.frontend.router import Router
+from coord.frontend.sessions.handshakes import Handshakes
 from coord.tree.machine import Machine
 from coord_protocol.requests import ConnectRequest
 

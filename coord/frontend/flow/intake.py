@@ -15,13 +15,13 @@ While more than `MAX_UNREAD_BYTES` of a connection's requests wait, the hub read
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from coord.frontend.backlog import Backlog
 from coord.frontend.budget import Budget
 from coord.frontend.connection import AT_A_COST, NOT_YET, OPEN, Connection, Pause, Phase, Served
 from coord.frontend.connections import Connections
 from coord.frontend.events import ClientEvent, FrameTooLong
-from coord.frontend.keep_alives import KeepAlives
-from coord.frontend.output import Output
+from coord.frontend.flow.backlog import Backlog
+from coord.frontend.flow.output import Output
+from coord.frontend.sessions.keep_alives import KeepAlives
 from coord_protocol.frames import LENGTH, PING_XID, REQUEST_HEADER, frame
 from coord_protocol.requests import OpCode
 

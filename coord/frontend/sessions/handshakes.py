@@ -1,24 +1,24 @@
 """Attaches a new connection to its session, or to a new session, and answers the client's handshake.
 
 The log creates and attaches sessions, so a handshake waits until the server knows a leader. The exception is a client
-that accepts read-only mode (`coord.frontend.read_only`).
+that accepts read-only mode (`coord.frontend.sessions.read_only`).
 """
 
 from functools import partial
 from math import inf
 
 from coord.config import ReplicaConfig
-from coord.frontend.backlog import Backlog
 from coord.frontend.clock import TurnClock
 from coord.frontend.command_queue import CommandQueue
 from coord.frontend.connection import Connection, Pause, Phase
 from coord.frontend.connections import Arrival, Connections
+from coord.frontend.flow.backlog import Backlog
+from coord.frontend.flow.output import Output
 from coord.frontend.inputs import Opened
-from coord.frontend.keep_alives import KeepAlives
-from coord.frontend.output import Output
-from coord.frontend.passwords import PASSWORD_BYTES, is_password_of, password_of
 from coord.frontend.read_index import ReadIndexWaiters
 from coord.frontend.request import Caller
+from coord.frontend.sessions.keep_alives import KeepAlives
+from coord.frontend.sessions.passwords import PASSWORD_BYTES, is_password_of, password_of
 from coord.tree import commands
 from coord.tree.acl import MAX_ID_LENGTH, SUPER, Identity
 from coord.tree.leases import MAX_SESSIONS_BYTES, Lease, grace_ms

@@ -16,7 +16,7 @@ from typing import Final
 from coord.frontend import reply_encoding
 from coord.frontend.connection import MAX_QUEUED_BYTES, Answer, ReplySteps
 from coord.frontend.events import ClientEvent, ReplyTooLong
-from coord.frontend.listings import MIN_CACHED_CHILDREN, Listings, encode_names
+from coord.frontend.handlers.listings import MIN_CACHED_CHILDREN, Listings, encode_names
 from coord.frontend.operations import Operation, ReplySize
 from coord.frontend.pages import Page
 from coord.frontend.reply_encoding import HEAD_BYTES, pack_head

@@ -1,0 +1,8 @@
+"""The way of a request from the client's bytes to the reply's bytes, with the limits for time and memory.
+
+intake           splits the bytes of a client into frames, and serves them within the time budget of a turn
+backlog          orders and limits the requests that wait for a later turn
+read_scheduler   decides at which moment a read is answered
+reply_queue      keeps the replies of each connection in the order of its requests
+output           collects the bytes for each client until the end of the turn
+"""

@@ -1,0 +1,8 @@
+"""The handlers of the requests that need only the tree and the log.
+
+reads            requests that are answered from the local state; `listings` caches long lists of children
+writes           requests that become a command of the log
+leases           the writes for coord's leases
+control          ping, sync, setWatches and closeSession
+authentication   `auth` and SASL; `digest_md5` has the format of SASL's tokens
+"""

@@ -1,0 +1,7 @@
+"""The sessions of this process's connections.
+
+handshakes    attaches a new connection to a session
+keep_alives   tells the log which clients are alive
+read_only     accepts clients without a session while the server has no quorum
+passwords     derives the passwords of sessions, and the secrets of leases
+"""
