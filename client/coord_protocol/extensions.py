@@ -67,12 +67,6 @@ class StatusResponse(Record):
     json: ustring
 
 
-class CountChildrenRequest(Record):
-    """Ask for the number of a znode's children. The reply is that number, as an int32."""
-
-    path: pathname
-
-
 class LeaseGrantRequest(Record):
     """Grant a lease. A `lease_id` of 0 asks for a new lease."""
 

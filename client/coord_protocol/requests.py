@@ -65,7 +65,6 @@ class OpCode(IntEnum):
     CRDT = 1025
     FRESHNESS = 1026
     CHILDREN_PAGE = 1027
-    COUNT_CHILDREN = 1028
 
 
 class CreateMode(IntEnum):

@@ -153,7 +153,6 @@ _ROWS: Final = (
     _read(OpCode.CHILDREN_PAGE, extensions.ChildrenPageRequest, _first_path),
     _read(OpCode.GET_ACL, requests.GetACLRequest, _first_path),
     _read(OpCode.GET_ALL_CHILDREN_NUMBER, requests.GetAllChildrenNumberRequest, _first_path, shows_descendants=True),
-    _read(OpCode.COUNT_CHILDREN, extensions.CountChildrenRequest, _first_path, ReplySize.SMALL),
     _read(OpCode.MULTI_READ, None, _paths_of_multi_read),
     # Writes of znodes.
     _write(OpCode.CREATE, requests.CreateRequest, CREATE),

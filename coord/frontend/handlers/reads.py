@@ -29,7 +29,6 @@ from coord.tree.znode import Znode
 from coord_protocol.errors import Code, MarshallingError
 from coord_protocol.extensions import (
     ChildrenPageRequest,
-    CountChildrenRequest,
     LeaseInfoRequest,
     LeaseListRequest,
 )
@@ -133,7 +132,6 @@ class Reads:
             OpCode.GET_CHILDREN: partial(self._list, has_stat=False),
             OpCode.GET_CHILDREN2: partial(self._list, has_stat=True),
             OpCode.CHILDREN_PAGE: self._list_page,
-            OpCode.COUNT_CHILDREN: self._count_children,
             OpCode.GET_ACL: self._get_acl,
             OpCode.GET_ALL_CHILDREN_NUMBER: self._get_all_children_number,
             OpCode.GET_EPHEMERALS: self._get_ephemerals,
@@ -253,12 +251,6 @@ class Reads:
         if isinstance(found, Code):
             return self._error(xid, found)
         return self._ok(xid, self._view.list_page(Page(self._machine, caller), path, found, request.before))
-
-    def _count_children(self, caller: Caller, xid: int, frame: bytes) -> bytes:
-        found = self._look_up(caller, CountChildrenRequest.decode(frame, BODY).path, READ)
-        if isinstance(found, Code):
-            return self._error(xid, found)
-        return reply_encoding.ok(xid, self._machine.applied_index, found.child_count.to_bytes(4))
 
     def _get_acl(self, caller: Caller, xid: int, frame: bytes) -> bytes:
         found = self._look_up(caller, GetACLRequest.decode(frame, BODY).path, READ | ADMIN)
