@@ -1,5 +1,6 @@
 """Members that lose data which they have acknowledged restore it from the others, and no write is lost meanwhile."""
 
+import mmap
 import shutil
 import sys
 from collections.abc import Callable, Iterator
@@ -30,10 +31,11 @@ def batches_of(wal: Path) -> list[int]:
 
 
 @contextmanager
-def changed(path: Path) -> Iterator[bytearray]:
-    data = bytearray(path.read_bytes())
-    yield data
-    path.write_bytes(data)
+def changed(path: Path) -> Iterator[mmap.mmap]:
+    """Change a file in place. Writing all 64 MiB of a log again can stall the other members' syncs on a busy disk, and
+    the leader that knows about the loss would then lose its quorum."""
+    with path.open("r+b") as file, mmap.mmap(file.fileno(), 0) as data:
+        yield data
 
 
 FAULTY_MEMORY = """

@@ -176,7 +176,8 @@ class DeltaStore(MergeListener):
         self._own_bytes = 0
         """Approximate encoded length of the own delta."""
         self.unmerged: dict[DeltaId, UnmergedDelta] = {}
-        self._view = DeltaView(machine)
+        self.view = DeltaView(machine)
+        """The tree as clients see it. It is complete if `is_ready`."""
         self._repeated: dict[bytes, list[Addition]] = {}
         """The additions of each client that the view subtracts, because another delta or the tree has them, too."""
         self._stored_index = int.from_bytes(values.get(COMMITTED, b""))
@@ -190,11 +191,6 @@ class DeltaStore(MergeListener):
             self.unmerged[changes.id] = UnmergedDelta(Delta(changes.id))
             self.unmerged[changes.id].take(changes)
         machine.merging.set_listener(self)
-
-    @property
-    def view(self) -> DeltaView:
-        """The tree as clients see it. It is complete if `is_ready`."""
-        return self._view
 
     def is_ready(self) -> bool:
         """Return whether the state is as recent as before the restart, and the view shows all deltas on top of it.
@@ -210,7 +206,7 @@ class DeltaStore(MergeListener):
         self._has_replayed = self._machine.applied_index >= self._stored_index
         for id_ in [id_ for id_ in self.unmerged if self._machine.merging.has(id_)]:
             self._drop(id_)
-        self._view, self._repeated = DeltaView(self._machine), {}
+        self.view, self._repeated = DeltaView(self._machine), {}
         self._rebuilding = self._show_all()
         self.continue_rebuilding()
 
@@ -233,10 +229,10 @@ class DeltaStore(MergeListener):
             for path in list(one.delta.entries):
                 if id_ not in self.unmerged:
                     break
-                self._view.put(id_, path, one.delta.entries[path])
-                self._fire_created(self._view.refresh(path))
+                self.view.put(id_, path, one.delta.entries[path])
+                self._fire_created(self.view.refresh(path))
                 self._notifier.finish()
-                yield self._view.work_for(path)
+                yield self.view.work_for(path)
 
     def count_entries(self, subtree: str = "") -> int:
         """Return the number of unmerged entries in a subtree with a policy, or in all subtrees."""
@@ -330,7 +326,7 @@ class DeltaStore(MergeListener):
 
     def show_hidden(self) -> None:
         """Show entries that have arrived before this member knew their policy."""
-        self._fire_created(self._view.refresh_hidden())
+        self._fire_created(self.view.refresh_hidden())
         self._notifier.finish()
 
     def store_commit_index(self) -> None:
@@ -354,7 +350,7 @@ class DeltaStore(MergeListener):
         if unmerged.position:
             self.unmerged[changes.id] = unmerged
         for path, (_, entry) in news.entries.items():
-            self._view.put(news.id, path, entry)
+            self.view.put(news.id, path, entry)
         for client in news.additions:
             if news.id != self.own or client in self._repeated:  # `is_repeated` has checked the own additions
                 self._find_repeated(client)
@@ -363,20 +359,20 @@ class DeltaStore(MergeListener):
     def _find_repeated(self, client: bytes) -> None:
         """Make the view count each addition of a client once, as the log will."""
         for addition in self._repeated.pop(client, ()):
-            self._view.count_repeated(addition.path, -addition.change)
+            self.view.count_repeated(addition.path, -addition.change)
         numbers: set[int] = set()
         for one in self.unmerged.values():
             for number, addition in one.delta.counted(client):
                 if number in numbers or self._machine.merging.additions.has(client, number):
                     self._repeated.setdefault(client, []).append(addition)
-                    self._view.count_repeated(addition.path, addition.change)
+                    self.view.count_repeated(addition.path, addition.change)
                 numbers.add(number)
 
     def _fire_created(self, paths: list[str]) -> bool:
         """Notify the clients that watch these new znodes or their parents. Return whether there is a new znode."""
         if self._notifier.has_watchers:
             for path in paths:
-                self._notifier.fire(ChangeKind.CREATED, path, self._view.acl_of(path))
+                self._notifier.fire(ChangeKind.CREATED, path, self.view.acl_of(path))
         return bool(paths)
 
     def on_merged(self, merged: Delta) -> Iterator[None]:
@@ -392,9 +388,9 @@ class DeltaStore(MergeListener):
             if work % STEP == 0:
                 yield
         for path in merged.entries | copy.entries:
-            self._view.remove(merged.id, path)
-            self._view.refresh_merged(path)
-            work += self._view.work_for(path)
+            self.view.remove(merged.id, path)
+            self.view.refresh_merged(path)
+            work += self.view.work_for(path)
             if work >= STEP:
                 work = 0
                 yield
