@@ -5,6 +5,7 @@ from collections.abc import Callable
 from coord.tree.acl import Acl
 from coord.tree.machine import Machine
 from coord.tree.watches import Change, ChangeKind
+from coord_protocol.paths import parent_of
 
 
 class Notifier:
@@ -20,12 +21,16 @@ class Notifier:
         """Whether any client may have a watch. If not, the caller can save the work of finding a change's ACL."""
         return self._broadcast is not None or bool(self._machine.watches.connections)
 
-    def fire(self, kind: ChangeKind, path: str, acl: Acl) -> None:
-        """Send the events for a change of a znode. `acl` is the ACL of the znode, and of its parent if it is new."""
+    def fire(self, kind: ChangeKind, path: str, acl: Acl | None = None) -> None:
+        """Send the events for a change of a znode to the clients that may read it.
+
+        Only a backend whose view `has_own_acls` gives `acl`: the ACL of the znode, and of its parent if it is new.
+        """
         change = Change(kind, path, self._machine.applied_index)
         if self._broadcast is not None:
             self._broadcast(change)
-        self._machine.watches.fire(change, acl, acl)
+        acl_of = self._machine.tree.nearest_acl
+        self._machine.watches.fire(change, acl or acl_of(path), acl or acl_of(parent_of(path)))
 
     def finish(self) -> None:
         """Send the events that still wait because there were many. Call this after a series of calls of `fire`."""

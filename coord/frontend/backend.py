@@ -11,8 +11,8 @@ requests, replies and watches, and the `RequestListener`. The frontend also answ
 backend with data of its own is responsible for the durability of that data, for its size, and for firing watches when
 it changes.
 
-ACLs always live in the tree. A znode that only a backend has must have the ACL of its nearest ancestor in the tree,
-because the server's other processes use that ACL to decide which clients get the znode's watch events.
+ACLs live in the tree. A znode that only a backend has gets the ACL of its nearest ancestor in the tree, and a create
+that asks for another ACL is refused.
 """
 
 from enum import Enum, auto
@@ -67,7 +67,7 @@ class Backend(Protocol):
         The frontend has checked that the client's session is alive, that the path is valid, and that the ACL permits
         the write. The znode exists in the view; for a create or a delete, only its parent is known to exist.
         """
-        raise AssertionError("a backend without data of its own gets no request")
+        raise AssertionError("a backend with data of its own must implement `serve`")
 
 
 def check_permission(view: View, caller: Caller, path: str, permission: int) -> None:

@@ -27,10 +27,11 @@ from coord.frontend.connection import (
 from coord.frontend.flow.read_scheduler import ReadScheduler
 from coord.frontend.operations import Kind, Operation
 from coord.frontend.reply import Reply, ReplyContext
-from coord.frontend.request import Caller, Request, explained
+from coord.frontend.request import BODY, Caller, Request, explained
 from coord.frontend.router import Route, Router
-from coord.frontend.view import View
+from coord.frontend.view import View, ViewWithTreeAcls
 from coord.tree.acl import CREATE
+from coord.tree.acl import OPEN as OPEN_ACL
 from coord.tree.machine import Machine
 from coord_protocol.errors import Code
 from coord_protocol.requests import OpCode
@@ -62,8 +63,13 @@ class MountedRequests:
         self._router = router
         self._context = context
         backends = [*router.mounts.by_kind.values(), *router.mounts.by_path.values()]
-        views = dict.fromkeys(backend.view for backend in backends)
-        self.schedulers = {view: scheduler_for(view) for view in views if view is not None}
+        self.views = {
+            backend: view if view.has_own_acls else ViewWithTreeAcls(view, machine)
+            for backend in backends
+            if (view := backend.view) is not None
+        }
+        """The znodes of each backend that has them in this process, with their valid ACLs."""
+        self.schedulers = {backend: scheduler_for(view) for backend, view in self.views.items()}
 
     def read(self, route: Route, connection: Connection, operation: Operation, xid: int, frame: bytes) -> Served:
         """Serve a read of a backend's znodes."""
@@ -77,7 +83,7 @@ class MountedRequests:
             return AT_A_COST
         if backend.view is None:
             return self.pass_on(Lane(backend, Kind.READ), connection, operation, xid, frame)
-        scheduler = self.schedulers[backend.view]
+        scheduler = self.schedulers[backend]
         is_confirmed, queue.confirmed_xid = queue.confirmed_xid == xid, None
         plan = backend.plan_read()
         if plan is ReadPlan.NOW or (is_confirmed and not backend.has_own_data):
@@ -132,7 +138,9 @@ class MountedRequests:
                 reply.send_away()
                 return
             for path in operation.paths(request.frame):
-                check_permission(backend.view, caller, path, operation.permission)
+                check_permission(self.views[backend], caller, path, operation.permission)
+            if operation.permission == CREATE:
+                _check_no_acl(operation, request)
         backend.serve(request, reply)
 
     def _has_departed(self, caller: Caller) -> bool:
@@ -140,3 +148,11 @@ class MountedRequests:
         has passed on can arrive after such a change."""
         session = self._machine.leases.session(caller.session)
         return caller.has_session and (session is None or session.epoch != caller.epoch)
+
+
+def _check_no_acl(operation: Operation, request: Request) -> None:
+    """Refuse a create that asks for an ACL of its own. Only the log stores ACLs, so that ACL would be lost."""
+    assert operation.record is not None, "each create has a record"
+    if tuple(operation.record.decode(request.frame, BODY).acl) != OPEN_ACL:  # type: ignore[attr-defined]
+        text = "in this subtree, a new znode gets the ACL of its parent: create it without one"
+        raise explained(request.caller, text, Code.INVALID_ACL)

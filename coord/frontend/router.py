@@ -13,6 +13,7 @@ from coord.frontend.operations import Operation
 from coord.frontend.request import BODY
 from coord.tree.machine import Machine
 from coord.tree.policies import Policies, SubtreeKind
+from coord_protocol.paths import is_valid_path
 
 MAX_CACHED_ROUTES: Final = 4096
 MAX_CACHED_REQUEST_BYTES: Final = 256
@@ -34,6 +35,11 @@ class Mounts:
 
     by_path: Mapping[str, Backend] = field(default_factory=dict)
     """Backends for fixed subtrees, by the path of the subtree's root. They take precedence over policies."""
+
+    def __post_init__(self) -> None:
+        for path in self.by_path:
+            if path == "/" or not is_valid_path(path):
+                raise ValueError(f"cannot mount a backend at {path!r}: give the valid path of a znode below the root")
 
 
 class Route(NamedTuple):

@@ -34,7 +34,6 @@ from coord.readers.messages import (
 from coord.readers.remote import RemoteBackend
 from coord.replica.applier import Applier
 from coord.replica.inputs import Input
-from coord.tree.acl import Acl
 from coord.tree.machine import Origin, Outcome
 from coord_protocol.paths import parent_of
 
@@ -212,7 +211,8 @@ class Reader:
             case AddWatch(table, connection, path):
                 self.frontend.add_watch(connection, table, path)
             case Fire(change):
-                self.frontend.watches.fire(change, self._acl_of(change.path), self._acl_of(parent_of(change.path)))
+                acl_of = self.machine.tree.nearest_acl
+                self.frontend.watches.fire(change, acl_of(change.path), acl_of(parent_of(change.path)))
                 self.frontend.watches.deliver_waiting()
             case Disconnect(connection):
                 self.frontend.disconnect(connection)
@@ -236,13 +236,6 @@ class Reader:
         messages = self._within_batch
         while messages and not (type(messages[0]) is ProxyOutput and messages[0].index > self.machine.applied_index):
             self._handle_message(messages.popleft())
-
-    def _acl_of(self, path: str) -> Acl:
-        """Return the ACL of a backend's znode. A znode that the tree does not have inherits the ACL of its parent."""
-        znodes = self.machine.znodes
-        while path not in znodes:
-            path = parent_of(path)
-        return znodes[path].acl
 
     def _on_outcome(self, zxid: int, outcome: Outcome) -> None:
         """Count an applied command of the main process, and reply if the command came from this reader."""

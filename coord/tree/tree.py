@@ -135,6 +135,12 @@ class Tree:
         if self.policies is not None and not self.touches_chain:
             self.touches_chain = self.policies.is_in_chain(path)
 
+    def nearest_acl(self, path: str) -> Acl:
+        """Return the ACL of the znode at a valid path, or else the ACL of its nearest ancestor that exists."""
+        while path not in self.znodes:
+            path = parent_of(path)
+        return self.znodes[path].acl
+
     def descendants(self, path: str) -> int:
         """Return the number of znodes below `path`."""
         return self.sizes.below(path).znodes

@@ -8,7 +8,7 @@ from coord.backends.notifier import Notifier
 from coord.frontend.connection import MAX_QUEUED_BYTES
 from coord.frontend.events import FrameTooLong, LimitReached
 from coord.replica.events import Audited
-from coord.tree.acl import ADMIN, OPEN, READ
+from coord.tree.acl import ADMIN, OPEN, READ, WRITE
 from coord.tree.machine import Machine
 from coord_protocol.errors import Code
 from coord_protocol.frames import LENGTH, REPLY_HEADER
@@ -82,6 +82,36 @@ def test_acl_protects_the_znodes_of_the_backend() -> None:
     assert client.ask(OpCode.SET_ACL, SetACLRequest("/toy", closed, -1))[0] == Code.OK
     assert client.ask(OpCode.GET_CHILDREN, GetChildrenRequest("/toy", False))[0] == Code.NO_AUTH
     assert list(toy.znodes) == ["/toy/a"]
+
+
+def test_new_acl_of_the_root_protects_the_znodes_that_the_backend_already_has() -> None:
+    world, toy, client = start()
+    send_set(client, b"the backend now has a copy of the root", "/toy")
+    client.request(OpCode.GET_DATA, GetDataRequest("/toy/a", True))
+    world.settle()
+    client.frames.clear()
+
+    assert client.ask(OpCode.SET_ACL, SetACLRequest("/toy", (ACL(WRITE, "world", "anyone"),), -1))[0] == Code.OK
+
+    for path in ("/toy", "/toy/a"):
+        assert client.ask(OpCode.GET_DATA, GetDataRequest(path, False))[0] == Code.NO_AUTH
+    assert client.ask(OpCode.SET_DATA, SetDataRequest("/toy/a", b"new", -1))[0] == Code.OK, "and no event precedes it"
+    assert toy.znodes["/toy/a"].data == b"new"
+
+
+def test_create_with_an_acl_of_its_own_is_refused() -> None:
+    _, toy, client = start()
+    private = (ACL(READ, "ip", "10.9.9.9"),)
+
+    assert client.ask(OpCode.CREATE, CreateRequest("/toy/b", b"secret", private, 0))[0] == Code.INVALID_ACL
+    assert list(toy.znodes) == ["/toy/a"]
+
+
+@pytest.mark.only_at_main_process
+@pytest.mark.parametrize("path", ["/", "/toy/", "toy"])
+def test_mount_needs_a_valid_path(path: str) -> None:
+    with pytest.raises(ValueError, match="cannot mount a backend"):
+        World(mounts={path: ToyBackend})
 
 
 @pytest.mark.parametrize(("path", "code"), [("/toy/missing/b", Code.NO_NODE), ("/toy//b", Code.BAD_ARGUMENTS)])

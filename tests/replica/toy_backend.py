@@ -13,6 +13,7 @@ from coord.frontend.backend import Backend
 from coord.frontend.reply import Encode, Reply
 from coord.frontend.request import BODY, Request, RequestRefused
 from coord.frontend.view import View
+from coord.tree.acl import OPEN
 from coord.tree.machine import Machine
 from coord.tree.outcomes import Created
 from coord.tree.watches import ChangeKind
@@ -23,7 +24,7 @@ from coord_protocol.requests import CreateRequest, OpCode, SetDataRequest
 
 
 class ToyBackend(Backend, View):
-    """Supports create and setData. The root of its subtree is a znode of the tree, which the log creates."""
+    """Supports create and setData, without modes and versions. The log creates the root of its subtree."""
 
     has_own_data = True
 
@@ -59,16 +60,14 @@ class ToyBackend(Backend, View):
     def _create(self, request: CreateRequest) -> Encode:
         if self.find(request.path):
             raise RequestRefused(Code.NODE_EXISTS)
-        parent = self.find(parent_of(request.path))
-        assert parent is not None, "the frontend has checked the parent"
-        znode = Znode.new(request.data, parent.acl, self._machine.applied_index, self._machine.wall_ms)
+        znode = Znode.new(request.data, OPEN, self._machine.applied_index, self._machine.wall_ms)
         self.znodes[request.path] = znode
-        self._notifier.fire(ChangeKind.CREATED, request.path, znode.acl)
+        self._notifier.fire(ChangeKind.CREATED, request.path)
         return partial(reply_encoding.created, outcome=Created(request.path, znode))
 
     def _set_data(self, request: SetDataRequest) -> Encode:
         old = self.find(request.path)
         assert old is not None, "the frontend has checked the znode"
         znode = self.znodes[request.path] = replace(old, data=request.data, version=old.version + 1, body=None)
-        self._notifier.fire(ChangeKind.DATA_CHANGED, request.path, znode.acl)
+        self._notifier.fire(ChangeKind.DATA_CHANGED, request.path)
         return partial(reply_encoding.stat, outcome=znode)

@@ -27,7 +27,7 @@ from coord.frontend.view import View
 from coord.replica.core import Core
 from coord.replica.integrity.disk_space import DiskSpace
 from coord.replica.subsystem import Subsystem
-from coord.tree.acl import CREATE, OPEN, READ, WRITE, permits
+from coord.tree.acl import CREATE, READ, WRITE, permits
 from coord.tree.machine import Created, Machine
 from coord.tree.sizes import overhead_of
 from coord.tree.znode import Znode
@@ -79,6 +79,8 @@ class _Waiting(NamedTuple):
 
 class _StoreView(View):
     """The tree with the unmerged deltas. The store replaces its `DeltaView` after a restart or a new snapshot."""
+
+    has_own_acls = True
 
     def __init__(self, machine: Machine, store: DeltaStore) -> None:
         self._machine = machine
@@ -175,7 +177,7 @@ class CrdtBackend(Backend, Subsystem):
         if opcode == OpCode.SET_DATA:
             return self._set_data(SetDataRequest.decode(frame, BODY))
         if opcode in _CREATES:
-            return self._create(caller, CreateRequest.decode(frame, BODY), _CREATES[opcode])
+            return self._create(CreateRequest.decode(frame, BODY), _CREATES[opcode])
         code = Code.UNIMPLEMENTED if opcode == OpCode.DELETE else Code.BAD_ARGUMENTS
         raise explained(caller, _UNSUPPORTED.get(opcode, "CRDT znodes do not have this request"), code)
 
@@ -185,12 +187,10 @@ class CrdtBackend(Backend, Subsystem):
             raise Unsupported("CRDT znodes have no common version: write without a version")
         return partial(reply_encoding.stat, outcome=self._accept(request.path, request.data or b""))
 
-    def _create(self, caller: Caller, request: CreateRequest, encode: EncodeOutcome) -> Encode:
+    def _create(self, request: CreateRequest, encode: EncodeOutcome) -> Encode:
         path = request.path
         if request.flags:
             raise Unsupported("a CRDT znode is neither ephemeral nor sequential")
-        if tuple(request.acl) != OPEN:
-            raise explained(caller, "a CRDT znode gets the ACL of its parent: create it without one", Code.INVALID_ACL)
         if self._store.view.exists(path):
             # This error waits for the disk like a success: it tells the client that a set has its element.
             return partial(reply_encoding.error, code=Code.NODE_EXISTS)

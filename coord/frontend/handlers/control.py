@@ -116,7 +116,7 @@ class ControlRequests:
         route = self._router.route(path) if self._router.has_mounts else None
         if route is None:
             return self._machine.znodes.get(path)
-        gates, view = self._output.gates, route.backend.view
+        gates, view = self._output.gates, self._mounted.views.get(route.backend)
         gates.close(connection, gates.keeper.gate_for_znode(path))
         znode = self._machine.znodes.get(path) if view is None else view.find(path)
         if znode is None or not route.backend.has_own_data:

@@ -59,7 +59,8 @@ def record_of_request(event: Audited) -> Fields | None:
     with suppress(MarshallingError):  # a malformed request was refused, and is recorded without arguments
         if op == OpCode.MULTI:
             return fields | _multi(event.request, success)
-        assert record is not None, "each other audited request has a record"
+        if record is None:  # the request has no arguments
+            return fields
         request = record.decode(event.request, BODY)
         if isinstance(request, CrdtRequest) and request.data is None:
             return None

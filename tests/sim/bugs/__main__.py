@@ -16,7 +16,8 @@ def main() -> int:
     labels = {name: {name, bug.put_in.__module__.rpartition(".")[2]} for name, bug in BUGS.items()}
     wanted = set(sys.argv[1:])
     if unknown := wanted.difference(*labels.values()):
-        sys.exit(f"unknown: {', '.join(sorted(unknown))}; name bugs or modules of tests/sim/bugs")
+        modules = sorted(set().union(*labels.values()).difference(BUGS))
+        sys.exit(f"unknown: {', '.join(sorted(unknown))}; name single bugs, or these modules: {', '.join(modules)}")
     names = [name for name in BUGS if not wanted or wanted & labels[name]]
     found = 0
     with Pool() as pool:
