@@ -50,6 +50,8 @@ HOW_TO_BECOME_OPERATOR: Final = (
     " if you have used them, the password is wrong or the server has no super digest"
 )
 
+_unpack_header = REQUEST_HEADER.unpack_from  # see `_unpack_length` in `coord.frontend.flow.intake`
+
 _Serve = Callable[[Connection, int, bytes], Served]
 """Serves the requests of one type: (connection, xid, frame)."""
 
@@ -124,7 +126,7 @@ class Dispatcher:
             self._handshake(connection, frame)
             return CHEAPLY
         try:
-            xid, opcode = REQUEST_HEADER.unpack_from(frame)
+            xid, opcode = _unpack_header(frame)
         except struct_error:
             self._context.connections.close(connection)
             return CHEAPLY

@@ -138,6 +138,8 @@ class Frontend:
             config.max_frame_bytes,
             host.on_event,
         )
+        self.receive = self._intake.receive
+        """Handles the most frequent input of `handle`, the bytes from a client: see `Intake.receive`."""
 
     def _new_scheduler(self, view: View) -> ReadScheduler:
         host = self._host
@@ -169,10 +171,8 @@ class Frontend:
 
     def handle(self, item: ClientInput) -> None:
         """Handle an input from the hub. Requests are served at once, as far as the turn's budget allows."""
-        if type(item) is Received:  # not a `match`, whose class pattern costs a tenth of a read
-            connection = self.connections.table.get(item.connection)
-            if connection is not None:
-                self._intake.receive(connection, item.data)
+        if isinstance(item, Received):
+            self.receive(item)
         elif isinstance(item, Drained):
             if item.connection in self.connections.table:
                 self._intake.on_drained(self.connections.table[item.connection])
@@ -187,10 +187,13 @@ class Frontend:
         """Handle timeouts, serve the requests that have waited if `may_serve`, and add the keep-alive command."""
         if not self.connections.has_leader:
             self.read_only.tick()
-        self._keep_alives.close_unconfirmed()
+        keep_alives = self._keep_alives
+        if self._host.clock.now >= keep_alives.unconfirmed_at:
+            keep_alives.close_unconfirmed()
         if may_serve and self._backlog.scheduled:
             self._intake.serve_scheduled()
-        self._keep_alives.propose()
+        if keep_alives.touched:
+            keep_alives.propose()
 
     def take_replies(self) -> Replies:
         """End the turn, and return the output for the hub."""

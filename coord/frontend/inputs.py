@@ -4,7 +4,7 @@ Inputs contain data, never objects that do I/O: a connection is a number that th
 for each ready socket and turn, not for each request.
 """
 
-from typing import NewType, final
+from typing import Final, NewType, final
 
 import msgspec
 
@@ -59,3 +59,7 @@ class Replies(msgspec.Struct, gc=False):
     """Connections among `chunks` whose next requests wait until the hub reports `Drained`."""
     reading: dict[ConnectionId, bool] = {}
     """Connections from which the hub starts (True) or stops (False) reading."""
+
+
+NO_REPLIES: Final = Replies([])
+"""The output of a turn that has nothing for clients. All such turns share this object, so nothing may change it."""

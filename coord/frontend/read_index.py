@@ -57,11 +57,14 @@ class ReadIndexWaiters:
         """Waiters whose index is applied, and that were not called yet."""
         self.is_due = False
         """Whether `release` has left waiters for the next turn."""
+        self.count = 0
+        """Number of waiters that were not called yet. While it is 0, `ask` and `release` have no work."""
         self._next_request = 1
 
     def add(self, waiter: Waiter) -> None:
         """Call `waiter` when this server has applied everything that is committed now."""
         self._fresh.append(waiter)
+        self.count += 1
 
     def ask(self, source: IndexSource, now: float) -> None:
         """Send one ReadIndex request for all new waiters, and for the waiters whose request was not answered within
@@ -96,6 +99,7 @@ class ReadIndexWaiters:
         while due:
             index, waiter = due.popleft()
             assert index <= applied, "a read sees everything that was committed before the read began"
+            self.count -= 1
             waiter(index)
             if not len(due) % _STEP and budget.is_spent:
                 break

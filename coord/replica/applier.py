@@ -83,7 +83,7 @@ class Applier:
         budget.begin()
         while committed:
             batch, committed_at = committed[0]
-            if self._steps is None and not self._try_begin(batch, committed_at):
+            if self._listeners and self._steps is None and not self._try_begin(batch, committed_at):
                 self.has_more = False
                 return
             steps = self._steps or self._machine.steps(batch, self._origin, self._on_outcome)

@@ -12,13 +12,11 @@ from typing import NamedTuple
 from coord.frontend.clock import TurnClock
 from coord.frontend.connection import MAX_LARGE_BYTES, SMALL_BYTES, Connection, Pause, Phase
 from coord.frontend.gates import Gates
-from coord.frontend.inputs import ConnectionId, Replies
+from coord.frontend.inputs import NO_REPLIES, ConnectionId, Replies
 
 MAX_CHUNKS = 300
 """Limit for the connections that receive data in one turn, and for the connections that are closed in one turn. Each
 connection needs a system call of up to 20 µs."""
-
-_NO_REPLIES = Replies([])
 
 
 class _Closing(NamedTuple):
@@ -97,7 +95,7 @@ class Output:
         """
         self.gates.turn += 1
         if not (self._ready or self._closing or self._reading):
-            return _NO_REPLIES
+            return NO_REPLIES
         ready, self._ready = self._ready, self._ready[MAX_CHUNKS:]
         del ready[MAX_CHUNKS:]
         replies, now, gated = Replies([]), self._clock.now, self.gates.closed

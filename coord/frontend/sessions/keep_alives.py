@@ -54,18 +54,18 @@ class KeepAlives:
         self._command_queue = command_queue
         self._connections = connections
         self._output = output
-        self._touched: list[Connection] = []
+        self.touched: list[Connection] = []
         """Connections whose clients have sent a message since the last keep-alive command."""
         self._propose_at = 0.0
         """Time of the next keep-alive command, unless a reply waits for it."""
-        self._unconfirmed_at = inf
+        self.unconfirmed_at = inf
         """Time from which `close_unconfirmed` may find a connection to close."""
 
     def next_deadline(self) -> float:
         """Return the time at which `propose` or `close_unconfirmed` needs a turn."""
         if not self._connections.has_leader:
-            return self._unconfirmed_at  # with a leader, heartbeats cause enough turns for `close_unconfirmed`
-        if not self._touched:
+            return self.unconfirmed_at  # with a leader, heartbeats cause enough turns for `close_unconfirmed`
+        if not self.touched:
             return inf
         return self._clock.now if self._output.needs_keep_alive else self._propose_at
 
@@ -75,7 +75,7 @@ class KeepAlives:
         liveness.touched_at = now
         if not liveness.is_touched and connection.phase is OPEN:  # the log does not know a read-only session
             liveness.is_touched = True
-            self._touched.append(connection)
+            self.touched.append(connection)
             if connection.id in self._output.held and not connection.is_covered(now):
                 self._output.needs_keep_alive = True
 
@@ -85,7 +85,8 @@ class KeepAlives:
         Without a leader the connections stay on the list, which has at most one item for each connection.
         """
         now, is_urgent = self._clock.now, self._output.needs_keep_alive
-        if not self._touched or not self._connections.has_leader or not (is_urgent or now >= self._propose_at):
+        assert self.touched, "a keep-alive command confirms at least one connection"
+        if not self._connections.has_leader or not (is_urgent or now >= self._propose_at):
             return
         # All processes of a server propose at multiples of the tick, so that their commands share a commit.
         self._propose_at = (now // self._tick + 1) * self._tick
@@ -93,12 +94,12 @@ class KeepAlives:
             self._propose_at += self._tick
         self._output.needs_keep_alive = False
         signs = []
-        for connection in self._touched:
+        for connection in self.touched:
             liveness = connection.liveness
             signs.append(_SignOfLife(connection, liveness.touched_at, min(liveness.pings, MAX_PINGS)))
             liveness.is_touched, liveness.pings = False, 0
-        alive = [(one.caller.session, one.caller.epoch) for one in self._touched if one.caller.session]
-        self._touched = []
+        alive = [(one.caller.session, one.caller.epoch) for one in self.touched if one.caller.session]
+        self.touched = []
         self._command_queue.add(commands.keep_alive(alive), partial(self._on_applied, signs))
 
     def _on_applied(self, signs: list[_SignOfLife], zxid: int, outcome: Outcome) -> None:
@@ -124,17 +125,15 @@ class KeepAlives:
 
     def on_attached(self, connection: Connection) -> None:
         """Begin to check the session of a connection whose handshake has succeeded."""
-        self._unconfirmed_at = min(self._unconfirmed_at, self._deadline_of(connection))
+        self.unconfirmed_at = min(self.unconfirmed_at, self._deadline_of(connection))
 
     def close_unconfirmed(self) -> None:
-        """Close the connections whose sessions the leader could soon end. The frontend calls this in each turn.
+        """Close the connections whose sessions the leader could soon end. Call this from `unconfirmed_at` on.
 
         A known leader may be unreachable too. But while a leader is known, only clients with unconfirmed messages are
         disconnected: a silent client keeps its connection until its session expires.
         """
         now, connections = self._clock.now, self._connections
-        if now < self._unconfirmed_at:
-            return
         earliest = inf
         # The reply to a closeSession may still wait behind a gate when the session is gone.
         ending = [connection for connection in self._output.gates.closed if Pause.ENDING in connection.pauses]
@@ -144,7 +143,7 @@ class KeepAlives:
                 connections.close(connection)
             else:
                 earliest = min(earliest, deadline)
-        self._unconfirmed_at = max(earliest, now + self._tick)  # at most one scan of all connections per tick
+        self.unconfirmed_at = max(earliest, now + self._tick)  # at most one scan of all connections per tick
 
     def _deadline_of(self, connection: Connection) -> float:
         """Return the time one tick before the session can expire, as far as this server knows."""

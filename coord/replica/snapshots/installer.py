@@ -73,7 +73,8 @@ class SnapshotInstaller:
         """Builds the state from the snapshot's pieces; None until the file is complete."""
         self.is_read = False
         """Whether the loader has all pieces."""
-        self._work: list[SnapshotWork] = []
+        self.work: list[SnapshotWork] = []
+        """Requests for the disk that `take_work` has not returned yet."""
 
     # The turn
 
@@ -92,7 +93,7 @@ class SnapshotInstaller:
         self.source, self.log_id = offer
         self.is_under_way = True
         self._moved_at = now
-        self._work.append(BeginReceive(self.log_id))
+        self.work.append(BeginReceive(self.log_id))
 
     def take_fetches(self, now: float) -> list[FetchSnapshot]:
         """Return the requests to send to `source`."""
@@ -111,11 +112,8 @@ class SnapshotInstaller:
         return fetches
 
     def take_work(self) -> list[SnapshotWork]:
-        work, self._work = self._work, []
+        work, self.work = self.work, []
         return work
-
-    def has_work(self) -> bool:
-        return bool(self._work) or self.is_read
 
     def next_deadline(self) -> float:
         return max(self._asked_at, self._moved_at) + self._resend_timeout if self._is_fetching else float("inf")
@@ -144,7 +142,7 @@ class SnapshotInstaller:
             self._is_fetching = False
             self._moved_at = now
             self._loader = Loader(self._feature_level)
-            self._work.append(ReadPieces(self.log_id, 0))
+            self.work.append(ReadPieces(self.log_id, 0))
         elif received.is_start:
             self._is_fetching = True
             self._moved_at = now
@@ -174,7 +172,7 @@ class SnapshotInstaller:
         self.size = chunk.size
         self._arrived += len(chunk.data)
         self._asked = max(self._asked, self._arrived)
-        self._work.append(WriteReceived(self.log_id, chunk.id, chunk.size, chunk.offset, chunk.data))
+        self.work.append(WriteReceived(self.log_id, chunk.id, chunk.size, chunk.offset, chunk.data))
 
     def on_pieces(self, read: PiecesRead) -> None:
         """Handle pieces of the state that the disk has read."""
@@ -184,7 +182,7 @@ class SnapshotInstaller:
         for piece in read.pieces:
             self._loader.add(piece)
         if read.next_offset:
-            self._work.append(ReadPieces(self.log_id, read.next_offset))
+            self.work.append(ReadPieces(self.log_id, read.next_offset))
         else:
             self.is_read = True
 

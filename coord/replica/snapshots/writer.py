@@ -114,17 +114,22 @@ class SnapshotWriter:
         self._previous = newest
         """Log position of the previous snapshot, which the disk also keeps. Equal to `newest` if no previous snapshot
         is known."""
+        self.is_idle = False
+        """Whether `take_work` has nothing to do until the log grows further, or until a request arrives."""
 
     def applied(self, size: int) -> None:
         """Count an applied entry batch of `size` bytes."""
         assert not self.is_freezing, "the state does not change while it is copied"
         self._log_bytes += size
+        if self._log_bytes >= self._config.snapshot_log_bytes:
+            self.is_idle = False
 
     def stored(self, values: dict[bytes, bytes]) -> None:
         """Count local values (`Persist.values`) towards the next snapshot. They fill the log's files as entries do, and
         these files can be deleted only after a snapshot."""
         if size := sum(len(key) + len(value) for key, value in values.items() if key != COMMITTED):
             self._log_bytes += max(size, _SECTOR)
+            self.is_idle = False
 
     def request(self, waiter: Waiter) -> None:
         """Call `waiter` when a durable snapshot contains everything that is applied now. If the newest snapshot lacks
@@ -133,6 +138,7 @@ class SnapshotWriter:
             waiter(self.newest)
         else:
             self._waiting.append(waiter)
+            self.is_idle = False
 
     # Snapshot files for other members and for operators
 
@@ -140,6 +146,7 @@ class SnapshotWriter:
         """Send bytes of a snapshot file to a member as soon as the disk has read them."""
         self.fetched_at[member] = now
         self._work.append(ReadChunk(member, fetch.log_id, fetch.id, fetch.offset, fetch.length))
+        self.is_idle = False
 
     def read(self, index: int, id_: int, offset: int, length: int, on_read: OnChunk, now: float) -> None:
         """Read bytes of the newest or the previous snapshot file for a client. While clients read, the next snapshot is
@@ -147,6 +154,7 @@ class SnapshotWriter:
         self.fetched_at[CLIENTS] = now
         log_id = next((log_id for log_id in (self.newest, self._previous) if log_id.index == index), BEGINNING)
         self._work.append(ReadChunk(on_read, log_id, id_, offset, length))
+        self.is_idle = False
 
     def on_read(self, read: ChunkRead) -> None:
         """Pass bytes that the disk has read to the client or the member that requested them."""
@@ -182,6 +190,8 @@ class SnapshotWriter:
             self._write_next_piece(self._frozen)
         if self._compact_until:
             self._compact_log()
+        is_busy = self._frozen is not None or self._is_ending or self._waiting or self._compact_until
+        self.is_idle = not is_busy and self._log_bytes < self._config.snapshot_log_bytes
         work, self._work = self._work, []
         return work
 

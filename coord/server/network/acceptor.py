@@ -31,7 +31,7 @@ class Acceptor:
 
     def __init__(self, clients: ClientSockets) -> None:
         self._clients = clients
-        self._paused: dict[socket.socket, _Listener] = {}
+        self.paused: dict[socket.socket, _Listener] = {}
         """Listeners that are not polled until `_resume_at`, because no file descriptor was left."""
         self._resume_at = math.inf
         self._last_id = 0
@@ -47,7 +47,7 @@ class Acceptor:
 
     def stop_listening(self, listener: socket.socket) -> None:
         """Close a listening socket. The connections that were accepted from it stay open."""
-        if self._paused.pop(listener, None) is None:
+        if self.paused.pop(listener, None) is None:
             self._clients.poll.remove(listener)
         listener.close()
 
@@ -55,15 +55,15 @@ class Acceptor:
         """Stop accepting from `listener` for `ACCEPT_PAUSE`, because no file descriptor is left. The waiting
         connections would otherwise wake the hub continuously."""
         self._clients.poll.remove(listener.socket)
-        self._paused[listener.socket] = listener
+        self.paused[listener.socket] = listener
         self._resume_at = monotonic() + ACCEPT_PAUSE
 
     def resume_if_due(self, now: float) -> float:
         """Accept connections again if the pause is over. Return the time of the next call."""
         if now >= self._resume_at:
-            for sock, listener in self._paused.items():
+            for sock, listener in self.paused.items():
                 self._clients.poll.add(sock, listener)
-            self._paused.clear()
+            self.paused.clear()
             self._resume_at = math.inf
         return self._resume_at
 

@@ -19,7 +19,7 @@ from collections.abc import Sequence
 
 import trio
 
-from coord.frontend.inputs import Replies
+from coord.frontend.inputs import NO_REPLIES, Replies
 from coord.platform.clock import monotonic
 from coord.platform.poll import Wakeup
 from coord.raft.types import MemberId
@@ -73,7 +73,9 @@ class SocketHub:
         if now - self._yielded_at > YIELD_INTERVAL:
             await trio.lowlevel.checkpoint()
             self._yielded_at = now
-        until = min(until, self.clients.close_overdue(now), self.acceptor.resume_if_due(now))
+        until = min(until, self.clients.close_overdue(now))
+        if self.acceptor.paused:
+            until = min(until, self.acceptor.resume_if_due(now))
         self._gate.is_open = take_clients
         is_lingering = now < self._busy_until and now < until
         self._collect(batch, min(until - now, LINGER) if is_lingering else 0.0)
@@ -89,6 +91,8 @@ class SocketHub:
             self.peers.send(member, parts)
 
     def reply(self, replies: Replies) -> None:
+        if replies is NO_REPLIES:
+            return
         if not self._gate.is_open:
             # A closed gate reports no writable sockets. Without this step, a client that reads its replies could reach
             # the limit for unread output.

@@ -257,11 +257,18 @@ class ClientSocket:
 
     def on_readable(self, batch: list[Input]) -> int:
         if self.tls is None:
-            return self._on_data(receive(self.socket, READ_BYTES), batch)
-        begin = monotonic()
-        received = receive(self.socket, self.tls.limit_read(READ_BYTES))
-        data = self._decrypt(self.tls, received) if received else received
-        return work_since(begin) + self._on_data(data, batch)
+            data, work = receive(self.socket, READ_BYTES), 0
+        else:
+            begin = monotonic()
+            received = receive(self.socket, self.tls.limit_read(READ_BYTES))
+            data = self._decrypt(self.tls, received) if received else received
+            work = work_since(begin)
+        if not data:
+            return work if data is None else work + self._on_end(batch)
+        if not self.is_known:
+            return work + self._owner.on_first_bytes(self, data, batch)
+        batch.append(Received(self.id, data))
+        return work + len(data)
 
     def on_writable(self) -> int:
         before = self.output.sent
@@ -275,21 +282,13 @@ class ClientSocket:
             self._owner.on_drained(self)
         return (self.output.sent - before) // SENT_PER_RECEIVED
 
-    def _on_data(self, data: bytes | None, batch: list[Input]) -> int:
-        """Handle the result of a read, which is None without new data and b"" at the end of the connection. Return the
-        number of bytes that this work counts as in the turn."""
-        if data is None:
-            return 0
-        if not data:
-            begin = monotonic()
-            if self.is_known:
-                batch.append(Closed(self.id))
-            self._owner.drop(self)
-            return CONNECTION_BYTES + work_since(begin)
-        if not self.is_known:
-            return self._owner.on_first_bytes(self, data, batch)
-        batch.append(Received(self.id, data))
-        return len(data)
+    def _on_end(self, batch: list[Input]) -> int:
+        """Handle the end of the connection. Return the number of bytes that this work counts as in the turn."""
+        begin = monotonic()
+        if self.is_known:
+            batch.append(Closed(self.id))
+        self._owner.drop(self)
+        return CONNECTION_BYTES + work_since(begin)
 
     def _decrypt(self, tls: TlsConnection, received: bytes) -> bytes | None:
         """Return the result of `TlsConnection.unprotect`, and send what TLS has to answer."""

@@ -97,7 +97,7 @@ def keep_alive_renews_nothing(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.BUSY_SESSIONS, "an undisturbed cluster keeps its clients")
 def signs_of_life_are_forgotten(patch: pytest.MonkeyPatch) -> None:
     """Requests do not extend the session, so those of busy clients expire."""
-    patch.setattr(KeepAlives, "propose", lambda self: self._touched.clear())
+    patch.setattr(KeepAlives, "propose", lambda self: self.touched.clear())
 
 
 @bug(scenarios.ISOLATED_MEMBER, "a session does not expire soon after a reply", is_slow=True)
