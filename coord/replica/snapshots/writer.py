@@ -15,7 +15,6 @@ still exist when the transfer is complete. The exception: the log has grown to f
 """
 
 from collections.abc import Callable
-from itertools import islice
 from math import inf
 from typing import NamedTuple
 
@@ -23,9 +22,10 @@ from coord.config import ReplicaConfig
 from coord.frontend.durations import Durations
 from coord.raft import Raft
 from coord.raft.log import COMMITTED
-from coord.raft.types import BEFORE_FIRST, BEGINNING, Index, LogId, MemberId
+from coord.raft.types import BEGINNING, Index, LogId, MemberId
 from coord.replica.events import Event, SnapshotTaken
 from coord.replica.messages import FetchSnapshot, SnapshotChunk
+from coord.replica.snapshots.compaction import LogCompaction
 from coord.replica.snapshots.disk_work import (
     BeginSnapshot,
     ChunkRead,
@@ -41,8 +41,6 @@ from coord.tree.machine import Machine
 from coord.tree.snapshots import Frozen
 
 PIECES_UNDER_WAY = 8  # pieces that the disk has not written yet; limits the memory that a snapshot needs
-
-MAX_COMPACTED_BATCHES = 5000  # entry batches that one turn removes from the log in memory: a millisecond of work
 
 TRANSFER_TIMEOUT = 2.0  # seconds after a member's last request for a chunk until the transfer counts as aborted
 MAX_LOG_GROWTH_FACTOR = 4
@@ -99,11 +97,9 @@ class SnapshotWriter:
         """Whether all pieces are encoded, and the writer waits for `SnapshotSaved`."""
         self._retry_at = -inf
         """Time before which no snapshot begins, because the disk was full."""
-        self._compact_until = newest.index
-        """Index up to which entries may be removed from the log in memory; BEFORE_FIRST if there is nothing to remove.
-        It starts at the newest snapshot, because the log that was loaded from the disk begins before that snapshot."""
-        self._kept_bytes = config.retained_log_bytes
-        """Size in bytes at which `_compact_log` stops shortening the log in memory."""
+        self._compaction = LogCompaction(raft, newest.index, config.retained_log_bytes)
+        """There is a compaction at the start, because the log that was loaded from the disk begins before the newest
+        snapshot."""
         self._waiting: list[Waiter] = []
         """Waiters that need a snapshot which has not begun yet."""
         self.fetched_at: dict[MemberId, float] = {}
@@ -172,7 +168,7 @@ class SnapshotWriter:
 
     def next_deadline(self, now: float) -> float:
         """Return the time at which `take_work` has work even without input."""
-        if self._work or self._compact_until or self.is_freezing:
+        if self._work or self._compaction.until or self.is_freezing:
             return now
         if self._frozen is not None:
             return self._next_piece_at if self._pieces_under_way < PIECES_UNDER_WAY else inf
@@ -188,9 +184,9 @@ class SnapshotWriter:
         elif now >= self._next_piece_at and self._pieces_under_way < PIECES_UNDER_WAY:
             self._next_piece_at = now + self._config.snapshot_piece_pause
             self._write_next_piece(self._frozen)
-        if self._compact_until:
-            self._compact_log()
-        is_busy = self._frozen is not None or self._is_ending or self._waiting or self._compact_until
+        if self._compaction.until:
+            self._compaction.take_step()
+        is_busy = self._frozen is not None or self._is_ending or self._waiting or self._compaction.until
         self.is_idle = not is_busy and self._log_bytes < self._config.snapshot_log_bytes
         work, self._work = self._work, []
         return work
@@ -275,7 +271,7 @@ class SnapshotWriter:
         """Handle the installation of another member's snapshot. The snapshot being written is dropped."""
         assert log_id.index > self.newest.index, "only a newer snapshot is installed"
         self._drop()
-        self._compact_until = BEFORE_FIRST
+        self._compaction.end()
         self._log_bytes = 0
         self.size = 0
         self._previous = self.newest
@@ -289,23 +285,6 @@ class SnapshotWriter:
         self.newest = saved.log_id
         self.size = saved.size
         self._raft.snapshot_saved(saved.log_id)
-        self._compact_until = saved.log_id.index
-        self._kept_bytes = self._config.retained_log_bytes + self._log_bytes
+        kept_bytes = self._config.retained_log_bytes + self._log_bytes
+        self._compaction = LogCompaction(self._raft, saved.log_id.index, kept_bytes)
         self._work.append(CutLog(saved.keeps_from.index))
-
-    def _compact_log(self) -> None:
-        """Remove some of the oldest entry batches from the log in memory, as long as the log is larger than
-        `_kept_bytes`."""
-        log = self._raft.log
-        surplus = log.size - self._kept_bytes
-        index = log.start.index
-        for batch in islice(log.batches, MAX_COMPACTED_BATCHES):
-            if surplus <= 0 or batch.last > self._compact_until:
-                break
-            surplus -= len(batch.data)
-            index = batch.last
-        assert index <= max(self._compact_until, log.start.index), "only entries of a snapshot are removed"
-        if index > log.start.index:
-            self._raft.compact(index)
-        else:
-            self._compact_until = BEFORE_FIRST

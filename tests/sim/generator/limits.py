@@ -111,7 +111,7 @@ SMALLEST: Final = {
     "replica.command_sender.MAX_EARLY_BLOCKS": 1,
     "replica.applier.MAX_ENDED": 1,
     "replica.snapshots.installer.CHUNKS_UNDER_WAY": 1,
-    "replica.snapshots.writer.MAX_COMPACTED_BATCHES": 1,
+    "replica.snapshots.compaction.MAX_COMPACTED_BATCHES": 1,
     "replica.snapshots.writer.MAX_LOG_GROWTH_FACTOR": 1,
     "replica.snapshots.writer.PIECES_UNDER_WAY": 1,
     "replica.status.MAX_SUBTREES": 1,
