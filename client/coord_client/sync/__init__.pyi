@@ -236,7 +236,7 @@ class Client(_BaseClient):
     """All operations of one session. `connect` creates a client, which is unusable after the end of that scope."""
 
     def status(self) -> ServerStatus:
-        """Return the server's status: its own state and that of its cluster."""
+        """Return the server's status: its own state and its cluster's state."""
 
     def head(self) -> HistoryHead:
         """Return the head of the cluster's history: a hash of everything committed before this call.
