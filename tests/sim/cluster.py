@@ -81,8 +81,9 @@ class CheckedCluster:
         """Voters after the operator's present request; empty without one."""
         self.is_changing_members = False
         """Whether the operator is executing a move. Clients of removed members lose their connections then."""
-        self.disturbed_until = 0.0
-        """End of the last fault injected so far, in true time."""
+        self.disturbed_until = timeline.now
+        """End of the last fault injected so far, in true time. The cluster's start counts as a fault, because the first
+        election delays commands like any other election."""
         self._last_member = MemberId(profile.members)
         for member, server in self.servers.items():
             server.image = disks.get(member, server.image)

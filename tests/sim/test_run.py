@@ -7,6 +7,8 @@ from random import Random
 import pytest
 from click.testing import CliRunner
 
+from coord.sim.timing.clock import Timeline
+from coord.sim.trace import Trace
 from tests.sim.__main__ import main
 from tests.sim.bugs import BUGS
 from tests.sim.faults.kinds import (
@@ -38,8 +40,8 @@ from tests.sim.faults.moves import (
 )
 from tests.sim.generator.moves import MAKERS as MOVES
 from tests.sim.generator.swarm import MAKERS, READER_MAKERS, draw
-from tests.sim.run import run_seed
-from tests.sim.scenarios import LONG_SESSIONS, SNAPSHOTS, TRIES, UPGRADE, Scenario, scenario, times
+from tests.sim.run import Simulation, run_seed
+from tests.sim.scenarios import BUSY_SESSIONS, LONG_SESSIONS, SNAPSHOTS, TRIES, UPGRADE, Scenario, scenario, times
 from tests.sim.shrink import rule_of, shrink
 
 EVERYTHING_FAILS: list[Fault] = [
@@ -50,6 +52,14 @@ EVERYTHING_FAILS: list[Fault] = [
     FillDisk(5.0, 1, 1.0),
     KillAll(6.5, 0.5),
 ]
+
+
+def test_restored_cluster_may_fail_its_clients_during_its_first_election() -> None:
+    """A restored cluster starts late on the timeline. The time before its start is not a time without faults."""
+    restored = Simulation(BUSY_SESSIONS.profile, [], Random(0), Trace(), Timeline(100.0))
+    assert restored.profile.is_gentle
+
+    assert not restored.cluster.is_undisturbed_for(1.0)
 
 
 def test_swarm_draws_all_kinds_of_seeds() -> None:
