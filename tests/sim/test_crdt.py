@@ -4,9 +4,12 @@ from dataclasses import replace
 
 import pytest
 
+from coord.crdt.delta import Addition, Additions, Delta, DeltaId, MergedAdditions
+from coord.crdt.entries import Sum
 from tests.sim import scenarios
+from tests.sim.checks.merges import Merges
 from tests.sim.faults.kinds import CrashAfterHeal
-from tests.sim.generator.limits import scaled
+from tests.sim.generator.limits import applied, scaled
 from tests.sim.generator.swarm import with_bulk, with_limits
 from tests.sim.scenarios import Scenario, kill, scenario, times
 
@@ -38,3 +41,16 @@ def test_scenario_breaks_no_rule(name: str) -> None:
 @pytest.mark.ci
 def test_policy_ends_and_is_set_again() -> None:
     assert any("CRDT policy set again" in scenarios.CLEARED_POLICIES.run(seed).reached for seed in range(SEEDS))
+
+
+def test_only_additions_of_forgotten_clients_may_count_twice() -> None:
+    merges, remembered = Merges(), MergedAdditions()
+
+    with applied({"crdt.delta.MAX_CLIENTS": 2}):
+        for number, client in enumerate((b"a", b"b", b"c"), 1):
+            assert not merges.forgotten
+            additions = {client: Additions(7, {7: Addition("/t", 1, 1, 1)})}
+            remembered.add(client, 7, [7])
+            merges.on_merged(Delta(DeltaId(1, 1, number), {"/t": Sum(1, 1, 0)}, additions), remembered)
+
+    assert merges.forgotten == {(b"a", 7)}

@@ -92,7 +92,7 @@ class Invariants:
 
         The initial members' disks then contain that state, and its last log entry makes them the members.
         """
-        self._merges = Merges()
+        self.merges = Merges()
         self._quorums = Quorums()
         self.chain = ChainChecks()
         self._configurations: dict[MemberId, tuple[Configuration, Configuration]] = {}
@@ -224,7 +224,7 @@ class Invariants:
         self._rafts[server.member] = raft
         self.chain.on_replica(server, parts)
         self._configurations[server.member] = raft.configuration, raft.configuration
-        self._merges.observe(parts)
+        self.merges.observe(parts)
         if server.environment.hardware.readers:
             self._barriers[server.member] = Barrier(server.member)
         steps, adopt, take_ready = machine.steps, machine.adopt, replica.take_ready
@@ -356,7 +356,7 @@ class Invariants:
                 elif isinstance(message, ReadIndexReply):
                     self._check_read_index(member, receiver, message)
                 elif isinstance(message, Deltas):
-                    self._merges.on_message(member, message)
+                    self.merges.on_message(member, message)
 
     def _on_read_batch(self, member: MemberId, read_batch: int) -> None:
         """Check that the numbers of read batches only increase. Otherwise a late answer to a previous process could

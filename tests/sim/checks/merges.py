@@ -26,6 +26,9 @@ class Merges:
         """Numbers of the merged additions that each client may send again."""
         self._first: dict[bytes, int] = {}
         """Number below which each client has all replies."""
+        self.forgotten: set[tuple[bytes, int]] = set()
+        """Client and number of each addition that the state has forgotten because of `MAX_CLIENTS`, although its client
+        may send it again. Such an addition may count twice."""
 
     def observe(self, parts: MainProcessParts) -> None:
         """Check all future proposals and merges of a main process."""
@@ -44,8 +47,7 @@ class Merges:
             outcome = yield from merge(tree, watches, delta, zxid, wall_ms)
             if delta.id not in self._merged:  # digests cover the other members
                 self._merged.add(delta.id)
-                self._remember_additions(delta)
-                self._check_additions(delta, merging.additions)
+                self.on_merged(delta, merging.additions)
             return outcome
 
         exchange.tick = observed_tick  # type: ignore[method-assign]
@@ -67,6 +69,11 @@ class Merges:
                     f"leader {replica.member} proposes {id_} without the copies of {sorted(others)}",
                 )
 
+    def on_merged(self, delta: Delta, remembered: MergedAdditions) -> None:
+        """Check the additions that the state remembers after the first merge of a delta."""
+        self._remember_additions(delta)
+        self._check_additions(delta, remembered)
+
     def _remember_additions(self, delta: Delta) -> None:
         for client, additions in delta.additions.items():
             first = self._first[client] = max(self._first.get(client, 0), additions.first)
@@ -75,7 +82,9 @@ class Merges:
 
     def _check_additions(self, delta: Delta, remembered: MergedAdditions) -> None:
         if len(remembered.table) >= MAX_CLIENTS:
-            return  # the state may forget clients
+            for client in self._unacknowledged.keys() - remembered.table.keys():
+                self.forgotten |= {(client, number) for number in self._unacknowledged[client]}
+            return
         for client in delta.additions:
             if forgotten := [number for number in self._unacknowledged[client] if not remembered.has(client, number)]:
                 raise Violation(

@@ -70,9 +70,9 @@ class Tally:
     unanswered: int = 0
     """Additions that may or may not count."""
 
-    def judge(self, value: int, *, may_lack: bool) -> None:
+    def judge(self, value: int, world: "World", *, may_lack: bool) -> None:
         """Check a value of the counter."""
-        if value > self.answered + self.unanswered:
+        if value > self.answered + self.unanswered + len(world.cluster.invariants.merges.forgotten):
             raise Violation("an addition counts once", f"{value} of {self.answered}, and {self.unanswered} unanswered")
         if value < self.answered and not may_lack:
             raise Violation("no answered addition is lost", f"the counter has {value} of {self.answered}")
@@ -81,8 +81,8 @@ class Tally:
 def judge(world: "World", machine: Machine, marks: Container[str]) -> None:
     """Check the final state of a member. `marks`: the situations that the trace has marked."""
     may_lack = any(loss in marks for loss in LOSSES)
-    world.tally.judge(count_in(machine.znodes), may_lack=may_lack)
-    world.rounds.judge(_rounds_in(machine.znodes), may_lack=may_lack)
+    world.tally.judge(count_in(machine.znodes), world, may_lack=may_lack)
+    world.rounds.judge(_rounds_in(machine.znodes), world, may_lack=may_lack)
     if REGISTER in machine.znodes and not may_lack:
         _judge_texts(world.texts, _texts_in(machine.znodes))
     if not may_lack and (lost := world.elements - machine.znodes.keys()):
@@ -92,8 +92,8 @@ def judge(world: "World", machine: Machine, marks: Container[str]) -> None:
 
 def carry_over(old: "World", new: "World", recovered: Znodes) -> None:
     """Check the recovered counter, and make the recovered values the initial ones of the new cluster."""
-    old.tally.judge(count_in(recovered), may_lack=True)  # unmerged additions are lost
-    old.rounds.judge(_rounds_in(recovered), may_lack=True)
+    old.tally.judge(count_in(recovered), old, may_lack=True)  # unmerged additions are lost
+    old.rounds.judge(_rounds_in(recovered), old, may_lack=True)
     new.tally.answered, new.rounds.answered = count_in(recovered), _rounds_in(recovered)
     new.texts = {text: Text(set(), set(), is_answered=True) for text in sorted(_texts_in(recovered))}
 
@@ -138,7 +138,7 @@ async def _add(program: Program, path: str, additions: Tally) -> bool:
         return False
     additions.answered += 1
     additions.unanswered -= 1
-    additions.judge(value, may_lack=True)
+    additions.judge(value, program.world, may_lack=True)
     return True
 
 
