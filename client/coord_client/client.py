@@ -12,9 +12,9 @@ The operations on znodes are in `coord_client.base_client`. This module adds the
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager
-from typing import TYPE_CHECKING, Literal
+from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
 from coord_client.base_client import BaseClient
 from coord_client.connection import ANSWER_OFFSET, Request
@@ -46,12 +46,16 @@ from coord_protocol.requests import (
 if TYPE_CHECKING:
     from anyio.abc import TaskGroup
 
+    from coord_client.recipes.codec import Codec
     from coord_client.recipes.election import Election
     from coord_client.recipes.holding import Held
     from coord_client.recipes.lock import Lock
     from coord_client.recipes.queueing import Layout
+    from coord_client.recipes.replicated.replica import Replicated
     from coord_protocol.history import HistoryHead
     from coord_protocol.status import ServerStatus
+
+S = TypeVar("S")
 
 
 class Client(BaseClient):
@@ -283,3 +287,37 @@ class Client(BaseClient):
         from coord_client.recipes.once import once_per  # noqa: PLC0415  (few programs need it)
 
         return once_per(self, path, interval, wait=wait)
+
+    def replicated(
+        self,
+        path: str,
+        initial: Callable[[], S],
+        *,
+        commands: Codec[Any] | None = None,
+        snapshots: Codec[S] | None = None,
+        snapshot_bytes: int = 1024 * 1024,
+        version: int = 0,
+    ) -> AbstractAsyncContextManager[Replicated[S]]:
+        """Open a replicated state machine: `async with client.replicated("/bank", Bank) as bank: …`.
+
+        `initial` is a class with a method `apply(command)`, or a function that returns such an object. It creates the
+        state before the first command. `coord_client.recipes.replicated` has the rules for `apply`. The scope begins
+        when the state has all commands that were submitted before.
+
+        `commands` and `snapshots` convert commands and states to bytes. By default, cattrs converts them to JSON, by
+        the annotations of `apply` and of the state's fields. `snapshots` must give equal states the same bytes.
+
+        `snapshot_bytes`: growth of the log after which a snapshot is due. Each entry counts as at least 1 KiB.
+
+        `version`: only replicas of the same version compare their states. Raise it when you add a field to the state,
+        and to continue after `StateDiverged`.
+
+        Raises `TypeError` if `apply` is unsuitable, `ConnectionLost` if no server is reached, and `ReplicaStopped`. The
+        end of the scope waits for a snapshot that this replica is saving. It raises the error that has stopped the
+        replica, unless a method has raised that error already.
+        """
+        from coord_client.recipes.replicated.replica import replicated  # noqa: PLC0415  (few programs need it)
+
+        return replicated(
+            self, path, initial, commands=commands, snapshots=snapshots, snapshot_bytes=snapshot_bytes, version=version
+        )

@@ -25,6 +25,13 @@
     │   └── LockLost                    the lock was lost, and the body was cancelled
     ├── LeaseLost                       the lease ended, and the body was cancelled
     ├── StaleToken                      a resource has seen the token of a newer holder
+    ├── AppendConflict                  a log does not end at the position that an append has expected
+    ├── LogTruncated                    the next entry of a log's reader was deleted
+    ├── ResultLost                      a command of a state machine was applied, but its result is unknown
+    ├── ReplicaStopped                  a replica of a state machine applies no more commands
+    │   ├── UnknownCommand              it cannot decode a command
+    │   ├── UnsupportedState            a snapshot would not restore its state
+    │   └── StateDiverged               its state differs from the state of another replica
     └── ProtocolError                   a bug on one side
         ├── LocalProtocolError          on this side: the call was invalid
         └── RemoteProtocolError         on the other side: invalid bytes
@@ -507,6 +514,94 @@ class LeaseLost(CoordError):
 
     The lease's znodes may have been deleted. Other clients may have created them again since.
     """
+
+
+class AppendConflict(CoordError):
+    """A conditional append was refused, because the log does not end at the expected position."""
+
+    definite = True
+
+    def __init__(self, path: str, expected: int, last: int) -> None:
+        super().__init__(f"{path}: the log ends at position {last}, not at {expected}; read its entries, and try again")
+        self.last = last
+        """Last position of the log shortly after the refusal."""
+
+
+class LogTruncated(CoordError):
+    """The entry that a reader of a log needs next was deleted by a truncation."""
+
+    definite = True
+
+    def __init__(self, path: str, position: int, first: int) -> None:
+        super().__init__(
+            f"{path}: the entry at position {position} was deleted, because the log was truncated before {first};"
+            " continue from a snapshot of your state"
+        )
+        self.position = position
+        """Position that the reader needs."""
+        self.first = first
+        """First position that the log keeps."""
+
+
+class ResultLost(CoordError):
+    """A command of a state machine was applied exactly once, but this replica does not know its result.
+
+    The replica was so far behind that it has loaded a snapshot which already contains the command.
+    """
+
+    def __init__(self, path: str, position: int) -> None:
+        super().__init__(
+            f"{path}: the command was applied at position {position}, but its result is unknown, because this replica"
+            " has continued from a later snapshot; do not submit the command again"
+        )
+        self.position = position
+
+
+class ReplicaStopped(CoordError):
+    """A replica of a state machine applies no more commands. A command that it has sent may be applied by others."""
+
+    def __init__(self, message: str, position: int) -> None:
+        super().__init__(message)
+        self.position = position
+        """Position of the log entry that the error is about."""
+
+
+class UnknownCommand(ReplicaStopped):
+    """A replica cannot decode a command. It has applied all entries before `position`, and nothing of that entry."""
+
+    def __init__(self, path: str, position: int, reason: str) -> None:
+        super().__init__(
+            f"{path}: this replica has stopped, because it cannot decode a command at position {position} ({reason});"
+            " if a newer version of the program has submitted the command, upgrade this process",
+            position,
+        )
+
+
+class UnsupportedState(ReplicaStopped):
+    """A snapshot would not restore a replica's state after the entry at `position`. The log keeps all commands."""
+
+    def __init__(self, path: str, position: int, reason: str) -> None:
+        super().__init__(
+            f"{path}: this replica has stopped, because a snapshot would not restore its state at position {position}"
+            f" ({reason}); keep all state in the fields of a dataclass with exact annotations, or pass"
+            " `snapshots=Codec(encode, decode)`",
+            position,
+        )
+
+
+class StateDiverged(ReplicaStopped):
+    """Two replicas had different states after the entry at `position`. Either of them may be wrong."""
+
+    def __init__(self, path: str, position: int, equal_at: int | None) -> None:
+        before = "" if equal_at is None else f", and was equal at position {equal_at}"
+        super().__init__(
+            f"{path}: this replica has stopped, because its state differs from another replica's state at position"
+            f" {position}{before}; make `apply` depend only on the state and the command, change the state nowhere"
+            " else, and restart all processes with a higher `version`",
+            position,
+        )
+        self.equal_at = equal_at
+        """Highest position at which a comparison had found equal states; None without such a comparison."""
 
 
 class ProtocolError(CoordError):

@@ -211,6 +211,10 @@ class InlineServer:
         """All plain leases, by id."""
         return {id_: lease for id_, lease in self._world.leader.machine.leases.table.items() if not lease.is_session}
 
+    def replace(self, path: str, znode: Znode) -> None:
+        """Replace a znode without a request, to reach a state that would take too many requests."""
+        self._world.leader.machine.znodes[path] = znode
+
     def children(self, path: str) -> list[str]:
         """Names of the children, oldest first, without /zookeeper. Empty if the znode does not exist."""
         found = [(znode.czxid, each) for each, znode in self.znodes.items() if each != "/" and parent_of(each) == path]

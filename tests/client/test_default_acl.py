@@ -20,6 +20,7 @@ from coord_client import (
 from coord_client.idempotence import PROTECTED_RECEIPTS
 from coord_protocol.errors import InvalidAcl, LocalProtocolError, NoAuth
 from coord_protocol.paths import join, parent_of
+from examples.replicated_bank import Bank, Deposit
 from tests.client.ways import World, in_every_way
 
 PATH: Final = "/parent/mine"
@@ -61,6 +62,19 @@ async def taken(recipes: Any, client: Client, path: str) -> AsyncIterator[None]:
         yield
 
 
+@asynccontextmanager
+async def appended(recipes: Any, client: Client, path: str) -> AsyncIterator[None]:
+    await recipes.Log(client, path).append(b"1")
+    yield
+
+
+@asynccontextmanager
+async def submitted(recipes: Any, client: Client, path: str) -> AsyncIterator[None]:
+    async with client.replicated(path, Bank) as bank:
+        await bank.submit(Deposit("ann", 1))
+        yield
+
+
 # One use of each recipe that creates znodes, then the other names in `coord_client.recipes`. Add new recipes to one
 # list.
 USES: Final[dict[str, Use]] = {
@@ -71,16 +85,29 @@ USES: Final[dict[str, Use]] = {
     "KeyValueMap": mapped,
     "Lock": lambda recipes, client, path: recipes.Lock(client, path),
     "LockingQueue": taken,
+    "Log": appended,
     "Party": lambda recipes, client, path: recipes.Party(client, path).join(),
     "Queue": queued,
     "ReadWriteLock": lambda recipes, client, path: recipes.ReadWriteLock(client, path).write(),
+    "Replicated": submitted,
     "Semaphore": lambda recipes, client, path: recipes.Semaphore(client, path, 1),
     "ServiceRegistry": lambda recipes, client, path: recipes.ServiceRegistry(client, path).register(
         recipes.Service("mail")
     ),
 }
 READERS: Final = {"ConfigCache", "TreeCache"}
-VALUES: Final = {"Added", "Contender", "Held", "Item", "Leadership", "Member", "Service"}
+VALUES: Final = {
+    "Added",
+    "Codec",
+    "Contender",
+    "Held",
+    "Item",
+    "Leadership",
+    "LogEntry",
+    "LogReader",
+    "Member",
+    "Service",
+}
 
 
 async def everything(client: Client, path: str = "/") -> list[str]:

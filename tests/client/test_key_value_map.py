@@ -8,7 +8,8 @@ from hypothesis import assume, given
 from hypothesis import strategies as st
 
 from coord_client import Client
-from coord_client.recipes.key_value_map import ABSENT, JSON, STR, KeyValueMap, MapChange, escape, unescape
+from coord_client.recipes.codec import JSON, STR
+from coord_client.recipes.key_value_map import ABSENT, KeyValueMap, MapChange, escape, unescape
 from coord_client.recipes.subtree import ChangeKind
 from coord_protocol.errors import ConnectionLost, LocalProtocolError, NotEmpty, WatchOverflow
 from coord_protocol.jute import Record

@@ -10,7 +10,7 @@ import pytest
 from coord.storage import errors as storage_errors
 from coord_client import OPEN_ACL_UNSAFE
 from coord_client.recipes import ConfigCache, KeyValueMap, ServiceRegistry, TreeCache
-from coord_client.recipes.key_value_map import JSON
+from coord_client.recipes.codec import JSON
 from coord_protocol import errors
 from coord_protocol.errors import MarshallingError, NoAuth
 from coord_protocol.requests import OpCode

@@ -1,10 +1,14 @@
-"""Recipes: coordination primitives built from znodes, one per module. They use only the API of `BaseClient`."""
+"""Recipes: coordination primitives built from znodes, one per module or package.
+
+They use only the API of `BaseClient`.
+"""
 
 from importlib import import_module
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
     from coord_client.recipes.barrier import Barrier
+    from coord_client.recipes.codec import Codec
     from coord_client.recipes.config_cache import ConfigCache
     from coord_client.recipes.counter import Added, Counter
     from coord_client.recipes.discovery import Service, ServiceRegistry
@@ -14,16 +18,20 @@ if TYPE_CHECKING:
     from coord_client.recipes.key_value_map import KeyValueMap
     from coord_client.recipes.lock import Lock
     from coord_client.recipes.locking_queue import Item, LockingQueue
+    from coord_client.recipes.log.log import Log
+    from coord_client.recipes.log.reader import LogEntry, LogReader
     from coord_client.recipes.party import Member, Party
     from coord_client.recipes.queue import Queue
     from coord_client.recipes.queueing import Contender
     from coord_client.recipes.read_write_lock import ReadWriteLock
+    from coord_client.recipes.replicated.replica import Replicated
     from coord_client.recipes.semaphore import Semaphore
     from coord_client.recipes.tree_cache import TreeCache
 
 __all__ = [
     "Added",
     "Barrier",
+    "Codec",
     "ConfigCache",
     "Contender",
     "Counter",
@@ -35,10 +43,14 @@ __all__ = [
     "Leadership",
     "Lock",
     "LockingQueue",
+    "Log",
+    "LogEntry",
+    "LogReader",
     "Member",
     "Party",
     "Queue",
     "ReadWriteLock",
+    "Replicated",
     "Semaphore",
     "Service",
     "ServiceRegistry",
@@ -49,6 +61,7 @@ __all__ = [
 _MODULES: Final = {
     "Added": "counter",
     "Barrier": "barrier",
+    "Codec": "codec",
     "ConfigCache": "config_cache",
     "Contender": "queueing",
     "Counter": "counter",
@@ -60,10 +73,14 @@ _MODULES: Final = {
     "Leadership": "election",
     "Lock": "lock",
     "LockingQueue": "locking_queue",
+    "Log": "log.log",
+    "LogEntry": "log.reader",
+    "LogReader": "log.reader",
     "Member": "party",
     "Party": "party",
     "Queue": "queue",
     "ReadWriteLock": "read_write_lock",
+    "Replicated": "replicated.replica",
     "Semaphore": "semaphore",
     "Service": "discovery",
     "ServiceRegistry": "discovery",

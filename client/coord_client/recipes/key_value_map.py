@@ -9,9 +9,10 @@
                 print(change.kind, change.key, change.old, change.new)
 
 Any `str` is a valid key: `escape` converts it to a valid znode name. Values are bytes, or what a codec converts to
-bytes: `STR`, `JSON`, or your own. Znodes that the codec cannot decode, or whose names `escape` cannot produce, are not
-in the map; `refused` lists these znodes, and also the znodes that the client may not read. Such a key does not count as
-missing: its change is UNREADABLE, and a lookup (`[]`, `get`, `in`) raises `MarshallingError` or `NoAuth`.
+bytes: `STR` or `JSON` of `coord_client.recipes.codec`, or your own. Znodes that the codec cannot decode, or whose names
+`escape` cannot produce, are not in the map; `refused` lists these znodes, and also the znodes that the client may not
+read. Such a key does not count as missing: its change is UNREADABLE, and a lookup (`[]`, `get`, `in`) raises
+`MarshallingError` or `NoAuth`.
 
 Reads are as fresh as in a `TreeCache` (`coord_client.recipes.tree_cache`), on which this class is based: an entry never
 returns to an older state. After a connection loss, the map keeps its entries, with `is_live` False, until it has read
@@ -26,8 +27,7 @@ have been applied.
 
 from __future__ import annotations
 
-import json
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager
 from enum import Enum
 from types import TracebackType
@@ -35,6 +35,7 @@ from typing import Any, Final, Generic, Literal, NamedTuple, TypeVar, overload
 from urllib.parse import unquote_to_bytes
 
 from coord_client.base_client import BaseClient
+from coord_client.recipes.codec import BYTES, Codec
 from coord_client.recipes.feed import Feed
 from coord_client.recipes.subtree import ChangeKind, TreeChange
 from coord_client.recipes.tree_cache import TreeCache
@@ -54,22 +55,6 @@ from coord_protocol.errors import (
 from coord_protocol.paths import is_valid_path, join, split
 
 V = TypeVar("V")
-
-
-class Codec(NamedTuple, Generic[V]):
-    """Converts values to bytes and back. Both functions may raise any exception for invalid input."""
-
-    encode: Callable[[V], bytes]
-    decode: Callable[[bytes], V]
-
-
-def _encode_json(value: Any) -> bytes:
-    return json.dumps(value, ensure_ascii=False, separators=(",", ":")).encode()
-
-
-BYTES: Final[Codec[bytes]] = Codec(bytes, bytes)
-STR: Final[Codec[str]] = Codec(str.encode, bytes.decode)
-JSON: Final[Codec[Any]] = Codec(_encode_json, json.loads)
 
 
 class Absent(Enum):

@@ -42,6 +42,24 @@ async def persistently(operation: Callable[[], Awaitable[T]]) -> T:
             await anyio.sleep(RETRY_PAUSE)
 
 
+async def read_current(client: BaseClient, path: str, read: Callable[[], Awaitable[T]]) -> T:
+    """Return the result of `read`, which then sees every write that was committed before this call.
+
+    A `sync` alone is not enough: if the session expires after it, the next session may be at a server that lags behind.
+    """
+    while True:
+        expiries = client.session.lifetime.expiries
+        await client.sync(path)
+        try:
+            result = await read()
+        except CoordError:
+            if client.session.lifetime.expiries == expiries:
+                raise
+        else:
+            if client.session.lifetime.expiries == expiries:
+                return result
+
+
 async def forever(operation: Callable[[], Awaitable[None]]) -> None:
     """Repeat the operation until the client is closed, also after errors that only an operator can repair."""
     while True:

@@ -15,6 +15,7 @@ from coord_client import (
     OPEN_ACL_UNSAFE,
     READ_ACL_UNSAFE,
     ApiError,
+    AppendConflict,
     AuthFailed,
     BadArguments,
     BadVersion,
@@ -41,6 +42,7 @@ from coord_client import (
     LockError,
     LockLost,
     LockTimeout,
+    LogTruncated,
     MarshallingError,
     NewConfigNoQuorum,
     NoAuth,
@@ -63,8 +65,10 @@ from coord_client import (
     ReconfigDisabled,
     ReconfigInProgress,
     RemoteProtocolError,
+    ReplicaStopped,
     RequestTimeout,
     RequestTooLarge,
+    ResultLost,
     RuntimeInconsistency,
     SessionExpired,
     SessionMoved,
@@ -74,23 +78,28 @@ from coord_client import (
     StaleState,
     StaleToken,
     Stat,
+    StateDiverged,
     SystemFault,
     ThrottledOp,
     TooManyItems,
     Unimplemented,
+    UnknownCommand,
     UnknownSession,
+    UnsupportedState,
     WatchEvent,
     WatchOverflow,
     Znode,
 )
+from coord_client.client import S
 from coord_client.crdt import Texts
 from coord_client.dialing import Dial
 from coord_client.host_provider import HostProvider
 from coord_client.reads import Answer, ReadConsistency
+from coord_client.recipes.codec import Codec
 from coord_client.recipes.queueing import Layout
 from coord_client.signals import T
 from coord_client.sync.portal import ScopeEnded
-from coord_client.sync.recipes import Election, Held, Lock
+from coord_client.sync.recipes import Election, Held, Lock, Replicated
 from coord_client.transaction import Op, OpResult
 from coord_protocol.extensions import JoiningMember, SnapshotResponse
 from coord_protocol.history import HistoryHead
@@ -104,6 +113,7 @@ __all__ = [
     "OPEN_ACL_UNSAFE",
     "READ_ACL_UNSAFE",
     "ApiError",
+    "AppendConflict",
     "AuthFailed",
     "BadArguments",
     "BadVersion",
@@ -133,6 +143,7 @@ __all__ = [
     "LockError",
     "LockLost",
     "LockTimeout",
+    "LogTruncated",
     "MarshallingError",
     "NewConfigNoQuorum",
     "NoAuth",
@@ -155,8 +166,10 @@ __all__ = [
     "ReconfigDisabled",
     "ReconfigInProgress",
     "RemoteProtocolError",
+    "ReplicaStopped",
     "RequestTimeout",
     "RequestTooLarge",
+    "ResultLost",
     "RuntimeInconsistency",
     "ScopeEnded",
     "SessionExpired",
@@ -167,12 +180,15 @@ __all__ = [
     "StaleState",
     "StaleToken",
     "Stat",
+    "StateDiverged",
     "SystemFault",
     "ThrottledOp",
     "TooManyItems",
     "Transaction",
     "Unimplemented",
+    "UnknownCommand",
     "UnknownSession",
+    "UnsupportedState",
     "WatchEvent",
     "WatchOverflow",
     "WatchStream",
@@ -384,6 +400,34 @@ class Client(_BaseClient):
         """Run a job on one worker per `interval` seconds: `with client.once_per(path, 60) as run: if run: …`.
 
         The other workers get None, or `wait` for a later period. See `coord_client.recipes.once` for the guarantee."""
+
+    def replicated(
+        self,
+        path: str,
+        initial: Callable[[], S],
+        *,
+        commands: Codec[Any] | None = None,
+        snapshots: Codec[S] | None = None,
+        snapshot_bytes: int = ...,
+        version: int = 0,
+    ) -> AbstractContextManager[Replicated[S]]:
+        """Open a replicated state machine: `with client.replicated("/bank", Bank) as bank: …`.
+
+        `initial` is a class with a method `apply(command)`, or a function that returns such an object. It creates the
+        state before the first command. `coord_client.recipes.replicated` has the rules for `apply`. The scope begins
+        when the state has all commands that were submitted before.
+
+        `commands` and `snapshots` convert commands and states to bytes. By default, cattrs converts them to JSON, by
+        the annotations of `apply` and of the state's fields. `snapshots` must give equal states the same bytes.
+
+        `snapshot_bytes`: growth of the log after which a snapshot is due. Each entry counts as at least 1 KiB.
+
+        `version`: only replicas of the same version compare their states. Raise it when you add a field to the state,
+        and to continue after `StateDiverged`.
+
+        Raises `TypeError` if `apply` is unsuitable, `ConnectionLost` if no server is reached, and `ReplicaStopped`. The
+        end of the scope waits for a snapshot that this replica is saving. It raises the error that has stopped the
+        replica, unless a method has raised that error already."""
 
     def close(self) -> None:
         """End the session; its ephemeral znodes and locks are deleted at once. Further calls do nothing.

@@ -5,13 +5,14 @@ Written by `uv run python -m tests.client.sync_stubs`; do not edit."""
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager
 from types import TracebackType
-from typing import Any, Generic, Literal, overload
+from typing import Any, Generic, Literal, Self, overload
 
-from coord_client.recipes import Added, Contender, Member, Service
+from coord_client.recipes import Added, Codec, Contender, LogEntry, Member, Service
 from coord_client.recipes.config_cache import ConfigState, RejectedData, T
 from coord_client.recipes.counter import Number
-from coord_client.recipes.key_value_map import Absent, Codec, MapChange, RejectedEntry, V
+from coord_client.recipes.key_value_map import Absent, MapChange, RejectedEntry, V
 from coord_client.recipes.queueing import Layout
+from coord_client.recipes.replicated.replica import C, R, S_co, StateMachine
 from coord_client.recipes.subtree import TreeChange
 from coord_client.sync import _BaseClient, _Mailbox
 from coord_client.transaction import Check, Op
@@ -21,6 +22,7 @@ from coord_protocol.records import Stat
 __all__ = [
     "Added",
     "Barrier",
+    "Codec",
     "ConfigCache",
     "Contender",
     "Counter",
@@ -32,10 +34,14 @@ __all__ = [
     "Leadership",
     "Lock",
     "LockingQueue",
+    "Log",
+    "LogEntry",
+    "LogReader",
     "Member",
     "Party",
     "Queue",
     "ReadWriteLock",
+    "Replicated",
     "Semaphore",
     "Service",
     "ServiceRegistry",
@@ -402,6 +408,62 @@ class LockingQueue:
         Raises `LockTimeout` if no item was free for `timeout` seconds; we hold nothing then. With a `timeout` of 0, the
         call does not wait, and may raise `ConnectionLost`. On exit, raises `LockLost` if we no longer hold the item."""
 
+class Log:
+    """A sequence of entries that all clients see in the same order; see `coord_client.recipes.log`.
+
+    Any number of tasks may use one object. Keep the object for further appends: its first append takes three more round
+    trips."""
+
+    path: str
+
+    def __init__(self, client: _BaseClient, path: str) -> None: ...
+    def append(
+        self, data: bytes, *, after: int | None = None, fence: Check | None = None, timeout: float | None = None
+    ) -> int:
+        """Append an entry exactly once, and return its position. The first append creates the log and its parents.
+
+        `after`: append only if this is the log's last position (0 for an empty log). Raises `AppendConflict` otherwise.
+        `fence`: append only while a lock is held; pass `held.fence()`. Raises `LockLost` otherwise.
+
+        The call continues through lost connections and expired sessions until it knows the outcome. After `timeout`
+        seconds it raises `OperationTimeout`. The entry is then appended once or not at all, as after a cancellation.
+        Raises `RequestTooLarge` if the entry does not fit into a request, whose limit is 1 MiB by default."""
+
+    def follow(self, position: int = 1) -> LogReader:
+        """Iterate over the entries from `position` on, and wait for new ones: `for entry in log.follow(): …`.
+
+        The log need not exist yet. The iteration raises `LogTruncated` if its next entry was deleted."""
+
+    def first(self) -> int:
+        """Return the position of the oldest entry that is kept; `last() + 1` if the log has no entries."""
+
+    def last(self) -> int:
+        """Return the position of the newest entry, counting every append that has returned in any process.
+
+        The result is 0 before the first append. A truncation does not change it."""
+
+    def truncate(self, before: int) -> None:
+        """Delete the entries before a position. The other entries keep their positions.
+
+        Raises `LocalProtocolError` if `before` is higher than `last() + 1`. If the call fails or is cancelled, it may
+        have deleted some of the oldest entries, and can be repeated."""
+
+class LogReader:
+    """An endless iterator over the entries of a log, for one task. `Log.follow` returns it.
+
+    The iteration continues through lost connections and expired sessions. It raises `LogTruncated` if the next entry
+    was deleted. A cancelled step loses no entry."""
+
+    @property
+    def position(self) -> int:
+        """Position of the entry that the iteration returns next."""
+
+    def skip_to(self, position: int) -> None:
+        """Leave out the entries before `position`. Another task may call this method while the reader waits."""
+
+    def __iter__(self) -> Self: ...
+    def __next__(self) -> LogEntry: ...
+
 class Party:
     """A group that clients join and watch; see the module docstring.
 
@@ -474,6 +536,46 @@ class ReadWriteLock:
 
     def holders(self) -> list[Contender]:
         """Current holders: several readers, one writer, or none."""
+
+class Replicated(Generic[S_co]):
+    """This process's replica of a state machine. `Client.replicated` opens it, and any number of tasks may use it."""
+
+    path: str
+
+    @property
+    def state(self) -> S_co:
+        """The state after the entries up to `position`. Do not change it.
+
+        The state changes whenever the event loop runs other tasks, and a snapshot may replace the whole object. In a
+        thread, the state may change at any time, so use `query` there."""
+
+    @property
+    def position(self) -> int:
+        """Position of the last log entry that this replica has applied. An entry has one or more commands."""
+
+    def query(self, read: Callable[[S_co], R]) -> R:
+        """Return `read(state)`. No command is applied meanwhile, so `read` should return a copy of what it needs."""
+
+    def submit(self: Replicated[StateMachine[C, R]], command: C, *, timeout: float | None = None) -> R:
+        """Let all replicas apply a command exactly once. Return the result of `apply`, or raise its exception.
+
+        The call returns when this replica has applied the command. It continues through lost connections and expired
+        sessions. After `timeout` seconds it raises `OperationTimeout`; unless the error is `definite`, the command may
+        still be applied, once. The same holds after a cancellation.
+
+        Raises `TypeError` if the codec cannot encode the command without a change, and `RequestTooLarge` if the command
+        does not fit into a request. Raises `ResultLost` if the command was applied, but this replica was so far behind
+        that it has loaded a snapshot instead. For the rare `ConnectionLost`, see `coord_client.recipes.log`."""
+
+    def sync(self, *, timeout: float | None = None) -> None:
+        """Wait until `state` has every command whose `submit` has returned, in any process.
+
+        The call continues through lost connections. After `timeout` seconds it raises `OperationTimeout`."""
+
+    def wait(self, position: int) -> None:
+        """Wait until this replica has applied the entry at `position`.
+
+        `bank.wait(bank.position + 1)` waits for the next commands of any process."""
 
 class Semaphore:
     """A limited number of permits; see the module docstring.

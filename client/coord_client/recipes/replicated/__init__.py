@@ -1,0 +1,39 @@
+"""A replicated state machine: an object of your own class, with the same state in every process that opens it.
+
+    @dataclass
+    class Bank:
+        balances: dict[str, int] = field(default_factory=dict)
+
+        def apply(self, command: Deposit | Withdraw) -> int: ...
+
+    async with client.replicated("/bank", Bank) as bank:
+        balance = await bank.submit(Deposit("ann", 5))
+        await bank.sync()
+        print(bank.state.balances)
+
+Each process has a *replica*, its own copy of the state. `submit` appends a command to a log
+(`coord_client.recipes.log`), and each replica calls `apply` for each command of that log, once and in the same order.
+See Schneider, "Implementing Fault-Tolerant Services Using the State Machine Approach" (1990).
+
+The log and the snapshots are stored in the cluster, below the given path. So the processes need no quorum among
+themselves and no disk, and all of them may crash at any time. The recipe also works on Apache ZooKeeper.
+
+Rules for `apply`:
+
+* It depends only on the state and on the command. Put times and random numbers into the command.
+* It is the only code that changes the state.
+* It may raise an exception to refuse a command. `submit` raises that exception, and other replicas ignore it. Changes
+  that `apply` has made before remain, on all replicas.
+* It runs in the client's event loop, and must not block.
+
+A replica *stops* if it cannot be sure to have the right state: with `UnknownCommand` if it cannot decode a command,
+with `UnsupportedState` if a snapshot would not restore its state, and with `StateDiverged` if its state differs from
+another replica's state. All its methods then raise that error.
+
+    replica     the class `Replicated`, and its tasks
+    machine     applies the entries of the log, and compares digests
+    batches     the format of an entry
+    snapshots   stores snapshots, and truncates the log
+    comparison  finds what a value loses by being encoded
+    typed       the default codecs, which use cattrs
+"""
