@@ -363,8 +363,8 @@ def _log_damage(store: Store) -> None:
     """Log what was found damaged, lost or incomplete when the data directory was opened."""
     if store.snapshots.damaged:
         log.warning(
-            "damaged snapshots, which are removed with the next one: %s; the one before and the log had all that"
-            " was in them, but check the disk",
+            "damaged snapshots, which are removed with the next snapshot: %s; an earlier snapshot and the log had"
+            " all their data, but check the disk",
             ", ".join(store.snapshots.damaged),
         )
     if store.damage:

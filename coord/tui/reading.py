@@ -32,7 +32,7 @@ class DetailReader:
         return {path: detail for (path, _), detail in self._known.items() if detail is not None}
 
     async def update(self, client: Client, leases: Sequence[LeaseInfo], opened_znodes: Collection[str]) -> None:
-        """Read missing details, first those of `opened_znodes`, and drop unused ones.
+        """Read the missing details of znodes, beginning with `opened_znodes`, and drop the unused details.
 
         If the call is cancelled, the details that it has read so far are kept.
         """

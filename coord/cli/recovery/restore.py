@@ -20,17 +20,18 @@ from coord.storage.files import StoppedFiles
 def restore(plan: Plan, *, backup: Path) -> None:
     """Create the data directory of one member of a new cluster from the backup in the directory BACKUP.
 
-    Run this for each member, with copies of the same backup: for the first one without --bootstrap-time, for the others
-    with the value that the first run printed. Directories made from another backup, or with other --members, belong to
-    another cluster, and their servers refuse each other. Then start all of them with `coord serve`.
+    Run this for each member, with copies of the same backup. Leave out --bootstrap-time for the first member, and give
+    the other members the value that the first run printed. Directories made from another backup, or with other
+    --members, belong to another cluster, and their servers refuse each other. Then start all members with
+    `coord serve`.
 
     Do not start any member on an empty directory: that member would not know this cluster, and might bootstrap another.
 
     The result is a new cluster even if the old cluster still runs. Each cluster refuses the other's servers and
     sessions. All sessions and leases have ended, and their znodes are deleted. Zxids, lease ids and fencing tokens
     continue above all values that the old cluster ever assigned. The numbers of sequential znodes also continue above
-    the old ones, with one exception: a parent below which the old cluster has created more than a million znodes since
-    the backup, and more than in all the time before.
+    the old numbers, with one exception: a parent below which the old cluster has created more than a million znodes
+    since the backup, and more than in all the time before.
 
     CRDT subtrees lack the writes that were unmerged at the time of the backup.
 

@@ -58,7 +58,7 @@ class Poll(Generic[T]):
     def dispatch(self, batch: T, wait: float, limit: float) -> int:
         """Wait up to `wait` seconds for ready sources, and call them until `limit` bytes are handled.
 
-        Return the number of handled bytes. Sources that were not called because of the limit are the first ones in the
+        Return the number of handled bytes. Sources that were not called because of the limit are called first in the
         next call. Otherwise a few busy sources could block all others, because the kernel reports them in the same
         order each time.
         """

@@ -1,6 +1,6 @@
 """Stores the snapshots of a state machine in znodes, and truncates its log.
 
-    /bank/snapshots           data: position, name, size and hash of the current snapshot; empty before the first one
+    /bank/snapshots           data: position, name, size and hash of the current snapshot; empty without a snapshot
     /bank/snapshots/NAME/7    data: the eighth chunk of the snapshot NAME
     /bank/snapshot-lock       held by the replica that writes a snapshot
 
