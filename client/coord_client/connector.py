@@ -23,6 +23,9 @@ if TYPE_CHECKING:
 SHORTEST_ATTEMPT: Final = 0.5
 LONGEST_ATTEMPT: Final = 5.0
 
+LONGEST_PAUSE_SHARE: Final = 1 / 3
+"""Share of a round's time that one pause may take. A longer pause could outlast a short session."""
+
 
 class _Failure(NamedTuple):
     """Reason why an attempt to connect to a server has failed."""
@@ -75,7 +78,7 @@ class Connector:
         `round_timeout`: seconds in which each server should be tried once. The attempts share this time equally.
         """
         while True:
-            pause, address = self.host_provider.next_attempt()
+            pause, address = self.host_provider.next_attempt(round_timeout * LONGEST_PAUSE_SHARE)
             await anyio.sleep(pause)
             server_timeout = round_timeout / len(self.host_provider.addresses)
             routes: list[Route] = []

@@ -60,8 +60,8 @@ class HostProvider:
         """Return this server from the next call of `next_attempt`. It need not be one of `addresses`."""
         self._preferred = address
 
-    def next_attempt(self) -> tuple[float, Address]:
-        """Return the seconds to wait, and the server to try after that."""
+    def next_attempt(self, longest_pause: float = LONGEST_PAUSE) -> tuple[float, Address]:
+        """Return the seconds to wait, at most `longest_pause`, and the server to try after that."""
         if self._preferred is not None:
             preferred, self._preferred = self._preferred, None
             return 0.0, preferred
@@ -70,7 +70,8 @@ class HostProvider:
         pause = 0.0
         if rounds:
             # Half of the pause is fixed, half is random. The exponent is limited to prevent an overflow.
-            pause = min(LONGEST_PAUSE, FIRST_PAUSE * 2.0 ** min(rounds - 1, 16)) * (0.5 + self._jitter() / 2)
+            grown = FIRST_PAUSE * 2.0 ** min(rounds - 1, 16)
+            pause = min(grown, longest_pause, LONGEST_PAUSE) * (0.5 + self._jitter() / 2)
         return pause, next(self._round)
 
     def on_disconnected(self, lived: float) -> None:

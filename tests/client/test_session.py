@@ -396,6 +396,20 @@ async def test_client_pauses_when_server_closes_connections_at_once() -> None:
 
 
 @on_both_backends
+async def test_pauses_between_short_connections_do_not_outlast_a_short_session() -> None:
+    """The pauses grow while connections break at once. The server is up, so the session must survive."""
+    server = InlineServer()
+    async with server.expiring_in_time(), client_of(server, timeout=1.0) as client:
+        session_id = client.session_id
+
+        for _ in range(20):
+            server.cut_all()
+            await client.sync()
+
+        assert client.session_id == session_id
+
+
+@on_both_backends
 async def test_closing_client_ends_session_on_server() -> None:
     server = InlineServer()
     async with client_of(server) as client:
