@@ -67,7 +67,8 @@ class ConfigCache(Generic[T]):
 
     Without `parse`, the value is the data as bytes. `parse` may raise any exception.
 
-    Without a `default`, the znode must have a valid value when the scope is entered.
+    Without a `default`, the znode must have a valid value when the scope is entered. Outside of the scope, each read
+    raises `LocalProtocolError`.
     """
 
     @overload
@@ -94,6 +95,7 @@ class ConfigCache(Generic[T]):
     @property
     def value(self) -> T:
         """Latest valid value. Raises `NoNode` if there was no valid value yet, and there is no default."""
+        self._cache.require_open()
         value = self._value
         if value is MISSING:
             raise NoNode(self.path, "there was no good value yet, and there is no default")
@@ -102,16 +104,18 @@ class ConfigCache(Generic[T]):
     @property
     def stat(self) -> Stat | None:
         """`Stat` of the znode when it had `value`; None if the znode does not exist or had no valid value yet."""
+        self._cache.require_open()
         return self._stat
 
     @property
     def version(self) -> int | None:
         """Version of the znode that holds `value`. Pass it to `set` so that a newer value is not overwritten."""
-        return self._stat.version if self._stat is not None else None
+        return stat.version if (stat := self.stat) is not None else None
 
     @property
     def refused(self) -> RejectedData | None:
         """Current znode data and the error, if `parse` has rejected the data; otherwise None."""
+        self._cache.require_open()
         return self._refused
 
     @property
@@ -131,7 +135,7 @@ class ConfigCache(Generic[T]):
         Yields the current state, then each newer one. A slow reader skips states that were replaced in the meantime,
         but always receives the newest.
         """
-        async with self._feed.open([self._state()]) as changes:
+        async with self._feed.open([self._state_with(self.value)]) as changes:
             yield changes
 
     async def refresh(self) -> None:
@@ -177,7 +181,7 @@ class ConfigCache(Generic[T]):
             if self._default is not MISSING:
                 self._value = self._default
         if self._value is not MISSING:
-            self._feed.publish(self._state())
+            self._feed.publish(self._state_with(self._value))
 
-    def _state(self) -> ConfigState[T]:
-        return ConfigState(self.value, self._stat, self._refused, self.is_live)
+    def _state_with(self, value: T) -> ConfigState[T]:
+        return ConfigState(value, self._stat, self._refused, self.is_live)

@@ -46,7 +46,6 @@ from coord_client.znode import Znode
 from coord_protocol.errors import (
     BadVersion,
     ConnectionLost,
-    LocalProtocolError,
     MarshallingError,
     NoAuth,
     NodeExists,
@@ -134,7 +133,8 @@ def unescape(name: str) -> str | None:
 class KeyValueMap(Generic[V]):
     """A mapping that is stored in the children of a znode; see the module docstring.
 
-    Writes require an open scope (`async with`). Do not modify values that were read from the map.
+    Outside of the scope (`async with`), reads and writes raise `LocalProtocolError`. Do not modify values that were
+    read from the map.
     """
 
     @overload
@@ -163,6 +163,7 @@ class KeyValueMap(Generic[V]):
         return self._values[key] if key in self else None
 
     def __contains__(self, key: str) -> bool:
+        self._cache.require_open()
         if key in self._values:
             return True
         name = escape(key)
@@ -172,6 +173,7 @@ class KeyValueMap(Generic[V]):
         return False
 
     def __len__(self) -> int:
+        self._cache.require_open()
         return len(self._values)
 
     def __iter__(self) -> Iterator[str]:
@@ -180,6 +182,7 @@ class KeyValueMap(Generic[V]):
 
     def keys(self) -> list[str]:
         """Current keys, sorted."""
+        self._cache.require_open()
         return sorted(self._values)
 
     def values(self) -> list[V]:
@@ -193,6 +196,7 @@ class KeyValueMap(Generic[V]):
     @property
     def refused(self) -> dict[str, RejectedEntry]:
         """Children of the map's znode that are not valid entries, by znode name."""
+        self._cache.require_open()
         return dict(self._refused)
 
     @property
@@ -325,8 +329,7 @@ class KeyValueMap(Generic[V]):
             return  # the write returns anyway: see the module docstring
 
     def _path(self, key: str) -> str:
-        if not self._cache.is_open:
-            raise LocalProtocolError(f"{self.path}: written to outside of the map's scope")
+        self._cache.require_open()
         return join(self.path, escape(key))
 
     # Scope.

@@ -57,7 +57,7 @@ from coord_protocol.errors import (
     SessionExpired,
     WatchOverflow,
 )
-from coord_protocol.paths import join, parent_of
+from coord_protocol.paths import join, parent_of, validate_path
 
 # Concurrent reads. Loading 10,000 znodes over loopback took 0.24 s with 16, 0.17 s with 64, 0.15 s with 256.
 READS_AT_ONCE: Final = 64
@@ -67,7 +67,8 @@ UNREADABLE_PAUSE: Final = 10.0  # seconds between reads of an unreadable znode: 
 class TreeCache:
     """An in-memory copy of a subtree; see the module docstring.
 
-    A cache can be entered repeatedly, but not while it is already entered.
+    A cache can be entered repeatedly, but not while it is already entered. Outside of its scope, each read raises
+    `LocalProtocolError`. A lookup of an invalid path, such as a relative path, raises `BadArguments`.
 
     `depth`: number of levels below `path` to include; None: all. `on_change` is called for each change before the
     readers of `changes` receive it. `on_change` runs in the cache's own task, so it must neither raise nor block.
@@ -104,19 +105,21 @@ class TreeCache:
 
     def get(self, path: str) -> Znode | None:
         """Return the cached znode, or None if it is not cached. Raises `NoAuth` if the znode is unreadable."""
-        self._subtree.require_readable(path)
+        self._require_known(path)
         return self._subtree.get(path)
 
     def children(self, path: str) -> list[str]:
         """Names of the readable children, sorted; empty if the cache has no such znode. Raises `NoAuth` as `get`."""
-        self._subtree.require_readable(path)
+        self._require_known(path)
         return self._subtree.children(path)
 
     def __iter__(self) -> Iterator[str]:
         """Iterate over the current paths, parents before children, siblings by name."""
+        self.require_open()
         return iter(self._subtree)
 
     def __len__(self) -> int:
+        self.require_open()
         return len(self._subtree)
 
     def __contains__(self, path: str) -> bool:
@@ -125,6 +128,7 @@ class TreeCache:
     @property
     def unreadable(self) -> list[str]:
         """Paths that exist, but that the client may not read, sorted."""
+        self.require_open()
         return sorted(self._subtree.unreadable)
 
     @property
@@ -132,10 +136,19 @@ class TreeCache:
         """Whether the watch is active and all changes missed before have been read."""
         return self._is_live
 
-    @property
-    def is_open(self) -> bool:
-        """Whether the scope is open."""
-        return self._readings is not None
+    def require_open(self) -> None:
+        """Raise `LocalProtocolError` unless the scope is open."""
+        if self._scope is None:
+            raise LocalProtocolError(
+                f"{self.path}: the cache was used outside of its scope; enter it with `async with` (threads: `with`)"
+            )
+
+    def _require_known(self, path: str) -> None:
+        """Raise an error if the cache cannot know whether `path` exists."""
+        self.require_open()
+        if self._subtree.get(path) is None:
+            validate_path(path)
+        self._subtree.require_readable(path)
 
     @property
     def since(self) -> float:
@@ -159,8 +172,9 @@ class TreeCache:
 
         Costs one read per path, all concurrent. Raises `ConnectionLost` if no server is reached.
         """
+        self.require_open()
         if self._readings is None:
-            raise LocalProtocolError(f"{self.path}: refreshed outside of the cache's scope")
+            raise ClientClosed(definite=True)
         for path in paths:
             if not self._covers(path):
                 raise LocalProtocolError(f"{path}: not in the cache of {self.path}")
@@ -232,7 +246,7 @@ class TreeCache:
     async def _retry_unreadable(self) -> None:
         while True:
             await anyio.sleep(UNREADABLE_PAUSE)
-            for path in self.unreadable:
+            for path in sorted(self._subtree.unreadable):
                 self._request_read(path)
 
     async def _follow(self) -> bool:

@@ -73,7 +73,8 @@ class ConfigCache(Generic[T]):
 
     Without `parse`, the value is the data as bytes. `parse` may raise any exception.
 
-    Without a `default`, the znode must have a valid value when the scope is entered."""
+    Without a `default`, the znode must have a valid value when the scope is entered. Outside of the scope, each read
+    raises `LocalProtocolError`."""
 
     path: str
 
@@ -268,7 +269,8 @@ class Item:
 class KeyValueMap(Generic[V]):
     """A mapping that is stored in the children of a znode; see the module docstring.
 
-    Writes require an open scope (`with`). Do not modify values that were read from the map."""
+    Outside of the scope (`with`), reads and writes raise `LocalProtocolError`. Do not modify values that were
+    read from the map."""
 
     path: str
 
@@ -642,7 +644,8 @@ class ServiceRegistry:
 class TreeCache:
     """An in-memory copy of a subtree; see the module docstring.
 
-    A cache can be entered repeatedly, but not while it is already entered.
+    A cache can be entered repeatedly, but not while it is already entered. Outside of its scope, each read raises
+    `LocalProtocolError`. A lookup of an invalid path, such as a relative path, raises `BadArguments`.
 
     `depth`: number of levels below `path` to include; None: all. `on_change` is called for each change before the
     readers of `changes` receive it. `on_change` runs in the cache's own task, so it must neither raise nor block."""
@@ -677,9 +680,8 @@ class TreeCache:
     def is_live(self) -> bool:
         """Whether the watch is active and all changes missed before have been read."""
 
-    @property
-    def is_open(self) -> bool:
-        """Whether the scope is open."""
+    def require_open(self) -> None:
+        """Raise `LocalProtocolError` unless the scope is open."""
 
     @property
     def since(self) -> float:
