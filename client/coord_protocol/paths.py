@@ -24,6 +24,10 @@ MAX_DEPTH: Final = 128
 # A sequence number is a signed 32-bit count of creates, printed in ten digits as Java's "%010d" does.
 SEQUENCE_DIGITS: Final = 10
 
+GAPLESS: Final = ".gapless"
+"""End of the name of a znode whose sequential children are numbered without a gap, also after a restore of the cluster.
+For all other znodes, a restore skips the numbers that the old cluster may have used."""
+
 
 def is_valid_path(path: str) -> bool:
     """Return whether coord accepts `path`. ZooKeeper has no limits for length and depth.

@@ -4,7 +4,8 @@ The old cluster may have continued after its state was saved, and it is unknown 
 with much higher numbers. All numbers that clients may compare (zxids, and so lease ids, session ids and fencing tokens;
 sequence numbers and cversions of znodes) are higher than any that a client has seen before. Znodes that were created
 after the state was saved are an exception. They do not exist in the new cluster; if they are created again, they number
-their children from 0, as after a delete.
+their children from 0, as after a delete. Znodes whose names end with `GAPLESS` are the other exception: their sequence
+numbers are the positions of a replicated log, which must continue where the saved log ends.
 
 The new cluster has a new id and secret, so it refuses members and passwords of the old one.
 
@@ -30,6 +31,7 @@ from coord.tree.machine import Machine, Origin, Outcome
 from coord.tree.members import ClusterIdentity, Members
 from coord.tree.origins import CLUSTER_SENDER
 from coord.tree.znode import MAX_INT32, NEAR_OVERFLOW
+from coord_protocol.paths import GAPLESS
 
 INDEX_JUMP = 1 << 40
 """Minimum number of skipped log indexes: 127 days with 100,000 entries per second."""
@@ -135,10 +137,10 @@ def raised_sequence(creates: int) -> int:
 
 
 def _raise_sequences(machine: Machine) -> list[str]:
-    """Raise the sequence numbers of all znodes. Return the paths of the znodes that are then near an overflow."""
+    """Raise the sequence numbers of the znodes. Return the paths of the znodes that are then near an overflow."""
     znodes, near_overflow = machine.znodes, []
     for path, znode in znodes.items():
-        creates = raised_sequence(znode.creates)
+        creates = znode.creates if path.endswith(GAPLESS) else raised_sequence(znode.creates)
         znodes[path] = replace(znode, creates=creates, body=None)
         if creates > NEAR_OVERFLOW:
             near_overflow.append(path)

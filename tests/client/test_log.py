@@ -127,7 +127,7 @@ async def test_reader_behind_the_start_gets_an_error(world: World) -> None:
             await anext(log.follow(5))
         with pytest.raises(LocalProtocolError, match="ends at 7"):
             await log.truncate(9)
-        assert await client.get_children(f"{PATH}/segment-0/entries") == []
+        assert await client.get_children(f"{PATH}/segment-0/entries.gapless") == []
 
 
 @at_every_write
@@ -192,7 +192,7 @@ async def test_writer_whose_receipt_was_deleted_does_not_append_twice() -> None:
 
             assert not caught.value.definite
             assert list((await contents(ours)).values()).count(b"ours") == 1
-        assert len(server.children(f"{PATH}/segment-0/receipts")) <= 4
+        assert len(server.children(f"{PATH}/segment-0/receipts.gapless")) <= 4
 
 
 @on_both_backends
@@ -249,6 +249,21 @@ async def test_append_after_a_timeout_gets_its_own_position() -> None:
 
 
 @on_both_backends
+async def test_cancelled_first_append_leaves_no_ticket() -> None:
+    server = InlineServer()
+    async with client_of(server) as client:
+        await client.ensure_path(PATH)
+        log = Log(client, PATH)
+        server.is_silent = True
+        with pytest.raises(OperationTimeout):
+            await log.append(b"cancelled while it creates its ticket", timeout=1)
+        server.heal()
+
+        assert await log.append(b"next") == 1
+        assert server.children(PATH) == ["segment-0"]
+
+
+@on_both_backends
 async def test_waiting_reader_notices_entries_that_came_and_went_during_a_reconnect() -> None:
     server = InlineServer()
     async with client_of(server, name="away") as away, client_of(server) as other:
@@ -273,7 +288,7 @@ async def test_log_continues_after_two_billion_entries() -> None:
     server = InlineServer()
     async with client_of(server) as client:
         for segment, count in enumerate((2**30, 2**30 - 1)):
-            for path in (f"{PATH}/segment-{segment}{child}" for child in ("/entries", "/receipts", "")):
+            for path in (f"{PATH}/segment-{segment}{child}" for child in ("/entries.gapless", "/receipts.gapless", "")):
                 await client.ensure_path(path)
                 znode = server.znodes[path]
                 server.replace(path, replace(znode, version=count, creates=count, body=None))
@@ -292,7 +307,7 @@ async def test_deleted_entry_is_never_skipped() -> None:
         log = Log(client, PATH)
         for _ in range(3):
             await log.append(b"")
-        server.remove(f"{PATH}/segment-0/entries/entry-0000000001")
+        server.remove(f"{PATH}/segment-0/entries.gapless/entry-0000000001")
 
         reader = log.follow()
         assert (await anext(reader)).position == 1

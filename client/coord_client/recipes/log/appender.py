@@ -191,11 +191,15 @@ class Appender:
         """Create a guard for a writer that has no receipt, and return its path."""
         client = self._client
         path = self._layout.ticket(client.session.unique_name())
-        with suppress(NodeExists):  # the name is random, so an earlier attempt has created the ticket
-            await persistently(partial(client.create, path, ephemeral=True, make_parents=True))
-        segment, _ = split_position(await persistently(self.read_last) + 1)
-        with suppress(NoNode, BadVersion):  # the segment is new, or another writer deletes the same receipts
-            await persistently(partial(self._delete_old_receipts, self._layout.receipts(segment)))
+        try:
+            with suppress(NodeExists):  # the name is random, so an earlier attempt has created the ticket
+                await persistently(partial(client.create, path, ephemeral=True, make_parents=True))
+            segment, _ = split_position(await persistently(self.read_last) + 1)
+            with suppress(NoNode, BadVersion):  # the segment is new, or another writer deletes the same receipts
+                await persistently(partial(self._delete_old_receipts, self._layout.receipts(segment)))
+        except BaseException:
+            self._guards.append(path)  # otherwise each cancelled append leaves a ticket until the session ends
+            raise
         return path
 
     async def _delete_old_receipts(self, parent: str) -> None:

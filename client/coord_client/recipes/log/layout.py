@@ -1,20 +1,21 @@
 """The znodes of a log.
 
-    /orders                                     data: the first position that is kept; empty if nothing was truncated
-    /orders/segment-0                           version: the number of appends to this segment
-    /orders/segment-0/entries/entry-0000000006  data: the entry at position 7
-    /orders/segment-0/receipts/NAME-0000000006  proof that the append NAME has created that entry
-    /orders/ticket-NAME                         ephemeral; a writer's substitute for a receipt before its first append
+    /orders                                  data: the first position that is kept; empty if nothing was truncated
+    /orders/ticket-NAME                      ephemeral; a writer's substitute for a receipt before its first append
+    /orders/segment-0                        version: the number of appends to this segment
+        entries.gapless/entry-0000000006     data: the entry at position 7
+        receipts.gapless/NAME-0000000006     proof that the append NAME has created that entry
 
 Each append writes the segment's znode, and creates one sequential entry and one sequential receipt, in one transaction.
-So all three count the appends, and always agree.
+So all three count the appends, and always agree. The names of the two parents end with `GAPLESS`, so that they still
+agree in a cluster that was restored from a backup.
 
 Versions and sequence numbers overflow at 2³¹, so a segment takes only `SEGMENT_ENTRIES` entries. An entry with a higher
 sequence number is *void*: it has no position, readers never look for it, and its writer appends it again to the next
 segment. The znodes of the segments are never deleted.
 """
 
-from coord_protocol.paths import join
+from coord_protocol.paths import GAPLESS, join
 from coord_protocol.records import Stat
 
 SEGMENT_ENTRIES = 2**30
@@ -33,7 +34,7 @@ class Layout:
         return join(self.path, f"segment-{segment}")
 
     def entries(self, segment: int) -> str:
-        return f"{self.segment(segment)}/entries"
+        return f"{self.segment(segment)}/entries{GAPLESS}"
 
     def entry_prefix(self, segment: int) -> str:
         """Return the path of an entry without its sequence number."""
@@ -46,7 +47,7 @@ class Layout:
         return self.entry(*split_position(position))
 
     def receipts(self, segment: int) -> str:
-        return f"{self.segment(segment)}/receipts"
+        return f"{self.segment(segment)}/receipts{GAPLESS}"
 
     def ticket(self, name: str) -> str:
         return join(self.path, f"ticket-{name}")
