@@ -1,4 +1,4 @@
-"""Tests of the replicated state machine: all replicas equal one sequential execution."""
+"""Tests of the replicated state machine. `tests.sim.programs.replication` runs it under faults."""
 
 import itertools
 import re
@@ -6,8 +6,6 @@ import sqlite3
 import subprocess
 import sys
 from collections import defaultdict, deque
-from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from decimal import Decimal
@@ -18,13 +16,10 @@ from typing import Any, assert_type
 import anyio
 import pytest
 
-import coord
-from coord_client import Client, ClientClosed, ResultLost, StateDiverged, UnknownCommand, UnsupportedState
-from coord_client.recipes import Codec, Log, Replicated
-from coord_client.recipes.log.appender import Appender
+from coord_client import ClientClosed, ResultLost, StateDiverged, UnknownCommand, UnsupportedState
+from coord_client.recipes import Codec, Log
 from coord_client.recipes.replicated import snapshots, typed
-from coord_client.recipes.replicated.machine import Machine
-from coord_protocol.errors import ConnectionLost, MarshallingError, OperationTimeout, RequestTooLarge, SessionExpired
+from coord_protocol.errors import MarshallingError, OperationTimeout, RequestTooLarge
 from coord_protocol.jute import Record
 from coord_protocol.requests import OpCode
 from examples.replicated_bank import Bank, Deposit, Overdrawn, Withdraw
@@ -451,94 +446,6 @@ async def test_state_of_50_megabytes_is_restored(world: World) -> None:
 
         async with client.replicated(PATH, Padding) as late:
             assert len(late.state.text) == 50_000_000
-
-
-async def submit_lines(client: Client, results: dict[str, int | None], states: list[list[str]], total: int) -> None:
-    """Submit lines from two tasks, and record their results. Then record the state with the lines of all clients."""
-
-    async def submit(journal: Replicated[Journal], task: int) -> None:
-        for number in range(10):
-            line = f"{client.name} {task} {number}"
-            try:
-                results[line] = await journal.submit(line)
-            except ResultLost:
-                results[line] = None
-
-    while True:
-        with suppress(ConnectionLost, SessionExpired):  # only while the replica opens
-            async with client.replicated(PATH, Journal, snapshot_bytes=OFTEN) as journal:
-                async with anyio.create_task_group() as tasks:
-                    tasks.start_soon(submit, journal, 1)
-                    tasks.start_soon(submit, journal, 2)
-                while len(results) < total:
-                    await anyio.sleep(1)
-                await journal.sync()
-                states.append(journal.state.lines)
-                return
-
-
-async def run_under_faults(seed: int) -> None:
-    """Run three replicas on a simulated cluster, and check that they equal one sequential execution."""
-    results: dict[str, int | None] = {}
-    states: list[list[str]] = []
-    async with coord.simulated(seed=seed) as world, anyio.create_task_group() as tasks:
-        clients = [await world.connect(name, session_timeout=2.0) for name in "abc"]
-        for client in clients:
-            world.delay(client, world.random.uniform(0.02, 0.1))
-            tasks.start_soon(submit_lines, client, results, states, 60)
-        for _ in range(12):
-            await anyio.sleep(world.random.uniform(0, 0.7))
-            client, server = world.random.choice(clients), world.random.choice(world.servers)
-            match world.random.randrange(4):
-                case 0:
-                    world.partition({client}, world.servers)
-                case 1:
-                    world.kill(server)
-                    await anyio.sleep(world.random.uniform(0, 1))
-                    world.start(server)
-                case _:
-                    world.drop(client)
-        await anyio.sleep(4)
-        world.heal()
-
-    assert states[0] == states[1] == states[2], "the replicas differ"
-    assert sorted(states[0]) == sorted(results), "a command is lost or repeated"
-    assert all(number is None or states[0][number - 1] == line for line, number in results.items())
-
-
-@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 12))])
-async def test_replicas_equal_one_sequential_execution_under_faults(seed: int) -> None:
-    await run_under_faults(seed)
-
-
-def writer_does_not_look_for_its_receipt(patch: pytest.MonkeyPatch) -> None:
-    async def find_nothing(*_: object) -> None:
-        return None
-
-    patch.setattr(Appender, "_find_receipt", find_nothing)
-
-
-def replica_skips_the_entry_after_a_snapshot(patch: pytest.MonkeyPatch) -> None:
-    load = snapshots.Snapshots.load
-
-    async def load_with_wrong_position(self: snapshots.Snapshots) -> tuple[int, bytes]:
-        position, data = await load(self)
-        return position and position + 1, data
-
-    patch.setattr(snapshots.Snapshots, "load", load_with_wrong_position)
-    patch.setattr(Machine, "compare", lambda *_: None)  # the test must find the bug without the digests
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("put_in", [writer_does_not_look_for_its_receipt, replica_skips_the_entry_after_a_snapshot])
-async def test_run_under_faults_finds_a_seeded_bug(
-    put_in: Callable[[pytest.MonkeyPatch], None], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    put_in(monkeypatch)
-
-    with pytest.raises(AssertionError, match=r"replicas differ|lost or repeated"):  # noqa: PT012
-        for seed in range(1, 12):
-            await run_under_faults(seed)
 
 
 @pytest.mark.ci

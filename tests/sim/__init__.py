@@ -1,6 +1,7 @@
 """Tests of coord in the simulator (`coord.sim`), with random workloads and faults, and with checks of all results.
 
     __main__  seeds   the commands that run seeds: `python -m tests.sim`, and `python -m tests.sim.seeds` on all cores
+    options           the options that both commands have
     run  shrink       executes a run: faults, healing, silence, verdict; reduces a failing run to fewer faults
     generator         draws a run from a seed: the cluster, the server's limits, the clients and the faults
     scenarios         runs with chosen clients and faults

@@ -4,12 +4,15 @@ import json
 import sys
 import time
 from collections import Counter
+from collections.abc import Callable
 from dataclasses import asdict
+from functools import partial
 
 import click
 
 from coord.cli.common.parameters import Parsed
-from tests.sim.run import DEFAULT_DURATION, RunResult, run_seed
+from tests.sim.options import command_for, print_totals, time_option, workloads_option
+from tests.sim.run import RunResult, run_seed
 from tests.sim.shrink import only, shrink
 
 PROGRESS_EVERY = 2.0
@@ -33,10 +36,8 @@ def parse_positions(text: str) -> frozenset[int]:
     "--seeds", "count", type=click.IntRange(min=1),
     help=f"Number of seeds.  [default: 1 with --seed, else {SEEDS}]",
 )  # fmt: skip
-@click.option(
-    "--time", "duration", type=float, default=DEFAULT_DURATION, show_default=True,
-    help="Virtual seconds with faults, before all faults end.",
-)  # fmt: skip
+@time_option
+@workloads_option
 @click.option(
     "--faults",
     type=Parsed("LIST", parse_positions),
@@ -53,6 +54,7 @@ def main(
     seed: int | None,
     count: int | None,
     duration: float,
+    workloads: tuple[str, ...] | None,
     faults: frozenset[int] | None,
     shrinks: bool,
     recipes_only: bool,
@@ -67,7 +69,10 @@ def main(
     count = count or (SEEDS if seed is None else 1)
     if count > 1 and (verbose or faults is not None):
         raise click.UsageError(f"{'--verbose' if verbose else '--faults'} is for one seed: give --seed N alone")
-    report = _Report(first, count, duration, as_json, recipes_only)
+    chosen = workloads or ()
+    report = _Report(
+        first, count, as_json, partial(command_for, duration=duration, recipes_only=recipes_only, workloads=chosen)
+    )
     for number in range(first, first + count):
         outcome = run_seed(
             number,
@@ -75,10 +80,11 @@ def main(
             write=click.echo if verbose else None,
             keep=list if faults is None else only(faults),
             recipes_only=recipes_only,
+            workloads=chosen,
         )
         report.add(outcome, faults)
         if outcome.failure is not None and shrinks and faults is None:
-            kept, smaller = shrink(outcome, duration, report.on_progress, recipes_only=recipes_only)
+            kept, smaller = shrink(outcome, duration, report.on_progress, recipes_only=recipes_only, workloads=chosen)
             report.add_smaller(smaller, kept)
     report.finish()
     if report.failed:
@@ -88,12 +94,12 @@ def main(
 class _Report:
     """Prints the results, as text or as JSON."""
 
-    def __init__(self, first: int, total: int, duration: float, as_json: bool, recipes_only: bool) -> None:
-        self._recipes_only = recipes_only
+    def __init__(self, first: int, total: int, as_json: bool, command: Callable[[int], str]) -> None:
+        """`command` returns the command that repeats the run of a seed."""
+        self._command_for = command
         self.failed: list[int] = []
         self._first = first
         self._total = total
-        self._duration = duration
         self._as_json = as_json
         self._simulated = 0.0
         self._figures: Counter[str] = Counter()
@@ -141,8 +147,7 @@ class _Report:
             return
         verdict = f"{len(self.failed)} FAILED: {self.failed}" if self.failed else "all well"
         click.echo(f"seeds {self._first} to {self._first + self._total - 1}: {verdict}; {self._speed()}")
-        click.echo("  done:    " + ", ".join(f"{figure:,} {name}" for name, figure in self._figures.items()))
-        click.echo("  reached: " + ", ".join(f"{figure:,} {name}" for name, figure in sorted(self._reached.items())))
+        print_totals(self._figures, self._reached)
 
     def _speed(self) -> str:
         elapsed = max(time.monotonic() - self._started, 1e-9)
@@ -164,11 +169,7 @@ class _Report:
         click.echo(json.dumps(fields))
 
     def _repro(self, seed: int, faults: frozenset[int] | None) -> str:
-        line = f"python -m tests.sim --seed {seed}"
-        if self._recipes_only:
-            line += " --recipes"
-        if self._duration != DEFAULT_DURATION:
-            line += f" --time {self._duration:g}"
+        line = self._command_for(seed)
         if faults is not None:
             line += f" --faults {','.join(str(position) for position in sorted(faults)) or 'none'}"
         return line

@@ -14,6 +14,7 @@ A broken rule raises `Violation`. Any other exception of the code under test is 
 import traceback
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 from math import inf
 from random import Random
 from typing import NamedTuple
@@ -34,6 +35,7 @@ from coord.tree.commands import CannotApply
 from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
 from coord_protocol.requests import OpCode
 from tests.sim.checks.chain import has_lease
+from tests.sim.checks.committed import Committed
 from tests.sim.checks.exclusivity import Exclusivity, LeaseBook
 from tests.sim.checks.invariants import Invariants
 from tests.sim.checks.readers import REPLACED_WITHIN, leftovers_of
@@ -46,9 +48,18 @@ from tests.sim.faults.moves import Move
 from tests.sim.faults.operator import Operator
 from tests.sim.faults.restore import RESTORED_DURATION, Beginning, Restore, faults_after_restore
 from tests.sim.generator.limits import REQUEST_BYTES, applied, value_of
-from tests.sim.generator.swarm import MIXED_WORKLOADS, NEVER, Profile, draw, draw_for_recipes
+from tests.sim.generator.swarm import (
+    MIXED_WORKLOADS,
+    NEVER,
+    REPLICATING,
+    Profile,
+    draw,
+    draw_for_recipes,
+    with_workloads,
+)
 from tests.sim.programs import following, locks, once
 from tests.sim.programs.program import Difference, Program
+from tests.sim.programs.replication import carry_logs_over, log, replicated
 from tests.sim.programs.stale_reads import stale_reads
 from tests.sim.programs.tally import carry_over, judge, rounds, tally, texts
 from tests.sim.readers import ReaderProcess, readers_of
@@ -74,7 +85,7 @@ PROGRAMS: dict[str, Callable[[Program], Awaitable[None]]] = {
     one.__name__: one
     for one in (
         *(locks.lock, locks.read_write_lock, locks.semaphore, locks.election, locks.lease, locks.threads),
-        *(once.counter, once.mail, once.jobs, tally, rounds, texts, stale_reads),
+        *(once.counter, once.mail, once.jobs, tally, rounds, texts, stale_reads, log, replicated),
         *(following.tree_cache, following.settings, following.party, following.services),
         *(following.barrier, following.double_barrier),
     )
@@ -221,6 +232,7 @@ class Simulation:
             self.rng,
             Exclusivity(profile.keeps_drift),
             book,
+            Committed(self.invariants.consensus.history, self.beginning.machine),
             frontier=lambda: max(self.invariants.frontier, self.invariants.answered),
             think=profile.think,
             keys=profile.keys,
@@ -256,14 +268,17 @@ class Simulation:
     def _restore(self) -> None:
         """Create a new cluster from some of the disks. The clients of the old cluster are gone."""
         beginning = Restore(self.cluster, self.invariants).execute()
-        if not beginning.disks:
+        if beginning.machine is None:
             return
+        continuing = tuple(name for name in self.profile.workloads if name in REPLICATING)
         profile = replace(
             self.profile,
             members=len(beginning.disks),
             duration=self.timeline.now + RESTORED_DURATION,
             # Other workloads need the old cluster's history. Texts stay unique: their writers have lower numbers now.
-            workloads=MIXED_WORKLOADS if self.profile.is_mixed else ("lock", "lock", "lease"),
+            workloads=MIXED_WORKLOADS + continuing
+            if self.profile.is_mixed
+            else continuing or ("lock", "lock", "lease"),
             early=(),
             is_lost=False,
         )
@@ -271,8 +286,9 @@ class Simulation:
         self.restored = Simulation(
             profile, faults, self.rng, self.trace, Timeline(self.timeline.now), beginning=beginning
         )
-        carry_over(self.world, self.restored.world, beginning.znodes)
-        carry_registers_over(self.restored.world, beginning.znodes)
+        carry_over(self.world, self.restored.world, beginning.machine.znodes)
+        carry_registers_over(self.restored.world, beginning.machine.znodes)
+        carry_logs_over(self.world, self.restored.world)
 
     def _begin(self, number: int, name: str, workload: Workload | None = None) -> Host:
         """Start a client with one of `PROGRAMS`, or with this workload."""
@@ -296,16 +312,18 @@ class Simulation:
             del self.working[host.number]
             return
         needs_no_quorum = name in ("tally", "rounds", "texts", "stale_reads")
-        async with host.connect(
-            members,
+        connect = partial(
+            Host.connect,
+            members=members,
             name=f"client {host.number}",
             session_timeout=timeout,
             connect_timeout=inf,
             retry_timeout=inf if needs_no_quorum else timeout,
             drift=LEASE_DRIFT,
             read_only=needs_no_quorum,
-        ) as client:
-            program = Program(client, host, self.world)
+        )
+        async with connect(host) as client:
+            program = Program(client, host, self.world, connect)
             self.scheduler.start_soon(program.report_sessions)
             if self.invariants.level < LATEST_FEATURE_LEVEL:
                 await trio.sleep(LEVEL_RISES_WITHIN)
@@ -549,12 +567,15 @@ def run_seed(
     keep: Callable[[Sequence[Fault]], Sequence[Fault]] = list,
     *,
     recipes_only: bool = False,
+    workloads: Sequence[str] = (),
 ) -> RunResult:
     """Run a seed. `write` is called with one line for each event; `keep` may leave out some faults.
 
-    `recipes_only`: see `draw_for_recipes`.
+    `recipes_only`: see `draw_for_recipes`. `workloads`: see `with_workloads`.
     """
     profile, drawn = (draw_for_recipes if recipes_only else draw)(seed, duration, Random(seed))
+    if workloads:
+        profile, drawn = with_workloads(profile, drawn, workloads)
     return run(profile, keep(drawn), write)
 
 

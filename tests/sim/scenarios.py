@@ -176,6 +176,24 @@ CACHE_MISSES_CHANGES = scenario(
     "tree_cache " * 3, 3.0, CutClient(2.0, 1, 0, 9.0), *breaks(1, [2.0]), members=1, session_timeout=(4.0, 4.0)
 )
 
+_SMALL_LOG = {"recipes.log.layout.SEGMENT_ENTRIES": 4, "recipes.replicated.snapshots.CHUNK_BYTES": 50}
+
+LOG = recipe("log").but(duration=3.0, think=0.05, limits=_SMALL_LOG)
+LOG_RECONNECTS = recipe("log", *breaks(3, times(0.5, 0.1, 25))).but(duration=3.0, think=0.03, **LONG_SESSIONS)
+_ABSENCES = [(0.6 + 0.3 * number, number % 3 + 1) for number in range(12)]
+LOG_LOSES_RECEIPTS = recipe(
+    "log",
+    *[CutClient(at, client, 0, 0.45) for at, client in _ABSENCES],
+    *[BreakClient(at + 0.4, client, True, True) for at, client in _ABSENCES],
+).but(
+    think=0.005,
+    limits={"recipes.log.appender.KEPT_RECEIPTS": 1, "recipes.log.appender.DELETED_RECEIPTS": 1},
+    session_timeout=(1.5, 1.5),
+)
+REPLICAS = recipe("replicated").but(duration=3.0, think=0.05, limits=_SMALL_LOG)
+REPLICAS_EXPIRE = recipe("replicated", *_EXPIRIES).but(think=0.03, limits=_SMALL_LOG)
+RESTORED_LOGS = scenario("log replicated", 1.5, members=1, is_lost=True)
+
 # -- consensus
 
 HEALTHY = scenario("queue queue probe probe probe", 1.5, network=SLOW_NETWORK)

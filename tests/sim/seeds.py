@@ -1,4 +1,4 @@
-"""Run new seeds of the simulator for a given time, on all cores: `python -m tests.sim.seeds --minutes 10`.
+"""Run new seeds of the simulator on all cores: `python -m tests.sim.seeds --minutes 10`, or `--seeds 3000`.
 
 Exits with 1 if a seed fails.
 """
@@ -8,15 +8,21 @@ import secrets
 import sys
 import time
 from collections import Counter, deque
-from concurrent.futures import Future, ProcessPoolExecutor
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ProcessPoolExecutor
+from itertools import count, islice, takewhile
 from typing import NamedTuple
 
 import click
 
-from tests.sim.run import run_seed
+from tests.sim.options import command_for, print_totals, time_option, workloads_option
+from tests.sim.run import DEFAULT_DURATION, run_seed
 
 RECIPES_EVERY = 7
-"""One seed in this many tests only the client library. No kind of seed has this period, so each kind is still run."""
+"""One seed in this many tests only the client library, unless the workloads are chosen. No kind of seed has this
+period, so each kind is still run."""
+
+DEFAULT_MINUTES = 3.0
 
 
 class Outcome(NamedTuple):
@@ -24,32 +30,55 @@ class Outcome(NamedTuple):
     """Command that repeats the run."""
 
     failure: str | None
+    figures: dict[str, int]
+    reached: dict[str, int]
+    """These three are the fields of `RunResult`."""
 
 
-def try_seed(seed: int) -> Outcome:
-    recipes_only = seed % RECIPES_EVERY == 0
-    result = run_seed(seed, recipes_only=recipes_only)
-    command = f"python -m tests.sim --seed {seed}" + (" --recipes" if recipes_only else "")
-    return Outcome(command, result.failure)
+def try_seed(seed: int, duration: float = DEFAULT_DURATION, workloads: Sequence[str] = ()) -> Outcome:
+    recipes_only = seed % RECIPES_EVERY == 0 and not workloads
+    result = run_seed(seed, duration, recipes_only=recipes_only, workloads=workloads)
+    command = command_for(seed, duration, recipes_only=recipes_only, workloads=workloads)
+    return Outcome(command, result.failure, result.figures, result.reached)
 
 
 @click.command(help=__doc__)
-@click.option("--minutes", type=click.FloatRange(min=0), default=3.0, show_default=True, help="Time for new seeds.")
+@click.option(
+    "--minutes",
+    type=click.FloatRange(min=0),
+    help=f"Time for new seeds.  [default: {DEFAULT_MINUTES:g} without --seeds]",
+)
+@click.option("--seeds", "limit", type=click.IntRange(min=1), help="Number of seeds.  [default: no limit]")
 @click.option("--first", type=click.IntRange(min=0), help="First seed.  [default: a random one]")
 @click.option("--processes", type=click.IntRange(min=1), default=os.cpu_count(), help="[default: one for each core]")
-def main(minutes: float, first: int | None, processes: int) -> None:
+@time_option
+@workloads_option
+def main(
+    *,
+    minutes: float | None,
+    limit: int | None,
+    first: int | None,
+    processes: int,
+    duration: float,
+    workloads: tuple[str, ...] | None,
+) -> None:
     first = secrets.randbelow(10**9) if first is None else first
-    click.echo(f"seeds from {first} on, for {minutes:g} minutes")
-    ends_at = time.monotonic() + 60 * minutes
-    totals: Counter[str] = Counter()
+    seeds: Iterator[int] = islice(count(first), limit)
+    if minutes is not None or limit is None:
+        ends_at = time.monotonic() + 60 * (DEFAULT_MINUTES if minutes is None else minutes)
+        seeds = takewhile(lambda seed: seed == first or time.monotonic() < ends_at, seeds)
+    click.echo(f"seeds from {first} on")
+    totals, figures, reached = Counter[str](), Counter[str](), Counter[str]()
     with ProcessPoolExecutor(processes) as pool:
-        seed = first + 3 * processes  # seeds take different times, so each process has more than one in stock
-        running: deque[Future[Outcome]] = deque(pool.submit(try_seed, number) for number in range(first, seed))
+        started = (pool.submit(try_seed, seed, duration, workloads or ()) for seed in seeds)
+        running = deque(islice(started, 3 * processes))  # seeds take different times, so each process has some in stock
         while running:
-            totals[report(running.popleft().result())] += 1
-            if time.monotonic() < ends_at:
-                running.append(pool.submit(try_seed, seed))
-                seed += 1
+            outcome = running.popleft().result()
+            running.extend(islice(started, 1))
+            totals[report(outcome)] += 1
+            figures.update(outcome.figures)
+            reached.update(outcome.reached)
+    print_totals(figures, reached)
     click.echo(f"{totals['passed']} passed, {totals['failed']} failed")
     sys.exit(1 if totals["failed"] else 0)
 

@@ -7,6 +7,7 @@ events, which makes the trace easier to read.
 """
 
 from collections.abc import Callable, Sequence
+from functools import partial
 
 from tests.sim.faults.kinds import Fault
 from tests.sim.run import RunResult, run_seed
@@ -25,14 +26,20 @@ def only(positions: Keep) -> Callable[[Sequence[Fault]], Sequence[Fault]]:
 
 
 def shrink(
-    outcome: RunResult, duration: float, on_progress: Callable[[str], None], *, recipes_only: bool = False
+    outcome: RunResult,
+    duration: float,
+    on_progress: Callable[[str], None],
+    *,
+    recipes_only: bool = False,
+    workloads: Sequence[str] = (),
 ) -> tuple[Keep, RunResult]:
     """Return the positions of the faults that are sufficient, and the run with only these. `on_progress` is called with
     progress."""
     rule = rule_of(outcome)
     assert rule is not None, "only a failing seed can be made smaller"
     kept: Keep = frozenset(at for at, fault in enumerate(outcome.faults) if fault.at <= outcome.simulated)
-    best = run_seed(outcome.seed, duration, keep=only(kept), recipes_only=recipes_only)
+    again = partial(run_seed, outcome.seed, duration, recipes_only=recipes_only, workloads=workloads)
+    best = again(keep=only(kept))
     size = max(1, len(kept) // 2)
     while True:
         ordered = sorted(kept)
@@ -40,7 +47,7 @@ def shrink(
             trial = kept - frozenset(ordered[start : start + size])
             if trial == kept:
                 continue
-            result = run_seed(outcome.seed, duration, keep=only(trial), recipes_only=recipes_only)
+            result = again(keep=only(trial))
             if rule_of(result) == rule:
                 kept, best = trial, result
                 on_progress(f"{len(kept)} of {len(outcome.faults)} faults are enough")

@@ -2,6 +2,7 @@
 
 import json
 import re
+from dataclasses import replace
 from random import Random
 
 import pytest
@@ -9,6 +10,7 @@ from click.testing import CliRunner
 
 from coord.sim.timing.clock import Timeline
 from coord.sim.trace import Trace
+from tests.sim import seeds
 from tests.sim.__main__ import main
 from tests.sim.bugs import BUGS
 from tests.sim.faults.kinds import (
@@ -39,7 +41,7 @@ from tests.sim.faults.moves import (
     Wipe,
 )
 from tests.sim.generator.moves import MAKERS as MOVES
-from tests.sim.generator.swarm import MAKERS, READER_MAKERS, draw
+from tests.sim.generator.swarm import MAKERS, READER_MAKERS, draw, with_workloads
 from tests.sim.run import Simulation, run_seed
 from tests.sim.scenarios import BUSY_SESSIONS, LONG_SESSIONS, SNAPSHOTS, TRIES, UPGRADE, Scenario, scenario, times
 from tests.sim.shrink import rule_of, shrink
@@ -74,6 +76,19 @@ def test_swarm_draws_all_kinds_of_seeds() -> None:
     assert len({type(fault) for drawn in faults for fault in drawn}) == len(
         [*MAKERS, *READER_MAKERS, Upgrade, LoseWrites, CrashAfterPolicy, *MOVES]
     )
+
+
+def test_chosen_workloads_get_the_cluster_and_the_faults_of_the_seed() -> None:
+    for seed in range(40):
+        usual, usual_faults = draw(seed, 8.0, Random(seed))
+
+        profile, faults = with_workloads(usual, usual_faults, ["log", "lock"])
+
+        assert profile.workloads == ("log", "lock", "log", "lock", *["chain_spread"] * usual.has_chain)
+        assert replace(profile, workloads=usual.workloads, limits=usual.limits) == usual
+        assert profile.limits.items() >= usual.limits.items()
+        assert [(type(one), one.at) for one in faults] == [(type(one), one.at) for one in usual_faults]
+        assert all(getattr(fault, "client", 1) in range(1, 5) for fault in faults)
 
 
 def test_cluster_survives_all_kinds_of_faults() -> None:
@@ -178,6 +193,17 @@ def test_command_summarizes_many_seeds() -> None:
     assert "BecameLeader" in output
 
 
+@pytest.mark.ci
+def test_command_for_all_cores_runs_a_number_of_seeds_with_chosen_workloads() -> None:
+    arguments = "--first 7 --seeds 2 --processes 1 --time 2 --workloads log"
+
+    result = CliRunner().invoke(seeds.main, arguments.split())
+
+    assert result.exit_code == 0
+    assert re.search(r"\d append, .*^2 passed, 0 failed$", result.output, re.M | re.S)
+    assert seeds.try_seed(7, 0.1, ["log"]).command == "python -m tests.sim --seed 7 --workloads log --time 0.1"
+
+
 def test_command_prints_how_to_reproduce_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:
     bug = BUGS["lease_clock_jumps_with_a_new_leader"]
     bug.put_in(monkeypatch)
@@ -199,6 +225,7 @@ def test_command_prints_how_to_reproduce_a_failure(monkeypatch: pytest.MonkeyPat
     [
         (("--seeds", "0"), "0 is not in the range x>=1"),
         (("--seed", "1", "--faults", "1,x"), "'1,x' is not a list of positions"),
+        (("--workloads", "log,nonsense"), "there is no workload 'nonsense'"),
         (("--seeds", "2", "--verbose"), "--verbose is for one seed"),
         (("--seeds", "2", "--faults", "1"), "--faults is for one seed"),
     ],

@@ -52,6 +52,22 @@ def test_chain_breaks_no_rule(situation: str) -> None:
     CHAIN_SITUATIONS[situation].reach(situation)
 
 
+LOG_SITUATIONS = {
+    "append across connections": scenarios.LOG_RECONNECTS,
+    "receipt may be deleted": scenarios.LOG_LOSES_RECEIPTS,
+    "reader behind the start": scenarios.LOG,
+    "replica opened from a snapshot": scenarios.REPLICAS,
+    "running replica loaded a snapshot": scenarios.REPLICAS_EXPIRE,
+    "cluster made of what was left": scenarios.RESTORED_LOGS,
+}
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("situation", LOG_SITUATIONS)
+def test_logs_and_state_machines_break_no_rule(situation: str) -> None:
+    LOG_SITUATIONS[situation].reach(situation)
+
+
 def test_disk_continues_with_queued_writes_after_slow_phase() -> None:
     """The simulated disk once stopped, and its member with it, if the start of a snapshot was queued."""
     faults = [SlowDisk(at, 1, 0.1, 0.2) for at in times(0.5, 0.4, 8)]

@@ -6,7 +6,7 @@ The following must hold:
 
 - The remaining directories are valid.
 - A majority of them has everything that any client was told. Fewer have a prefix of the same history.
-- The new cluster's indexes and counters continue above all numbers that were ever visible.
+- The new cluster's indexes and counters continue above all numbers that were ever visible, except in logs.
 - A CRDT counter has no addition twice. From a majority of the disks, it has all merged additions; unmerged ones are
   lost. The new cluster counts each of its own additions once.
 - Chain subtrees are recovered like plain subtrees, and are linearizable in the new cluster.
@@ -24,10 +24,10 @@ from coord.sim.servers.disk import DiskImage, PowerLost, VirtualFiles
 from coord.sim.violation import Violation
 from coord.tree.machine import Machine
 from coord.tree.restore import RestoredCluster
+from coord_protocol.paths import GAPLESS
 from tests.sim.checks.invariants import Invariants
 from tests.sim.cluster import CheckedCluster
 from tests.sim.faults.kinds import Fault, Kill
-from tests.sim.programs.program import Znodes
 from tests.sim.programs.tally import count_in
 
 RESTORED_DURATION = 3.0
@@ -46,11 +46,11 @@ class Beginning(NamedTuple):
 
     log_id: LogId
     disks: Mapping[MemberId, DiskImage]
-    znodes: Znodes
+    machine: Machine | None
 
     @classmethod
     def nothing(cls) -> "Beginning":
-        return cls(BEGINNING, {}, {})
+        return cls(BEGINNING, {}, None)
 
 
 @dataclass(slots=True)
@@ -84,7 +84,7 @@ class Restore:
         for survivor in survivors:
             survivor.close()
         cluster.trace.mark("cluster made of what was left")
-        return Beginning(restored.log_id, disks, machine.znodes)
+        return Beginning(restored.log_id, disks, machine)
 
     def _check_history(self, best: Survivor, machine: Machine, *, is_complete: bool) -> None:
         frontier, committed_at = self.invariants.frontier, self.invariants.consensus.committed_at
@@ -139,7 +139,7 @@ class Restore:
             )
         for path, creates in before.items():
             znode = machine.znodes.get(path)
-            if znode is not None and znode.creates <= creates:
+            if znode is not None and znode.creates <= creates and not path.endswith(GAPLESS):
                 raise Violation(
                     "numbers continue above all earlier ones", f"{path} counts from {znode.creates}, after {creates}"
                 )

@@ -7,6 +7,7 @@ run has neither. So each seed makes the limits small instead:
     scale      All limits in `SCALED` are divided by the same number. They depend on each other: for example, a message
                between members must have room for several requests of the maximum length.
     smallest   Each limit in `SMALLEST` may then be lowered by itself, down to the given value.
+    recipes    Runs with a replicated log also lower limits of the client's recipes (`OF_RECIPES`).
 
 The limits are constants in the modules that enforce them, and `applied` replaces these constants for the duration of a
 run. A limit that is passed through constructors would cost time in every request, and only the simulator would use it.
@@ -22,7 +23,8 @@ from types import ModuleType
 from typing import Final, TypeAlias
 
 Limits: TypeAlias = Mapping[str, int]
-"""Values of the limits that differ from production, by the name of their constant below `coord`."""
+"""Values of the limits that differ from production, by the name of their constant below `coord`; for a recipe, below
+`coord_client`."""
 
 REQUEST_BYTES: Final = "config.MAX_FRAME_BYTES"
 
@@ -157,6 +159,21 @@ SMALLEST: Final = {
     "tree.members.MAX_MEMBERS": 12,
 }
 
+OF_RECIPES: Final = {
+    "recipes.log.appender.DELETED_RECEIPTS": 1,
+    "recipes.log.appender.KEPT_RECEIPTS": 2,
+    "recipes.log.appender.MAX_CONCURRENT_APPENDS": 1,
+    "recipes.log.layout.SEGMENT_ENTRIES": 3,
+    "recipes.log.log.DELETED_ENTRIES": 2,
+    "recipes.log.reader.READ_AHEAD": 1,
+    "recipes.replicated.machine.DIGESTED_BYTES_PER_ENTRY": 16,
+    "recipes.replicated.machine.KEPT_DIGESTS": 1,
+    "recipes.replicated.replica.MAX_BATCH_BYTES": 60,
+    "recipes.replicated.snapshots.CHUNK_BYTES": 100,
+    "recipes.replicated.snapshots.DELETED_CHUNKS": 1,
+}
+"""Smallest values of the limits of the log and of the state machine."""
+
 SIMULATED: Final = tuple(
     f"coord.{package}"
     for package in (
@@ -195,7 +212,7 @@ HARNESS: Final = tuple(
 
 def _home_of(limit: str) -> tuple[ModuleType, str]:
     module, _, name = limit.rpartition(".")
-    return import_module(f"coord.{module}"), name
+    return import_module(f"{'coord_client' if limit in OF_RECIPES else 'coord'}.{module}"), name
 
 
 PRODUCTION: Final[Limits] = {limit: getattr(*_home_of(limit)) for limit in (*SCALED, *SMALLEST)}
@@ -215,6 +232,11 @@ def draw_limits(rng: Random, scale: int) -> dict[str, int]:
     return limits
 
 
+def draw_recipe_limits(rng: Random) -> dict[str, int]:
+    """Draw the limits of the recipes. Each limit is small in half of the runs."""
+    return {limit: least * rng.choice((1, 1, 2, 4)) for limit, least in OF_RECIPES.items() if rng.random() < 0.5}
+
+
 def value_of(limits: Limits, limit: str) -> int:
     """Return the value that a limit has in a run with `limits`."""
     return limits.get(limit, PRODUCTION[limit])
@@ -223,7 +245,8 @@ def value_of(limits: Limits, limit: str) -> int:
 def holders_of(limit: str) -> list[ModuleType]:
     """Return the module that defines a limit, and the simulated modules that have imported it."""
     home, name = _home_of(limit)
-    modules = [module for package, module in list(sys.modules.items()) if package.startswith(SIMULATED + HARNESS)]
+    packages = ("coord_client.recipes",) if limit in OF_RECIPES else SIMULATED + HARNESS
+    modules = [module for package, module in list(sys.modules.items()) if package.startswith(packages)]
     return [module for module in modules if vars(module).get(name) is getattr(home, name)]
 
 

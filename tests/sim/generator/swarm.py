@@ -5,7 +5,7 @@ seed therefore draws which kinds of faults it has, and how often. Some have no f
 any.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from random import Random
 
@@ -47,7 +47,7 @@ from tests.sim.faults.kinds import (
     Upgrade,
 )
 from tests.sim.faults.moves import Move, Remove, Return
-from tests.sim.generator.limits import REQUEST_BYTES, Limits, draw_limits, scaled, value_of
+from tests.sim.generator.limits import REQUEST_BYTES, Limits, draw_limits, draw_recipe_limits, scaled, value_of
 from tests.sim.generator.moves import draw_moves
 
 CALM_SHARE = 0.15
@@ -115,11 +115,17 @@ faults. Only `MIXED_UPGRADED` has upgrades: the subtrees can only be created aft
 CHAIN_FAULTS = (*("cut followers", "roll back") * 2, "isolate", "freeze", "slow disk", "fill disk")
 """Kinds of faults that break a link of the chain, or make a lease holder lag."""
 
+REPLICATING = ("log", "replicated")
+"""Programs that check their results against the committed log. They also continue in a restored cluster."""
+
 RECIPES = (
     *("lock", "read_write_lock", "semaphore", "election", "lease", "threads", "counter", "mail", "jobs"),
-    *("tree_cache", "settings", "party", "services", "barrier", "double_barrier"),
+    *("tree_cache", "settings", "party", "services", "barrier", "double_barrier", *REPLICATING),
 )
 """Workloads of `tests.sim.programs`. Each seed has one of them."""
+
+CHOSEN_CLIENTS = 2
+"""Number of clients for each workload of `with_workloads`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -154,7 +160,7 @@ class Profile(ClusterProfile):
     """Whether the keys of the workload `register` are replicated along a chain."""
 
     limits: Limits = field(default_factory=dict)
-    """Other limits of the servers, as far as they differ from production."""
+    """Other limits of the servers and of the recipes, as far as they differ from production."""
 
     @property
     def is_gentle(self) -> bool:
@@ -180,8 +186,31 @@ class Profile(ClusterProfile):
 def draw(seed: int, duration: float, rng: Random) -> tuple[Profile, list[Fault]]:
     """Draw the parameters and faults of a run. The same seed and duration give the same run."""
     profile, faults = _draw_without_readers(seed, duration, rng)
-    profile, faults = _add_limits(profile, rng), _add_subtree_faults(profile, faults, rng)
+    profile, faults = _add_recipe_limits(_add_limits(profile, rng)), _add_subtree_faults(profile, faults, rng)
     return _add_readers(profile, faults) if has_readers(seed) else (profile, faults)
+
+
+def with_workloads(profile: Profile, faults: list[Fault], names: Sequence[str]) -> tuple[Profile, list[Fault]]:
+    """Replace the clients of a run by clients with these workloads. The cluster, its limits and its faults stay.
+
+    The new clients get the faults of all replaced clients. In a run with a chain, they use chain subtrees.
+    """
+    clients = tuple(names) * CHOSEN_CLIENTS
+    faults = [
+        replace(fault, client=(fault.client - 1) % len(clients) + 1)
+        if isinstance(fault, BreakClient | CutClient | PauseClient)
+        else fault
+        for fault in faults
+    ]
+    workloads = (*clients, "chain_spread") if profile.has_chain else clients
+    return _add_recipe_limits(replace(profile, workloads=workloads)), faults
+
+
+def _add_recipe_limits(profile: Profile) -> Profile:
+    if not any(name in REPLICATING for name in profile.workloads):
+        return profile
+    rng = Random(f"recipes {profile.seed}")  # a separate generator, so that the rest of the run is drawn as usual
+    return replace(profile, limits={**profile.limits, **draw_recipe_limits(rng)})
 
 
 def _add_limits(profile: Profile, rng: Random) -> Profile:
@@ -320,7 +349,8 @@ def draw_for_recipes(seed: int, duration: float, rng: Random) -> tuple[Profile, 
     )
     kinds = ("cut client", "pause client") * 3 + ("break client", "kill", "kill all", "freeze", "isolate")
     moments = sorted(rng.uniform(0.5, duration) for _ in range(round(duration * rng.uniform(0.3, 1.5))))
-    return profile, [MAKERS[rng.choice(kinds)](_Draw(rng, profile, at, long_share=0.5)) for at in moments]
+    faults = [MAKERS[rng.choice(kinds)](_Draw(rng, profile, at, long_share=0.5)) for at in moments]
+    return _add_recipe_limits(profile), faults
 
 
 def _draw(seed: int, kind: int, duration: float, rng: Random, *, is_mixed: bool = False) -> tuple[Profile, list[Fault]]:

@@ -4,6 +4,7 @@
     locks       locks, elections, semaphores and leases: at most N clients believe that they hold one
     once        counters and queues: a retried operation takes effect at most once
     following   caches, groups and barriers: no wake-up is lost, and in quiet time each copy equals the tree
+    replication logs and state machines: each append or command takes effect once, in one order for all clients
     tally       counters and registers in CRDT subtrees
     stale_reads reads in a subtree with `reads=any`
     threads     the event loop for the program that uses the interface for threads

@@ -2,7 +2,7 @@
 
 from collections import deque
 from collections.abc import AsyncIterator, Callable
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from typing import TypeVar
 
 import trio
@@ -24,13 +24,6 @@ T = TypeVar("T")
 
 
 @asynccontextmanager
-async def _entered(program: Program, scope: Callable[[], AbstractAsyncContextManager[T]]) -> AsyncIterator[T]:
-    """Enter a scope, with as many attempts as it takes."""
-    async with AsyncExitStack() as stack:
-        yield await program.retry(lambda: stack.enter_async_context(scope()))
-
-
-@asynccontextmanager
 async def _newest(
     program: Program, scope: Callable[[], AbstractAsyncContextManager[AsyncIterator[T]]]
 ) -> AsyncIterator[deque[T]]:
@@ -41,7 +34,7 @@ async def _newest(
         async for item in stream:
             newest.append(item)
 
-    async with _entered(program, scope) as stream, trio.open_nursery() as nursery:
+    async with program.entered(scope) as stream, trio.open_nursery() as nursery:
         nursery.start_soon(read)
         yield newest
         nursery.cancel_scope.cancel()
@@ -66,7 +59,7 @@ async def tree_cache(program: Program) -> None:
         cached = {path: znode.data for path in cache if (znode := cache.get(path))}
         return _unequal(cached, {path: znode.data or b"" for path, znode in znodes.items() if path.startswith(root)})
 
-    async with _entered(program, lambda: TreeCache(client, root)) as cache:
+    async with program.entered(lambda: TreeCache(client, root)) as cache:
         await program.repeat(step)
         await program.expect("a cache equals the tree", difference)
 
@@ -84,8 +77,8 @@ async def settings(program: Program) -> None:
         return _unequal((dict(entries.items()), config.value), (actual, actual.get("a", b"")))
 
     async with (
-        _entered(program, lambda: KeyValueMap(client, root)) as entries,
-        _entered(program, lambda: ConfigCache(client, f"{root}/a", default=b"")) as config,
+        program.entered(lambda: KeyValueMap(client, root)) as entries,
+        program.entered(lambda: ConfigCache(client, f"{root}/a", default=b"")) as config,
     ):
         await program.repeat(step)
         await program.expect("a cache equals the tree", difference)
@@ -104,7 +97,7 @@ async def party(program: Program) -> None:
             return f"the members are {actual}"
         return _unequal([sorted(member.name for member in view) for view in newest], [actual])
 
-    async with _entered(program, group.join), _newest(program, group.watch_members) as newest:
+    async with program.entered(group.join), _newest(program, group.watch_members) as newest:
         await program.repeat(step)
         await program.expect("a member is in its party once, and knows the others", difference)
 
@@ -126,7 +119,7 @@ async def services(program: Program) -> None:
         return _unequal(registration.service.to_json(), actual.get(program.name)) or _unequal(known, [actual])
 
     async with (
-        _entered(program, lambda: registry.register(service)) as registration,
+        program.entered(lambda: registry.register(service)) as registration,
         _newest(program, lambda: registry.watch("mail")) as newest,
     ):
         await program.repeat(update)

@@ -1,7 +1,7 @@
 """One simulated application with its client."""
 
-from collections.abc import Awaitable, Callable, Mapping
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
 from math import inf
 from typing import TYPE_CHECKING, Final, TypeVar
@@ -38,6 +38,8 @@ class Program:
     client: Client
     host: Host
     world: "World"
+    connect: Callable[[Host], AbstractAsyncContextManager[Client]]
+    """Opens a further client with the same servers and options."""
     _count: int = 0
 
     @property
@@ -55,7 +57,7 @@ class Program:
         while not world.is_stopping:
             await trio.sleep(2 * world.think_time())
             self.disturb()
-            limit = self._moment() if world.rng.random() < CANCELLED_SHARE else inf
+            limit = self.moment() if world.rng.random() < CANCELLED_SHARE else inf
             with trio.move_on_after(limit), suppress(*EXPECTED):
                 await step()
                 world.steps += 1
@@ -64,12 +66,12 @@ class Program:
         """Now and then, break the connection or pause during the next requests. Other faults rarely hit a request."""
         host, timeline, sample = self.host, self.world.cluster.timeline, self.world.rng.random()
         if sample < DROPPED_SHARE:
-            timeline.after(self._moment(), host.environment.streams.break_connections, host.number, True, True)
+            timeline.after(self.moment(), host.environment.streams.break_connections, host.number, True, True)
         elif sample < DROPPED_SHARE + PAUSED_SHARE and not self.world.is_stopping:
-            timeline.after(self._moment(), host.pause)
+            timeline.after(self.moment(), host.pause)
             timeline.after(1.5 * self.client.session.timeout, host.resume)
 
-    def _moment(self) -> float:
+    def moment(self) -> float:
         """Return a delay that ends within the next few round trips, or sometimes later."""
         rng, round_trip = self.world.rng, 2 * self.world.cluster.profile.client_delay + 0.002
         return rng.uniform(0.0, 4 * round_trip if rng.random() < 0.7 else 0.4)
@@ -80,6 +82,25 @@ class Program:
             with suppress(*EXPECTED):
                 return await step()
             await trio.sleep(0.1)
+
+    @asynccontextmanager
+    async def entered(self, scope: Callable[[], AbstractAsyncContextManager[T]]) -> AsyncIterator[T]:
+        """Enter a scope, with as many attempts as it takes."""
+        async with AsyncExitStack() as stack:
+            yield await self.retry(lambda: stack.enter_async_context(scope()))
+
+    @contextmanager
+    def counted(self, operation: str, client: Client | None = None) -> Iterator[None]:
+        """Count the operation in the body if it succeeds. Also count whether it has outlasted a connection or a
+        session of `client`, which is the program's client by default."""
+        session, mark = (client or self.client).session, self.world.cluster.trace.mark
+        connections, expiries = session.connections, session.lifetime.expiries
+        yield
+        mark(operation)
+        if session.lifetime.expiries != expiries:
+            mark(f"{operation} across sessions")
+        elif session.connections != connections:
+            mark(f"{operation} across connections")
 
     async def expect(self, rule: str, difference: Difference) -> None:
         """Wait until all programs are idle, and `difference` has found nothing. If it does, the run fails."""

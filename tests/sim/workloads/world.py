@@ -24,6 +24,7 @@ from coord_protocol.requests import (
     OpCode,
     SyncRequest,
 )
+from tests.sim.checks.committed import Committed
 from tests.sim.checks.exclusivity import Exclusivity, LeaseBook
 from tests.sim.cluster import CheckedCluster
 from tests.sim.consistency.history import OperationHistory
@@ -52,6 +53,7 @@ class World:
     rng: Random
     exclusivity: Exclusivity
     book: LeaseBook
+    committed: Committed
     frontier: Callable[[], int]
     """Returns the highest zxid that any client can have seen until now."""
 

@@ -1,0 +1,181 @@
+"""Bugs of the replicated log and of the replicated state machine."""
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import pytest
+
+from coord.tree import restore
+from coord_client.recipes.log.appender import Appender
+from coord_client.recipes.log.log import Log
+from coord_client.recipes.log.reader import LogEntry, LogReader
+from coord_client.recipes.replicated import replica
+from coord_client.recipes.replicated.machine import Machine
+from coord_client.recipes.replicated.snapshots import Snapshots
+from coord_client.transaction import Check, Op
+from coord_protocol.errors import ConnectionLost, LogTruncated
+from coord_protocol.requests import ANY_VERSION
+from tests.sim import scenarios
+from tests.sim.bugs.registry import Stop, bug
+
+# -- the log
+
+
+@bug(scenarios.LOG_RECONNECTS, "a log has each append once", is_slow=True)
+def writer_does_not_look_for_its_receipt(patch: pytest.MonkeyPatch) -> None:
+    """An entry whose reply is lost is appended twice."""
+
+    async def find_nothing(*_: object) -> None:
+        return None
+
+    patch.setattr(Appender, "_find_receipt", find_nothing)
+
+
+@bug(scenarios.LOG_LOSES_RECEIPTS, "a log has each append once", is_slow=True)
+def deleted_receipt_counts_as_no_receipt(patch: pytest.MonkeyPatch) -> None:
+    """A writer that was away for long appends its entry again."""
+    find = Appender._find_receipt
+
+    async def find_or_none(self: Appender, *arguments: Any) -> str | None:
+        try:
+            return await find(self, *arguments)
+        except ConnectionLost:
+            return None
+
+    patch.setattr(Appender, "_find_receipt", find_or_none)
+
+
+@bug(scenarios.LOG_RECONNECTS, "an append continues until it knows its outcome", is_slow=True)
+def writer_gives_up_after_a_lost_reply(patch: pytest.MonkeyPatch) -> None:
+    """The application cannot know whether the log has its entry."""
+
+    async def give_up(*_: object) -> None:
+        raise ConnectionLost
+
+    patch.setattr(Appender, "_find_receipt", give_up)
+
+
+@bug(scenarios.LOG, "an append returns the position of its entry", is_slow=True)
+def void_entry_gets_a_position(patch: pytest.MonkeyPatch) -> None:
+    """An entry behind the end of a full segment is acknowledged, and no reader gets it."""
+    entries = scenarios.LOG.profile.limits["recipes.log.layout.SEGMENT_ENTRIES"]
+    patch.setattr(
+        "coord_client.recipes.log.appender.position_of", lambda segment, sequence: segment * entries + sequence + 1
+    )
+
+
+@bug(scenarios.LOG, "an append keeps its condition", is_slow=True)
+def last_position_is_not_checked(patch: pytest.MonkeyPatch) -> None:
+    """A conditional append succeeds although another client has appended meanwhile."""
+    transaction = Appender._transaction
+
+    def unconditional(self: Appender, guard: str, segment: int, data: bytes, _: int, fence: Check | None) -> list[Op]:
+        return transaction(self, guard, segment, data, ANY_VERSION, fence)
+
+    patch.setattr(Appender, "_transaction", unconditional)
+
+
+@bug(scenarios.LOG, "only the holder appends with a fence", is_slow=True)
+def fence_is_left_out(patch: pytest.MonkeyPatch) -> None:
+    """A former leader of the application still writes."""
+    append = Appender.append
+    patch.setattr(Appender, "append", lambda self, data, after, fence: append(self, data, after, None))
+
+
+@bug(scenarios.LOG, "the end of a log includes each acknowledged entry", is_slow=True)
+def end_of_the_log_is_cached(patch: pytest.MonkeyPatch) -> None:
+    """`last` ignores the appends of other clients."""
+
+    async def last(self: Log) -> int:
+        return self._appender._known_last
+
+    patch.setattr(Log, "last", last)
+
+
+@bug(scenarios.LOG, "a reader gets each entry in order", is_slow=True)
+def reader_skips_truncated_entries(patch: pytest.MonkeyPatch) -> None:
+    """A reader behind the start of the log continues with the oldest entry, without an error."""
+    step = LogReader.__anext__
+
+    async def skipping(self: LogReader) -> LogEntry:
+        try:
+            return await step(self)
+        except LogTruncated as error:
+            self.skip_to(error.first)
+            return await skipping(self)
+
+    patch.setattr(LogReader, "__anext__", skipping)
+
+
+@bug(scenarios.RESTORED_LOGS, "a log has no gaps", is_slow=True)
+def restore_skips_sequence_numbers_of_a_log(patch: pytest.MonkeyPatch) -> None:
+    """In a restored cluster, no reader gets beyond the saved entries."""
+    patch.setattr(restore, "GAPLESS", ".unused")
+
+
+# -- the state machine
+
+
+def _ignore_digests(patch: pytest.MonkeyPatch) -> None:
+    """Switch off the recipe's own comparison, so that the simulator's check must find the bug."""
+    patch.setattr(Machine, "compare", lambda *_: None)
+
+
+@bug(scenarios.REPLICAS, "each command is applied once", is_slow=True)
+def batch_is_appended_again_after_a_lost_reply(patch: pytest.MonkeyPatch) -> None:
+    """The commands of a batch whose reply is lost are applied twice, on all replicas."""
+    writer_does_not_look_for_its_receipt(patch)
+
+
+@bug(scenarios.REPLICAS, "a replica equals the sequential execution", is_slow=True)
+def replica_skips_the_entry_after_a_snapshot(patch: pytest.MonkeyPatch) -> None:
+    """A snapshot is loaded with a position that is too high."""
+    load = Snapshots.load
+
+    async def load_with_next_position(self: Snapshots) -> tuple[int, bytes]:
+        position, data = await load(self)
+        return position and position + 1, data
+
+    patch.setattr(Snapshots, "load", load_with_next_position)
+    _ignore_digests(patch)
+
+
+@bug(scenarios.REPLICAS, "a replica equals the sequential execution", is_slow=True)
+def commands_of_other_replicas_are_reordered(patch: pytest.MonkeyPatch) -> None:
+    """The replicas apply the commands of a batch in different orders."""
+    split = vars(replica)["split_commands"]
+    patch.setattr(replica, "split_commands", lambda data: split(data)[::-1])
+    _ignore_digests(patch)
+
+
+@bug(scenarios.REPLICAS, "a command has the result of the sequential execution", is_slow=True)
+def results_of_a_batch_are_mixed_up(patch: pytest.MonkeyPatch) -> None:
+    """A task gets the result of another task's command."""
+    apply = Machine.apply
+
+    def reversed_outcomes(self: Machine, commands: Sequence[Any]) -> list[Any]:
+        return apply(self, commands)[::-1]
+
+    patch.setattr(Machine, "apply", reversed_outcomes)
+
+
+@bug(scenarios.REPLICAS_EXPIRE, "the end of a log includes each acknowledged entry", is_slow=True)
+def sync_does_not_wait_for_the_entries(patch: pytest.MonkeyPatch) -> None:
+    """After `sync`, the state lacks acknowledged commands."""
+
+    async def catch_up(self: Any) -> None:
+        self.raise_if_stopped()
+
+    patch.setattr(replica._Tasks, "catch_up", catch_up)
+
+
+@bug(scenarios.REPLICAS, Stop("LogTruncated", "was deleted"), is_slow=True)
+def log_is_truncated_before_the_snapshot_is_stored(patch: pytest.MonkeyPatch) -> None:
+    """A crash in the middle of a snapshot loses commands."""
+    replace: Callable[..., Any] = Snapshots._replace
+
+    async def truncate_first(self: Snapshots, previous: object, position: int, *others: object) -> None:
+        await self._log.truncate(position + 1)
+        await replace(self, previous, position, *others)
+
+    patch.setattr(Snapshots, "_replace", truncate_first)

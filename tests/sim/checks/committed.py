@@ -1,0 +1,170 @@
+"""The changes of znodes that the committed log has made. Programs compare what their clients see with these changes.
+
+A separate state machine applies the committed entry batches, and each write to its table of znodes is recorded. So the
+changes depend neither on the servers' watches nor on the history that the servers keep for them.
+"""
+
+import re
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+from unittest.mock import ANY
+
+from coord.backup.bootstrap import machine_without_clients
+from coord.raft.types import EntryBatch
+from coord.sim.violation import Violation
+from coord.tree.commands import BATCH_HEAD
+from coord.tree.machine import Machine
+from coord.tree.outcomes import MultiFailed, Outcome
+from coord.tree.znode import Znode
+from coord_client.recipes.log import layout
+from coord_protocol.errors import Code
+from coord_protocol.records import EventType
+
+
+class Change(NamedTuple):
+    """A create, a write of data, or a delete."""
+
+    zxid: int
+    type: EventType
+    path: str
+    znode: Znode
+    """The znode directly after the change; for a delete, the znode before the change."""
+
+
+class _RecordedZnodes(dict[str, Znode]):
+    """A table of znodes that records its changes."""
+
+    def __init__(self, znodes: dict[str, Znode]) -> None:
+        super().__init__(znodes)
+        self.recorded: list[tuple[EventType, str, Znode]] = []
+
+    def __setitem__(self, path: str, znode: Znode) -> None:
+        old = self.get(path)
+        if old is None:
+            self.recorded.append((EventType.CREATED, path, znode))
+        elif (old.mzxid, old.version) != (znode.mzxid, znode.version):
+            self.recorded.append((EventType.DATA_CHANGED, path, znode))
+        super().__setitem__(path, znode)
+
+    def pop(self, path: str, *default: Any) -> Any:
+        self.recorded.append((EventType.DELETED, path, self[path]))
+        return super().pop(path, *default)
+
+
+class Committed:
+    """All committed changes of one cluster. They are derived only when a program asks for them."""
+
+    def __init__(self, batches: Sequence[EntryBatch], machine: Machine | None = None) -> None:
+        """`batches` grows during the run. `machine` is the initial state of a restored cluster, and is changed."""
+        self._batches = batches
+        self._applied = 0
+        """Number of entry batches that `_machine` has applied."""
+        self._machine = machine or machine_without_clients()
+        self._znodes = self._machine.znodes = self._machine.tree.znodes = _RecordedZnodes(self._machine.znodes)
+        self._machine.tree.index_all()
+        self._changes: list[Change] = []
+        self._logs: dict[str, CommittedLog] = {}
+        self.beginning: int = self._machine.applied_index
+        """Zxid of the cluster's initial state."""
+
+    def changes(self) -> Sequence[Change]:
+        """Return all changes until now, in their order."""
+        for batch in self._batches[self._applied :]:
+            self._applied += 1
+            if batch.data and not batch.is_configuration:
+                # First the head alone, which ends sessions and leases. These changes stay if the first command fails.
+                self._machine.apply(EntryBatch(batch.first, 0, batch.term, batch.data[: BATCH_HEAD.size]), ANY, _ignore)
+                self._on_outcome(batch.first, None)
+            self._machine.apply(batch, ANY, self._on_outcome)  # `ANY` equals the origin of each command
+            self._on_outcome(batch.first, None)
+        return self._changes
+
+    def _on_outcome(self, zxid: int, outcome: Outcome) -> None:
+        if not isinstance(outcome, Code | MultiFailed):  # a refused multi has written znodes, and then restored them
+            self._changes += [Change(zxid, *change) for change in self._znodes.recorded]
+        self._znodes.recorded.clear()
+
+    def log(self, path: str) -> "CommittedLog":
+        """Return the present state of the replicated log at `path`. Raises `Violation` if the log is invalid."""
+        log = self._logs.get(path) or self._logs.setdefault(path, CommittedLog(path))
+        log.update(self.changes())
+        return log
+
+    def carry_log_over(self, path: str, old: "Committed") -> None:
+        """Give the log of a restored cluster its entries. Only the old cluster knows the truncated entries."""
+        log = self.log(path)
+        log.first = int(self._znodes[path].data or 1) if path in self._znodes else 1
+        kept = {position: znode.data or b"" for name, znode in self._znodes.items() if (position := log.position(name))}
+        log.entries = old.log(path).entries[: log.first - 1] + [data for _, data in sorted(kept.items())]
+        log.acknowledged = len(log.entries)
+        log.has_deleted_receipts = old.log(path).has_deleted_receipts
+
+
+def _ignore(zxid: int, outcome: Outcome) -> None:
+    """Do nothing: the head of an entry batch has no commands."""
+
+
+class Condition(NamedTuple):
+    """The conditions of an append."""
+
+    after: int | None
+    lock: str | None
+    """Path of the znode that the fence checks."""
+
+
+class CommittedLog:
+    """A replicated log (`coord_client.recipes.log`), as the committed changes have made it."""
+
+    def __init__(self, path: str) -> None:
+        self.entries: list[bytes] = []
+        """All entries, including the truncated entries. The index is the position minus 1."""
+        self.first = 1
+        """Position of the oldest entry that is not deleted."""
+        self.acknowledged = 0
+        """Highest position that any program has seen. The programs set it."""
+        self.conditions: dict[bytes, Condition] = {}
+        """Conditions by the data of the entry. The programs set them."""
+        self.has_deleted_receipts = False
+        """Whether a writer has deleted receipts of other writers."""
+        self._path = path
+        self._entry = re.compile(rf"{path}/segment-(\d+)/entries.gapless/entry-(\d+)")
+        self._deleted: set[str] = set()
+        self._seen = 0
+        """Number of changes that `update` has seen."""
+
+    def position(self, path: str) -> int | None:
+        """Return the position of the entry at `path`; None for a void entry, and for any other znode."""
+        found = self._entry.fullmatch(path)
+        if found is None or int(found[2]) >= layout.SEGMENT_ENTRIES:
+            return None
+        return int(found[1]) * layout.SEGMENT_ENTRIES + int(found[2]) + 1
+
+    def update(self, changes: Sequence[Change]) -> None:
+        for _, kind, path, znode in changes[self._seen :]:
+            self._seen += 1
+            position = self.position(path)
+            if kind is EventType.DELETED:
+                self._deleted.add(path)
+                if position is not None:
+                    self._on_deleted(position)
+            elif position is not None:
+                self._on_appended(position, znode.data or b"")
+            elif kind is EventType.DATA_CHANGED and path.startswith(self._path) and "/receipts" in path:
+                self.has_deleted_receipts = True
+
+    def _on_appended(self, position: int, data: bytes) -> None:
+        if position != len(self.entries) + 1:
+            raise Violation("a log has no gaps", f"{self._path}: position {position} follows {len(self.entries)}")
+        after, lock = self.conditions.get(data, (None, None))
+        if after not in (None, position - 1):
+            raise Violation("an append keeps its condition", f"{data!r} is at {position}, and was to follow {after}")
+        if lock in self._deleted:
+            raise Violation(
+                "only the holder appends with a fence", f"{data!r} is at {position}, after {lock} has ended"
+            )
+        self.entries.append(data)
+
+    def _on_deleted(self, position: int) -> None:
+        if position != self.first:
+            raise Violation("a log has no gaps", f"{self._path}: position {position} is deleted before {self.first}")
+        self.first += 1

@@ -1,0 +1,372 @@
+"""Programs for the replicated log and the replicated state machine.
+
+log          Clients append concurrently, also with conditions and fences, truncate, and follow from any position.
+replicated   Replicas join late, submit commands and save small snapshots. Further processes crash meanwhile.
+
+Each result is compared at once with the log that the cluster has committed (`tests.sim.checks.committed`).
+"""
+
+import json
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager, suppress
+from dataclasses import dataclass, field
+from functools import cache, partial
+from itertools import count
+from math import inf
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from coord.sim.hosts import Host
+from coord.sim.violation import Violation
+from coord_client import Client
+from coord_client.recipes import Log, Replicated
+from coord_client.recipes.replicated.batches import split_commands
+from coord_client.transaction import Check
+from coord_protocol.errors import (
+    AppendConflict,
+    ConnectionLost,
+    LogTruncated,
+    OperationTimeout,
+    ResultLost,
+    SessionExpired,
+)
+from tests.sim.checks.committed import CommittedLog, Condition
+from tests.sim.programs.once import Effects
+from tests.sim.programs.program import EXPECTED, Program
+
+if TYPE_CHECKING:
+    from tests.sim.workloads.world import World
+
+LOG: Final = "/log"
+MACHINE: Final = "/machine"
+MACHINE_LOG: Final = f"{MACHINE}/log"
+
+SNAPSHOT_BYTES: Final = (2000, 5000, 12_000)
+"""Values of `snapshot_bytes`: a snapshot is due after 2, 5 or 11 entries."""
+
+CRASH_EVERY: Final = 2.5
+"""Mean seconds between the starts of two processes that crash, on each machine."""
+
+
+def carry_logs_over(old: "World", new: "World") -> None:
+    """Make the entries and commands that a restored cluster has the initial ones of its programs."""
+    for path in (LOG, MACHINE_LOG):
+        if path in old.effects:
+            new.committed.carry_log_over(path, old.committed)
+            values = _values_in(new, path)
+            new.effects[path] = Effects(old.effects[path].attempts, set(values), set(values))
+
+
+def _values_in(world: "World", path: str, last: int | None = None) -> list[str]:
+    """Return the values in the committed entries of `LOG` or `MACHINE_LOG`, up to the position `last`."""
+    entries = world.committed.log(path).entries[:last]
+    return [data.decode() for data in entries] if path == LOG else [one for data in entries for one in _lines_in(data)]
+
+
+def _check_once(world: "World", path: str) -> None:
+    if difference := world.effects[path].difference(_values_in(world, path)):
+        rule = "a log has each append once" if path == LOG else "each command is applied once"
+        raise Violation(rule, difference)
+
+
+@contextmanager
+def _attempt(world: "World", path: str) -> Iterator[str]:
+    """Yield a new value, which the body appends or submits. Then check that the log has each value once."""
+    effects = world.effects[path]
+    value = str(effects.attempts)
+    try:
+        with effects.attempt(value):
+            yield value
+    except (ConnectionLost, SessionExpired) as error:
+        if isinstance(error, SessionExpired) or not world.committed.log(path).has_deleted_receipts:
+            raise Violation("an append continues until it knows its outcome", f"{value}: {error!r}") from error
+        world.cluster.trace.mark("receipt may be deleted")
+    _check_once(world, path)
+
+
+def _check_last(log: CommittedLog, last: int, known: int) -> None:
+    """Check a result for the end of a log. `known` was acknowledged before the call began."""
+    if not known <= last <= len(log.entries):
+        raise Violation(
+            "the end of a log includes each acknowledged entry",
+            f"{last}, although {known} was acknowledged, and {len(log.entries)} is committed",
+        )
+    log.acknowledged = max(log.acknowledged, last)
+
+
+def _timeout(program: Program) -> float | None:
+    return program.moment() if program.world.rng.random() < 0.1 else None
+
+
+async def _concurrently(program: Program, *operations: Callable[[], Awaitable[None]]) -> None:
+    """Execute one to three of these operations at the same time."""
+
+    async def execute(operation: Callable[[], Awaitable[None]]) -> None:
+        with suppress(*EXPECTED, OperationTimeout):
+            await operation()
+
+    rng = program.world.rng
+    async with trio.open_nursery() as nursery:
+        for operation in rng.choices(operations, k=rng.choice((1, 1, 2, 3))):
+            nursery.start_soon(execute, operation)
+
+
+# -- the log
+
+
+class _LogUser:
+    """The operations of the program `log`."""
+
+    def __init__(self, program: Program) -> None:
+        self._program = program
+        self._world = program.world
+        self._log = Log(program.client, LOG)
+        self._fence: Check | None = None
+        """Fence of the lock that this client has held last."""
+        self._following = trio.CancelScope()
+        self.position = 1
+        """Position of the entry that the follower must get next."""
+
+    @property
+    def committed(self) -> CommittedLog:
+        return self._world.committed.log(LOG)
+
+    async def append(self, after: int | None = None, fence: Check | None = None) -> None:
+        program, known = self._program, self.committed.acknowledged
+        try:
+            with _attempt(self._world, LOG) as value, program.counted("append"):
+                self.committed.conditions[value.encode()] = Condition(after, fence and fence.path)
+                position = await self._log.append(value.encode(), after=after, fence=fence, timeout=_timeout(program))
+                if self.committed.entries[position - 1 : position] != [value.encode()]:
+                    raise Violation("an append returns the position of its entry", f"{value} is not at {position}")
+                _check_last(self.committed, position, known)
+        except AppendConflict as conflict:
+            self._world.cluster.trace.mark("append conflict")
+            _check_last(self.committed, conflict.last, known)
+            if conflict.last == after:
+                raise Violation("an append keeps its condition", f"the log ends at {after}: {conflict}") from conflict
+
+    async def append_as_new_writer(self) -> None:
+        self._log = Log(self._program.client, LOG)
+        await self.append()
+
+    async def append_conditionally(self) -> None:
+        await self.append(after=max(0, await self._last() + self._world.rng.choice((0, 0, 0, -1, 1))))
+
+    async def append_as_holder(self) -> None:
+        async with self._program.client.lock("/grants/writer", timeout=0.3) as held:
+            self._fence = held.fence()
+            await self.append(fence=self._fence)
+
+    async def append_with_old_fence(self) -> None:
+        await self.append(fence=self._fence)
+
+    async def truncate(self) -> None:
+        before = max(1, await self._last() + 1 - self._world.rng.choice((0, 1, 3, 8)))
+        with self._program.counted("truncation"):
+            await self._log.truncate(before)
+        first = await self._log.first()
+        if not before <= first <= self.committed.first:
+            raise Violation("a truncation deletes the entries", f"before {before}: {first}, {self.committed.first}")
+
+    async def _last(self) -> int:
+        known = self.committed.acknowledged
+        last = await self._log.last()
+        _check_last(self.committed, last, known)
+        return last
+
+    async def follow_elsewhere(self) -> None:
+        self._following.cancel()
+
+    async def follow(self) -> None:
+        """Follow the log for ever. Begin at a random position, and again after an error or `follow_elsewhere`."""
+        while True:
+            self.position = self._world.rng.randint(max(1, self.committed.first - 1), len(self.committed.entries) + 2)
+            try:
+                with trio.CancelScope() as self._following:
+                    await self._read_entries()
+            except LogTruncated as error:
+                self._world.cluster.trace.mark("reader behind the start")
+                if not self.position == error.position < error.first <= self.committed.first:
+                    text = f"at {self.position} of a log that begins at {self.committed.first}: {error}"
+                    raise Violation("a reader gets each entry in order", text) from error
+
+    async def _read_entries(self) -> None:
+        reader = self._log.follow(self.position)
+        while True:
+            with trio.move_on_after(_timeout(self._program) or inf), self._program.counted("entry read"):
+                position, data = await anext(reader)
+                if position != self.position or self.committed.entries[position - 1 : position] != [data]:
+                    raise Violation("a reader gets each entry in order", f"{data!r} at {position}, not {self.position}")
+                self.position += 1
+
+
+async def log(program: Program) -> None:
+    user = _LogUser(program)
+    operations = (
+        *[user.append, user.append_conditionally] * 3,
+        *(user.append_as_new_writer, user.append_as_holder, user.append_with_old_fence),
+        *(user.truncate, user.follow_elsewhere),
+    )
+
+    def difference(_: object) -> str:
+        _check_once(program.world, LOG)
+        last = len(user.committed.entries)
+        return "" if user.position > last else f"it waits for position {user.position} of {last}"
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(user.follow)
+        await program.repeat(partial(_concurrently, program, *operations))
+        await program.expect("a reader reaches the end of the log", difference)
+        nursery.cancel_scope.cancel()
+
+
+# -- the state machine
+
+
+@dataclass
+class Write:
+    line: str
+
+
+@dataclass
+class WriteAndRaise:
+    line: str
+
+
+class Refused(Exception):
+    """The exception of `WriteAndRaise`. Its argument is the result that `Write` would have had."""
+
+
+@dataclass
+class Journal:
+    """A state that shows which commands were applied, and in which order."""
+
+    lines: list[str] = field(default_factory=list)
+
+    def apply(self, command: Write | WriteAndRaise) -> int:
+        self.lines.append(command.line)
+        if isinstance(command, WriteAndRaise):
+            raise Refused(len(self.lines))
+        return len(self.lines)
+
+
+@cache
+def _lines_in(entry: bytes) -> list[str]:
+    return [json.loads(command)[1]["line"] for command in split_commands(entry)]
+
+
+def _check_state(world: "World", replica: Replicated[Journal]) -> None:
+    lines = _values_in(world, MACHINE_LOG, replica.position)
+    if replica.state.lines != lines:
+        text = f"at position {replica.position}, a replica has {replica.state.lines}, and the log has {lines}"
+        raise Violation("a replica equals the sequential execution", text)
+
+
+@asynccontextmanager
+async def _replica(program: Program, client: Client) -> AsyncIterator[Replicated[Journal]]:
+    """Open a replica, with as many attempts as it takes, and check each state that it reaches."""
+    world = program.world
+
+    async def observe() -> None:
+        while True:
+            state = replica.state
+            _check_state(world, replica)
+            await replica.wait(replica.position + 1)
+            if replica.state is not state:
+                world.cluster.trace.mark("running replica loaded a snapshot")
+
+    known, snapshot_bytes = world.committed.log(MACHINE_LOG).acknowledged, world.rng.choice(SNAPSHOT_BYTES)
+    async with (
+        program.entered(partial(client.replicated, MACHINE, Journal, snapshot_bytes=snapshot_bytes)) as replica,
+        trio.open_nursery() as nursery,
+    ):
+        committed = world.committed.log(MACHINE_LOG)
+        world.cluster.trace.mark("replica opened" if committed.first == 1 else "replica opened from a snapshot")
+        _check_last(committed, replica.position, known)
+        nursery.start_soon(observe)
+        yield replica
+        nursery.cancel_scope.cancel()
+
+
+async def _submit(program: Program, client: Client, replica: Replicated[Journal]) -> None:
+    world = program.world
+    with _attempt(world, MACHINE_LOG) as line, program.counted("command", client):
+        raises = world.rng.random() < 0.2
+        try:
+            outcome = False, await replica.submit((WriteAndRaise if raises else Write)(line), timeout=_timeout(program))
+        except Refused as refused:
+            outcome = True, refused.args[0]
+        except ResultLost:
+            world.cluster.trace.mark("result lost")
+            return
+        lines = _values_in(world, MACHINE_LOG, replica.position)
+        if line not in lines or outcome != (raises, lines.index(line) + 1):
+            raise Violation("a command has the result of the sequential execution", f"{line}: {outcome} in {lines}")
+        _check_last(world.committed.log(MACHINE_LOG), replica.position, 0)
+
+
+async def _sync(program: Program, replica: Replicated[Journal]) -> None:
+    known = program.world.committed.log(MACHINE_LOG).acknowledged
+    with program.counted("sync of a replica"):
+        await replica.sync(timeout=_timeout(program))
+    _check_last(program.world.committed.log(MACHINE_LOG), replica.position, known)
+
+
+async def _crash(program: Program) -> None:
+    """Run a further process on the program's machine. The process crashes during or after one of its first commands:
+    it sends nothing any more, so its session and its lock stay until they expire."""
+    world, machine = program.world, program.host
+    process = Host(machine.number, machine.environment, machine.scheduler, machine.resolve)
+    commands = world.rng.randint(0, 5)
+
+    async def work() -> None:
+        async with program.connect(process) as client, _replica(program, client) as replica:
+            for number in count():
+                if number == commands:
+                    is_due.set()
+                with suppress(OperationTimeout):
+                    await _submit(program, client, replica)
+                if number >= commands:
+                    await trio.sleep_forever()
+
+    is_due = trio.Event()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(work)
+        with trio.move_on_after(world.rng.expovariate(1 / CRASH_EVERY)):
+            await is_due.wait()
+            await trio.sleep(program.moment())
+        process.is_off = True
+        world.cluster.trace.mark("process crashed")
+        nursery.cancel_scope.cancel()
+
+
+async def _crash_repeatedly(program: Program) -> None:
+    world = program.world
+    async with trio.open_nursery() as nursery:
+        while not world.is_stopping:
+            if world.rng.random() < 0.25:
+                nursery.start_soon(_crash, program)
+            await trio.sleep(CRASH_EVERY / 4)
+
+
+async def replicated(program: Program) -> None:
+    world, client = program.world, program.client
+
+    def difference(_: object) -> str:
+        _check_once(world, MACHINE_LOG)
+        last = len(world.committed.log(MACHINE_LOG).entries)
+        return "" if replica.position == last else f"it has position {replica.position} of {last}"
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(_crash_repeatedly, program)
+        while True:
+            await trio.sleep(world.rng.choice((0.0, 0.0, 1.5)) * world.rng.random())
+            async with _replica(program, client) as replica:
+                operations = *[partial(_submit, program, client, replica)] * 4, partial(_sync, program, replica)
+                with trio.move_on_after(world.rng.expovariate(1 / 8.0)) as restart:
+                    await program.repeat(partial(_concurrently, program, *operations))
+                if not restart.cancelled_caught:
+                    await program.expect("a replica reaches the end of the log", difference)
+                    return
