@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 
 from coord.raft.config import Config as RaftConfig
 from coord.raft.types import MemberId
+from coord.tree.change_history import WATCH_HISTORY_BYTES
 from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
 from coord.tree.tree import MAX_STATE_BYTES
 from coord.tree.watches import MAX_WATCH_BYTES
@@ -89,6 +90,9 @@ class ReplicaConfig:
 
     max_watch_bytes: int = MAX_WATCH_BYTES
     """Memory limit for all watches. Above it, connections that have used their reserve cannot add watches."""
+
+    watch_history_bytes: int = WATCH_HISTORY_BYTES
+    """Memory limit for the latest changes, from which watches resume (`coord.tree.change_history`)."""
 
     max_state_bytes: int = MAX_STATE_BYTES
     """Memory limit for znodes and plain leases while this member leads (`leadership.state_limit`)."""

@@ -27,10 +27,12 @@ A *grant* is something that a client holds until it releases or loses it: a lock
 All errors can be imported from this package. `coord_protocol.errors` shows their hierarchy.
 """
 
+from coord_client.changes import ChangeSet, ChangeStream, ZnodeEvent
 from coord_client.client import Client
 from coord_client.connecting import connect
 from coord_client.lease_key import LeaseKey
 from coord_client.leases import Lease
+from coord_client.pages import ChildPages
 from coord_client.session_state import SessionState
 from coord_client.transaction import Check, Create, Delete, Set, Transaction
 from coord_client.watches import Change, WatchEvent, WatchStream
@@ -51,6 +53,7 @@ from coord_protocol.errors import (
     ExtensionUnavailable,
     FrameTooLarge,
     HistoryChanged,
+    HistoryCompacted,
     InvalidAcl,
     InvalidCallback,
     LeaseLost,
@@ -125,7 +128,10 @@ __all__ = [
     "BadVersion",
     "Change",
     "ChangeRefused",
+    "ChangeSet",
+    "ChangeStream",
     "Check",
+    "ChildPages",
     "Client",
     "ClientClosed",
     "ConnectionLost",
@@ -139,6 +145,7 @@ __all__ = [
     "ExtensionUnavailable",
     "FrameTooLarge",
     "HistoryChanged",
+    "HistoryCompacted",
     "InvalidAcl",
     "InvalidCallback",
     "Lease",
@@ -198,5 +205,6 @@ __all__ = [
     "WatchOverflow",
     "WatchStream",
     "Znode",
+    "ZnodeEvent",
     "connect",
 ]

@@ -6,15 +6,16 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
-from contextlib import AbstractContextManager, asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager, suppress
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, overload
 
 import anyio
 
+from coord_client.changes import ChangeStream
 from coord_client.connection import ANSWER_OFFSET, Request
 from coord_client.idempotence import IdempotentCommits
 from coord_client.lease_key import LeaseKey
-from coord_client.pages import read_children
+from coord_client.pages import ChildPages
 from coord_client.reads import ReadConsistency, Reads
 from coord_client.session import Session
 from coord_client.session_state import SessionState
@@ -336,9 +337,16 @@ class BaseClient:
 
         The pages may show different states of the tree. A ZooKeeper has no pages, and sends the whole list at once.
         """
-        full = self.session.chroot.to_server(path)
-        await self.session.wait_connected()
-        return await read_children(self.session, full) if self.session.has_extensions else await self.get_children(path)
+        return await self.children_in_pages(path).read_all()
+
+    def children_in_pages(self, path: str) -> ChildPages:
+        """Iterate over the names of the children in pages: `async for names in client.children_in_pages(path): …`.
+
+        A page has at most 1,000 names, so a list of any length takes little memory. The newest children come first.
+        Each child that exists during the whole iteration is listed, and may be listed again after deletions of other
+        children. A ZooKeeper sends the whole list as one page. The iteration raises `NoNode`.
+        """
+        return ChildPages(self.session, self.session.chroot.to_server(path))
 
     async def count_descendants(self, path: str) -> int:
         """Return the number of znodes below `path`, at any depth, without listing them. Raises `NoNode`."""
@@ -424,18 +432,63 @@ class BaseClient:
 
     # Watches.
 
-    @asynccontextmanager
-    async def watch(
-        self, path: str, *, recursive: bool = False, size: int = DEFAULT_STREAM_SIZE
-    ) -> AsyncIterator[WatchStream]:
+    @overload
+    def watch(
+        self, path: str, *, recursive: bool = ..., size: int = ...
+    ) -> AbstractAsyncContextManager[WatchStream]: ...
+
+    @overload
+    def watch(
+        self, path: str, *, recursive: bool = ..., after: int | Literal["now"]
+    ) -> AbstractAsyncContextManager[ChangeStream]: ...
+
+    def watch(
+        self,
+        path: str,
+        *,
+        recursive: bool = False,
+        after: int | Literal["now"] | None = None,
+        size: int = DEFAULT_STREAM_SIZE,
+    ) -> AbstractAsyncContextManager[WatchStream] | AbstractAsyncContextManager[ChangeStream]:
         """`async with client.watch(path) as events: async for event in events: …`: watch `path` until the scope ends.
 
-        The stream reports changes of the znode and of its list of children. With `recursive`, it reports changes of all
-        znodes in the subtree, but not of their lists of children. `path` need not exist.
+        The watch covers the znode and its list of children. With `recursive`, it covers all znodes in the subtree.
+        `path` need not exist.
 
-        After a reconnect, an event with `is_gap` says that events may be missing. The iteration raises `WatchOverflow`
-        if the reader is more than `size` events behind, and `SessionExpired` if the session expires.
+        With `after`, the watch misses nothing. It delivers one `ChangeSet` for each transaction after that zxid, with
+        the data and the `Stat` of each change, also across lost connections and expired sessions. "now" begins after
+        all writes that are acknowledged so far. Raises `HistoryCompacted` if the zxid is too old, and
+        `ExtensionUnavailable` on ZooKeeper. `coord_client.changes` has the details.
+
+        Without `after`, the watch is ZooKeeper's persistent watch, whose `WatchEvent`s have no data. After a reconnect,
+        an event with `is_gap` says that events may be missing. The iteration raises `WatchOverflow` if the reader is
+        more than `size` events behind, and `SessionExpired` if the session expires.
         """
+        if after is None:
+            return self._watch_persistently(path, recursive=recursive, size=size)
+        return self._watch_after(path, after, recursive=recursive)
+
+    @asynccontextmanager
+    async def _watch_after(
+        self, path: str, after: int | Literal["now"], *, recursive: bool
+    ) -> AsyncIterator[ChangeStream]:
+        if after == "now":
+            await self.sync(path)
+            after = self.token()
+        else:
+            require_type("after", after, int)
+            if after < 0:
+                raise LocalProtocolError(f'{path}: after is {after}; pass a zxid, or "now"')
+            await self.sync(path, at_least=after)  # raises an error for a zxid that this cluster has not reached
+        stream = ChangeStream(self.session, path, after, recursive=recursive)
+        try:
+            await stream.fetch()
+            yield stream
+        finally:
+            stream.close()
+
+    @asynccontextmanager
+    async def _watch_persistently(self, path: str, *, recursive: bool, size: int) -> AsyncIterator[WatchStream]:
         full = self.session.chroot.to_server(path)
         mode = AddWatchMode.PERSISTENT_RECURSIVE if recursive else AddWatchMode.PERSISTENT
         require_type("size", size, int)

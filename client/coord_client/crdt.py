@@ -25,7 +25,7 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from coord_client.connection import ANSWER_OFFSET, Fate, Request
-from coord_client.pages import read_children
+from coord_client.pages import ChildPages
 from coord_client.session import Session
 from coord_protocol.arguments import require_type, wrong_type
 from coord_protocol.errors import ApiError, ClientClosed, ConnectionLost, LocalProtocolError, NoNode, SessionExpired
@@ -213,7 +213,7 @@ class CrdtSet:
         """Return the elements that this server has. The set is empty if its znode does not exist."""
         if await _read(self._session, self._full, DataType.SET) is None:
             return frozenset()
-        return frozenset(await read_children(self._session, self._full))
+        return frozenset(await ChildPages(self._session, self._full).read_all())
 
     def _path_of(self, element: str) -> str:
         require_type("element", element, str)

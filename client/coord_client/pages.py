@@ -7,6 +7,7 @@ znode may be missing if a client tried to delete it meanwhile, in a multi that f
 from __future__ import annotations
 
 from contextlib import suppress
+from typing import Self
 
 from coord_client.connection import ANSWER_OFFSET, Request
 from coord_client.session import Session
@@ -19,19 +20,40 @@ from coord_protocol.extensions import (
     LeaseListRequest,
     LeaseListResponse,
 )
-from coord_protocol.requests import OpCode
+from coord_protocol.requests import GetChildren2Response, GetChildrenRequest, OpCode
 
 
-async def read_children(session: Session, full: str) -> list[str]:
-    """Return the names of the children of the znode `full`, a path on the server."""
-    names: set[str] = set()
-    before = 0
-    while True:
-        request = Request(OpCode.CHILDREN_PAGE, ChildrenPageRequest(full, before).encode(), full, is_repeatable=True)
-        page = ChildrenPage.decode((await session.call_extension(request)).frame, ANSWER_OFFSET)
-        names.update(page.names)
-        if not (before := page.older):
-            return list(names)
+class ChildPages:
+    """An iterator over the names of a znode's children, one list for each page. `full` is a path on the server."""
+
+    def __init__(self, session: Session, full: str) -> None:
+        self._session = session
+        self._full = full
+        self._before: int | None = 0
+        """Cursor of the next page; None after the last page."""
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> list[str]:
+        if self._before is None:
+            raise StopAsyncIteration
+        session, full = self._session, self._full
+        await session.wait_connected()
+        if not session.has_extensions:
+            body = GetChildrenRequest(full, watch=False).encode()
+            answer = await session.call(Request(OpCode.GET_CHILDREN2, body, full, is_repeatable=True))
+            self._before = None
+            return GetChildren2Response.decode(answer.frame, ANSWER_OFFSET).children
+        body = ChildrenPageRequest(full, self._before).encode()
+        answer = await session.call_extension(Request(OpCode.CHILDREN_PAGE, body, full, is_repeatable=True))
+        page = ChildrenPage.decode(answer.frame, ANSWER_OFFSET)
+        self._before = page.older or None
+        return page.names
+
+    async def read_all(self) -> list[str]:
+        """Return the names of all remaining pages, each once."""
+        return list({name async for names in self for name in names})
 
 
 async def read_leases(session: Session, kind: str, found: list[LeaseInfo], *, with_znodes: bool) -> None:

@@ -21,7 +21,7 @@ import anyio
 
 from coord_client.base_client import BaseClient
 from coord_client.connection import ANSWER_OFFSET, Request
-from coord_client.pages import read_children
+from coord_client.pages import ChildPages
 from coord_client.retry import until_answered
 from coord_client.server_status import read_status
 from coord_client.session import Session
@@ -169,7 +169,7 @@ async def _require_no_conflict(session: Session, full: str, new: Policy) -> None
             conflict = f"contains {shown(subtree)} ({inner}); choose another path, or clear that policy"
             raise BadArguments(shown(full), summary=conflict)
         with suppress(NoNode):
-            unvisited += [join(subtree, name) for name in await read_children(session, policy_path(subtree))]
+            unvisited += [join(subtree, name) for name in await ChildPages(session, policy_path(subtree)).read_all()]
 
 
 async def _replace(client: BaseClient, full: str, new: Policy | None, deadline: float) -> None:

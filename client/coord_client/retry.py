@@ -3,11 +3,41 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
+from typing import Final, TypeVar
 
-from coord_protocol.errors import ClientClosed, ConnectionLost, RequestTimeout, SessionExpired
+import anyio
+
+from coord_protocol.errors import (
+    ClientClosed,
+    ConnectionLost,
+    NotReadOnly,
+    RequestTimeout,
+    SessionExpired,
+    SessionMoved,
+    ThrottledOp,
+)
 
 T = TypeVar("T")
+
+RETRY_PAUSE: Final = 0.5
+"""Seconds before a failed request is repeated, so that a permanent failure does not use a full core."""
+
+TEMPORARY: Final = (ConnectionLost, NotReadOnly, RequestTimeout, SessionExpired, SessionMoved, ThrottledOp)
+"""Errors after which the same request may succeed."""
+
+
+async def persistently(operation: Callable[[], Awaitable[T]]) -> T:
+    """Repeat the operation after each temporary error, without a time limit.
+
+    The operation must be harmless if applied twice.
+    """
+    while True:
+        try:
+            return await operation()
+        except SessionExpired:
+            continue
+        except TEMPORARY:
+            await anyio.sleep(RETRY_PAUSE)
 
 
 async def until_answered(operation: Callable[[], Awaitable[T]]) -> T:

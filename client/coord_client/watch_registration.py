@@ -37,7 +37,9 @@ class WatchRegistration:
     def on_answered(self, request: Request) -> None:
         """Register the one-shot watch that an answered read has set. Report the gap when all watches are restored."""
         if request.watch is not None:
-            if request.err == Code.OK:
+            if request.err == Code.OK and request.opcode == OpCode.READ_CHANGES:
+                self._watches.arm_resuming(request.path, request.watch)
+            elif request.err == Code.OK:
                 self._watches.arm(_KINDS[request.opcode], request.path, request.watch)
             elif request.err == Code.NO_NODE and request.opcode == OpCode.EXISTS:
                 self._watches.arm(WatchKind.EXIST, request.path, request.watch)
@@ -50,3 +52,4 @@ class WatchRegistration:
         # `last_zxid`. The next server must then compare with the older zxid again.
         if self._last_restore is None or self._last_restore.fate is Fate.ANSWERED:
             self._watched_zxid = last_zxid
+        self._watches.on_disconnected(last_zxid, self._watched_zxid)

@@ -7,6 +7,8 @@ A server forgets the watches of a connection when the connection ends, so the cl
 One-shot watches lose no events in a reconnect, as the server compares zxids and reports what happened in between.
 Persistent watches do lose events. Their streams then get an event of type NONE: the reader must read its data again,
 and later events are complete.
+
+A watch that resumes from a zxid loses nothing, and needs a coord server. It is in `coord_client.changes`.
 """
 
 from __future__ import annotations
@@ -26,7 +28,6 @@ from coord_protocol.requests import AddWatchMode, SetWatches2
 MAX_REARM_BYTES = 128 * 1024  # size of one setWatches2, as in ZooKeeper's client
 EMPTY_REARM_BYTES = 36  # header, zxid and the counts of five lists
 DEFAULT_STREAM_SIZE = 1024  # events that a stream keeps for a slow reader
-NO_ZXID = -1  # zxid of an event whose zxid is not known
 
 
 class WatchEvent(NamedTuple):
@@ -35,7 +36,8 @@ class WatchEvent(NamedTuple):
     type: EventType
     path: str
     zxid: int
-    """zxid of the change; -1 for a gap, and from ZooKeeper before 3.9, which does not send it."""
+    """zxid of the change; -1 from ZooKeeper before 3.9, which does not send it. For a gap, the zxid after which events
+    may be missing."""
 
     @property
     def is_gap(self) -> bool:
@@ -127,6 +129,8 @@ class WatchStream:
     def __init__(self, path: str, mode: AddWatchMode, size: int) -> None:
         self.path = path
         self.mode = mode
+        self.disconnected_at = 0
+        """Zxid up to which the stream had got its events when the latest connection ended; 0 before that."""
         self._box: Mailbox[WatchEvent] = Mailbox(size)
 
     def put(self, event: WatchEvent) -> None:
@@ -154,22 +158,16 @@ class Watches:
         self._chroot = chroot
         self._one_shot: dict[WatchKind, dict[str, list[Change]]] = {kind: {} for kind in WatchKind}
         self._streams: dict[AddWatchMode, dict[str, list[WatchStream]]] = {mode: {} for mode in AddWatchMode}
+        self._resuming: dict[str, list[Change]] = {}
+        """One-shot watches of readChanges requests. They end with their connection, and are not set again."""
 
     def arm(self, kind: WatchKind, path: str, change: Change) -> None:
         """Register the one-shot watch of a read that was answered."""
-        if change.is_cancelled:
-            return
-        by_path = self._one_shot[kind]
-        by_path.setdefault(path, []).append(change)
+        _arm(self._one_shot[kind], path, change)
 
-        def forget(change: Change) -> None:
-            changes = by_path.get(path, [])
-            if change in changes:
-                changes.remove(change)
-                if not changes:
-                    del by_path[path]
-
-        change.armed(forget)
+    def arm_resuming(self, path: str, change: Change) -> None:
+        """Register the one-shot watch of a readChanges request that was answered."""
+        _arm(self._resuming, path, change)
 
     def has_one_shot(self, path: str) -> bool:
         """Return whether a task waits for a single change of `path`."""
@@ -195,6 +193,10 @@ class Watches:
     def notify(self, event_type: int, path: str, zxid: int) -> None:
         """Wake all tasks that wait for this event."""
         event = WatchEvent(EventType(event_type), self._chroot.to_client(path), zxid)
+        if event.type is EventType.HISTORY_GREW:
+            for change in self._resuming.pop(path, ()):
+                change.fire(event)
+            return
         for kind in _FIRES.get(event.type, ()):
             for change in self._one_shot[kind].pop(path, ()):
                 change.fire(event)
@@ -246,16 +248,31 @@ class Watches:
             for stream in streams_by_path.pop(path, ()):
                 stream.close(failure)
 
+    def on_disconnected(self, last_zxid: int, watched_zxid: int) -> None:
+        """Handle the end of a connection, on which the client has seen the state `last_zxid`.
+
+        `watched_zxid` is lower than `last_zxid` if the connection has ended before all watches were set again.
+        """
+        while self._resuming:
+            path, changes = self._resuming.popitem()
+            for change in changes:
+                change.fire(WatchEvent(EventType.NONE, self._chroot.to_client(path), last_zxid + 1))
+        for stream in self._all_streams():
+            stream.disconnected_at = watched_zxid
+
     def report_gap(self) -> None:
         """Tell the streams that events may be missing, after the watches were set on a new connection."""
+        for stream in self._all_streams():
+            stream.put(WatchEvent(EventType.NONE, stream.path, stream.disconnected_at))
+
+    def _all_streams(self) -> Iterator[WatchStream]:
         for by_path in self._streams.values():
             for streams in by_path.values():
-                for stream in streams:
-                    stream.put(WatchEvent(EventType.NONE, stream.path, NO_ZXID))
+                yield from streams
 
     def fail(self, failure: Exception) -> None:
         """End all watches, at the end of the session."""
-        for by_path in self._one_shot.values():
+        for by_path in (*self._one_shot.values(), self._resuming):
             for changes in by_path.values():
                 for change in changes:
                     change.fail(failure)
@@ -265,6 +282,21 @@ class Watches:
                 for stream in streams:
                     stream.close(failure)
             streams_by_path.clear()
+
+
+def _arm(by_path: dict[str, list[Change]], path: str, change: Change) -> None:
+    if change.is_cancelled:
+        return
+    by_path.setdefault(path, []).append(change)
+
+    def forget(change: Change) -> None:
+        changes = by_path.get(path, [])
+        if change in changes:
+            changes.remove(change)
+            if not changes:
+                del by_path[path]
+
+    change.armed(forget)
 
 
 def _with_ancestors(path: str) -> Iterator[str]:

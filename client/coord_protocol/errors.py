@@ -12,6 +12,7 @@
     │   ├── ReconfigDisabled  ReconfigInProgress  NewConfigNoQuorum
     │   ├── SystemFault  RuntimeInconsistency  DataInconsistency
     │   └── ExtensionError              answers to extension requests: NotLeader  NoLease  ChangeRefused
+    │       └── HistoryCompacted        a watch cannot resume, because its position is too old
     ├── ConnectionLost(not definite)    it may have been applied: read before you retry
     ├── OperationTimeout(not definite)  no answer within the caller's timeout
     ├── SessionExpired                  the ephemeral znodes and locks are deleted
@@ -93,6 +94,7 @@ class Code(IntEnum):
     CHANGE_REFUSED = -1012
     PROOF_UNAVAILABLE = -1013
     STALE_STATE = -1014
+    HISTORY_COMPACTED = -1015
 
 
 class CoordError(PicklableError):
@@ -405,6 +407,13 @@ class StaleState(ExtensionError):
     summary = "too old"
 
 
+class HistoryCompacted(ExtensionError):
+    """The server has forgotten changes after the position of a watch: read the znodes again, and watch from there."""
+
+    code = Code.HISTORY_COMPACTED
+    summary = "the position of the watch is too old"
+
+
 class HistoryChanged(CoordError):
     """The cluster has another history than before: entries of its log were changed or removed.
 
@@ -672,6 +681,7 @@ _ERRORS: Final[dict[int, type[CoordError]]] = {
         ChangeRefused,
         ProofUnavailable,
         StaleState,
+        HistoryCompacted,
         NotOperator,
     )
 }

@@ -14,6 +14,7 @@ read-only znode EXTENSIONS_PATH.
     1015 createWithLease   CreateWithLeaseRequest   Create2Response
     1016 nameSession       NameSessionRequest       no body
     1017 endLease          EndLeaseRequest          no body
+    1018 readChanges       ReadChangesRequest       ChangesPage
     1019 snapshot          SnapshotRequest          SnapshotResponse
     1020 changeMembers     ChangeMembersRequest     no body
     1021 transferLeadership TransferLeadershipRequest no body
@@ -35,7 +36,7 @@ from zlib import crc32
 from coord_protocol.errors import CoordError, ExtensionError, MarshallingError, error_for
 from coord_protocol.jute import Custom, Record, boolean, buffer, int32, int64, pathname, ustring
 from coord_protocol.policies import DataType
-from coord_protocol.records import RequestAclsField
+from coord_protocol.records import RequestAclsField, StatField
 from coord_protocol.requests import OpCode, OptionalFlag
 
 EXTENSIONS_VERSION: Final = 1000
@@ -177,6 +178,50 @@ class ChildrenPage(Record):
 
     names: list[ustring]
     older: int32
+
+
+class ReadChangesRequest(Record):
+    """Read one page of the changes at `path`. The server answers `HistoryCompacted` if it has forgotten some of them.
+
+    `is_recursive`: whether to include all changes below `path`, or only the creations and deletions of its children.
+    `after`, `skip`: the position from the previous page, or a zxid and 0. `watch`: if this is the last page, set a
+    one-shot watch. Its event has the type `HISTORY_GREW`, this request's path, and the zxid of the next change.
+    """
+
+    path: pathname
+    is_recursive: boolean
+    after: int64
+    skip: int32
+    omits_data: boolean
+    watch: boolean
+
+
+class ChangeRecord(Record):
+    """One change of a znode. `type` is an `EventType`. A deletion has no data, and the znode's last `stat`."""
+
+    zxid: int64
+    type: int32
+    path: ustring
+    data: buffer
+    stat: StatField
+
+
+class ChangesPage(Record):
+    """Changes in the order in which they were applied, and the position for the next request.
+
+    `cluster`: id of the cluster; a position is valid only in one cluster. `after`: zxid up to which this page and the
+    earlier pages have all changes. A change with a higher zxid belongs to a transaction that the next page continues.
+
+    `is_partial`: whether the subtree may have changed in other ways too. An ACL has hidden a change, or the subtree has
+    CRDT znodes, whose writes become changes only when the log has merged them.
+    """
+
+    cluster: int64
+    changes: list[ChangeRecord]
+    after: int64
+    skip: int32
+    has_more: boolean
+    is_partial: boolean
 
 
 class CreateWithLeaseRequest(Record):

@@ -142,7 +142,7 @@ RequestAclsField = Annotated[tuple[ACL, ...], Custom(encode_acls, decode_few_acl
 
 class EventType(IntEnum):
     """Type of a watch event. NONE and the `…_WATCH_REMOVED` types are created only by clients; servers never send
-    them."""
+    them. `HISTORY_GREW` is coord's own type, for the watch that a `ReadChangesRequest` sets."""
 
     NONE = -1
     CREATED = 1
@@ -152,6 +152,7 @@ class EventType(IntEnum):
     DATA_WATCH_REMOVED = 5
     CHILD_WATCH_REMOVED = 6
     PERSISTENT_WATCH_REMOVED = 7
+    HISTORY_GREW = 1000
 
 
 class KeeperState(IntEnum):

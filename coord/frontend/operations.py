@@ -173,6 +173,8 @@ _ROWS: Final = (
     _read(OpCode.CHECK_WATCHES, requests.CheckWatchesRequest, reply_size=ReplySize.SMALL),
     Operation(OpCode.SET_WATCHES, Kind.CONTROL, requests.SetWatches, runs_alone=True, works_without_quorum=True),
     Operation(OpCode.SET_WATCHES2, Kind.CONTROL, requests.SetWatches2, runs_alone=True, works_without_quorum=True),
+    # Without a quorum, a server cannot know which changes it may show (`coord.frontend.gates`).
+    Operation(OpCode.READ_CHANGES, Kind.READ, extensions.ReadChangesRequest, _first_path, shows_descendants=True),
     # The connection and its session.
     Operation(OpCode.PING, Kind.CONTROL, is_cheap=True, overtakes=True, works_without_quorum=True),
     Operation(OpCode.SYNC, Kind.CONTROL, requests.SyncRequest, is_cheap=True),

@@ -20,6 +20,7 @@ from coord.sim.timing.clock import MachineClock, Timeline
 from coord.sim.timing.scheduler import Scheduler
 from coord.sim.trace import Trace
 from coord.storage.store import Store
+from coord.tree.change_history import WATCH_HISTORY_BYTES
 from coord.tree.watches import MAX_WATCH_BYTES
 
 MAX_START_DELAY: Final = 0.1
@@ -149,10 +150,11 @@ class SimulatedCluster:
             audit=profile.audit,
             max_hold=0.0 if profile.seed % 5 < 2 else 0.010,  # with 0, more entry batches are in flight
             burst_gap=burst_gap,
-            # A test may replace these three constants for a run. The defaults of the fields would not follow.
+            # A test may replace these four constants for a run. The defaults of the fields would not follow.
             max_frame_bytes=MAX_FRAME_BYTES,
             max_waiting_bytes=MAX_WAITING_BYTES,
             max_watch_bytes=MAX_WATCH_BYTES,
+            watch_history_bytes=WATCH_HISTORY_BYTES,
             max_outstanding_bytes=profile.outstanding_bytes,
             handshake_deadline=profile.handshake_deadline,
             min_session_timeout=0.1,

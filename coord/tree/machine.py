@@ -33,6 +33,7 @@ from coord.raft.configuration import Membership, decode_configuration
 from coord.raft.types import EntryBatch, MemberId
 from coord.tree.acl import SUPER
 from coord.tree.chain import Chain
+from coord.tree.change_history import WATCH_HISTORY_BYTES, ChangeHistory
 from coord.tree.commands import (
     BATCH_HEAD,
     BLOCK_HEAD,
@@ -86,6 +87,7 @@ from coord.tree.znode import Znode
 from coord_protocol.errors import Code, CoordError
 from coord_protocol.extensions import LEASE_ENDED
 from coord_protocol.paths import parent_of
+from coord_protocol.records import EventType
 
 __all__ = [
     "ClusterIdentity",
@@ -127,11 +129,14 @@ LEASES_SHARE = 1 / 4
 
 
 class Machine:
-    """The replicated state. `watches` is notified of every change, and is not replicated."""
+    """The replicated state. `watches` and `history` learn of every change, and are not replicated."""
 
-    def __init__(self, watches: Watches, level: int = LATEST_FEATURE_LEVEL) -> None:
+    def __init__(
+        self, watches: Watches, level: int = LATEST_FEATURE_LEVEL, history_bytes: int = WATCH_HISTORY_BYTES
+    ) -> None:
         """`level` is the highest feature level that this release knows."""
         self.use_watches(watches)
+        self.history = ChangeHistory(history_bytes)
         self.tree = Tree()
         self.znodes = self.tree.znodes
         self.leases = Leases()
@@ -243,6 +248,7 @@ class Machine:
         # A snapshot does not contain these indexes. Without read leases, no reply has to wait for the chain.
         self.chain_index = self.acl_index = state.applied_index if self.chain.leases else 0
         self.departed, self.ended = [], []
+        self.history.restart(state.applied_index)
 
     @property
     def state_bytes(self) -> int:
@@ -385,10 +391,12 @@ class Machine:
         if not isinstance(outcome, Created):
             if outcome == Code.NO_NODE and is_system_path(path):
                 # The missing parents of a system znode are created with it, which needs the undo of a multi.
-                multi = Multi(self.tree, self.leases, self.watches, session, zxid, self.wall_ms)
+                multi = Multi(self.tree, self.leases, self.watches, self.history, session, zxid, self.wall_ms)
                 return multi.create_with_parents(data, body, end, number, path_length)
-        elif self._watching:
-            path = outcome.path
+            return outcome
+        path = outcome.path
+        self.history.record(EventType.CREATED, path, zxid, outcome.znode)
+        if self._watching:
             parent = parent_of(path)
             self.watches.fire_created(path, parent, zxid, outcome.znode.acl, self.znodes[parent].acl)
         return outcome
@@ -400,6 +408,7 @@ class Machine:
         outcome = delete(self.tree, self.leases, session, path, version, zxid)
         if not isinstance(outcome, Znode):
             return outcome
+        self.history.record(EventType.DELETED, path, zxid, outcome)
         if self._watching:
             parent = parent_of(path)
             self.watches.fire_deleted(path, parent, zxid, outcome.acl, self.znodes[parent].acl)
@@ -414,8 +423,10 @@ class Machine:
             middle = body + path_length
             path, content = data[body:middle].decode(), data[middle:end]
         outcome = set_data(self.tree, self.leases, session, path, content, version, zxid, self.wall_ms)
-        if self._watching and type(outcome) is Znode:
-            self.watches.fire_data_changed(path, zxid, outcome.acl)
+        if type(outcome) is Znode:
+            self.history.record(EventType.DATA_CHANGED, path, zxid, outcome)
+            if self._watching:
+                self.watches.fire_data_changed(path, zxid, outcome.acl)
         return outcome
 
     def _set_acl(
@@ -428,7 +439,7 @@ class Machine:
         return outcome
 
     def _multi(self, data: bytes, body: int, end: int, session: Session, zxid: int, *_: int) -> Steps:
-        multi = Multi(self.tree, self.leases, self.watches, session, zxid, self.wall_ms)
+        multi = Multi(self.tree, self.leases, self.watches, self.history, session, zxid, self.wall_ms)
         return multi.apply(data, body, end)
 
     # Sessions
@@ -547,15 +558,17 @@ class Machine:
     def _remove(self, path: str, zxid: int) -> None:
         """Delete a znode without checking its ACL."""
         parent_path = parent_of(path)
-        acl, parent = self.znodes[path].acl, self.znodes[parent_path]
+        znode, parent = self.znodes[path], self.znodes[parent_path]
         assert parent.child_count, f"{parent_path} does not count its child {path}"
         self.tree.note_access(path)
         self.tree.remove(path, parent_path, parent, zxid)
+        self.history.record(EventType.DELETED, path, zxid, znode)
         if self._watching:
-            self.watches.fire_deleted(path, parent_path, zxid, acl, parent.acl)
+            self.watches.fire_deleted(path, parent_path, zxid, znode.acl, parent.acl)
 
     def _merge(self, data: bytes, offset: int, end: int, zxid: int) -> Steps:
-        return self.merging.merge(self.tree, self.watches, decode_delta(data[offset:end]), zxid, self.wall_ms)
+        delta = decode_delta(data[offset:end])
+        return self.merging.merge(self.tree, self.watches, self.history, delta, zxid, self.wall_ms)
 
     def _hand_over(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
         member, index, leaves_at = decode_numbers(data, offset, end)[:3]
@@ -617,6 +630,7 @@ class Machine:
             body=None,
         )
         self.tree.changed(CONFIG_PATH, old, znode)
+        self.history.record(EventType.DATA_CHANGED, CONFIG_PATH, zxid, znode)
         if self._watching:
             self.watches.fire_data_changed(CONFIG_PATH, zxid, old.acl)
 

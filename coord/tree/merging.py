@@ -24,11 +24,13 @@ from msgspec.structs import replace
 from coord.crdt.delta import Delta, DeltaId, MergedAdditions, number_of
 from coord.crdt.entries import ENTRY_OF, Entry, Sum, Value
 from coord.tree.acl import Acl
+from coord.tree.change_history import ChangeHistory
 from coord.tree.outcomes import MAX_EVENTS_PER_STEP, STEP, Steps
 from coord.tree.tree import Tree
 from coord.tree.watches import Watches
 from coord.tree.znode import Znode, wrap32
 from coord_protocol.paths import is_valid_path, parent_of
+from coord_protocol.records import EventType
 
 _BYTES_PER_WORK_UNIT: Final = 4096
 """Length of a register that takes as long to merge as one small znode."""
@@ -109,7 +111,9 @@ class Merging:
         indexes = [self.hand_over_of(member).applied_index for member in members]
         return min(indexes, default=0)
 
-    def merge(self, tree: Tree, watches: Watches, delta: Delta, zxid: int, wall_ms: int) -> Steps:
+    def merge(
+        self, tree: Tree, watches: Watches, history: ChangeHistory, delta: Delta, zxid: int, wall_ms: int
+    ) -> Steps:
         """Merge a delta into the tree, with pauses. A delta that is merged already has no effect."""
         if self.has(delta.id):
             return None
@@ -123,7 +127,12 @@ class Merging:
             if fits_policy(tree, path, entry) and is_valid_path(path):
                 is_repeated = path in repeated
                 counted = entry.without(repeated[path]) if is_repeated and isinstance(entry, Sum) else entry
-                self._merge(tree, watches if is_repeated or not is_own else None, path, counted, zxid, wall_ms)
+                changes = self._merge(tree, path, counted, zxid, wall_ms)
+                for event_type, changed in changes:
+                    history.record(event_type, changed, zxid, tree.znodes[changed])
+                    watches.wake_resuming(event_type, changed, zxid)
+                if watches.connections and (is_repeated or not is_own):
+                    _fire(tree, watches, changes, counted, zxid)
             work += work_for(tree.znodes.get(path))
             if work >= STEP or watches.events_since_pause > MAX_EVENTS_PER_STEP:
                 work = 0
@@ -159,10 +168,9 @@ class Merging:
                 yield
         return repeated
 
-    def _merge(self, tree: Tree, watches: Watches | None, path: str, entry: Entry, zxid: int, wall_ms: int) -> None:
-        is_new = path not in tree.znodes
-        if is_new:
-            _create(tree, watches, path, zxid, wall_ms)
+    def _merge(self, tree: Tree, path: str, entry: Entry, zxid: int, wall_ms: int) -> list[tuple[EventType, str]]:
+        """Merge one entry. Return the type and the path of each change, parents first."""
+        created = [] if path in tree.znodes else _create(tree, path, zxid, wall_ms)
         old = tree.znodes[path]
         assert not old.owner, "a CRDT subtree has no ephemeral znodes"
         data, siblings = entry.merge(Value(old.data, old.siblings), self.contains)
@@ -170,9 +178,7 @@ class Merging:
         znode = replace(old, data=data, siblings=siblings, mzxid=zxid, mtime_ms=wall_ms, version=version, body=None)
         tree.znodes[path] = znode
         tree.changed(path, old, znode)
-        # A create is one event, as in a plain subtree.
-        if watches is not None and watches.connections and (not is_new or entry.writes > 1):
-            watches.fire_data_changed(path, zxid, znode.acl)
+        return [(EventType.CREATED, each) for each in created] or [(EventType.DATA_CHANGED, path)]
 
     def encode(self) -> bytes:
         """Encode the replicated state for snapshots and digests."""
@@ -199,16 +205,25 @@ def new_znode(acl: Acl, zxid: int, wall_ms: int) -> Znode:
     return replace(Znode.new(b"", acl, zxid, wall_ms), version=-1)
 
 
-def _create(tree: Tree, watches: Watches | None, path: str, zxid: int, wall_ms: int) -> None:
-    """Create a znode and its missing parents, each with the ACL of its parent."""
+def _create(tree: Tree, path: str, zxid: int, wall_ms: int) -> list[str]:
+    """Create a znode and its missing parents, each with the ACL of its parent. Return their paths, parents first."""
     parent_path = parent_of(path)
-    if parent_path not in tree.znodes:
-        _create(tree, watches, parent_path, zxid, wall_ms)
+    created = [] if parent_path in tree.znodes else _create(tree, parent_path, zxid, wall_ms)
     parent = tree.znodes[parent_path]
     assert not parent.owner, "an ephemeral znode has no children"
     tree.add(path, new_znode(parent.acl, zxid, wall_ms), parent_path, parent, zxid)
-    if watches is not None and watches.connections:
-        watches.fire_created(path, parent_path, zxid, parent.acl, parent.acl)
+    return [*created, path]
+
+
+def _fire(tree: Tree, watches: Watches, changes: list[tuple[EventType, str]], entry: Entry, zxid: int) -> None:
+    """Fire the watches for the changes that `Merging._merge` has made for `entry`."""
+    last_type, last_path = changes[-1]
+    acl = tree.znodes[last_path].acl  # new znodes have the ACL of their parent
+    if last_type is EventType.CREATED:
+        for _, path in changes:
+            watches.fire_created(path, parent_of(path), zxid, acl, acl)
+    if last_type is EventType.DATA_CHANGED or entry.writes > 1:  # a create is one event, as in a plain subtree
+        watches.fire_data_changed(last_path, zxid, acl)
 
 
 _encode: Final = msgspec.msgpack.Encoder().encode

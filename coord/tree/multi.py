@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final
 
 from coord.tree import system, transactions
+from coord.tree.change_history import ChangeHistory
 from coord.tree.commands import (
     HEAD,
     LENGTH_OF_COMMAND,
@@ -27,6 +28,7 @@ from coord.tree.watches import Watches
 from coord.tree.znode import AUTOMATIC_EXPIRY, Znode
 from coord_protocol.errors import Code
 from coord_protocol.paths import parent_of
+from coord_protocol.records import EventType
 
 Call = tuple[Callable[..., object], tuple[Any, ...]]
 """A function and its arguments."""
@@ -35,10 +37,20 @@ Call = tuple[Callable[..., object], tuple[Any, ...]]
 class Multi:
     """A multi that is being applied."""
 
-    def __init__(self, tree: Tree, leases: Leases, watches: Watches, session: Session, zxid: int, wall_ms: int) -> None:
+    def __init__(
+        self,
+        tree: Tree,
+        leases: Leases,
+        watches: Watches,
+        history: ChangeHistory,
+        session: Session,
+        zxid: int,
+        wall_ms: int,
+    ) -> None:
         self._tree = tree
         self._leases = leases
         self._watches = watches
+        self._history = history
         self._session = session
         self._zxid = zxid
         self._wall_ms = wall_ms
@@ -47,8 +59,8 @@ class Multi:
         """Calls that revert the operations done so far."""
 
         self._events: list[Call] = []
-        """Calls that fire the watch events of the operations done so far, with the ACLs at the time of each
-        operation."""
+        """Calls that record the changes of the operations done so far, and that fire their watch events with the ACLs
+        at the time of each operation."""
 
     def apply(self, data: bytes, offset: int, end: int) -> Steps:
         """Apply the operations in data[offset:end], with pauses."""
@@ -67,7 +79,7 @@ class Multi:
             results.append((opcode, outcome))
             if len(results) % STEP == 0:
                 yield
-        assert len(self._undo) >= len(self._events), "each operation with a watch event can be undone"
+        assert 2 * len(self._undo) >= len(self._events), "each operation that is recorded and fired can be undone"
         yield from self._call_all(self._events)
         return MultiDone(results)
 
@@ -105,6 +117,7 @@ class Multi:
         self._undo.append((self._tree.undo_add, (path, parent_path, parent)))
         if znode.owner:
             self._undo.append((self._leases.undo_add_znode, (self._leases.table[znode.owner], path)))
+        self._events.append((self._history.record, (EventType.CREATED, path, self._zxid, znode)))
         if self._watches.connections:
             self._events.append((self._watches.fire_created, (path, parent_path, self._zxid, znode.acl, parent.acl)))
 
@@ -123,6 +136,7 @@ class Multi:
         self._undo.append((tree.undo_remove, (path, outcome, parent_path, parent)))
         if holder is not None:
             self._undo.append((self._leases.undo_remove_znode, (holder, path, order)))
+        self._events.append((self._history.record, (EventType.DELETED, path, zxid, outcome)))
         if self._watches.connections:
             arguments = (path, parent_path, zxid, outcome.acl, parent.acl)
             self._events.append((self._watches.fire_deleted, arguments))
@@ -137,6 +151,7 @@ class Multi:
             return outcome
         assert old is not None, "a znode existed before its set_data"
         self._undo.append((tree.undo_set_data, (path, old)))
+        self._events.append((self._history.record, (EventType.DATA_CHANGED, path, zxid, outcome)))
         if self._watches.connections:
             self._events.append((self._watches.fire_data_changed, (path, zxid, outcome.acl)))
         return outcome

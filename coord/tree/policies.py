@@ -173,6 +173,18 @@ class Policies:
             self._last_asked = path, not self.chains.keys().isdisjoint(subtrees_containing(path))
         return self._last_asked[1]
 
+    def overlaps_chain(self, path: str) -> bool:
+        """Return whether a znode or one of its descendants may belong to a chain subtree."""
+        if path == "/":
+            return bool(self.chains)
+        return self.is_in_chain(path) or any(policy.is_chain for policy in self._below.get(path, ()))
+
+    def has_writes_outside_log(self, path: str) -> bool:
+        """Return whether clients can see a write to a znode or to its descendants before the log contains the write."""
+        if path == "/":
+            return bool(self.types)
+        return self.is_crdt(path) or any(policy.type is not None for policy in self._below.get(path, ()))
+
     def is_closed(self, path: str) -> bool:
         """Return whether a znode belongs to a CRDT subtree that accepts no writes."""
         return _nearest(self.closed, path) is not None

@@ -3,7 +3,7 @@
 A watch belongs to a connection and ends with it. Each server fires the watches of its own clients when it applies a
 change, so the event is queued before any reply that could reveal the change, as in ZooKeeper.
 
-Four tables, each from a path to the connections that watch it:
+ZooKeeper's watches are in four tables, each from a path to the connections that watch it:
 
     data        getData, exists           one-shot     created, deleted, data changed
     child       getChildren               one-shot     deleted, children changed
@@ -14,6 +14,13 @@ A connection gets one event per change, even if several of its watches match. "c
 to the `data`, `persistent` and `recursive` watches; "deleted" also goes to the `child` watches of other connections.
 Then the parent's `child` and `persistent` watches get "children changed". The event carries the znode's ACL at the time
 of the change, so that the server can withhold it from connections that may not read the znode (CVE-2024-23944).
+
+Two more tables wake the clients that have read all changes in the history (`coord.frontend.handlers.changes`):
+
+    resuming            readChanges       one-shot     any change of the znode; a child is created or deleted
+    resuming_recursive  readChanges       one-shot     any change of the znode or its descendants
+
+Their event has the type `HISTORY_GREW`. It names the watched path, not the changed znode, so no ACL withholds it.
 """
 
 from collections import OrderedDict, deque
@@ -24,7 +31,7 @@ from itertools import islice
 from types import MappingProxyType
 from typing import Final, NamedTuple, NewType, Protocol
 
-from coord.tree.acl import Acl
+from coord.tree.acl import OPEN, Acl
 from coord.tree.outcomes import MAX_EVENTS_PER_STEP
 from coord.tree.znode import Znode
 from coord_protocol.paths import parent_of
@@ -40,12 +47,14 @@ The function may drop watches, even the watches of connections that have not rec
 
 
 WatchTable = NewType("WatchTable", int)
-"""One of the four tables of watches: its index in `Watches._tables`."""
+"""One of the tables of watches: its index in `Watches._tables`."""
 
 _DATA: Final = WatchTable(0)
 _CHILD: Final = WatchTable(1)
 _PERSISTENT: Final = WatchTable(2)
 _RECURSIVE: Final = WatchTable(3)
+_RESUMING: Final = WatchTable(4)
+_RESUMING_RECURSIVE: Final = WatchTable(5)
 
 _TABLES_OF: Final = {
     WatcherType.CHILDREN: (_CHILD,),
@@ -143,8 +152,10 @@ class Watches:
         self._size = 0
         self._count = 0
         """Number of watches of open connections."""
-        self._tables: tuple[dict[str, dict[int, None]], ...] = ({}, {}, {}, {})
-        self._data, self._child, self._persistent, self._recursive = self._tables
+        self._tables: tuple[dict[str, dict[int, None]], ...] = ({}, {}, {}, {}, {}, {})
+        self._data, self._child, self._persistent, self._recursive, self._resuming, self._resuming_recursive = (
+            self._tables
+        )
 
         self.events_since_pause = 0
         """Number of events fired since `pause_and_deliver` last completed. The machine pauses when this exceeds
@@ -175,6 +186,10 @@ class Watches:
 
     def add_recursive(self, connection: int, path: str) -> None:
         self.add(_RECURSIVE, connection, path)
+
+    def add_resuming(self, connection: int, path: str, *, is_recursive: bool) -> None:
+        """Add a watch for readChanges."""
+        self.add(_RESUMING_RECURSIVE if is_recursive else _RESUMING, connection, path)
 
     def contains(self, connection: int, path: str, watcher_type: WatcherType) -> bool:
         """Return whether the connection has such a watch (checkWatches)."""
@@ -216,14 +231,33 @@ class Watches:
         if path in self._data or path in self._persistent or self._recursive:
             self._emit(self._take_watchers(path), EventType.CREATED, path, zxid, acl)
         self._fire_children_changed(parent_path, zxid, parent_acl)
+        self.wake_resuming(EventType.CREATED, path, zxid)
 
     def fire_deleted(self, path: str, parent_path: str, zxid: int, acl: Acl, parent_acl: Acl) -> None:
         self._emit(self._take_watchers(path) | self._take_child_watchers(path), EventType.DELETED, path, zxid, acl)
         self._fire_children_changed(parent_path, zxid, parent_acl)
+        self.wake_resuming(EventType.DELETED, path, zxid)
 
     def fire_data_changed(self, path: str, zxid: int, acl: Acl) -> None:
         if path in self._data or path in self._persistent or self._recursive:
             self._emit(self._take_watchers(path), EventType.DATA_CHANGED, path, zxid, acl)
+        self.wake_resuming(EventType.DATA_CHANGED, path, zxid)
+
+    def wake_resuming(self, event_type: EventType, path: str, zxid: int) -> None:
+        """Fire the watches of readChanges that cover a change. The `fire` methods do this too."""
+        if self._resuming:
+            self._wake(_RESUMING, path, zxid)
+            if event_type is not EventType.DATA_CHANGED:
+                self._wake(_RESUMING, parent_of(path), zxid)
+        if self._resuming_recursive:
+            self._wake(_RESUMING_RECURSIVE, path, zxid)
+            while path != "/":
+                path = parent_of(path)
+                self._wake(_RESUMING_RECURSIVE, path, zxid)
+
+    def _wake(self, table: WatchTable, path: str, zxid: int) -> None:
+        if path in self._tables[table]:
+            self._emit(self._without_dropped(self._take(table, path)), EventType.HISTORY_GREW, path, zxid, OPEN)
 
     def fire(self, change: Change, acl: Acl, parent_acl: Acl) -> None:
         """Fire the watches for a change outside of the log. The caller then calls `deliver_waiting`."""

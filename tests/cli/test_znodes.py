@@ -299,6 +299,23 @@ async def test_watch_reports_gap_after_reconnect(tmp_path: Path) -> None:
             assert process.wait(TEST_TIMEOUT) == 0
 
 
+def test_watch_after_a_zxid_shows_values(coord_address: str) -> None:
+    shell = Shell(coord_address)
+    shell.ask("create", "/resumed", "old")
+    zxid = json.loads(shell.ask("stat", "/resumed", "--json").stdout)["mzxid"]
+    shell.ask("set", "/resumed", "two\nlines")
+    shell.ask("rm", "/resumed")
+    watch = ("watch", "/resumed", "--after", str(zxid))
+
+    changed, deleted = (line.split()[1:] for line in shell.ask(*watch, "-n2").stdout.decode().splitlines())
+    document = json.loads(shell.ask(*watch, "-n1", "--json").stdout)
+
+    assert changed == ["DATA_CHANGED", "/resumed", str(document["zxid"]), '"two\\nlines"']
+    assert deleted[:2] == ["DELETED", "/resumed"]
+    assert (document["data"], document["stat"]["version"]) == ("two\nlines", 1)
+    assert shell.coord(*watch, "-n1", "--", "cat").stdout == b"two\nlines"
+
+
 def test_missing_path_gets_suggestion(shell: Shell) -> None:
     shell.ask("create", "-p", "/services/config")
 

@@ -19,7 +19,9 @@ from typing import Final, NamedTuple
 
 import anyio
 
+from coord.tree.change_history import WATCH_HISTORY_BYTES
 from coord.tree.leases import Lease
+from coord.tree.members import ClusterIdentity
 from coord.tree.znode import Znode
 from coord_protocol.address import Address
 from coord_protocol.errors import Code
@@ -164,7 +166,9 @@ class InlineServer:
     answers as a ZooKeeper does. With `has_operators`, all clients are operators.
     """
 
-    def __init__(self, *, extensions: bool = True, has_operators: bool = False) -> None:
+    def __init__(
+        self, *, extensions: bool = True, has_operators: bool = False, history_bytes: int = WATCH_HISTORY_BYTES
+    ) -> None:
         self.on_request: Callable[[OpCode, Record | None], Action | Reply] = lambda opcode, record: Action.SERVE
         self.is_reachable = True
         self.is_silent = False
@@ -181,7 +185,7 @@ class InlineServer:
         """All received requests, in order."""
         self._extensions = extensions
         self._has_operators = has_operators
-        self._world = world.World(heartbeat=HEARTBEAT, tick=TICK)
+        self._world = world.World(heartbeat=HEARTBEAT, tick=TICK, watch_history_bytes=history_bytes)
         self._world.now += LATENESS
         self._own_sessions: set[int] = set()
         """Sessions that `request` has opened."""
@@ -214,6 +218,12 @@ class InlineServer:
     def replace(self, path: str, znode: Znode) -> None:
         """Replace a znode without a request, to reach a state that would take too many requests."""
         self._world.leader.machine.znodes[path] = znode
+
+    def replace_cluster_id(self) -> None:
+        """Make this server another cluster than all other inline servers, which have the same id."""
+        machine = self._world.leader.machine
+        assert machine.cluster is not None
+        machine.cluster = ClusterIdentity(machine.cluster.id + 1, machine.cluster.secret[::-1] + b"other")
 
     def children(self, path: str) -> list[str]:
         """Names of the children, oldest first, without /zookeeper. Empty if the znode does not exist."""

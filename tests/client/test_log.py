@@ -265,7 +265,8 @@ async def test_cancelled_first_append_leaves_no_ticket() -> None:
 
 @on_both_backends
 async def test_waiting_reader_notices_entries_that_came_and_went_during_a_reconnect() -> None:
-    server = InlineServer()
+    """With a longer history of changes, the server would still have the entry."""
+    server = InlineServer(history_bytes=0)
     async with client_of(server, name="away") as away, client_of(server) as other:
         log = Log(other, PATH)
         await log.append(b"1")
@@ -281,6 +282,25 @@ async def test_waiting_reader_notices_entries_that_came_and_went_during_a_reconn
             tasks.start_soon(meanwhile)
             with pytest.raises(LogTruncated), anyio.fail_after(60):
                 await anext(Log(away, PATH).follow(2))
+
+
+@on_both_backends
+async def test_reader_at_the_end_gets_new_entries_from_its_watch() -> None:
+    server = InlineServer()
+    async with client_of(server) as client, client_of(server) as other:
+        log, reader = Log(other, PATH), Log(client, PATH).follow()
+
+        async def append() -> None:
+            for number in range(20):
+                await anyio.sleep(1)
+                await log.append(b"%d" % number)
+
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(append)
+            entries = [(await anext(reader)).data for _ in range(20)]
+
+        assert entries == [b"%d" % number for number in range(20)]
+        assert not [record for _, record in server.seen if "/entry-" in getattr(record, "path", "")]
 
 
 @on_both_backends

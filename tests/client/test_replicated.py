@@ -148,7 +148,7 @@ def test_crash_at_any_write_loses_nothing(action: Action, monkeypatch: pytest.Mo
 
 @on_both_backends
 async def test_replica_that_was_away_loads_a_snapshot_and_reports_a_lost_result() -> None:
-    server = InlineServer()
+    server = InlineServer(history_bytes=0)  # otherwise the replica would find the deleted entries in the history
     async with (
         client_of(server, name="away") as away,
         client_of(server) as other,
@@ -171,9 +171,9 @@ async def test_replica_that_was_away_loads_a_snapshot_and_reports_a_lost_result(
         server.cut_all()
         server.cut_off.clear()
         happened = cut_off_at_next_append(server, Action.CUT_AFTER)
-        server_script = server.on_request
+        server_script, waits = server.on_request, (OpCode.EXISTS, OpCode.READ_CHANGES)
         server.on_request = lambda opcode, record: (
-            Action.HOLD if opcode == OpCode.EXISTS and not happened.is_set() else server_script(opcode, record)
+            Action.HOLD if opcode in waits and not happened.is_set() else server_script(opcode, record)
         )
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(meanwhile)

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 import anyio
 import pytest
 
-from coord_client import OPEN_ACL_UNSAFE, Client
+from coord_client import OPEN_ACL_UNSAFE, Client, Create
 from coord_client.recipes.subtree import ChangeKind, TreeChange
 from coord_client.recipes.tree_cache import READS_AT_ONCE, TreeCache
 from coord_client.session_state import SessionState
@@ -64,11 +64,13 @@ async def test_cache_reads_missed_changes_after_reconnect() -> None:
             while (await anext(changes)).kind is not LIVE:
                 continue
             lost_at = anyio.current_time()
+            server.cut_off.add("cache")
             cut(server, client)
             await other.set("/app/a", b"2")
             await other.create("/app/new/child", b"", make_parents=True)
             await other.delete("/app/gone/with")
             await other.delete("/app/gone")
+            server.heal()
 
             assert (await anext(changes)).kind is STALE
             assert not cache.is_live
@@ -434,3 +436,63 @@ async def all_below(client: Client, path: str) -> list[str]:
     for name in sorted(await client.get_children(path)):
         found += await all_below(client, f"{path}/{name}")
     return found
+
+
+async def interrupt(server: InlineServer, client: Client, cache: TreeCache, *, expires: bool = False) -> None:
+    """Disconnect the cache's client, and refuse its connections until the server `is_reachable` again."""
+    server.is_reachable = False
+    if expires:
+        server.expire(client.session_id)
+    else:
+        cut(server, client)
+    await anyio.sleep(0.1)
+    assert not cache.is_live
+    server.seen.clear()
+
+
+@pytest.mark.parametrize(
+    ("znodes", "expires"), [(200, False), (200, True), pytest.param(100_000, False, marks=pytest.mark.slow)]
+)
+async def test_cache_reads_only_the_changed_znodes_after_a_reconnect(
+    znodes: int, expires: bool, autojump_clock: object
+) -> None:
+    async with scene() as (server, client, other):
+        for start in range(0, znodes, 200):
+            await other.multi([Create(f"/app/{number}") for number in range(start, start + 200)])
+        async with TreeCache(client, "/app") as cache:
+            await interrupt(server, client, cache, expires=expires)
+            for number in range(10):
+                await other.set(f"/app/{number}", b"changed")
+            server.is_reachable = True
+            await until_live(cache)
+
+            assert shown(cache) == truth(server, "/app")
+            assert server.count(OpCode.GET_DATA) <= 12  # the root is read too, once for each new watch
+            assert server.count(OpCode.GET_CHILDREN2) == 0
+
+
+@on_both_backends
+async def test_cache_reads_all_znodes_if_the_history_is_too_short() -> None:
+    server = InlineServer(history_bytes=2000)
+    async with client_of(server, name="cache") as client, client_of(server) as other, TreeCache(client, "/") as cache:
+        await interrupt(server, client, cache)
+        for number in range(20):
+            await other.create(f"/{number}")
+        server.is_reachable = True
+        await until_live(cache)
+
+        assert truth(server, "/").items() <= shown(cache).items()
+
+
+@on_both_backends
+async def test_cache_notices_changes_that_an_acl_hides_from_the_history() -> None:
+    async with scene() as (server, client, other), TreeCache(client, "/app") as cache:
+        await interrupt(server, client, cache)
+        server.set_acl("/app/a", UNREADABLE)
+        await other.delete("/app/a")
+        await other.create("/app/hidden", acl=UNREADABLE)
+        server.is_reachable = True
+        await until_live(cache)
+
+        assert list(cache) == ["/app"]
+        assert cache.unreadable == ["/app/hidden"]

@@ -1,8 +1,11 @@
 """Watches fire once for each change, at the writer's member and at the others, and before a read shows the change."""
 
+from functools import partial
+
 import pytest
 
 from coord_protocol.errors import Code
+from coord_protocol.extensions import ChangesPage, ReadChangesRequest
 from coord_protocol.records import EventType
 from coord_protocol.requests import (
     AddWatchMode,
@@ -56,6 +59,27 @@ def test_recursive_watch_above_the_subtree_reports_each_change_until_it_is_remov
     writer.write(stage.znode, 3)
 
     assert [watcher.take_events() for watcher in watchers] == [[], [], []]
+
+
+@pytest.mark.parametrize("is_above", [False, True], ids=["at the root", "above the root"])
+def test_watch_that_resumes_is_woken_and_finds_the_same_changes_at_each_member(stage: Stage, is_above: bool) -> None:
+    writer, watchers, path = stage.session(), at_each_member(stage), "/app" if is_above else stage.root
+    request = ReadChangesRequest(path, True, stage.operator.zxid, 0, omits_data=False, watch=True)
+    for watcher in watchers:
+        assert ChangesPage.decode(watcher.ask(OpCode.READ_CHANGES, request)[1]).changes == []
+
+    for write in (partial(writer.create, stage.znode), partial(writer.write, stage.znode, 2)):
+        write()
+        stage.pass_time(1.0)
+        assert [watcher.take_events() for watcher in watchers] == [[(EventType.HISTORY_GREW, path)]] * 3
+        first, *others = (ChangesPage.decode(watcher.ask(OpCode.READ_CHANGES, request)[1]) for watcher in watchers)
+        assert [page.changes for page in others] == [first.changes] * 2
+
+    assert first.is_partial is stage.kind.policy.startswith("kind=crdt")
+    assert [(change.type, change.path, change.data) for change in first.changes] == [
+        (EventType.CREATED, stage.znode, stage.kind.shown(1)),
+        (EventType.DATA_CHANGED, stage.znode, stage.kind.shown(2)),
+    ]
 
 
 def test_event_precedes_the_first_read_that_shows_the_change(stage: Stage) -> None:

@@ -16,6 +16,7 @@ from coord_protocol.extensions import (
     LeaseListRequest,
     LeaseRevokeRequest,
     NameSessionRequest,
+    ReadChangesRequest,
     ReadLogRequest,
     ReadSnapshotRequest,
     SnapshotRequest,
@@ -106,6 +107,7 @@ REQUESTS: Final[dict[OpCode, type[Record]]] = {
     OpCode.CRDT: CrdtRequest,
     OpCode.FRESHNESS: FreshnessRequest,
     OpCode.CHILDREN_PAGE: ChildrenPageRequest,
+    OpCode.READ_CHANGES: ReadChangesRequest,
 }
 
 RESPONSES: Final[dict[OpCode, type[Record]]] = {

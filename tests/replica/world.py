@@ -22,6 +22,7 @@ from coord.replica.events import Event
 from coord.replica.inputs import FromPeer, Input, Persisted
 from coord.replica.messages import PeerMessage
 from coord.replica.replica import Replica
+from coord.tree.change_history import WATCH_HISTORY_BYTES
 from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
 from coord.tree.tree import MAX_STATE_BYTES
 from coord.tree.watches import MAX_WATCH_BYTES
@@ -155,6 +156,7 @@ class World:
         levels: Mapping[int, int] = MappingProxyType({}),
         stopwatch: Callable[[], float] = lambda: 0.0,
         max_watch_bytes: int = MAX_WATCH_BYTES,
+        watch_history_bytes: int = WATCH_HISTORY_BYTES,
         max_waiting_bytes: int = MAX_WAITING_BYTES,
         max_state_bytes: int = MAX_STATE_BYTES,
         mounts: Mapping[str, NewBackend] = MappingProxyType({}),
@@ -195,6 +197,7 @@ class World:
             tick=tick,
             max_outstanding_bytes=max_outstanding_bytes,
             max_watch_bytes=max_watch_bytes,
+            watch_history_bytes=watch_history_bytes,
             max_waiting_bytes=max_waiting_bytes,
             max_state_bytes=max_state_bytes,
             super_digest=super_digest,

@@ -279,7 +279,7 @@ def fork_machine(original: Machine) -> Machine:
     frozen, loader = freeze(original), Loader(original.feature_levels.known)
     while (piece := frozen.next_piece(_PIECE_LIMIT, _PIECE_LIMIT)) is not None:
         loader.add(piece)
-    machine = Machine(original.watches, original.feature_levels.known)
+    machine = Machine(original.watches, original.feature_levels.known, original.history.max_bytes)
     machine.adopt(loader.finish())
     machine.chain_index, machine.acl_index = original.chain_index, original.acl_index  # not in a snapshot
     machine.merging.set_listener(_MainProcessDeltas(original))

@@ -2,15 +2,11 @@
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
-from typing import Final
 
 import anyio
 
 from coord_client.base_client import BaseClient
 from coord_protocol.errors import ClientClosed
-
-# Seconds before a failed request is repeated, so that a permanent failure does not use a full core.
-RETRY_PAUSE: Final = 0.5
 
 
 @asynccontextmanager

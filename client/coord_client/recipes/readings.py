@@ -6,7 +6,7 @@ start.
 """
 
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 
 from anyio.abc import TaskGroup
 
@@ -35,11 +35,13 @@ class ReadOutcome:
 class Reading:
     """A read that is requested or in progress."""
 
-    __slots__ = ("_outcome", "is_deep")
+    __slots__ = ("_outcome", "is_deep", "is_part_of_load")
 
     def __init__(self) -> None:
         self.is_deep = False
         """Whether to read all descendants of the path as well."""
+        self.is_part_of_load = False
+        """Whether the owner is up to date only after this read. A deep read is always part of a load."""
         self._outcome: ReadOutcome | None = None
 
     def outcome(self) -> ReadOutcome:
@@ -58,28 +60,28 @@ class Reading:
 class Readings:
     """Runs the requested reads, at most `limit` at a time; see the module docstring.
 
-    `read` reads one path. It must not raise, and must return only when the read is done. `on_all_deep_done` is called
-    when no deep read is left.
+    `read` reads one path. It must not raise, and must return only when the read is done. `on_loaded` is called when
+    the last read of a load is done.
     """
 
     def __init__(
         self,
         tasks: TaskGroup,
         read: Callable[[str, Reading], Awaitable[None]],
-        on_all_deep_done: Callable[[], None],
+        on_loaded: Callable[[], None],
         limit: int,
     ) -> None:
         self._tasks = tasks
         self._read = read
-        self._on_all_deep_done = on_all_deep_done
+        self._on_loaded = on_loaded
         self._limit = limit
         self._workers = 0
         self._waiting: OrderedDict[str, Reading] = OrderedDict()
         self._in_progress: dict[str, Reading] = {}
         self._again: dict[str, Reading] = {}
         """Reads to start when the current read of the same path is done."""
-        self._deep = 0
-        """Number of deep reads that are requested or in progress."""
+        self._loading = 0
+        """Number of the reads of a load that are requested or in progress."""
 
     def request(self, path: str, *, is_deep: bool = False) -> Reading:
         """Request a read of `path` that starts after this call, and return that read."""
@@ -87,13 +89,29 @@ class Readings:
         reading = queue.get(path)
         if reading is None:
             reading = queue[path] = Reading()
-        if is_deep and not reading.is_deep:
+        if is_deep:
             reading.is_deep = True
-            self._deep += 1
+            self._add_to_load(reading)
         if self._waiting and self._workers < self._limit:
             self._workers += 1
             self._tasks.start_soon(self._work)
         return reading
+
+    def load(self, paths: Iterable[str]) -> None:
+        """Request reads of `paths`. They form a load, together with all other reads that are not done yet."""
+        for path in paths:
+            self.request(path)
+        for reading in self._all():
+            self._add_to_load(reading)
+
+    def _add_to_load(self, reading: Reading) -> None:
+        if not reading.is_part_of_load:
+            reading.is_part_of_load = True
+            self._loading += 1
+
+    def _all(self) -> Iterator[Reading]:
+        for readings in (self._waiting, self._in_progress, self._again):
+            yield from readings.values()
 
     async def _work(self) -> None:
         while self._waiting:
@@ -104,14 +122,13 @@ class Readings:
             if path in self._again:
                 self._waiting[path] = self._again.pop(path)
             reading.finish()
-            if reading.is_deep:
-                self._deep -= 1
-                if not self._deep:
-                    self._on_all_deep_done()
+            if reading.is_part_of_load:
+                self._loading -= 1
+                if not self._loading:
+                    self._on_loaded()
         self._workers -= 1
 
     def fail(self, failure: Exception) -> None:
         """Report `failure` to all tasks that wait for a read. The requested reads stay requested."""
-        for readings in (self._waiting, self._in_progress, self._again):
-            for reading in readings.values():
-                reading.finish(failure)
+        for reading in self._all():
+            reading.finish(failure)

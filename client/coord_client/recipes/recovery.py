@@ -7,39 +7,19 @@ from typing import Final, TypeVar
 import anyio
 
 from coord_client.base_client import BaseClient
-from coord_client.recipes.background import RETRY_PAUSE
+from coord_client.retry import RETRY_PAUSE, TEMPORARY
+from coord_client.retry import persistently as persistently  # noqa: PLC0414
 from coord_client.session_state import SessionState
 from coord_client.watches import Change
 from coord_protocol.errors import (
     ClientClosed,
-    ConnectionLost,
     CoordError,
     NoNode,
-    NotReadOnly,
-    RequestTimeout,
-    SessionExpired,
-    SessionMoved,
-    ThrottledOp,
 )
 
 T = TypeVar("T")
 
 CLEAN_UP_TIMEOUT: Final = 1.0  # seconds that the caller waits for a deletion; then it continues in the background
-_TEMPORARY: Final = (ConnectionLost, NotReadOnly, RequestTimeout, SessionExpired, SessionMoved, ThrottledOp)
-
-
-async def persistently(operation: Callable[[], Awaitable[T]]) -> T:
-    """Repeat the operation after each temporary error, without a time limit.
-
-    The operation must be harmless if applied twice.
-    """
-    while True:
-        try:
-            return await operation()
-        except SessionExpired:
-            continue
-        except _TEMPORARY:
-            await anyio.sleep(RETRY_PAUSE)
 
 
 async def read_current(client: BaseClient, path: str, read: Callable[[], Awaitable[T]]) -> T:
@@ -83,7 +63,7 @@ async def clean_up(client: BaseClient, delete: Callable[[], Awaitable[None]]) ->
 
     if client.state is SessionState.CONNECTED:
         try:
-            with anyio.move_on_after(CLEAN_UP_TIMEOUT, shield=True), suppress(*_TEMPORARY):
+            with anyio.move_on_after(CLEAN_UP_TIMEOUT, shield=True), suppress(*TEMPORARY):
                 await delete()
                 return
         except CoordError:

@@ -15,8 +15,10 @@ be consistent with each other.
 Staleness: while `is_live` is True, the cache lags behind by the time until an event arrives and the following read is
 answered. To see a write of the same client at once, call `refresh`. A network partition is detected after two thirds of
 the session timeout, so until then the cache may be that old. When the connection or the session is lost, the cache
-keeps its content, with `is_live` False. After the reconnect, it reads everything again, and then the cache is live
-again. The cache recovers in this way until the scope is left.
+keeps its content, with `is_live` False. After the reconnect, it asks the server's history which znodes have changed
+(`coord_client.changes`), reads these znodes, and is live again. It reads all znodes again if the history cannot tell:
+on ZooKeeper, after too many changes, if an ACL hides a change, or if the subtree has CRDT znodes. The cache recovers in
+this way until the scope is left.
 
 The cache uses a persistent recursive watch (ZooKeeper since 3.6, and coord). ZooKeeper 3.8 keeps only one watch per
 path and connection (ZOOKEEPER-4466): there, a `get_and_watch` of the cache's root path by the same client would remove
@@ -31,26 +33,31 @@ cache stores no data on the servers.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from types import TracebackType
 from typing import Final
 
 import anyio
 
 from coord_client.base_client import BaseClient
+from coord_client.changes import HistoryCursor
 from coord_client.connection import NO_SESSION
-from coord_client.recipes.background import RETRY_PAUSE, running
+from coord_client.recipes.background import running
 from coord_client.recipes.feed import Feed
 from coord_client.recipes.readings import Reading, Readings
 from coord_client.recipes.subtree import ChangeKind, Subtree, TreeChange
+from coord_client.retry import RETRY_PAUSE
 from coord_client.session_state import SessionState
 from coord_client.signals import Event, Mailbox, new_event
-from coord_client.watches import DEFAULT_STREAM_SIZE
+from coord_client.watches import DEFAULT_STREAM_SIZE, WatchStream
 from coord_client.znode import Znode
 from coord_protocol.arguments import require_type
 from coord_protocol.errors import (
+    ApiError,
     ClientClosed,
     CoordError,
+    ExtensionUnavailable,
+    HistoryChanged,
     LocalProtocolError,
     NoAuth,
     NoNode,
@@ -62,6 +69,9 @@ from coord_protocol.paths import join, parent_of, validate_path
 # Concurrent reads. Loading 10,000 znodes over loopback took 0.24 s with 16, 0.17 s with 64, 0.15 s with 256.
 READS_AT_ONCE: Final = 64
 UNREADABLE_PAUSE: Final = 10.0  # seconds between reads of an unreadable znode: no event reports a new ACL
+
+_NO_HISTORY: Final = (ApiError, ExtensionUnavailable, HistoryChanged)
+"""Errors that mean that the server cannot say which znodes have changed."""
 
 
 class TreeCache:
@@ -94,9 +104,11 @@ class TreeCache:
         self._is_live = False
         self._since = float("-inf")
         self._is_interrupted = False
-        """Whether the connection was lost since the last load started; another load will follow then."""
+        """Whether events may be missing since the last load started; another load will follow then."""
         self._synced_session = NO_SESSION
         """Session in which `_catch_up` has last called `sync`."""
+        self._history: HistoryCursor | None = None
+        """Position up to which a read was requested for each change; None if the next load must read all znodes."""
         self._opened: Event | None = None
         """Set when the first load is done; None after that."""
         self._failure: Exception | None = None
@@ -190,7 +202,7 @@ class TreeCache:
         """Return when everything is read. Raises `ConnectionLost` if no server is reached."""
         if self._scope is not None:
             raise LocalProtocolError(f"{self.path}: this cache is in use")
-        self._failure = None
+        self._failure = self._history = None
         opened = self._opened = new_event()
         self._scope = running(self._client, self._run)
         await self._scope.__aenter__()
@@ -253,17 +265,32 @@ class TreeCache:
         """Process the events of one watch until it ends. Return False if no new watch should be opened."""
         try:
             async with self._client.watch(self.path, recursive=True) as events:
-                self._load()
-                async for event in events:
-                    if event.is_gap:
-                        self._load()
-                    elif self._covers(event.path):
-                        self._request_read(event.path)
+                await self._load()
+                await self._process(events)
         except (SessionExpired, WatchOverflow):
-            return True  # the next watch starts with a full load
+            return True  # the next watch begins with a load
         except CoordError as error:
             return await self._should_retry(error)
         return False
+
+    async def _process(self, events: WatchStream) -> None:
+        """Request a read for each event, and keep track of the zxid up to which no event is missing."""
+        try:
+            async for event in events:
+                if event.is_gap:
+                    self._skip_to(event.zxid)
+                    await self._load()
+                    continue
+                self._skip_to(event.zxid - 1)  # the same transaction may have further events
+                if self._covers(event.path):
+                    self._request_read(event.path)
+        except SessionExpired:
+            self._skip_to(events.disconnected_at)
+            raise
+
+    def _skip_to(self, zxid: int) -> None:
+        if self._history is not None:
+            self._history.skip_to(zxid)
 
     async def _should_retry(self, error: CoordError) -> bool:
         """Handle a failed request. Return True to try again; False during entry or if the client is closed."""
@@ -273,10 +300,44 @@ class TreeCache:
         await anyio.sleep(RETRY_PAUSE)
         return True
 
-    def _load(self) -> None:
-        """Read everything. The watch is already active, and reports all later changes."""
+    async def _load(self) -> None:
+        """Read all znodes whose changes the cache may have missed. The watch is active, and reports later changes."""
+        assert self._readings is not None, "a load runs only while the cache is open"
+        self._is_interrupted = True
+        if await self._request_changed():
+            self._readings.load([self.path, *self.unreadable])
+        else:
+            self._history = None  # also if the next line raises an error
+            self._history = await self._open_history()
+            self._request_read(self.path, is_deep=True)
         self._is_interrupted = False
-        self._request_read(self.path, is_deep=True)
+
+    async def _request_changed(self) -> bool:
+        """Request a read of each znode that has changed since the last event. Return False if these are not known.
+
+        The values in the history are not used: reads that were in progress may have stored newer values already.
+        """
+        if self._history is None:
+            return False
+        with suppress(*_NO_HISTORY):
+            while not (page := await self._history.read()).is_partial:
+                for change in page.changes:
+                    if self._covers(path := self._client.session.chroot.to_client(change.path)):
+                        self._request_read(path)
+                if not page.has_more:
+                    return True
+        return False
+
+    async def _open_history(self) -> HistoryCursor | None:
+        """Return a cursor at the present state; None if there is no history, or if the cache has only one znode."""
+        if self.depth != 0:
+            session = self._client.session
+            full = session.chroot.to_server(self.path)
+            history = HistoryCursor(session, full, session.last_zxid, is_recursive=True, omits_data=True)
+            with suppress(*_NO_HISTORY):
+                await history.read()  # the first page tells the cursor which cluster its position belongs to
+                return history
+        return None
 
     def _on_loaded(self) -> None:
         if not self._is_interrupted:

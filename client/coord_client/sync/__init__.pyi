@@ -20,6 +20,7 @@ from coord_client import (
     BadArguments,
     BadVersion,
     ChangeRefused,
+    ChangeSet,
     Check,
     ClientClosed,
     ConnectionLost,
@@ -33,6 +34,7 @@ from coord_client import (
     ExtensionUnavailable,
     FrameTooLarge,
     HistoryChanged,
+    HistoryCompacted,
     InvalidAcl,
     InvalidCallback,
     LeaseInfo,
@@ -89,6 +91,7 @@ from coord_client import (
     WatchEvent,
     WatchOverflow,
     Znode,
+    ZnodeEvent,
 )
 from coord_client.client import S
 from coord_client.crdt import Texts
@@ -119,7 +122,10 @@ __all__ = [
     "BadVersion",
     "Change",
     "ChangeRefused",
+    "ChangeSet",
+    "ChangeStream",
     "Check",
+    "ChildPages",
     "Client",
     "ClientClosed",
     "ConnectionLost",
@@ -133,6 +139,7 @@ __all__ = [
     "ExtensionUnavailable",
     "FrameTooLarge",
     "HistoryChanged",
+    "HistoryCompacted",
     "InvalidAcl",
     "InvalidCallback",
     "Lease",
@@ -193,6 +200,7 @@ __all__ = [
     "WatchOverflow",
     "WatchStream",
     "Znode",
+    "ZnodeEvent",
     "connect",
 ]
 
@@ -247,6 +255,35 @@ class Change:
 
     def fail(self, failure: Exception) -> None:
         """Report that the watch has ended without an event."""
+
+class ChangeStream:
+    """An iterator over the change sets of a watch, for one task. `Client.watch` opens it.
+
+    The iteration continues through lost connections and expired sessions, and a cancelled step loses no change. It
+    raises `HistoryCompacted` if the server has forgotten the next change, and `NoAuth` if the client may no longer read
+    the watched znode. It raises `HistoryChanged` if the servers now belong to another cluster."""
+
+    path: str
+
+    @property
+    def position(self) -> int:
+        """Zxid up to which the iteration has returned all changes. A new watch with `after=position` continues it."""
+
+    def close(self) -> None:
+        """End the iteration, also if a task waits in it. Leaving the scope of the watch does this."""
+
+    def __iter__(self) -> Self: ...
+    def __next__(self) -> ChangeSet: ...
+    def fetch(self) -> None:
+        """Fetch the next page, without retries. The iteration does this by itself."""
+
+class ChildPages:
+    """An iterator over the names of a znode's children, one list for each page. `full` is a path on the server."""
+
+    def __iter__(self) -> Self: ...
+    def __next__(self) -> list[str]: ...
+    def read_all(self) -> list[str]:
+        """Return the names of all remaining pages, each once."""
 
 class Client(_BaseClient):
     """All operations of one session. `connect` creates a client, which is unusable after the end of that scope."""
@@ -537,6 +574,7 @@ class WatchStream:
 
     path: str
     mode: AddWatchMode
+    disconnected_at: int
 
     def __init__(self, path: str, mode: AddWatchMode, size: int) -> None: ...
     def put(self, event: WatchEvent) -> None:
@@ -707,6 +745,13 @@ class _BaseClient:
 
         The pages may show different states of the tree. A ZooKeeper has no pages, and sends the whole list at once."""
 
+    def children_in_pages(self, path: str) -> ChildPages:
+        """Iterate over the names of the children in pages: `for names in client.children_in_pages(path): …`.
+
+        A page has at most 1,000 names, so a list of any length takes little memory. The newest children come first.
+        Each child that exists during the whole iteration is listed, and may be listed again after deletions of other
+        children. A ZooKeeper sends the whole list as one page. The iteration raises `NoNode`."""
+
     def count_descendants(self, path: str) -> int:
         """Return the number of znodes below `path`, at any depth, without listing them. Raises `NoNode`."""
 
@@ -741,15 +786,12 @@ class _BaseClient:
     def who_am_i(self) -> list[tuple[str, str]]:
         """Return the identities of the connection as (scheme, user)."""
 
-    def watch(self, path: str, *, recursive: bool = False, size: int = ...) -> AbstractContextManager[WatchStream]:
-        """`with client.watch(path) as events: for event in events: …`: watch `path` until the scope ends.
-
-        The stream reports changes of the znode and of its list of children. With `recursive`, it reports changes of all
-        znodes in the subtree, but not of their lists of children. `path` need not exist.
-
-        After a reconnect, an event with `is_gap` says that events may be missing. The iteration raises `WatchOverflow`
-        if the reader is more than `size` events behind, and `SessionExpired` if the session expires."""
-
+    @overload
+    def watch(self, path: str, *, recursive: bool = ..., size: int = ...) -> AbstractContextManager[WatchStream]: ...
+    @overload
+    def watch(
+        self, path: str, *, recursive: bool = ..., after: int | Literal["now"]
+    ) -> AbstractContextManager[ChangeStream]: ...
     def start_soon(self, function: Callable[..., Coroutine[Any, Any, None]], *args: object) -> None:
         """Run a function in the background until the client is closed. Do nothing if the client is closed already.
 

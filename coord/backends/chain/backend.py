@@ -66,7 +66,8 @@ class ChainBackend(Backend, Gatekeeper):
         paths = operation.paths(frame)
         if len(paths) == 1 and not operation.shows_descendants:
             return self.gate_for_znode(paths[0])
-        return self._machine.chain_index if any(map(self._is_in_chain, paths)) else NO_GATE
+        shows_chain = self._overlaps_chain if operation.shows_descendants else self._is_in_chain
+        return self._machine.chain_index if any(map(shows_chain, paths)) else NO_GATE
 
     def gate_for_znode(self, path: str) -> int:
         if self._machine.chain_index <= self.stable_index or not self._is_in_chain(path):
@@ -76,6 +77,10 @@ class ChainBackend(Backend, Gatekeeper):
     def _is_in_chain(self, path: str) -> bool:
         policies = self._machine.tree.policies
         return policies is not None and policies.is_in_chain(path)
+
+    def _overlaps_chain(self, path: str) -> bool:
+        policies = self._machine.tree.policies
+        return policies is not None and policies.overlaps_chain(path)
 
     def _last_change(self, path: str) -> int:
         """Return an index after which no command has changed what a read of this znode shows."""

@@ -56,7 +56,7 @@ _KINDS: Final[dict[ExitCode, tuple[type[CoordError], ...]]] = {
     ExitCode.NO: (
         *(errors.NoNode, errors.NodeExists, errors.BadVersion, errors.NotEmpty, errors.NoChildrenForEphemerals),
         *(errors.QuotaExceeded, errors.NoLease, errors.ChangeRefused, errors.LockTimeout),
-        *(errors.HistoryChanged, errors.ProofUnavailable),
+        *(errors.HistoryChanged, errors.HistoryCompacted, errors.ProofUnavailable),
     ),
     ExitCode.LOST: (errors.LockError,),
     ExitCode.USAGE: (errors.BadArguments, errors.InvalidAcl, errors.MarshallingError, errors.LocalProtocolError),

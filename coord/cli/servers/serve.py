@@ -80,6 +80,7 @@ FLAGS: Final = {
     "read.",
     "limits.max_waiting_bytes INTEGER": "Maximum size in bytes of the requests that wait to be served.",
     "limits.max_watch_bytes INTEGER": "Maximum memory in bytes for the watches of all clients.",
+    "limits.watch_history_bytes INTEGER": "Maximum memory in bytes for the changes from which watches resume.",
     "limits.max_state_bytes INTEGER": "Maximum memory in bytes for all znodes and leases.",
     "snapshots.log_bytes INTEGER": "Bytes that are added to the log between snapshots.",
 }

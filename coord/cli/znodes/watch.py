@@ -2,11 +2,11 @@
 
 import json
 import os
-import subprocess
 from collections.abc import Awaitable, Callable
 from datetime import UTC, datetime
 from functools import partial
 from math import inf
+from typing import Literal, NamedTuple
 
 import click
 import trio
@@ -14,18 +14,40 @@ import trio
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.lines import print_lines
+from coord.cli.common.parameters import Parsed
+from coord.cli.common.znode_documents import data_document, stat_document
 from coord.cli.common.znode_paths import path_argument
-from coord_client import Client, SessionState, WatchEvent
+from coord_client import Client, SessionState, WatchEvent, Znode
 from coord_protocol.errors import SessionExpired, WatchOverflow
 from coord_protocol.printable import printable
 
-Report = Callable[[str, str, int | None], Awaitable[None]]
-"""Function that reports one event, given its type, its path and its zxid. The zxid is None if it is not known."""
+
+class _Event(NamedTuple):
+    """One line of output, or one run of the user's command."""
+
+    type: str
+    path: str
+    zxid: int | None = None
+    """None if it is not known."""
+    znode: Znode | None = None
+    """The znode after the change; None for a deletion, and without --after."""
+
+
+Report = Callable[[_Event], Awaitable[None]]
+
+
+def _parse_position(text: str) -> int | Literal["now"]:
+    return "now" if text == "now" else int(text, 0)
 
 
 @click.command()
 @path_argument
 @click.option("-r", "--recursive", is_flag=True, help="Also watch everything below it, now and later.")
+@click.option(
+    "--after",
+    type=Parsed("ZXID|now", _parse_position),
+    help="Show each change after this zxid with its data, and miss none. Needs a coord server.",
+)
 @click.option("-n", "--count", type=click.IntRange(min=1), help="Exit after this many events.  [default: Ctrl-C]")
 @click.option("--initial", is_flag=True, help="Begin with an event INITIAL, as soon as the watch is set.")
 @json_option
@@ -36,6 +58,7 @@ def watch(
     *,
     path: str,
     recursive: bool,
+    after: int | Literal["now"] | None,
     count: int | None,
     initial: bool,
     as_json: bool,
@@ -45,41 +68,71 @@ def watch(
 
     \b
         coord watch /config --initial -- sh -c 'coord get /config > app.conf'
+        coord watch /jobs --recursive --after now
 
-    The znode need not exist. An event does not contain the znode's new data, so read the znode if you need it. A GAP
-    line means that events may be missing, because the connection was renewed or events came too fast. After a GAP, read
-    the znodes that you depend on again. Works with servers from ZooKeeper 3.6 on.
+    The znode need not exist. With --after, a line also has the zxid and the new data, and no change is missed. To
+    continue later, pass the last zxid to --after. --count then lets the last transaction end. Exits with 1 if the
+    server has forgotten the changes after that zxid.
+
+    Without --after, an event does not contain the znode's new data, so read the znode if you need it. A GAP line means
+    that events may be missing, because the connection was renewed or events came too fast. After a GAP, read the znodes
+    that you depend on again. This works with servers from ZooKeeper 3.6 on.
 
     COMMAND runs once for each event, also for a GAP, one run at a time. Its environment has COORD_EVENT_TYPE,
-    COORD_EVENT_PATH, COORD_EVENT_ZXID (empty if unknown) and COORD_SERVERS; its stdin is empty. The watch continues if
-    COMMAND fails. Exits with 126 if COMMAND cannot be run, 127 if it does not exist.
+    COORD_EVENT_PATH, COORD_EVENT_ZXID (empty if unknown) and COORD_SERVERS. Its stdin has the new data with --after,
+    and is empty otherwise. The watch continues if COMMAND fails. Exits with 126 if COMMAND cannot be run, 127 if it
+    does not exist.
     """
     if command and as_json:
         raise click.UsageError("give --json or a COMMAND, not both: with a COMMAND, events are not printed")
-    report = partial(_run_command, cluster, command) if command else partial(_print_event, as_json)
-    cluster.run(lambda client: _follow(client, path, recursive, initial, count or inf, report), endless=True)
+    print_event = partial(_print_event, as_json=as_json, with_values=after is not None)
+    report: Report = partial(_run_command, cluster, command) if command else print_event
+
+    async def run(client: Client) -> None:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(_report_states, client)
+            if after is None:
+                await _follow(client, path, recursive, initial, count or inf, report)
+            else:
+                await _follow_after(after, client, path, recursive, initial, count or inf, report)
+            nursery.cancel_scope.cancel()
+
+    cluster.run(run, endless=True)
 
 
 async def _follow(client: Client, path: str, recursive: bool, initial: bool, left: float, report: Report) -> None:
     """Watch `path` and report `left` events, or all events if `left` is infinite. Set the watch again if it is lost."""
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(_report_states, client)
-        is_first = True
-        while left:
-            try:
-                async with client.watch(path, recursive=recursive) as events:
-                    if is_first:
-                        click.echo(f"watching {path}", err=True)
-                    if initial or not is_first:
-                        await report("INITIAL" if is_first else "GAP", path, None)
-                        left -= 1
-                    is_first = False
-                    while left and (event := await anext(events, None)) is not None:
-                        await report(_kind(event), event.path, event.zxid if event.zxid >= 0 else None)
-                        left -= 1
-            except (SessionExpired, WatchOverflow):
-                continue  # set a new watch, and report a gap for the events in between
-        nursery.cancel_scope.cancel()
+    is_first = True
+    while left:
+        try:
+            async with client.watch(path, recursive=recursive) as events:
+                if is_first:
+                    click.echo(f"watching {path}", err=True)
+                if initial or not is_first:
+                    await report(_Event("INITIAL" if is_first else "GAP", path))
+                    left -= 1
+                is_first = False
+                while left and (event := await anext(events, None)) is not None:
+                    await report(_convert(event))
+                    left -= 1
+        except (SessionExpired, WatchOverflow):
+            continue  # set a new watch, and report a gap for the events in between
+
+
+async def _follow_after(
+    after: int | Literal["now"], client: Client, path: str, recursive: bool, initial: bool, left: float, report: Report
+) -> None:
+    """Like `_follow`, for the changes after a zxid. Only whole transactions are reported."""
+    async with client.watch(path, recursive=recursive, after=after) as changes:
+        start = changes.position if after == "now" else after
+        click.echo(f"watching {path} after zxid {start}", err=True)
+        if initial:
+            await report(_Event("INITIAL", path, start))
+            left -= 1
+        while left > 0 and (change_set := await anext(changes, None)) is not None:
+            for event_type, changed, data, stat in change_set.events:
+                await report(_Event(event_type.name, changed, change_set.zxid, stat and Znode(data or b"", stat)))
+            left -= len(change_set.events)
 
 
 async def _report_states(client: Client) -> None:
@@ -90,27 +143,33 @@ async def _report_states(client: Client) -> None:
                 click.echo(f"{state.value}: looking for a server", err=True)
 
 
-def _kind(event: WatchEvent) -> str:
-    return "GAP" if event.is_gap else event.type.name
+def _convert(event: WatchEvent) -> _Event:
+    if event.is_gap:
+        return _Event("GAP", event.path)
+    return _Event(event.type.name, event.path, event.zxid if event.zxid >= 0 else None)
 
 
-async def _print_event(as_json: bool, kind: str, path: str, zxid: int | None) -> None:
+async def _print_event(event: _Event, *, as_json: bool, with_values: bool) -> None:
     time = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%S.%f}"[:-3] + "Z"
-    document = {"time": time, "type": kind, "path": path, "zxid": zxid}
-    print_lines([json.dumps(document) if as_json else f"{time} {kind} {path}"])
+    words = [time, event.type, event.path, *([str(event.zxid)] if with_values else [])]
+    document: dict[str, object] = {"time": time, "type": event.type, "path": event.path, "zxid": event.zxid}
+    if event.znode is not None:
+        # The data is quoted, so that it cannot forge further lines.
+        words.append(json.dumps(event.znode.data.decode(errors="backslashreplace")))
+        document |= {**data_document(event.znode.data), "stat": stat_document(event.znode.stat)}
+    print_lines([json.dumps(document) if as_json else " ".join(words)])
 
 
-async def _run_command(
-    cluster: ClusterOptions, command: tuple[str, ...], kind: str, path: str, zxid: int | None
-) -> None:
+async def _run_command(cluster: ClusterOptions, command: tuple[str, ...], event: _Event) -> None:
     """Run the user's command for one event, and wait until it ends.
 
     Other clients choose the path, so it is passed in the environment, and never as a part of the command line.
     """
-    event = {"COORD_EVENT_TYPE": kind, "COORD_EVENT_PATH": path, "COORD_EVENT_ZXID": "" if zxid is None else str(zxid)}
-    environment = {**os.environ, **cluster.environment, **event}
+    kind, path, zxid, znode = event
+    named = {"COORD_EVENT_TYPE": kind, "COORD_EVENT_PATH": path, "COORD_EVENT_ZXID": "" if zxid is None else str(zxid)}
+    environment = {**os.environ, **cluster.environment, **named}
     try:
-        ended = await trio.run_process(command, stdin=subprocess.DEVNULL, env=environment, check=False)
+        ended = await trio.run_process(command, stdin=znode.data if znode else b"", env=environment, check=False)
     except OSError as error:
         code = ExitCode.NOT_FOUND if isinstance(error, FileNotFoundError) else ExitCode.CANNOT_RUN
         raise Failure(f"cannot run {command[0]}: {error.strerror}", code) from None

@@ -16,6 +16,7 @@ from typing import Final
 from coord.frontend import reply_encoding
 from coord.frontend.connection import MAX_QUEUED_BYTES, Answer, ReplySteps
 from coord.frontend.events import ClientEvent, ReplyTooLong
+from coord.frontend.handlers.changes import Changes
 from coord.frontend.handlers.listings import MIN_CACHED_CHILDREN, Listings, encode_names
 from coord.frontend.operations import Operation, ReplySize
 from coord.frontend.pages import Page
@@ -140,6 +141,7 @@ class Reads:
             OpCode.ADD_WATCH: self._add_watch,
             OpCode.REMOVE_WATCHES: self._remove_watches,
             OpCode.CHECK_WATCHES: self._check_watches,
+            OpCode.READ_CHANGES: Changes(machine, watches).read,
             OpCode.LEASE_INFO: self._lease_info,
             OpCode.LEASE_LIST: self._lease_list,
         }

@@ -15,6 +15,7 @@ from coord.config import (
 from coord.raft.config import Config as RaftConfig
 from coord.raft.configuration import MemberInfo
 from coord.raft.types import MemberId
+from coord.tree.change_history import WATCH_HISTORY_BYTES
 from coord.tree.tree import MAX_STATE_BYTES
 from coord.tree.watches import MAX_WATCH_BYTES
 from coord_protocol.address import Address
@@ -96,6 +97,10 @@ class Limits:
     max_watch_bytes: int = MAX_WATCH_BYTES
     """Memory limit for the watches of all clients. Above it, a client that has used its small reserve gets an error for
     each further watch."""
+
+    watch_history_bytes: int = WATCH_HISTORY_BYTES
+    """Memory limit for the latest changes of znodes, in each process of the server. A watch can resume from a zxid as
+    long as the changes after that zxid are kept."""
 
     max_state_bytes: int = MAX_STATE_BYTES
     """Memory limit for all znodes and plain leases. Above it, writes that add memory are refused. The leader's value
@@ -281,6 +286,7 @@ class Settings:
             max_frame_bytes=self.limits.max_frame_bytes,
             max_waiting_bytes=self.limits.max_waiting_bytes,
             max_watch_bytes=self.limits.max_watch_bytes,
+            watch_history_bytes=self.limits.watch_history_bytes,
             max_state_bytes=self.limits.max_state_bytes,
             super_digest=self.super_digest,
             closed_root=self.closed_root,

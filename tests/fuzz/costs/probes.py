@@ -277,6 +277,7 @@ PROBES: Final[dict[str, Probe]] = {
     "getChildren2": _asks((OpCode.GET_CHILDREN2, requests.GetChildrenRequest(OWN, False))),
     "childrenPage": _asks((OpCode.CHILDREN_PAGE, extensions.ChildrenPageRequest(OWN, 0))),
     "last childrenPage": _asks((OpCode.CHILDREN_PAGE, extensions.ChildrenPageRequest(PARENT, 1))),
+    "readChanges": _asks((OpCode.READ_CHANGES, extensions.ReadChangesRequest(OWN, True, 2**62, 0, False, False))),
     "getAllChildrenNumber": _asks((OpCode.GET_ALL_CHILDREN_NUMBER, requests.GetAllChildrenNumberRequest("/"))),
     "getEphemerals": _asks((OpCode.GET_EPHEMERALS, requests.GetEphemeralsRequest("/"))),
     "multiRead": _asks((OpCode.MULTI_READ, encode_multi_request([_GET_DATA, *[_GET_CHILDREN] * 5]))),

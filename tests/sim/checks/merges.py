@@ -12,6 +12,7 @@ from coord.crdt.delta import MAX_CLIENTS, Delta, DeltaId, MergedAdditions
 from coord.raft.types import MemberId
 from coord.replica.messages import Deltas
 from coord.sim.violation import Violation
+from coord.tree.change_history import ChangeHistory
 from coord.tree.outcomes import Steps
 from coord.tree.tree import Tree
 from coord.tree.watches import Watches
@@ -41,10 +42,12 @@ class Merges:
             for command in queue._fresh[earlier_commands:]:
                 self._check_copies(parts, command)
 
-        def observed_merge(tree: Tree, watches: Watches, delta: Delta, zxid: int, wall_ms: int) -> Steps:
+        def observed_merge(
+            tree: Tree, watches: Watches, history: ChangeHistory, delta: Delta, zxid: int, wall_ms: int
+        ) -> Steps:
             if delta.id not in self._merged and merging.has(delta.id):
                 raise Violation("no delta counts as merged before its merge", f"entry {zxid} drops {delta.id}")
-            outcome = yield from merge(tree, watches, delta, zxid, wall_ms)
+            outcome = yield from merge(tree, watches, history, delta, zxid, wall_ms)
             if delta.id not in self._merged:  # digests cover the other members
                 self._merged.add(delta.id)
                 self.on_merged(delta, merging.additions)

@@ -47,6 +47,7 @@ SCALED: Final = (
     "frontend.connection.MAX_UNSENT_BYTES",
     "frontend.connection.MAX_QUEUED_BYTES",
     "frontend.flow.intake.MAX_UNREAD_BYTES",
+    "frontend.handlers.changes.MAX_PAGE_BYTES",
     "frontend.handlers.listings.MAX_CACHED_BYTES",
     "replica.leadership.proposer.MAX_HELD_BYTES",
     "readers.link.MAX_DELEGATED_BYTES",
@@ -157,6 +158,12 @@ SMALLEST: Final = {
     "tree.leases.MAX_IDENTITIES": 1,
     "tree.leases.SMALL_BYTES": 1,
     "tree.members.MAX_MEMBERS": 12,
+    # The history from which watches resume.
+    "frontend.handlers.changes.MAX_COMPARED_ZNODES": 1,
+    "frontend.handlers.changes.MAX_PAGE_BYTES": 1,
+    "frontend.handlers.changes.MAX_PAGE_WORK": 30,
+    "tree.change_history.MAX_FORGOTTEN_BYTES": 1,
+    "tree.change_history.WATCH_HISTORY_BYTES": 5000,
 }
 
 OF_RECIPES: Final = {

@@ -1,4 +1,9 @@
-"""Reads the entries of a log in order, and waits for new entries."""
+"""Reads the entries of a log in order, and waits for new entries.
+
+A reader that is behind reads the entries' znodes. At the end of the log, it follows a watch that resumes
+(`coord_client.changes`), whose events carry the new entries. ZooKeeper has no such watch, so there the reader waits for
+a one-shot watch, and then reads the znodes.
+"""
 
 from collections import deque
 from functools import partial
@@ -7,9 +12,18 @@ from typing import NamedTuple, Self
 import anyio
 
 from coord_client.base_client import BaseClient
+from coord_client.changes import ChangeStream
 from coord_client.recipes.log.layout import Layout, last_in, split_position
-from coord_client.recipes.recovery import persistently, read_current
-from coord_protocol.errors import CoordError, DataInconsistency, LogTruncated, MarshallingError, NoNode
+from coord_client.recipes.recovery import read_current
+from coord_client.retry import persistently
+from coord_protocol.errors import (
+    CoordError,
+    DataInconsistency,
+    HistoryCompacted,
+    LogTruncated,
+    MarshallingError,
+    NoNode,
+)
 
 READ_AHEAD = 32
 """Entries that a reader requests together. An entry has at most 1 MiB, so this also limits the reader's memory."""
@@ -39,6 +53,8 @@ class LogReader:
         """A position that the log has reached for certain."""
         self._fetched: deque[LogEntry] = deque()
         """Entries from `_position` on, without a gap."""
+        self._changes: ChangeStream | None = None
+        """Watch of a segment, since the reader has reached the end of the log; None if the reader is behind."""
 
     @property
     def position(self) -> int:
@@ -65,8 +81,47 @@ class LogReader:
         return self._fetched.popleft()
 
     async def _wait_for_entry(self) -> None:
-        """Read the end of the log. If the next entry does not exist yet, wait for the next append."""
+        """Read the end of the log. If the next entry does not exist yet, wait for a change of its segment."""
+        session = self._client.session
         segment, sequence = split_position(self._position)
+        path = self._layout.segment(segment)
+        if self._changes is not None and self._changes.path == path:
+            await self._take_change_set(self._changes, segment)
+            return
+        self._stop_watching()
+        await session.wait_connected()
+        if not session.has_extensions:
+            await self._wait_at_zookeeper(segment, sequence)
+            return
+        before = session.last_zxid
+        stat = await self._client.exists(path)
+        if stat is not None and stat.version > sequence:
+            self._known_last = last_in(segment, stat)
+        else:
+            self._changes = ChangeStream(session, path, max(before, stat.mzxid if stat else 0), recursive=True)
+
+    async def _take_change_set(self, changes: ChangeStream, segment: int) -> None:
+        """Wait for the next transaction in a segment, and keep the entry that it has appended if it is the next one."""
+        try:
+            change_set = await anext(changes)
+        except HistoryCompacted:
+            self._stop_watching()
+            return
+        except BaseException:  # the caller may never use this reader again
+            self._stop_watching()
+            raise
+        for event in change_set.events:
+            if event.path == changes.path:
+                self._known_last = max(self._known_last, last_in(segment, event.stat))
+        # An entry is not in the change set if its ACL hides it. `_fetch` then raises the error.
+        if self._position <= self._known_last:
+            wanted = self._layout.entry_at(self._position)
+            for event in change_set.events:
+                if event.path == wanted and event.data is not None:
+                    self._fetched.append(LogEntry(self._position, event.data))
+                    return
+
+    async def _wait_at_zookeeper(self, segment: int, sequence: int) -> None:
         stat, change = await self._client.exists_and_watch(self._layout.segment(segment))
         try:
             if stat is not None and stat.version > sequence:
@@ -75,6 +130,11 @@ class LogReader:
                 await change.wait()
         finally:
             change.cancel()
+
+    def _stop_watching(self) -> None:
+        if self._changes is not None:
+            self._changes.close()
+            self._changes = None
 
     async def _fetch(self) -> None:
         """Read the next entries, up to the first entry that is missing."""

@@ -1,0 +1,122 @@
+"""The request `readChanges`, which serves watches that resume from a zxid and carry values.
+
+The client pulls. It asks for the changes of a subtree after its position, and gets one page from the machine's history
+(`coord.tree.change_history`) with its next position. When it has read all changes, the server sets a one-shot watch
+that tells it to ask again. So the server keeps nothing for a slow client, and the client can continue at any member. A
+server that pushed the changes would save one round trip, but would need a queue and flow control for each watch.
+
+A page may end within a transaction. A position therefore has two parts: the zxid up to which the client has all
+changes, and the number of the following recorded changes that the client has passed. That number is the same on all
+members.
+"""
+
+from typing import Final
+
+from coord.frontend import reply_encoding
+from coord.frontend.request import BODY, Caller, RequestRefused
+from coord.tree.acl import READ, permits
+from coord.tree.change_history import RecordedChange
+from coord.tree.machine import Machine
+from coord.tree.restore import INDEX_JUMP
+from coord.tree.watches import Watches
+from coord_protocol.errors import Code
+from coord_protocol.extensions import ChangeRecord, ChangesPage, ReadChangesRequest
+from coord_protocol.paths import is_valid_path, join, parent_of
+from coord_protocol.records import EventType
+
+MAX_PAGE_WORK: Final = 10_000
+"""Work at which a page ends: one or two milliseconds. A unit of work is one comparison of paths, or one ACL entry."""
+
+MAX_PAGE_BYTES: Final = 512 * 1024
+"""Length of paths and data at which a page ends."""
+
+MAX_COMPARED_ZNODES: Final = 2000
+"""Size of the largest subtree whose zxids are compared with a position that is older than the history."""
+
+_WORK_PER_CHANGE: Final = 20
+"""Work of encoding one change."""
+
+
+class Changes:
+    """The handler of `readChanges`."""
+
+    def __init__(self, machine: Machine, watches: Watches) -> None:
+        self._machine = machine
+        self._watches = watches
+
+    def read(self, caller: Caller, xid: int, frame: bytes) -> bytes:
+        """Return the reply with the next page of changes."""
+        machine, request = self._machine, ReadChangesRequest.decode(frame, BODY)
+        if not is_valid_path(request.path) or min(request.after, request.skip) < 0:
+            raise RequestRefused(Code.BAD_ARGUMENTS)
+        root = machine.znodes.get(request.path)
+        if root is not None and not permits(root.acl, READ, caller.identities):
+            raise RequestRefused(Code.NO_AUTH)
+        assert machine.cluster is not None, "a client has a session only after the cluster is initialized"
+        policies = machine.tree.policies
+        is_partial = policies is not None and policies.has_writes_outside_log(request.path)
+        page = ChangesPage(machine.cluster.id, [], machine.applied_index, 0, has_more=False, is_partial=is_partial)
+        if request.after >= machine.applied_index:  # the client may come from a member that is ahead
+            page.after, page.skip = request.after, request.skip
+        elif request.after >= machine.history.start:
+            self._fill(page, caller, request)
+        elif not self._is_unchanged(request):
+            text = f"this server has only the changes after zxid {machine.history.start}, not after {request.after}"
+            raise RequestRefused(Code.HISTORY_COMPACTED, f"{text}; read the znodes again, and watch from there")
+        if request.watch and not page.has_more:
+            self._watches.add_resuming(caller.connection, request.path, is_recursive=request.is_recursive)
+        return reply_encoding.ok(xid, machine.applied_index, page.encode())
+
+    def _fill(self, page: ChangesPage, caller: Caller, request: ReadChangesRequest) -> None:
+        """Add the changes after the request's position to `page`. If the page ends before the history does, set the
+        page's position."""
+        history = self._machine.history
+        path, below = request.path, join(request.path, "")
+        work = size = 0
+        for index in range(history.index_after(request.after) + request.skip, len(history.changes)):
+            change = history.changes[index]
+            if work >= MAX_PAGE_WORK or size >= MAX_PAGE_BYTES:
+                page.after, page.has_more = change.zxid - 1, True
+                page.skip = index - history.index_after(page.after)
+                return
+            work += 1
+            if change.path != path and not (
+                change.path.startswith(below) and (request.is_recursive or _adds_or_removes_child(change, path))
+            ):
+                continue
+            current = self._machine.znodes.get(change.path, change.znode)
+            work += _WORK_PER_CHANGE + len(change.znode.acl) + len(current.acl)
+            # The present ACL counts too, so that a client cannot read the old values of a znode that was closed to it.
+            if all(permits(znode.acl, READ, caller.identities) for znode in (change.znode, current)):
+                data = None if request.omits_data or change.type is EventType.DELETED else change.znode.data
+                page.changes.append(ChangeRecord(change.zxid, change.type, change.path, data, change.znode.stat()))
+                size += len(change.path) + len(data or b"")
+            else:
+                page.is_partial = True
+
+    def _is_unchanged(self, request: ReadChangesRequest) -> bool:
+        """Return whether the zxids in the tree prove that the request's znodes have not changed since its position.
+
+        So a watch on quiet znodes survives a history that has moved on, or a server that has started from a snapshot.
+        """
+        znodes, paths = self._machine.znodes, [request.path]
+        if self._machine.applied_index - request.after >= INDEX_JUMP:
+            return False  # the cluster was restored from a backup, which may have undone changes
+        if request.path not in znodes:
+            ancestor = parent_of(request.path)
+            while ancestor not in znodes:
+                ancestor = parent_of(ancestor)
+            return znodes[ancestor].pzxid <= request.after
+        for path in paths:  # the list grows during the loop
+            znode = znodes[path]
+            if max(znode.mzxid, znode.pzxid) > request.after:
+                return False
+            if request.is_recursive and znode.children:
+                if len(paths) + znode.child_count > MAX_COMPARED_ZNODES:
+                    return False
+                paths += znode.children
+        return True
+
+
+def _adds_or_removes_child(change: RecordedChange, parent: str) -> bool:
+    return change.type is not EventType.DATA_CHANGED and parent_of(change.path) == parent
