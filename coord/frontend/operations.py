@@ -86,6 +86,9 @@ class Operation:
     shows_descendants: bool = False
     """Whether the reply of a read depends on znodes below the children of its path."""
 
+    shows_other_subtrees: bool = False
+    """Whether the reply of a read has the data of znodes below its path, which may be in other kinds of subtrees."""
+
     is_cheap: bool = False
     """Whether the request takes only microseconds, so that the turn's time budget need not be checked after it."""
 
@@ -174,7 +177,7 @@ _ROWS: Final = (
     Operation(OpCode.SET_WATCHES, Kind.CONTROL, requests.SetWatches, runs_alone=True, works_without_quorum=True),
     Operation(OpCode.SET_WATCHES2, Kind.CONTROL, requests.SetWatches2, runs_alone=True, works_without_quorum=True),
     # Without a quorum, a server cannot know which changes it may show (`coord.frontend.gates`).
-    Operation(OpCode.READ_CHANGES, Kind.READ, extensions.ReadChangesRequest, _first_path, shows_descendants=True),
+    Operation(OpCode.READ_CHANGES, Kind.READ, extensions.ReadChangesRequest, _first_path, shows_other_subtrees=True),
     # The connection and its session.
     Operation(OpCode.PING, Kind.CONTROL, is_cheap=True, overtakes=True, works_without_quorum=True),
     Operation(OpCode.SYNC, Kind.CONTROL, requests.SyncRequest, is_cheap=True),

@@ -64,10 +64,11 @@ class ChainBackend(Backend, Gatekeeper):
         if self._machine.chain_index <= self.stable_index:
             return NO_GATE
         paths = operation.paths(frame)
+        if operation.shows_other_subtrees:
+            return self._machine.chain_index if any(map(self._overlaps_chain, paths)) else NO_GATE
         if len(paths) == 1 and not operation.shows_descendants:
             return self.gate_for_znode(paths[0])
-        shows_chain = self._overlaps_chain if operation.shows_descendants else self._is_in_chain
-        return self._machine.chain_index if any(map(shows_chain, paths)) else NO_GATE
+        return self._machine.chain_index if any(map(self._is_in_chain, paths)) else NO_GATE
 
     def gate_for_znode(self, path: str) -> int:
         if self._machine.chain_index <= self.stable_index or not self._is_in_chain(path):

@@ -28,7 +28,7 @@ MAX_PAGE_WORK: Final = 10_000
 """Work at which a page ends: one or two milliseconds. A unit of work is one comparison of paths, or one ACL entry."""
 
 MAX_PAGE_BYTES: Final = 512 * 1024
-"""Length of paths and data at which a page ends."""
+"""Length of the paths and data in a page, unless the page has only one change."""
 
 MAX_COMPARED_ZNODES: Final = 2000
 """Size of the largest subtree whose zxids are compared with a position that is older than the history."""
@@ -75,9 +75,8 @@ class Changes:
         work = size = 0
         for index in range(history.index_after(request.after) + request.skip, len(history.changes)):
             change = history.changes[index]
-            if work >= MAX_PAGE_WORK or size >= MAX_PAGE_BYTES:
-                page.after, page.has_more = change.zxid - 1, True
-                page.skip = index - history.index_after(page.after)
+            if work >= MAX_PAGE_WORK:
+                self._end_before(page, index)
                 return
             work += 1
             if change.path != path and not (
@@ -87,12 +86,21 @@ class Changes:
             current = self._machine.znodes.get(change.path, change.znode)
             work += _WORK_PER_CHANGE + len(change.znode.acl) + len(current.acl)
             # The present ACL counts too, so that a client cannot read the old values of a znode that was closed to it.
-            if all(permits(znode.acl, READ, caller.identities) for znode in (change.znode, current)):
-                data = None if request.omits_data or change.type is EventType.DELETED else change.znode.data
-                page.changes.append(ChangeRecord(change.zxid, change.type, change.path, data, change.znode.stat()))
-                size += len(change.path) + len(data or b"")
-            else:
+            if not all(permits(znode.acl, READ, caller.identities) for znode in (change.znode, current)):
                 page.is_partial = True
+                continue
+            data = None if request.omits_data or change.type is EventType.DELETED else change.znode.data
+            size += len(change.path.encode()) + len(data or b"")
+            if page.changes and size > MAX_PAGE_BYTES:
+                self._end_before(page, index)
+                return
+            page.changes.append(ChangeRecord(change.zxid, change.type, change.path, data, change.znode.stat()))
+
+    def _end_before(self, page: ChangesPage, index: int) -> None:
+        """Let the next page begin with the change at this index of the history."""
+        history = self._machine.history
+        page.after, page.has_more = history.changes[index].zxid - 1, True
+        page.skip = index - history.index_after(page.after)
 
     def _is_unchanged(self, request: ReadChangesRequest) -> bool:
         """Return whether the zxids in the tree prove that the request's znodes have not changed since its position.
