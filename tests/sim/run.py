@@ -60,6 +60,7 @@ from tests.sim.generator.swarm import (
 from tests.sim.programs import following, locks, once
 from tests.sim.programs.program import Difference, Program
 from tests.sim.programs.replication import carry_logs_over, log, replicated
+from tests.sim.programs.resuming import changes
 from tests.sim.programs.stale_reads import stale_reads
 from tests.sim.programs.tally import carry_over, judge, rounds, tally, texts
 from tests.sim.readers import ReaderProcess, readers_of
@@ -85,7 +86,7 @@ PROGRAMS: dict[str, Callable[[Program], Awaitable[None]]] = {
     one.__name__: one
     for one in (
         *(locks.lock, locks.read_write_lock, locks.semaphore, locks.election, locks.lease, locks.threads),
-        *(once.counter, once.mail, once.jobs, tally, rounds, texts, stale_reads, log, replicated),
+        *(once.counter, once.mail, once.jobs, tally, rounds, texts, stale_reads, log, replicated, changes),
         *(following.tree_cache, following.settings, following.party, following.services),
         *(following.barrier, following.double_barrier),
     )

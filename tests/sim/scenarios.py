@@ -194,6 +194,14 @@ REPLICAS = recipe("replicated").but(duration=3.0, think=0.05, limits=_SMALL_LOG)
 REPLICAS_EXPIRE = recipe("replicated", *_EXPIRIES).but(think=0.03, limits=_SMALL_LOG)
 RESTORED_LOGS = scenario("log replicated", 1.5, members=1, is_lost=True)
 
+CHANGES = recipe("changes").but(duration=3.0, think=0.04)
+CHANGES_IN_SMALL_PAGES = CHANGES.but(limits={"frontend.handlers.changes.MAX_PAGE_WORK": 30})
+CHANGES_IN_SHORT_HISTORY = CHANGES.but(limits={"tree.change_history.WATCH_HISTORY_BYTES": 5000})
+CHANGES_DURING_RESTARTS = recipe("changes", *[kill(at, 1, 0.05) for at in times(1.0, 0.8, 4)]).but(
+    think=0.04, **SNAPSHOTS
+)
+CHANGES_DURING_EXPIRIES = recipe("changes", *_EXPIRIES).but(think=0.04)
+
 # -- consensus
 
 HEALTHY = scenario("queue queue probe probe probe", 1.5, network=SLOW_NETWORK)

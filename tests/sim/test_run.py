@@ -85,7 +85,7 @@ def test_chosen_workloads_get_the_cluster_and_the_faults_of_the_seed() -> None:
         profile, faults = with_workloads(usual, usual_faults, ["log", "lock"])
 
         assert profile.workloads == ("log", "lock", "log", "lock", *["chain_spread"] * usual.has_chain)
-        assert replace(profile, workloads=usual.workloads, limits=usual.limits) == usual
+        assert replace(profile, workloads=usual.workloads, think=usual.think, limits=usual.limits) == usual
         assert profile.limits.items() >= usual.limits.items()
         assert [(type(one), one.at) for one in faults] == [(type(one), one.at) for one in usual_faults]
         assert all(getattr(fault, "client", 1) in range(1, 5) for fault in faults)

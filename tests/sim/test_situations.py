@@ -52,20 +52,22 @@ def test_chain_breaks_no_rule(situation: str) -> None:
     CHAIN_SITUATIONS[situation].reach(situation)
 
 
-LOG_SITUATIONS = {
+REPLICATION_SITUATIONS = {
     "append across connections": scenarios.LOG_RECONNECTS,
     "receipt may be deleted": scenarios.LOG_LOSES_RECEIPTS,
     "reader behind the start": scenarios.LOG,
     "replica opened from a snapshot": scenarios.REPLICAS,
     "running replica loaded a snapshot": scenarios.REPLICAS_EXPIRE,
     "cluster made of what was left": scenarios.RESTORED_LOGS,
+    "change set across sessions": scenarios.CHANGES_DURING_EXPIRIES,
+    "watch position too old": scenarios.CHANGES_IN_SHORT_HISTORY,
 }
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("situation", LOG_SITUATIONS)
-def test_logs_and_state_machines_break_no_rule(situation: str) -> None:
-    LOG_SITUATIONS[situation].reach(situation)
+@pytest.mark.parametrize("situation", REPLICATION_SITUATIONS)
+def test_logs_state_machines_and_watches_break_no_rule(situation: str) -> None:
+    REPLICATION_SITUATIONS[situation].reach(situation)
 
 
 def test_disk_continues_with_queued_writes_after_slow_phase() -> None:

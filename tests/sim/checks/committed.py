@@ -22,7 +22,7 @@ from coord_protocol.records import EventType
 
 
 class Change(NamedTuple):
-    """A create, a write of data, or a delete."""
+    """A create, a write of data, a delete, or a write of an ACL, which has the type NONE."""
 
     zxid: int
     type: EventType
@@ -44,6 +44,8 @@ class _RecordedZnodes(dict[str, Znode]):
             self.recorded.append((EventType.CREATED, path, znode))
         elif (old.mzxid, old.version) != (znode.mzxid, znode.version):
             self.recorded.append((EventType.DATA_CHANGED, path, znode))
+        elif old.aversion != znode.aversion:
+            self.recorded.append((EventType.NONE, path, znode))
         super().__setitem__(path, znode)
 
     def pop(self, path: str, *default: Any) -> Any:
@@ -147,7 +149,7 @@ class CommittedLog:
                 self._deleted.add(path)
                 if position is not None:
                     self._on_deleted(position)
-            elif position is not None:
+            elif kind is EventType.CREATED and position is not None:
                 self._on_appended(position, znode.data or b"")
             elif kind is EventType.DATA_CHANGED and path.startswith(self._path) and "/receipts" in path:
                 self.has_deleted_receipts = True

@@ -42,6 +42,7 @@ from coord.sim.timing.clock import Timeline
 from coord.sim.violation import Violation
 from coord.storage.errors import DamagedDirectory
 from coord.storage.store import Store
+from coord.tree.change_history import ChangeHistory
 from coord.tree.feature_levels import CRDT_FEATURE_LEVEL
 from coord.tree.machine import Machine, OnOutcome, Origin
 from coord.tree.members import Members
@@ -138,6 +139,8 @@ class Invariants:
         self._barriers: dict[MemberId, Barrier] = {}
         self._read_batches: dict[MemberId, int] = {}
         self._digests: dict[Index, bytes] = {}
+        self._histories: list[ChangeHistory] = []
+        """Histories for watches of all processes that have ever run."""
         self.living: dict[int, float] = {}
         """Sessions and leases in the newest state that any member has reached, with their length in seconds."""
 
@@ -221,6 +224,7 @@ class Invariants:
         replica = parts.replica
         machine, raft = replica.machine, replica.raft
         self.consensus.started(raft)
+        self._histories.append(machine.history)
         self._rafts[server.member] = raft
         self.chain.on_replica(server, parts)
         self._configurations[server.member] = raft.configuration, raft.configuration
@@ -261,6 +265,7 @@ class Invariants:
 
     def on_reader(self, server: Server, original: Machine, machine: Machine) -> None:
         """Check a new reader's copy of the state, now and after its entry batches."""
+        self._histories.append(machine.history)
         steps = machine.steps
 
         def observed_steps(batch: EntryBatch, origin: Origin, on_outcome: OnOutcome) -> Iterator[None]:
@@ -284,6 +289,11 @@ class Invariants:
                 )  # as after a change that many clients watch
 
         return observed
+
+    @property
+    def newest_history_start(self) -> int:
+        """Lowest zxid from which each process so far could resume a watch."""
+        return max((history.start for history in self._histories), default=0)
 
     def may_lose_snapshot(self, member: MemberId, newest: Index) -> bool:
         """Return whether a stopped member can recover without its snapshot at `newest`. If so, the model drops it."""

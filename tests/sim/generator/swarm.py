@@ -115,7 +115,7 @@ faults. Only `MIXED_UPGRADED` has upgrades: the subtrees can only be created aft
 CHAIN_FAULTS = (*("cut followers", "roll back") * 2, "isolate", "freeze", "slow disk", "fill disk")
 """Kinds of faults that break a link of the chain, or make a lease holder lag."""
 
-REPLICATING = ("log", "replicated")
+REPLICATING = ("log", "replicated", "changes")
 """Programs that check their results against the committed log. They also continue in a restored cluster."""
 
 RECIPES = (
@@ -126,6 +126,10 @@ RECIPES = (
 
 CHOSEN_CLIENTS = 2
 """Number of clients for each workload of `with_workloads`."""
+
+CHOSEN_THINK = 0.2
+"""Lowest `Profile.think` of these clients. A step of a recipe takes ten or more requests, and faster clients would
+double the cost of a run without meeting more faults."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -203,7 +207,7 @@ def with_workloads(profile: Profile, faults: list[Fault], names: Sequence[str]) 
         for fault in faults
     ]
     workloads = (*clients, "chain_spread") if profile.has_chain else clients
-    return _add_recipe_limits(replace(profile, workloads=workloads)), faults
+    return _add_recipe_limits(replace(profile, workloads=workloads, think=max(profile.think, CHOSEN_THINK))), faults
 
 
 def _add_recipe_limits(profile: Profile) -> Profile:

@@ -5,6 +5,7 @@
     once        counters and queues: a retried operation takes effect at most once
     following   caches, groups and barriers: no wake-up is lost, and in quiet time each copy equals the tree
     replication logs and state machines: each append or command takes effect once, in one order for all clients
+    resuming    watches that resume from a zxid: no event is missed or repeated
     tally       counters and registers in CRDT subtrees
     stale_reads reads in a subtree with `reads=any`
     threads     the event loop for the program that uses the interface for threads

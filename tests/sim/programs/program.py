@@ -27,6 +27,9 @@ DROPPED_SHARE: Final = 0.15
 PAUSED_SHARE: Final = 0.03
 """Shares of the steps that are cancelled, that lose their connection, and that are paused, at a random moment."""
 
+ISOLATED_EVERY: Final = 5.0
+"""Mean seconds of work after which `Program.isolate_now_and_then` cuts a client off."""
+
 Znodes = Mapping[str, Znode]
 
 Difference = Callable[[Znodes], object]
@@ -70,6 +73,16 @@ class Program:
         elif sample < DROPPED_SHARE + PAUSED_SHARE and not self.world.is_stopping:
             timeline.after(self.moment(), host.pause)
             timeline.after(1.5 * self.client.session.timeout, host.resume)
+
+    def isolate_now_and_then(self) -> None:
+        """Now and then, cut the client off during the next requests, for longer than its session lasts. Unlike a paused
+        client, it then never gets the replies."""
+        world, streams, number = self.world, self.host.environment.streams, self.host.number
+        if world.rng.random() < 2 * world.think / ISOLATED_EVERY and not world.is_stopping:
+            begins = self.moment()
+            for member in world.cluster.servers:
+                world.cluster.timeline.after(begins, streams.cut, number, member)
+                world.cluster.timeline.after(begins + 1.3 * self.client.session.timeout, streams.heal, number, member)
 
     def moment(self) -> float:
         """Return a delay that ends within the next few round trips, or sometimes later."""

@@ -106,6 +106,7 @@ async def _concurrently(program: Program, *operations: Callable[[], Awaitable[No
         with suppress(*EXPECTED, OperationTimeout):
             await operation()
 
+    program.isolate_now_and_then()
     rng = program.world.rng
     async with trio.open_nursery() as nursery:
         for operation in rng.choices(operations, k=rng.choice((1, 1, 2, 3))):

@@ -20,7 +20,7 @@ from tests.sim.programs.program import Znodes
 from tests.sim.workloads.session import CheckedSession
 from tests.sim.workloads.world import CHAIN_ROOT, World, ensure, ensure_policy, read, sync
 
-SUBTREES: Final = ("/w", "/e", "/p/a", "/q", "/d", "/grants", "/queues", "/groups", "/log", "/machine")
+SUBTREES: Final = ("/w", "/e", "/p/a", "/q", "/d", "/grants", "/queues", "/groups", "/log", "/machine", "/watched")
 """Subtrees of other workloads. "/p/b" stays plain, so the multis of `pair` span plain znodes and chain znodes."""
 
 OTHER_POLICIES: Final = (b"", b"", str(Policy(SubtreeConsistency.LINEARIZABLE)).encode())

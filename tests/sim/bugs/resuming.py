@@ -1,0 +1,135 @@
+"""Bugs of the watches that resume from a zxid, in the server and in the client."""
+
+from bisect import bisect_left
+from typing import Any
+
+import pytest
+
+from coord.frontend.handlers import changes
+from coord.tree.change_history import ChangeHistory
+from coord.tree.multi import Multi
+from coord.tree.outcomes import MultiFailed, Steps
+from coord.tree.znode import Znode
+from coord_client.changes import ChangeSet, ChangeStream, HistoryCursor
+from coord_client.recipes import TreeCache
+from coord_client.watches import Change, Watches
+from coord_protocol.extensions import ChangesPage
+from coord_protocol.records import EventType
+from tests.sim import scenarios
+from tests.sim.bugs.registry import bug
+
+# -- the server
+
+
+@bug(scenarios.CHANGES, "a watch misses no event", is_slow=True)
+def end_of_a_lease_is_not_in_the_history(patch: pytest.MonkeyPatch) -> None:
+    """Watches do not report the znodes that end with a session or a lease."""
+    record = ChangeHistory.record
+
+    def record_some(self: ChangeHistory, event_type: EventType, path: str, zxid: int, znode: Znode) -> None:
+        if event_type is not EventType.DELETED or not znode.owner:
+            record(self, event_type, path, zxid, znode)
+
+    patch.setattr(ChangeHistory, "record", record_some)
+
+
+@bug(scenarios.CHANGES, "a change set equals its transaction", is_slow=True)
+def refused_multi_is_in_the_history(patch: pytest.MonkeyPatch) -> None:
+    """Watches report the operations before the operation that was refused."""
+    apply = Multi.apply
+
+    def apply_and_report(self: Multi, data: bytes, offset: int, end: int) -> Steps:
+        outcome = yield from apply(self, data, offset, end)
+        if isinstance(outcome, MultiFailed):
+            yield from self._call_all(self._events)
+        return outcome
+
+    patch.setattr(Multi, "apply", apply_and_report)
+
+
+@bug(scenarios.CHANGES, "a watch repeats no event", is_slow=True)
+def history_is_read_from_the_position_itself(patch: pytest.MonkeyPatch) -> None:
+    """A watch that resumes gets its last transaction again."""
+    patch.setattr(
+        ChangeHistory, "index_after", lambda self, zxid: bisect_left(self.changes, zxid, key=lambda one: one.zxid)
+    )
+
+
+@bug(scenarios.CHANGES_IN_SHORT_HISTORY, "a watch misses no event", is_slow=True)
+def position_that_is_too_old_is_not_reported(patch: pytest.MonkeyPatch) -> None:
+    """A watch behind the history continues at the present."""
+    patch.setattr(changes.Changes, "_is_unchanged", lambda self, request: True)
+
+
+@bug(scenarios.CHANGES_DURING_RESTARTS, "a watch misses no event", is_slow=True)
+def history_does_not_begin_at_the_snapshot(patch: pytest.MonkeyPatch) -> None:
+    """A server that has started from a snapshot claims to have all changes."""
+    patch.setattr(ChangeHistory, "restart", lambda self, zxid: None)
+
+
+@bug(scenarios.CHANGES, "a watch shows only what the client may read", is_slow=True)
+def history_ignores_acls(patch: pytest.MonkeyPatch) -> None:
+    """Any client can read the data of a closed znode through a watch on its parent."""
+    patch.setattr(changes, "permits", lambda *_: True)
+
+
+# -- the client
+
+
+@bug(scenarios.CHANGES, "a watch misses no event", is_slow=True)
+def position_passes_the_announced_change(patch: pytest.MonkeyPatch) -> None:
+    """The client skips the change that has woken it."""
+    skip_to = HistoryCursor.skip_to
+    patch.setattr(HistoryCursor, "skip_to", lambda self, zxid: skip_to(self, zxid + 1))
+
+
+@bug(scenarios.CHANGES, "a watch repeats no event", is_slow=True)
+def watch_resumes_at_its_first_position(patch: pytest.MonkeyPatch) -> None:
+    """After a reconnect, the client asks for the changes that it has got already."""
+    read, first = HistoryCursor.read, dict[HistoryCursor, tuple[int, int]]()
+
+    async def read_again(self: HistoryCursor, watch: Change | None = None) -> ChangesPage:
+        after, connections = first.setdefault(self, (self.after, self._session.connections))
+        if connections != self._session.connections:
+            self.after, first[self] = after, (after, self._session.connections)
+        return await read(self, watch)
+
+    patch.setattr(HistoryCursor, "read", read_again)
+
+
+@bug(scenarios.CHANGES_IN_SMALL_PAGES, "a change set equals its transaction", is_slow=True)
+def transaction_is_split_between_pages(patch: pytest.MonkeyPatch) -> None:
+    """The client delivers the part of a transaction that one page has."""
+    step = ChangeStream.__anext__
+
+    async def without_waiting(self: ChangeStream) -> ChangeSet:
+        return self._take_change_set() if self._unread else await step(self)
+
+    patch.setattr(ChangeStream, "__anext__", without_waiting)
+
+
+@bug(
+    scenarios.CHANGES_DURING_EXPIRIES,
+    "a watch misses no event",
+    "watches and caches reach the newest state",
+    is_slow=True,
+)
+def watch_is_not_woken_by_a_reconnect(patch: pytest.MonkeyPatch) -> None:
+    """The client waits for a server's watch that has ended with its connection."""
+    on_disconnected = Watches.on_disconnected
+
+    def forget(self: Watches, *zxids: Any) -> None:
+        self._resuming.clear()
+        on_disconnected(self, *zxids)
+
+    patch.setattr(Watches, "on_disconnected", forget)
+
+
+@bug(scenarios.CHANGES_DURING_EXPIRIES, "watches and caches reach the newest state", is_slow=True)
+def cache_does_not_read_the_history(patch: pytest.MonkeyPatch) -> None:
+    """After a reconnect, a cache assumes that nothing has changed."""
+
+    async def nothing_has_changed(self: TreeCache) -> bool:
+        return self._history is not None
+
+    patch.setattr(TreeCache, "_request_changed", nothing_has_changed)
