@@ -127,6 +127,44 @@ def test_classes_of_the_core_are_small(core: dict[str, ast.Module]) -> None:
     assert [node.name for node in classes_of(core) if len(attributes_of(node)) > MAX_ATTRIBUTES] == []
 
 
+NAMED_TUPLE_API = {"_asdict", "_fields", "_make", "_replace"}
+FRAME_API = {"dis", "currentframe", "f_back", "f_code", "tb_frame"}
+
+
+def used_names(tree: ast.Module) -> Iterator[str]:
+    """Yield the names that a module imports, or uses as attributes of other objects than `self`."""
+    for node in ast.walk(tree):
+        match node:
+            case ast.Attribute(value=value, attr=name) if ast.unparse(value) != "self":
+                yield name
+            case ast.Call(func=ast.Name("getattr" | "setattr" | "hasattr"), args=[_, ast.Constant(str(name)), *_]):
+                yield name
+            case ast.alias(name=name) | ast.ImportFrom(module=str(name)):
+                yield from name.split(".")
+
+
+def defined_names(tree: ast.Module) -> Iterator[str]:
+    """Yield the names of a module's functions, its annotated variables, and the attributes that it sets on `self`."""
+    yield from (target.attr for target in assigned_attributes(tree) if ast.unparse(target.value) == "self")
+    for node in ast.walk(tree):
+        match node:
+            case ast.FunctionDef(name=name) | ast.AsyncFunctionDef(name=name) | ast.AnnAssign(target=ast.Name(name)):
+                yield name
+
+
+@pytest.mark.ci
+def test_client_uses_no_private_name_of_another_library_and_no_call_stack(trees: dict[str, ast.Module]) -> None:
+    """A module may use a private name only if the module itself defines that name."""
+    found = {
+        f"{module}: {name}"
+        for module, tree in trees.items()
+        if module.startswith("client/")
+        for name in set(used_names(tree)) - set(defined_names(tree)) - NAMED_TUPLE_API
+        if name in FRAME_API or (name.startswith("_") and not name.endswith("__"))
+    }
+    assert found == set()
+
+
 def test_every_dependency_has_a_comment() -> None:
     text = (ROOT / "pyproject.toml").read_text()
     block = text[text.index("dependencies = [") : text.index("[build-system]")]

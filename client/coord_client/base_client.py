@@ -5,12 +5,15 @@
 
 from __future__ import annotations
 
+import os
+import socket
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager, suppress
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, overload
 
 import anyio
 
+from coord_client.blocks import outside_of_blocks
 from coord_client.changes import ChangeStream
 from coord_client.connection import ANSWER_OFFSET, Request
 from coord_client.idempotence import IdempotentCommits
@@ -64,13 +67,18 @@ T = TypeVar("T")
 UNWATCH_TIMEOUT: Final = 1.0  # seconds to remove a watch from the server; after that, its events are ignored
 
 
+def process_name() -> str:
+    """Return `host:pid`, the default name of a holder."""
+    return f"{socket.gethostname()}:{os.getpid()}"
+
+
 class BaseClient:
     """The state of a session, and its reads, writes, transactions and watches."""
 
     def __init__(self, session: Session, tasks: TaskGroup, default_acl: tuple[ACL, ...]) -> None:
         self.session = session
-        self.name: str | None = session.options.name
-        """Name that other clients see as the holder of this client's locks, as given to `connect`."""
+        self.name: str = process_name() if session.options.name is None else session.options.name
+        """Name that other clients see as the holder of this client's locks; by default `host:pid`."""
         self.default_acl = default_acl
         """ACL of each znode that this client or one of its recipes creates without an explicit ACL."""
         self.may_use_operator_socket = True
@@ -511,7 +519,8 @@ class BaseClient:
     def start_soon(self, function: Callable[..., Coroutine[Any, Any, None]], *args: object) -> None:
         """Run a function in the background until the client is closed. Do nothing if the client is closed already.
 
-        The function must handle its own errors.
+        The function must handle its own errors. It belongs to the client, and not to the `with` block of a lock.
         """
         if not self.session.is_closed:
-            self._tasks.start_soon(function, *args)
+            with outside_of_blocks():
+                self._tasks.start_soon(function, *args)

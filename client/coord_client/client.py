@@ -96,7 +96,7 @@ class Client(BaseClient):
         `ttl`: time to live in seconds, at least 1. `name` (by default the client's name) and `meta` are shown in the
         list of leases.
         """
-        return self._lease_keeper.grant(ttl, self.name or "" if name is None else name, meta)
+        return self._lease_keeper.grant(ttl, self.name if name is None else name, meta)
 
     def resume_lease(self, key: LeaseKey) -> AbstractAsyncContextManager[Lease]:
         """Take over a lease: `async with client.resume_lease(LeaseKey.parse(text)) as lease: …`.

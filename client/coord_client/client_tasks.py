@@ -13,8 +13,9 @@ from math import inf
 import anyio
 from anyio.abc import TaskGroup
 
-from coord_client.body import TaskBody
+from coord_client.blocks import outside_of_blocks
 from coord_client.connection import Request
+from coord_client.logs import log
 from coord_client.session import Session
 from coord_client.signals import new_event, running_trio
 from coord_protocol.errors import ConnectionLost, NoAuth, NoNode, OperationTimeout, SessionExpired
@@ -27,16 +28,15 @@ _asyncio_tasks: set[object] = set()  # references to the running tasks, as async
 async def client_tasks(session: Session) -> AsyncIterator[TaskGroup]:
     """Run `session` in a new task group. On exit, close the session and end all tasks, even if cancelled.
 
-    If a background task fails, the session is closed, the caller's `async with` block is cancelled, and the exit raises
-    the task's error.
+    If a background task fails, the session is closed: its grants end, calls raise `ClientClosed`, and the exit raises
+    the task's error. The caller's block is not cancelled, because only the entering task could leave a cancel scope.
     """
-    body = TaskBody.of_client()
     top = _TopTask(session)
-    _start_top_level(top)
+    with outside_of_blocks():
+        _start_top_level(top)
     try:
         await top.started.wait()
-        with body.within(top.body_scope):
-            yield top.tasks
+        yield top.tasks
     finally:
         top.left.set()
         with anyio.CancelScope(shield=True):
@@ -73,7 +73,6 @@ class _TopTask:
 
     def __init__(self, session: Session) -> None:
         self.tasks = anyio.create_task_group()
-        self.body_scope = anyio.CancelScope()
         self.started = new_event()
         self.left = new_event()
         self.ended = new_event()
@@ -95,6 +94,8 @@ class _TopTask:
         except BaseExceptionGroup as group:
             _, errors = group.split(anyio.get_cancelled_exc_class())
             self.failure = errors.exceptions[0] if errors is not None and len(errors.exceptions) == 1 else errors
+            if self.failure is not None:
+                log.warning("the client is closed after an error: %r", self.failure)
         finally:
             self.ended.set()
 
@@ -103,8 +104,6 @@ class _TopTask:
             await self._session.run()
 
     async def _close(self) -> None:
-        if self.tasks.cancel_scope.cancel_called:
-            self.body_scope.cancel()
         try:
             await self._session.close()
         finally:

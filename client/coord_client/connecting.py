@@ -46,7 +46,8 @@ async def connect(
     """Open a session with one of `hosts` ("host:port,host:port/chroot"), and close it at the end of the scope.
 
     - `session_timeout`: seconds for which the servers keep the session without hearing from the client.
-    - `name`: shown to other clients as the holder of this session's locks and znodes.
+    - `name`: shown to other clients as the holder of this session's locks and znodes. Without a name, locks and
+      other recipes show `host:pid`.
     - `auth`: identities such as ("digest", "user:password").
     - `default_acl`: ACL of each znode that the client or one of its recipes creates without an explicit ACL. With
       `CREATOR_ALL_ACL`, only clients with the same identities can use or delete these znodes.

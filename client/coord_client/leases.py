@@ -9,7 +9,7 @@ that asked for it, as long as some process keeps it alive. `detach` leaves the s
 `client.resume_lease(key)` takes the lease over, in the same process or another one. Otherwise the lease is revoked at
 the end of the scope, and its znodes are deleted at once.
 
-If the lease ends while the body runs, the body is cancelled, and then `LeaseLost` is raised:
+If the lease ends while the body runs, the body is stopped (`coord_client.blocks`), and `LeaseLost` is raised:
 
 - before the lease can have ended on the server: the client relies on it until ttl·(1 - drift) after it *sent* the
   latest keep-alive that was confirmed. Keep-alives are sent every third of the ttl. They continue after reconnects and
@@ -44,7 +44,7 @@ from typing import Final, Literal, overload
 import anyio
 
 from coord_client.base_client import BaseClient
-from coord_client.body import TaskBody
+from coord_client.blocks import cleaning_up, guarded
 from coord_client.connection import ANSWER_OFFSET, Request
 from coord_client.lease_key import LeaseKey
 from coord_client.pages import read_lease
@@ -79,7 +79,6 @@ from coord_protocol.requests import OpCode
 DEFAULT_TTL: Final = 30.0
 KEEP_ALIVES_PER_TTL: Final = 3  # as many as there are pings per session timeout
 REFUSED_PAUSE: Final = 0.2  # seconds to wait after a server has refused a keep-alive
-REVOKE_TIMEOUT: Final = 1.0  # seconds that the caller waits for a revocation; then it continues in the background
 
 
 class Lease:
@@ -94,7 +93,8 @@ class Lease:
         self._client = client
         self._confirmed_at = confirmed_at
         """Time at which the latest confirmed keep-alive, or the grant, was sent."""
-        self._validity = ValidityScope(confirmed_at + ttl * (1 - client.session.options.drift), renewed_by="lease")
+        deadline = confirmed_at + ttl * (1 - client.session.options.drift)
+        self._validity = ValidityScope(repr(self), deadline, is_lease=True)
         self._is_detached = False
 
     @property
@@ -107,7 +107,7 @@ class Lease:
 
     def remaining(self) -> float:
         """Return the seconds until the deadline; 0 if the lease has ended or its scope was left."""
-        return self.deadline - anyio.current_time() if self.lost is None else 0.0
+        return self._validity.remaining()
 
     @property
     def lost(self) -> str | None:
@@ -116,9 +116,7 @@ class Lease:
 
     def check(self) -> None:
         """Raise `LeaseLost` if work under the lease must stop."""
-        reason = self.lost
-        if reason is not None:
-            raise LeaseLost(f"{self!r}: {reason}")
+        self._validity.check()
 
     async def wait_lost(self) -> str:
         """Wait until work under the lease must stop, and return the reason.
@@ -235,7 +233,6 @@ class LeaseKeeper:
 
     @asynccontextmanager
     async def _hold(self, take: Callable[[], Awaitable[Lease]]) -> AsyncIterator[Lease]:
-        body = TaskBody.of_grant()
         lease = await take()
         lost = None
         try:
@@ -244,8 +241,7 @@ class LeaseKeeper:
             if not self._is_running:
                 self._is_running = True
                 self._client.start_soon(self._keep_all_alive)
-            with body.within(lease._validity.scope):
-                lease.check()  # the lease may have expired already if this process was paused after the reply
+            with guarded(lease._validity):
                 yield lease
             lost = lease._validity.lost
         finally:
@@ -350,11 +346,13 @@ class LeaseKeeper:
             self._held.remove(lease)
         if lease._is_detached:
             return
-        with anyio.move_on_after(REVOKE_TIMEOUT, shield=True):
-            if self._client.state is SessionState.CONNECTED and await self._try_revoke(lease):
-                return
-        if not self._session.is_closed:
-            self._client.start_soon(self._revoke_later, lease)
+        is_revoked = False
+        try:
+            with cleaning_up():
+                is_revoked = self._client.state is SessionState.CONNECTED and await self._try_revoke(lease)
+        finally:
+            if not is_revoked:
+                self._client.start_soon(self._revoke_later, lease)
 
     async def _revoke_later(self, lease: Lease) -> None:
         with anyio.CancelScope(deadline=lease._confirmed_at + lease.ttl):  # after that, the lease has ended by itself

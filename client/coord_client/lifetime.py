@@ -29,6 +29,8 @@ class SessionLifetime:
         self._drift = drift
         self._guarded: list[ValidityScope] = []
         """Scopes of the locks and other grants that end with the session."""
+        self.claims: dict[tuple[str, object], list[object]] = {}
+        """Claims of locks that are not released yet, by the lock's path and by the task or thread that made them."""
 
     @property
     def deadline(self) -> float:

@@ -20,6 +20,7 @@ from typing import Final, NamedTuple
 import anyio
 
 from coord_client.base_client import BaseClient
+from coord_client.blocks import outside_of_blocks
 from coord_client.connection import ANSWER_OFFSET, Request
 from coord_client.pages import ChildPages
 from coord_client.retry import until_answered
@@ -204,7 +205,7 @@ async def _replace(client: BaseClient, full: str, new: Policy | None, deadline: 
     except BaseException:
         if closed_version is not None:
             # The write expects the version of the closed policy, so that it does not undo a later change.
-            with anyio.move_on_after(REOPEN_TIMEOUT, shield=True), suppress(CoordError):
+            with outside_of_blocks(), anyio.move_on_after(REOPEN_TIMEOUT, shield=True), suppress(CoordError):
                 await _set(session, full, opened, closed_version)
         raise
 

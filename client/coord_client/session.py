@@ -29,6 +29,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 import anyio
 
+from coord_client.blocks import ended_block, refuse_write
 from coord_client.chroot import Chroot
 from coord_client.connection import (
     ANSWER_OFFSET,
@@ -81,6 +82,15 @@ _REMOVE_TYPES: Final = {
     AddWatchMode.PERSISTENT: WatcherType.PERSISTENT,
     AddWatchMode.PERSISTENT_RECURSIVE: WatcherType.PERSISTENT_RECURSIVE,
 }
+
+_READS: Final = frozenset(
+    {
+        *(OpCode.EXISTS, OpCode.GET_DATA, OpCode.GET_ACL, OpCode.GET_CHILDREN2, OpCode.GET_ALL_CHILDREN_NUMBER),
+        *(OpCode.CHILDREN_PAGE, OpCode.SYNC, OpCode.ADD_WATCH, OpCode.REMOVE_WATCHES, OpCode.AUTH, OpCode.WHO_AM_I),
+        *(OpCode.STATUS, OpCode.HISTORY, OpCode.LEASE_INFO, OpCode.LEASE_LIST, OpCode.READ_CHANGES),
+    }
+)
+"""Requests that the block of a lost lock may still send. Every other request counts as a write."""
 
 
 class SessionObserver(Protocol):
@@ -188,19 +198,25 @@ class Session:
 
         `check`: a request that is sent directly before `request`, on the same connection.
 
-        Raises the error in the answer to `check` or to `request`, or one of the errors in the module's docstring.
+        Raises the error in the answer to `check` or to `request`, or one of the errors in the module's docstring. A
+        write from the block of a lost grant raises `LockLost` or `LeaseLost`: see `coord_client.blocks`.
         """
         give_up_at: float | None = None
         expiries = self.lifetime.expiries
         while True:
             transport = self.transport
             if transport is None:
+                if request.opcode not in _READS and (block := ended_block()) is not None:
+                    await refuse_write(block)
                 if give_up_at is None:
                     give_up_at = anyio.current_time() + self.options.retry_timeout
                 transport = await self._next_transport(give_up_at, expiries)
             await self._suspects.admit(request)
             if transport is not self.transport:
                 transport = await self._next_transport(anyio.current_time() + self.options.retry_timeout, expiries)
+            # No task switch happens between this check and the moment when the request is queued.
+            if request.opcode not in _READS and (block := ended_block()) is not None:
+                await refuse_write(block)
             self._check_size(request)
             request.fate = Fate.WAITING
             done = request.done = self._new_event()

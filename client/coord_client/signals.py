@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections import deque
+from collections.abc import Callable
 from types import ModuleType
 from typing import Generic, Protocol, Self, TypeVar
 
@@ -26,6 +27,22 @@ def running_trio() -> ModuleType | None:
     """Return the module `trio` if it runs the current event loop, else None."""
     trio = sys.modules.get("trio")
     return trio if trio is not None and trio.lowlevel.in_trio_run() else None
+
+
+def current_task() -> object:
+    """Return the running task of trio or asyncio."""
+    if (trio := running_trio()) is not None:
+        return trio.lowlevel.current_task()
+    return sys.modules["asyncio"].current_task()
+
+
+def current_clock() -> Callable[[], float]:
+    """Return a function like `anyio.current_time` for the running loop, which any thread may call."""
+    trio = running_trio()
+    clock: Callable[[], float] = (
+        sys.modules["asyncio"].get_running_loop().time if trio is None else trio.lowlevel.current_clock().current_time
+    )
+    return clock
 
 
 def event_class() -> type[Event]:

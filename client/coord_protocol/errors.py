@@ -490,7 +490,7 @@ class LockError(CoordError):
 
 
 class LockTimeout(LockError):
-    """The lock was not acquired within the timeout. The contender is removed from the queue."""
+    """The lock was not acquired within the timeout. The message names the holder. The contender leaves the queue."""
 
 
 class NoCandidate(LockError):
@@ -502,7 +502,7 @@ class PermitsDiffer(LockError):
 
 
 class LockLost(LockError):
-    """The lock was lost, so the body of its `with` block was cancelled. Another client may hold the lock now."""
+    """The lock was lost, so its `with` block was cancelled and its writes are refused. Another client may hold it."""
 
 
 class StaleToken(CoordError):

@@ -49,6 +49,7 @@ class Host:
     async def connect(self, members: Iterable[int], **options: Any) -> AsyncIterator[Client]:
         """Call `coord_client.connect` with the addresses of these members."""
         addresses = ",".join(str(client_address_of(member)) for member in members)
+        options.setdefault("name", f"host {self.number}")  # the client's default has the real process id
         async with connect(addresses, dial=self.dial, rng=self.rng, **options) as client:
             client.start_soon(self._add_background_tasks)
             yield client

@@ -23,8 +23,10 @@ async def client(coord_server: EmbeddedServer) -> AsyncIterator[Client]:
 
 @pytest_asyncio.fixture
 async def held(client: Client) -> AsyncIterator[Held]:
-    async with client.lock("/locks/report") as held:
-        yield held
+    # Not `async with`: the fixture's two halves and the test run in three different tasks.
+    lock = client.lock("/locks/report")
+    yield await lock.acquire()
+    await lock.release()
 
 
 @pytest.mark.asyncio

@@ -10,9 +10,9 @@ import asyncio
 import inspect
 import queue
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from concurrent.futures import Future
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import TYPE_CHECKING, Any, cast
 
 import anyio
@@ -75,19 +75,12 @@ class _Thread:
         self._thread.start()
 
     def _run(self) -> None:
-        # All functions run during the entry of this statement. So they are the body of each scope that they enter.
-        with self._serving():
-            pass
-
-    @contextmanager
-    def _serving(self) -> Iterator[None]:
         while (work := self._work.get()) is not None:
             function, future = work
             try:
                 future.set_result(function())
             except BaseException as error:
                 future.set_exception(error)
-        yield
 
     async def call(self, function: Callable[[], Any]) -> Any:
         future: Future[Any] = Future()

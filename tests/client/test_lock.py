@@ -157,7 +157,7 @@ async def test_lock_is_reusable_but_not_reentrant() -> None:
         lock = client.lock(PATH)
         for _ in range(2):
             async with lock:
-                with pytest.raises(LocalProtocolError, match="in use"):
+                with pytest.raises(LocalProtocolError, match="not re-entrant"):
                     await lock.__aenter__()
 
         assert contenders(server) == []
@@ -249,10 +249,10 @@ async def test_timeout_removes_contender() -> None:
 @on_both_backends
 async def test_timeout_zero_does_not_wait() -> None:
     server = InlineServer()
-    async with client_of(server) as client:
+    async with client_of(server) as client, client_of(server) as other:
         async with client.lock(PATH, timeout=0):
             with pytest.raises(LockTimeout):
-                await client.lock(PATH, timeout=0).__aenter__()
+                await other.lock(PATH, timeout=0).__aenter__()
 
         assert contenders(server) == []
 
@@ -261,7 +261,7 @@ async def test_timeout_zero_does_not_wait() -> None:
 async def test_cancelled_contender_leaves_the_queue() -> None:
     server = InlineServer()
     log: list[str] = []
-    async with client_of(server, name="a") as client, client.lock(PATH):
+    async with client_of(server, name="a") as client, client_of(server) as other, other.lock(PATH):
         with anyio.move_on_after(1.0):
             await hold(client, log)
 

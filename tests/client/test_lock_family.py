@@ -3,20 +3,25 @@
 Each test runs for every lock that can be held exclusively, while another client holds a conflicting lock.
 """
 
-from collections.abc import Awaitable, Callable
-from contextlib import AbstractAsyncContextManager
+import os
+import re
+import socket
+from collections.abc import Awaitable, Callable, Iterator
+from itertools import count, product
 from typing import Any, NamedTuple
 
 import anyio
 import pytest
 
 from coord_client import Client
-from coord_client.recipes import Election, Held, Lock, ReadWriteLock, Semaphore
+from coord_client.recipes import Election, Lock, ReadWriteLock, Semaphore
+from coord_client.recipes.holding import Lockable
 from coord_protocol.errors import (
     ConnectionLost,
     LocalProtocolError,
     LockLost,
     LockTimeout,
+    NoNode,
     SessionExpired,
 )
 from coord_protocol.requests import OpCode
@@ -26,30 +31,30 @@ from tests.client.opening import client_of, cut
 
 PATH = "/locks/x"
 
-MakeLock = Callable[..., AbstractAsyncContextManager[Held]]
+MakeLock = Callable[..., Lockable[Any]]
 
 
-def write(client: Client, **options: Any) -> AbstractAsyncContextManager[Held]:
+def write(client: Client, **options: Any) -> Lockable[Any]:
     return ReadWriteLock(client, PATH, **options).write()
 
 
-def read(client: Client, **options: Any) -> AbstractAsyncContextManager[Held]:
+def read(client: Client, **options: Any) -> Lockable[Any]:
     return ReadWriteLock(client, PATH, **options).read()
 
 
-def permit(client: Client, **options: Any) -> AbstractAsyncContextManager[Held]:
+def permit(client: Client, **options: Any) -> Lockable[Any]:
     return Semaphore(client, PATH, 1, **options)
 
 
-def lock(client: Client, **options: Any) -> AbstractAsyncContextManager[Held]:
+def lock(client: Client, **options: Any) -> Lockable[Any]:
     return Lock(client, PATH, **options)
 
 
-def curators_lock(client: Client, **options: Any) -> AbstractAsyncContextManager[Held]:
+def curators_lock(client: Client, **options: Any) -> Lockable[Any]:
     return Lock(client, PATH, layout="curator", **options)
 
 
-def leadership(client: Client, **options: Any) -> AbstractAsyncContextManager[Held]:
+def leadership(client: Client, **options: Any) -> Lockable[Any]:
     return Election(client, PATH, **options)
 
 
@@ -95,7 +100,7 @@ def left_behind(server: InlineServer) -> list[str]:
     return [path for path, znode in server.znodes.items() if znode.owner]
 
 
-async def hold(log: list[str], lock: AbstractAsyncContextManager[Held], name: str) -> None:
+async def hold(log: list[str], lock: Lockable[Any], name: str) -> None:
     async with lock:
         log.append(f"{name} begins")
         await anyio.sleep(1.0)
@@ -149,14 +154,39 @@ async def test_tokens_increase(server: InlineServer, case: Case) -> None:
 
 
 @for_every_lock
-async def test_timeout_leaves_no_znode(server: InlineServer, case: Case) -> None:
+async def test_timeout_names_the_holder_and_leaves_no_znode(server: InlineServer, case: Case) -> None:
+    name = f"{socket.gethostname()}:{os.getpid()}"
     async with client_of(server) as a, client_of(server) as b, case.other(a) as held:
         for seconds in (0, 5):
             started = anyio.current_time()
-            with pytest.raises(LockTimeout, match=f"in {seconds} s"):
+            with pytest.raises(LockTimeout, match=re.escape(f"in {seconds} s: held by '{name}'")):
                 await case.lock(b, timeout=seconds).__aenter__()
             assert anyio.current_time() - started == pytest.approx(seconds)
         assert left_behind(server) == [held.znode]
+
+
+@for_every_lock
+async def test_timeout_is_kept_when_the_server_is_silent(server: InlineServer, case: Case) -> None:
+    """Runs once for each request at which the silence can begin."""
+    async with client_of(server, name="a") as a, client_of(server, name="b", timeout=60.0) as b, case.other(a) as held:
+        for timeout, silent_from in [(0, 1), *product([2], range(8))]:
+            requests = count()
+
+            def fall_silent(*_: object, requests: Iterator[int] = requests, first: int = silent_from) -> Action:
+                if next(requests) == first:
+                    server.cut_off.add("b")
+                return Action.SERVE
+
+            server.on_request = fall_silent
+            started = anyio.current_time()
+            with pytest.raises(LockTimeout):
+                await case.lock(b).acquire(timeout=timeout)
+            assert anyio.current_time() - started < (timeout or 1) + 0.5
+
+            server.on_request = lambda *_: Action.SERVE
+            server.heal()
+            await anyio.sleep(0.1)
+            assert left_behind(server) == [held.znode]
 
 
 @for_every_lock
@@ -282,29 +312,146 @@ async def test_connection_lost_is_raised_without_server(server: InlineServer, ca
             await case.lock(client).__aenter__()
 
 
-# No re-entry.
+# Without a block.
 
 
-@pytest.mark.parametrize("recipe", [Lock, Election, lambda client, path: Semaphore(client, path, 2)])
-def test_object_is_not_reentrant(recipe: Callable[..., Any]) -> None:
-    @on_both_backends
-    async def story() -> None:
-        async with client_of(InlineServer()) as client:
-            lock = recipe(client, PATH)
-            for _ in range(2):
-                async with lock:
-                    with pytest.raises(LocalProtocolError, match="in use, and not re-entrant"):
-                        await lock.__aenter__()
+@for_every_lock
+async def test_one_task_acquires_and_another_releases(server: InlineServer, case: Case) -> None:
+    async with client_of(server) as client:
+        lock = case.lock(client)
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(lock.acquire)
+        await anyio.sleep(30.0)
+        assert len(left_behind(server)) == 1
 
-    for backend in ("trio", "asyncio"):
-        story(backend)
+        await lock.release()
+
+        assert left_behind(server) == []
+        with pytest.raises(LocalProtocolError, match="is not held"):
+            await lock.release()
+
+
+@for_every_lock
+async def test_loss_after_acquire_interrupts_nothing(server: InlineServer, case: Case) -> None:
+    async with client_of(server) as client:
+        lock = case.lock(client)
+        held = await lock.acquire()
+
+        await client.delete(held.znode)
+
+        await client.create("/unfenced")
+        with pytest.raises(NoNode):
+            await client.transaction(held.fence()).create("/fenced").commit()
+        with pytest.raises(LockLost, match="DELETED"):
+            held.check()
+        with pytest.raises(LockLost, match="DELETED"):
+            await lock.release()
+
+
+@for_every_lock
+async def test_result_of_acquire_can_release_the_lock(server: InlineServer, case: Case) -> None:
+    async with client_of(server) as client:
+        lock = case.lock(client, timeout=0)
+        for _ in range(2):
+            (await lock.acquire()).release()
+        await anyio.sleep(0.1)
+
+        assert left_behind(server) == []
+
+
+# Sharing and re-entry.
+
+
+@for_every_lock
+async def test_tasks_that_share_an_object_wait_for_each_other(server: InlineServer, case: Case) -> None:
+    """The second task inherits the first task's block, but is another holder."""
+    log: list[str] = []
+    async with client_of(server) as client, anyio.create_task_group() as tasks:
+        shared = case.lock(client)
+        async with shared:
+            tasks.start_soon(hold, log, shared, "b")
+            await anyio.sleep(5.0)
+            log.append("a ends")
+
+    assert log == ["a ends", "b begins", "b ends"]
+
+
+@for_every_lock
+async def test_shared_object_stays_taken_until_its_lost_holder_releases_it(server: InlineServer, case: Case) -> None:
+    """Otherwise the late `release` of the first task would release the lock of the second task."""
+    async with client_of(server) as client:
+        shared = case.lock(client)
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(shared.acquire)
+        await client.delete(*left_behind(server))  # type: ignore[arg-type]
+
+        with pytest.raises(LockTimeout, match="has not released this object"):
+            await shared.acquire(timeout=1)
 
 
 @on_both_backends
-async def test_read_lock_cannot_be_upgraded() -> None:
+async def test_tasks_that_share_a_semaphore_or_read_lock_hold_it_together() -> None:
+    async def hold_for(seconds: float, lock: Lockable[Any]) -> None:
+        async with lock as held:
+            await anyio.sleep(seconds)
+            assert held.znode in server.znodes
+        assert held.znode not in server.znodes
+
+    server = InlineServer()
+    async with client_of(server) as client:
+        semaphore, files = Semaphore(client, "/permits", 3), ReadWriteLock(client, PATH)
+        started = anyio.current_time()
+        async with anyio.create_task_group() as tasks:
+            for seconds in (2.0, 1.0, 3.0):
+                tasks.start_soon(hold_for, seconds, semaphore)
+                tasks.start_soon(hold_for, seconds, files.read())
+
+        assert anyio.current_time() - started == pytest.approx(3.0)
+
+
+@on_both_backends
+async def test_release_does_not_guess_among_the_permits_of_other_tasks() -> None:
+    async def acquire() -> None:
+        permits.append(await semaphore.acquire())
+
+    server = InlineServer()
+    permits: list[Any] = []
+    async with client_of(server) as client:
+        semaphore = Semaphore(client, PATH, 2)
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(acquire)
+            tasks.start_soon(acquire)
+
+        with pytest.raises(LocalProtocolError, match="held by 2 other tasks"):
+            await semaphore.release()
+        await semaphore.release(permits[0])
+
+        assert left_behind(server) == [permits[1].znode]
+
+
+@for_every_lock
+async def test_holder_cannot_wait_for_itself(server: InlineServer, case: Case) -> None:
+    async def assert_refused() -> None:
+        for second in (first, case.lock(client), case.other(client)):
+            for take in (second.acquire, second.__aenter__):
+                with pytest.raises(LocalProtocolError, match="holds it already, and it is not re-entrant"):
+                    await take()
+
+    async with client_of(server) as client:
+        first = case.lock(client)
+        async with first:
+            await assert_refused()
+        await first.acquire()
+        await assert_refused()
+        await first.release()
+
+        assert client.session.lifetime.claims == {}
+
+
+@on_both_backends
+async def test_task_can_hold_all_permits_but_not_more() -> None:
     async with client_of(InlineServer()) as client:
-        files = ReadWriteLock(client, PATH)
-        async with files.read():
-            for scope in (files.read(), files.write()):
-                with pytest.raises(LocalProtocolError, match="in use, and not re-entrant"):
-                    await scope.__aenter__()
+        semaphore = Semaphore(client, PATH, 2)
+        async with semaphore, semaphore:
+            with pytest.raises(LocalProtocolError, match="not re-entrant"):
+                await semaphore.acquire()

@@ -145,7 +145,8 @@ async def test_readers_share_the_lock_and_a_writer_is_exclusive(world: World) ->
 
         async with (
             world.recipes.ReadWriteLock(client, PATH, name="one").read(),
-            world.recipes.ReadWriteLock(client, PATH, name="two").read(),
+            world.connect() as other,
+            world.recipes.ReadWriteLock(other, PATH, name="two").read(),
         ):
             tasks.start_soon(write)
             await standing(client, 3)
@@ -191,8 +192,9 @@ async def test_read_write_lock_works_with_kazoo(world: World) -> None:
             await standing(client, 3)
             tasks.start_soon(we_read)
             await standing(client, 4)
-            with pytest.raises(LockTimeout):
-                await world.recipes.ReadWriteLock(client, PATH, timeout=0).read().__aenter__()
+            async with world.connect() as other:
+                with pytest.raises(LockTimeout, match="held by"):
+                    await world.recipes.ReadWriteLock(other, PATH, timeout=0).read().acquire()
             log.append("we leave")
         await in_thread(kazoos_reader.release)
         await held.wait()
@@ -214,8 +216,8 @@ async def test_read_write_lock_works_with_kazoo(world: World) -> None:
 
 @in_every_way
 async def test_semaphore_limits_the_number_of_holders(world: World) -> None:
-    async with world.connect() as client:
-        semaphore = world.recipes.Semaphore(client, PATH, 2, timeout=0)
+    async with world.connect() as client, world.connect() as other:
+        semaphore = world.recipes.Semaphore(other, PATH, 2, timeout=0)
         async with world.recipes.Semaphore(client, PATH, 2, name="one"):
             async with world.recipes.Semaphore(client, PATH, 2, name="two") as permit:
                 await client.transaction(permit.fence()).create("/fenced").commit()

@@ -82,8 +82,8 @@ def phases(log: list[str]) -> list[set[str]]:
 async def test_writer_waits_for_all_readers() -> None:
     """The writer watches the last reader before it, which may release first."""
     server = InlineServer()
-    async with client_of(server) as client:
-        first, second = ReadWriteLock(client, PATH), ReadWriteLock(client, PATH)
+    async with client_of(server) as client, client_of(server) as a, client_of(server) as b:
+        first, second = ReadWriteLock(a, PATH), ReadWriteLock(b, PATH)
         async with first.read():
             async with second.read():
                 writer = ReadWriteLock(client, PATH, timeout=2.0)

@@ -1,10 +1,14 @@
 """Tests of scopes that are entered and left by different tasks or threads, and of exceptions that leave them."""
 
 import asyncio
+import os
+import threading
 import traceback
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, contextmanager, suppress
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, contextmanager
+from contextlib import ExitStack as Resources
+from contextvars import Context
 from typing import Any
 
 import anyio
@@ -12,27 +16,39 @@ import pytest
 import trio
 
 from coord_client import Client, connect, sync
+from coord_client.blocks import current_blocks
 from coord_client.signals import running_trio
-from coord_protocol.errors import ClientClosed, LeaseLost, LockLost
+from coord_protocol.errors import ClientClosed, LockLost, LockTimeout
 from tests.client.ways import World, in_every_way
 
 pytestmark = pytest.mark.e2e
 
 WAIT_TIMEOUT = 10.0
 on_both_loops = in_every_way(extensions=True, cancels_body=True)
+on_asyncio = in_every_way(extensions=True, ways=["asyncio"])
 
 
 async def all_scopes(world: World, client: Client) -> list[Any]:
     recipes = world.recipes
     await recipes.LockingQueue(client, "/queue").put(b"job")
     return [
-        world.connect_to(world.server),
+        *await other_scopes(world, client),
         client.lock("/lock", timeout=0),
         recipes.ReadWriteLock(client, "/files", timeout=0).write(),
         recipes.Semaphore(client, "/permits", 1, timeout=WAIT_TIMEOUT),
         client.election("/election", timeout=0),
-        client.election("/election").watch_leader(),
         client.lease(ttl=10),
+        recipes.LockingQueue(client, "/queue").take(timeout=WAIT_TIMEOUT),
+        recipes.DoubleBarrier(client, "/round", 1),
+    ]
+
+
+async def other_scopes(world: World, client: Client) -> list[Any]:
+    """Return the scopes that hold no grant."""
+    recipes = world.recipes
+    return [
+        world.connect_to(world.server),
+        client.election("/election").watch_leader(),
         client.watch("/"),
         recipes.Party(client, "/party").join(),
         recipes.Party(client, "/party").watch_members(),
@@ -41,8 +57,6 @@ async def all_scopes(world: World, client: Client) -> list[Any]:
         recipes.TreeCache(client, "/tree"),
         recipes.ConfigCache(client, "/config", parse=bytes, default=b""),
         recipes.KeyValueMap(client, "/map"),
-        recipes.LockingQueue(client, "/queue").take(timeout=WAIT_TIMEOUT),
-        recipes.DoubleBarrier(client, "/round", 1),
     ]
 
 
@@ -86,10 +100,12 @@ async def in_new_task(function: Callable[..., Awaitable[object]], *args: object)
 
 @on_both_loops
 async def test_any_task_can_leave_scopes_in_any_order(world: World) -> None:
+    """The exception is the block of a grant on trio, which is a cancel scope."""
     async with world.connect() as client:
         for wrap in (InClass, in_generator):
             for enter, leave in [(in_new_task, in_new_task), (in_this_task, in_new_task), (in_this_task, in_this_task)]:
-                scopes: list[Any] = [wrap(scope) for scope in await all_scopes(world, client)]
+                movable = await (other_scopes if running_trio() else all_scopes)(world, client)
+                scopes: list[Any] = [wrap(scope) for scope in movable]
                 with anyio.fail_after(WAIT_TIMEOUT):
                     for scope in scopes:
                         await enter(scope.__aenter__)
@@ -104,16 +120,19 @@ async def test_scopes_outlive_the_task_group_that_entered_them_and_their_client(
     connection = world.connect()
     with anyio.fail_after(WAIT_TIMEOUT):
         client = await connection.__aenter__()
-    scopes = await all_scopes(world, client)
+    scopes, lock = await other_scopes(world, client), client.lock("/lock")
     async with anyio.create_task_group() as tasks:
+        tasks.start_soon(lock.acquire)
         for scope in scopes:
             tasks.start_soon(scope.__aenter__)
 
-    await connection.__aexit__(None, None, None)
+    await in_new_task(connection.__aexit__, None, None, None)
 
     for scope in scopes:
-        with anyio.fail_after(WAIT_TIMEOUT), suppress(LockLost, LeaseLost):
+        with anyio.fail_after(WAIT_TIMEOUT):
             await scope.__aexit__(None, None, None)
+    with pytest.raises(LockLost, match="the client was closed"):
+        await lock.release()
     with pytest.raises(ClientClosed):
         await world.recipes.TreeCache(client, "/tree").__aenter__()
 
@@ -139,12 +158,12 @@ async def test_lost_lock_cancels_its_body_through_any_wrapper(world: World) -> N
                 await hold_in_stack(client)
 
 
-@on_both_loops
+@on_asyncio
 async def test_lost_lock_without_running_body_fails_only_its_exit(world: World) -> None:
     async with world.connect() as client:
-        for wrap, enter in [(InClass, in_this_task), *((wrap, in_new_task) for wrap in WRAPPERS)]:
+        for wrap in WRAPPERS:
             lock = wrap(client.lock("/lock"))
-            await enter(lock.__aenter__)
+            await in_new_task(lock.__aenter__)
 
             await client.delete(f"/lock/{(await client.get_children('/lock'))[0]}")
             await client.exists("/")
@@ -153,7 +172,7 @@ async def test_lost_lock_without_running_body_fails_only_its_exit(world: World) 
                 await lock.__aexit__(None, None, None)
 
 
-@on_both_loops
+@on_asyncio
 async def test_inner_lock_cancels_its_body_after_outer_lock_was_left(world: World) -> None:
     async def hand_over_hand(client: Client) -> None:
         outer = AsyncExitStack()
@@ -215,48 +234,87 @@ def lose_and_wait(client: sync.Client, held: Any) -> None:
     change.wait()
 
 
-def test_lost_lock_does_not_affect_other_work_of_entering_thread(client: sync.Client) -> None:
-    plain, wrapped, stack = client.lock("/lock"), dependency(client), ExitStack()
-    entries: list[tuple[Any, Callable[[], Any]]] = [
-        (plain, plain.__enter__),
-        (wrapped, wrapped.__enter__),
-        (stack, lambda: stack.enter_context(client.lock("/lock"))),
-    ]
+def test_lost_lock_does_not_affect_other_contexts_of_entering_thread(client: sync.Client) -> None:
+    """Web frameworks run each request in a new context, on any thread of a pool."""
+    scope = dependency(client)
     with ThreadPoolExecutor(1) as pool:
-        for scope, enter in entries:
-            held = pool.submit(enter).result(WAIT_TIMEOUT)
-            waiting = pool.submit(held.wait_lost)
+        held = pool.submit(Context().run, scope.__enter__).result(WAIT_TIMEOUT)
+        with pytest.raises(LockTimeout):
+            pool.submit(Context().run, client.lock("/lock", timeout=0).acquire).result(WAIT_TIMEOUT)
 
-            client.delete(held.znode)
+        client.delete(held.znode)
 
-            assert waiting.result(WAIT_TIMEOUT)
-            assert pool.submit(client.exists, "/").result(WAIT_TIMEOUT)
-            with pytest.raises(LockLost):
-                scope.__exit__(None, None, None)
+        assert pool.submit(Context().run, client.set, "/", b"").result(WAIT_TIMEOUT)
+        with pytest.raises(LockLost):
+            scope.__exit__(None, None, None)
+
+
+def test_thread_can_write_again_when_another_thread_has_left_its_lost_lock(client: sync.Client) -> None:
+    lock = client.lock("/lock")
+    with ThreadPoolExecutor(1) as pool:
+        client.delete(pool.submit(lock.__enter__).result(WAIT_TIMEOUT).znode)
+        assert isinstance(pool.submit(client.set, "/", b"").exception(WAIT_TIMEOUT), sync.ScopeEnded)
+
+        with pytest.raises(LockLost):
+            lock.__exit__(None, None, None)
+
+        assert pool.submit(client.set, "/", b"").result(WAIT_TIMEOUT)
 
 
 def test_lost_lock_interrupts_its_body_through_any_wrapper(client: sync.Client) -> None:
     def acquire(stack: ExitStack) -> Any:
         return stack.enter_context(client.lock("/lock"))
 
+    @dependency(client)
+    def decorated() -> None:
+        lose_and_wait(client, client.lock("/lock").holder())
+
     with pytest.raises(LockLost), dependency(client) as held:
         lose_and_wait(client, held)
-    with pytest.raises(LockLost), ExitStack() as stack:
+    with pytest.raises(LockLost), Resources() as stack:
         lose_and_wait(client, acquire(stack))
-
-
-def test_lost_lock_interrupts_generator_that_changed_threads(client: sync.Client) -> None:
-    def stream() -> Iterator[None]:
-        with client.lock("/lock") as held:
-            yield
-            lose_and_wait(client, held)
-
-    steps = stream()
-    with ThreadPoolExecutor(1) as pool:
-        pool.submit(lambda: next(steps)).result(WAIT_TIMEOUT)
-
     with pytest.raises(LockLost):
-        next(steps)
+        decorated()
+
+
+def test_worker_thread_of_a_lost_async_lock_cannot_write(client: sync.Client, coord_address: str) -> None:
+    """asyncio cancels the wait for a thread, but not the thread."""
+    is_left = threading.Event()
+    errors: list[LockLost] = []
+
+    def work(held: Any) -> None:
+        client.delete(held.znode)
+        is_left.wait(WAIT_TIMEOUT)
+        for step in (held.check, lambda: client.create("/late")):
+            with pytest.raises(LockLost) as caught:
+                step()
+            errors.append(caught.value)
+        with client.lock("/lock", timeout=WAIT_TIMEOUT):
+            client.create("/of-successor")
+
+    async def main() -> None:
+        async with connect(coord_address) as holder:
+            with pytest.raises(LockLost):
+                async with holder.lock("/lock") as held:
+                    await asyncio.to_thread(work, held)
+            is_left.set()
+
+    asyncio.run(main())
+
+    assert len(errors) == 2
+    assert client.exists("/late") is None
+    assert client.exists("/of-successor")
+
+
+@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
+def test_forked_process_is_outside_of_the_blocks_of_its_parent(client: sync.Client) -> None:
+    """The child's copy of a lock is never renewed, and would soon refuse the writes of the child's own client."""
+    with client.lock("/lock"):
+        assert current_blocks()
+        if (child := os.fork()) == 0:
+            os._exit(len(current_blocks()))
+
+    assert os.waitpid(child, 0)[1] == 0
 
 
 def test_connect_ends_if_all_tasks_are_cancelled_at_its_start() -> None:

@@ -10,7 +10,7 @@ from tests.client.ways import World, in_every_way
 
 @in_every_way
 async def test_cancelled_contender_leaves_the_queue(world: World) -> None:
-    async with world.connect() as client, client.lock("/lock"):
+    async with world.connect() as client, world.connect() as other, other.lock("/lock"):
         with anyio.move_on_after(0.1) as waiting:
             async with client.lock("/lock"):
                 raise AssertionError("two holders")

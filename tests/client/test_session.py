@@ -226,7 +226,7 @@ async def expect_expiry(operation, *arguments) -> None:  # type: ignore[no-untyp
 async def test_validity_scope_of_older_session_ends_at_once() -> None:
     server = InlineServer()
     async with client_of(server) as client:
-        validity = ValidityScope(client.session_deadline)
+        validity = ValidityScope("/lock", client.session_deadline)
         with client.session.lifetime.guarding(validity, client.session_id):
             assert validity.lost is None
         with client.session.lifetime.guarding(validity, client.session_id - 1):

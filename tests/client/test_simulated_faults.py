@@ -1,8 +1,7 @@
 """Faults that must hit one particular request. Most tests try all moments of an operation, on a simulated cluster."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
-from operator import methodcaller
+from contextlib import AbstractAsyncContextManager, suppress
 
 import pytest
 import trio
@@ -10,7 +9,16 @@ import trio
 import coord
 from coord import SimulatedWorld
 from coord_client import Client
-from coord_client.recipes import Barrier, Counter, DoubleBarrier, LockingQueue, Semaphore, Service, ServiceRegistry
+from coord_client.recipes import (
+    Barrier,
+    Counter,
+    DoubleBarrier,
+    Item,
+    LockingQueue,
+    Semaphore,
+    Service,
+    ServiceRegistry,
+)
 from coord_protocol.errors import ClientClosed, ConnectionLost, CoordError, LockLost, OperationTimeout, PermitsDiffer
 from coord_protocol.policies import policy_path
 from coord_protocol.records import READ_ACL_UNSAFE
@@ -139,31 +147,26 @@ async def test_error_names_a_server_without_a_quorum(coord_world: SimulatedWorld
             await coord_world.connect(servers=servers, connect_timeout=2.0)
 
 
-async def test_body_is_cancelled_if_the_call_stack_does_not_show_how_it_was_entered(world: SimulatedWorld) -> None:
-    """So it is in compiled code."""
-    lock = (await world.connect("holder")).lock("/lock")
-
-    with pytest.raises(LockLost), trio.fail_after(20):  # noqa: PT012
-        async with AsyncExitStack() as stack:
-            await methodcaller("__aenter__")(lock)
-            stack.push_async_exit(lock)
-            world.partition({"holder"}, {1})
-            await trio.sleep(15)
-            pytest.fail("the body goes on without the lock")
-
-
 @pytest.mark.parametrize("write", ["add", "put", "create", "consume"])
 async def test_close_after_a_lost_reply_is_not_definite(world: SimulatedWorld, write: str) -> None:
     client = await crdt_client(world, "counter")
     queue = LockingQueue(client, "/jobs")
     await queue.put(b"")
-    taking = queue.take()
-    item = await taking.__aenter__()  # without a body, which the close would cancel
+    is_over = trio.Event()
+
+    async def hold_item(task_status: trio.TaskStatus[Item]) -> None:
+        """The item's block is in another task, because the close cancels that block."""
+        with suppress(LockLost):
+            async with queue.take() as item:
+                task_status.started(item)
+                with trio.CancelScope(shield=True):
+                    await is_over.wait()
+
     writes: dict[str, Callable[[], Awaitable[object]]] = {
         "add": client.counter("/m").add,
         "put": lambda: queue.put(b""),
         "create": Barrier(client, "/barrier").create,
-        "consume": item.consume,
+        "consume": lambda: item.consume(),  # noqa: PLW0108  (`item` is assigned later)
     }
 
     async def close() -> None:
@@ -171,11 +174,13 @@ async def test_close_after_a_lost_reply_is_not_definite(world: SimulatedWorld, w
         await client.session.close()
 
     async with trio.open_nursery() as nursery:
+        item = await nursery.start(hold_item)
         nursery.start_soon(close)
-        with pytest.raises(ClientClosed) as caught:
-            await writes[write]()
-    with suppress(LockLost):
-        await taking.__aexit__(None, None, None)
+        try:
+            with pytest.raises(ClientClosed) as caught:
+                await writes[write]()
+        finally:
+            is_over.set()
 
     assert not caught.value.definite
 

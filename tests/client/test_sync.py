@@ -6,6 +6,7 @@ import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextvars import copy_context
 from types import TracebackType
 from typing import Self
 
@@ -15,7 +16,7 @@ import pytest
 from coord_client.dialing import ByteStream, dial_tcp
 from coord_client.sync import Client, connect
 from coord_client.sync.portal import the_portal
-from coord_client.sync.recipes import Held, Lock
+from coord_client.sync.recipes import Held, Lock, Semaphore
 from coord_client.sync.scope import Scope
 from coord_protocol.address import Address
 from coord_protocol.errors import (
@@ -72,10 +73,11 @@ def test_threads_can_share_one_client(client: Client) -> None:
 def test_threads_hold_a_lock_one_after_the_other(client: Client) -> None:
     inside: list[int] = []
     most = 0
+    shared = client.lock("/lock", timeout=WAIT_TIMEOUT)
 
     def hold(number: int) -> None:
         nonlocal most
-        with client.lock("/lock", timeout=WAIT_TIMEOUT):
+        with shared if number % 2 else client.lock("/lock", timeout=WAIT_TIMEOUT):
             inside.append(number)
             most = max(most, len(inside))
             client.exists("/lock")
@@ -222,14 +224,54 @@ def test_closed_generator_releases_its_lock(client: Client) -> None:
 
 
 def test_lock_is_not_reentrant_in_threads(client: Client) -> None:
-    lock = Lock(client, "/lock")
+    lock = Lock(client, "/lock", timeout=WAIT_TIMEOUT)
     with lock:
-        with pytest.raises(LocalProtocolError, match="in use"):
-            lock.__enter__()
-        with pytest.raises(LockTimeout):
-            Lock(client, "/lock", timeout=0).__enter__()
+        for take in (lock.__enter__, lock.acquire, Lock(client, "/lock", timeout=WAIT_TIMEOUT).__enter__):
+            with pytest.raises(LocalProtocolError, match="not re-entrant"):
+                take()
+        with ThreadPoolExecutor(1) as threads, pytest.raises(LockTimeout, match="held by 'one'"):
+            threads.submit(copy_context().run, lock.acquire, timeout=0).result(WAIT_TIMEOUT)
 
     assert client.get_children("/lock") == []
+
+
+def test_threads_that_share_a_semaphore_release_their_own_permits(client: Client) -> None:
+    semaphore, both_hold = Semaphore(client, "/permits", 2, timeout=WAIT_TIMEOUT), threading.Barrier(2)
+
+    def hold() -> None:
+        with semaphore as held:
+            both_hold.wait(WAIT_TIMEOUT)
+            assert client.exists(held.znode)
+        assert not client.exists(held.znode)
+
+    with ThreadPoolExecutor(4) as threads:
+        for each in [threads.submit(hold) for _ in range(8)]:
+            each.result(WAIT_TIMEOUT)
+
+
+def test_another_thread_can_release_an_acquired_lock(client: Client) -> None:
+    lock = client.lock("/lock")
+    with ThreadPoolExecutor(1) as threads:
+        held = threads.submit(lock.acquire).result(WAIT_TIMEOUT)
+    client.transaction(held.fence()).set("/", b"fenced").commit()
+
+    lock.release()
+
+    assert lock.holder() is None
+
+
+def test_block_of_a_lost_lock_can_release_another_lock(client: Client) -> None:
+    inner = client.lock("/inner")
+
+    with pytest.raises(LockLost, match="/outer"), client.lock("/outer") as outer:  # noqa: PT012
+        inner.acquire()
+        try:
+            client.delete(outer.znode)
+            client.get("/")
+        finally:
+            inner.release()
+
+    assert inner.holder() is None
 
 
 # Calls from event loops and callbacks.

@@ -8,8 +8,8 @@ from tests.client.backends import block, on_both_backends
 
 @on_both_backends
 async def test_work_continues_while_grant_is_confirmed() -> None:
-    validity = ValidityScope(anyio.current_time() + 2.0)
-    with validity.scope:
+    validity = ValidityScope("/lock", anyio.current_time() + 2.0)
+    with validity.cancelling():
         for _ in range(5):
             await anyio.sleep(1.0)
             validity.extend(anyio.current_time() + 2.0)
@@ -21,8 +21,8 @@ async def test_work_continues_while_grant_is_confirmed() -> None:
 async def test_confirmation_after_deadline_is_ignored() -> None:
     """The work may have been cancelled by then. A late confirmation would make it look complete."""
     deadline = anyio.current_time() + 2.0
-    validity = ValidityScope(deadline, renewed_by="lease")
-    with validity.scope:
+    validity = ValidityScope("/lock", deadline, is_lease=True)
+    with validity.cancelling():
         block(3.0)
         validity.extend(anyio.current_time() + 60.0)
 
@@ -32,8 +32,8 @@ async def test_confirmation_after_deadline_is_ignored() -> None:
 
 @on_both_backends
 async def test_first_reason_is_kept() -> None:
-    validity = ValidityScope(anyio.current_time() + 2.0)
-    with validity.scope:
+    validity = ValidityScope("/lock", anyio.current_time() + 2.0)
+    with validity.cancelling():
         validity.end("it was revoked")
         validity.end("the client was closed")
         await anyio.sleep(600)
@@ -44,8 +44,8 @@ async def test_first_reason_is_kept() -> None:
 @on_both_backends
 async def test_deadline_is_the_reason_after_a_pause() -> None:
     """The event of the expired session's znode waits in the socket. It must not blame another client."""
-    validity = ValidityScope(anyio.current_time() + 2.0)
-    with validity.scope:
+    validity = ValidityScope("/lock", anyio.current_time() + 2.0)
+    with validity.cancelling():
         block(3.0)
         validity.end("another client changed its znode: DELETED")
 

@@ -94,7 +94,7 @@ async def test_recipes_of_kazoo_are_shown_with_names_at_80_columns(coord_address
 async def test_first_in_the_queue_of_a_semaphore_waits(coord_address: str, kazoo: KazooClient) -> None:
     kazoo.Semaphore("/s", "first", max_leases=1).acquire()
     async with connect(coord_address, name="second") as client, trio.open_nursery() as nursery:
-        nursery.start_soon(Semaphore(client, "/s", 1).__aenter__)
+        nursery.start_soon(Semaphore(client, "/s", 1).acquire)
         holding = await until_znodes(client, 2)
         nursery.cancel_scope.cancel()
 

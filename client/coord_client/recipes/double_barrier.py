@@ -23,24 +23,25 @@ participant, as in ZooKeeper's own recipe, and the last participant notifies all
 """
 
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import partial
+from math import inf
 from types import TracebackType
 from typing import Final
 
 import anyio
 
 from coord_client.base_client import BaseClient
-from coord_client.body import TaskBody
+from coord_client.blocks import guarded
 from coord_client.recipes.contenders import ContenderNode
-from coord_client.recipes.holding import SingleEntry
 from coord_client.recipes.recovery import clean_up, persistently
+from coord_client.timeouts import within
 from coord_client.transaction import Create, Delete, Op
 from coord_client.validity import ValidityScope
 from coord_protocol.arguments import require_optional_seconds, require_type
 from coord_protocol.errors import (
     ConnectionLost,
-    LockLost,
+    LocalProtocolError,
     LockTimeout,
     NodeExists,
     NoNode,
@@ -56,7 +57,7 @@ READY: Final = "ready"
 class DoubleBarrier:
     """One participant of a computation that starts and ends together; see the module docstring.
 
-    `timeout`: seconds to wait for the start; None: no limit.
+    `timeout`: seconds to wait for the start; 0: start only if all other participants wait already; None: no limit.
     """
 
     def __init__(
@@ -66,57 +67,63 @@ class DoubleBarrier:
         require_optional_seconds(timeout=timeout)
         self.path = path
         self.count = count
-        self.name = name if name is not None else client.name or ""
+        self.name = name if name is not None else client.name
         self.timeout = timeout
         self._client = client
         self._ready = join(path, READY)
-        self._entry: SingleEntry[None] = SingleEntry(f"{path}: this DoubleBarrier")
+        self._scope: AbstractAsyncContextManager[None] | None = None
 
     async def __aenter__(self) -> None:
         """Return when `count` participants have entered.
 
         Raises `LockTimeout`. After any error, this client is not a participant.
         """
-        await self._entry.enter(self._take_part())
+        if self._scope is not None:
+            raise LocalProtocolError(f"{self.path}: this DoubleBarrier is in use; make one for each participant")
+        self._scope = self._take_part()
+        await self._scope.__aenter__()
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> bool | None:
-        return await self._entry.leave(kind, error, trace)
+        assert self._scope is not None, "only an entered object can be left"
+        return await self._scope.__aexit__(kind, error, trace)
 
     @asynccontextmanager
     async def _take_part(self) -> AsyncIterator[None]:
         node = ContenderNode(self._client, self.path, self._client.session.unique_name(), self.name, sequence=False)
-        body = TaskBody.of_grant()
-        lost = None
+        clean_up_by = inf
         try:
-            members, validity = await self._enter(node)
-            with self._client.session.lifetime.guarding(validity, node.session_id), body.within(validity.scope):
+            with within(self.timeout) as limit:
+                members = await self._enter(node)
+            if limit.cancelled_caught or members is None:
+                clean_up_by = limit.deadline
+                raise LockTimeout(f"{self.path}: not {self.count} participants in {self.timeout:g} s")
+            validity = ValidityScope(f"{self.path}: the others may have left", self._client.session_deadline)
+            with self._client.session.lifetime.guarding(validity, node.session_id):
                 node.add_callback(validity.end)
-                if validity.lost is None:  # the session may have expired already if this process was paused
+                with guarded(validity):
                     yield
-            lost = validity.lost
-            if lost is None:
-                await persistently(partial(self._leave, node, members))
+            validity.check()
+            await persistently(partial(self._leave, node, members))
         finally:
+            self._scope = None
             node.unwatch()
-            await clean_up(self._client, partial(self._remove, node))
-        if lost is not None:
-            raise LockLost(f"{self.path}: the others may have left: {lost}")
+            with anyio.CancelScope(deadline=clean_up_by):
+                await clean_up(self._client, partial(self._remove, node))
 
     # Entering.
 
-    async def _enter(self, node: ContenderNode) -> tuple[set[str], ValidityScope]:
-        """Wait for the start. Return the names of the participants of this round: at the end, we wait for them."""
-        with anyio.CancelScope() as scope:
-            if self.timeout is not None:
-                scope.deadline = anyio.current_time() + self.timeout
-            await persistently(partial(self._wait_for_beginning, node))
-            members = set(await persistently(self._participants))
-            return members, ValidityScope(self._client.session_deadline)
-        raise LockTimeout(f"{self.path}: not {self.count} participants in {self.timeout:g} s")
+    async def _enter(self, node: ContenderNode) -> set[str] | None:
+        """Wait for the start. Return the names of the participants of this round: at the end, we wait for them.
 
-    async def _wait_for_beginning(self, node: ContenderNode) -> None:
+        Return None if `timeout` is 0 and participants are missing.
+        """
+        if not await persistently(partial(self._wait_for_beginning, node)):
+            return None
+        return set(await persistently(self._participants))
+
+    async def _wait_for_beginning(self, node: ContenderNode) -> bool:
         while True:
             # `ready` is watched before we enter. kazoo's participants delete it when they start to leave, so we could
             # otherwise miss it if they finish at once.
@@ -127,14 +134,16 @@ class DoubleBarrier:
                 if ours not in names:
                     node.forget()  # deleted by session expiry or by another client: enter again
                 elif ready is not None and ready.czxid > node.token:
-                    return
+                    return True
                 elif len(names) >= self.count and not change.has_fired:
                     await self._begin(ready)
                 elif ready is not None:
                     # `ready` is from an earlier round whose last participants died or are about to leave. Delete it.
                     await self._try([Delete(self._ready)])
+                elif self.timeout == 0 and not change.has_fired:
+                    return False
                 elif await node.wait_for(change) and not await self._is_round_older(node):
-                    return
+                    return True
             finally:
                 change.cancel()
 

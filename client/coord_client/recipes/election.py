@@ -22,19 +22,16 @@ with one or two round trips each (`ContenderQueue.leave_to`). kazoo and Curator 
 """
 
 from collections.abc import AsyncGenerator, AsyncIterator
-from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
+from contextlib import aclosing, asynccontextmanager
 from functools import partial
-from types import TracebackType
 from typing import Final
 
 import anyio
 
 from coord_client.base_client import BaseClient
-from coord_client.recipes.contenders import ContenderNode
-from coord_client.recipes.holding import Held, SingleEntry, holding
+from coord_client.recipes.holding import Claim, Held, Lockable
 from coord_client.recipes.queueing import LOCK_RULES, Contender, ContenderQueue, Layout
 from coord_client.recipes.recovery import children_and_watch, persistently
-from coord_client.validity import ValidityScope
 from coord_protocol.errors import NoCandidate, NoNode
 
 ELECTION_MARK: Final = "e1ec7104"
@@ -48,10 +45,9 @@ class Leadership(Held):
     The token is higher than the token of every earlier leader. Refuse requests that carry an older token.
     """
 
-    def __init__(self, queue: ContenderQueue, node: ContenderNode, validity: ValidityScope) -> None:
-        super().__init__(queue.path, node, validity)
+    def __init__(self, queue: ContenderQueue, claim: Claim) -> None:
+        super().__init__(claim)
         self._queue = queue
-        self._node = node
 
     def resign(self) -> None:
         """End the leadership: the body is cancelled, and then the next candidate leads. `LockLost` is not raised."""
@@ -69,15 +65,15 @@ class Leadership(Held):
         if successor is None:
             listed = ", ".join(repr(each.name) for each in others) or "none"
             raise NoCandidate(f"{self.path}: no candidate {name!r}; other candidates: {listed}")
-        self._node.successor = successor.znode
+        self._claim.node.successor = successor.znode
         self.release()
         await anyio.lowlevel.checkpoint()  # raises the cancellation here if the caller is in the body
 
 
-class Election:
+class Election(Lockable[Leadership]):
     """A candidate in a leader election, or an observer of it; see the module docstring.
 
-    `timeout` and `margin` have the same meaning as for `Lock`.
+    `async with` and `acquire` return when we are the leader. `timeout` and `margin` are the same as for `Lock`.
     """
 
     def __init__(
@@ -90,27 +86,9 @@ class Election:
         margin: float = 0.0,
         layout: Layout = "kazoo",
     ) -> None:
-        self.path = path
-        self.name = name if name is not None else client.name or ""
-        self.timeout = timeout
-        self.margin = margin
-        self._client = client
-        self._queue = ContenderQueue(client, path, LOCK_RULES[layout])
-        self._entry: SingleEntry[Leadership] = SingleEntry(f"{path}: this Election")
-
-    async def __aenter__(self) -> Leadership:
-        """Return when we are the leader. Raises, as `Lock` does, `LockTimeout`, `SessionExpired`, `ConnectionLost`."""
-        return await self._entry.enter(self._lead())
-
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> bool | None:
-        return await self._entry.leave(kind, error, trace)
-
-    def _lead(self) -> AbstractAsyncContextManager[Leadership]:
-        node = self._queue.new_contender(self.name, ELECTION_MARK)
-        win = partial(self._queue.win, node, self.timeout)
-        return holding(self._client, node, win, partial(Leadership, self._queue), margin=self.margin)
+        self._queue = ContenderQueue(client, path, LOCK_RULES[layout], ELECTION_MARK)
+        lead = partial(Leadership, self._queue)
+        super().__init__(client, path, self._queue, lead, name=name, timeout=timeout, margin=margin)
 
     async def leader(self) -> Contender | None:
         """Return the current leader, or None if there is no candidate."""

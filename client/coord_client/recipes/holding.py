@@ -1,50 +1,148 @@
 """Hold a grant, such as a lock, and stop the work under it before another client can get the grant.
 
-Lock, read/write lock, semaphore and election return a `Held` for the body of their `async with`. When the grant is
-lost, the body is cancelled, and `LockLost` is raised after it. This happens before the session can have expired on the
-server (`Client.session_deadline`), or when another client deletes or changes the holder's znode.
+Lock, read/write lock, semaphore and election return a `Held`. The grant is lost before the session can have expired on
+the server (`Client.session_deadline`), or when another client deletes or changes the holder's znode. There are two ways
+to hold a grant:
+
+    async with lock as held:       # a loss cancels the block, and refuses its writes (`coord_client.blocks`)
+        ...
+
+    held = await lock.acquire()    # a loss interrupts nothing: use `held.check()` and `held.fence()`
+    ...
+    await lock.release()           # in any task or thread
 
 Code that blocks the event loop cannot be cancelled, nor can a suspended process. Requests that such code sends
 afterwards are refused if they carry the token: `held.token` for external stores, which must remember the highest token
-seen, and `held.fence()` for transactions in coord. Code that cancellation does not reach, for example in a thread,
-checks `held.lost` or waits for `held.wait_lost()`.
+seen, and `held.fence()` for transactions in coord.
 """
 
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanager, suppress
+from dataclasses import dataclass
 from types import TracebackType
-from typing import Final, Generic, TypeVar
+from typing import Final, Generic, Protocol, TypeVar
 
 import anyio
 
 from coord_client.base_client import BaseClient
-from coord_client.body import TaskBody
+from coord_client.blocks import contending_for, current_holder, entry_to_leave, forget_blocks, guarded, inherited_blocks
 from coord_client.recipes.contenders import ContenderNode
+from coord_client.recipes.queueing import Contender
+from coord_client.timeouts import within
 from coord_client.transaction import Check
 from coord_client.validity import ValidityScope
 from coord_protocol.arguments import require_seconds
-from coord_protocol.errors import LocalProtocolError, LockLost
+from coord_protocol.errors import CoordError, LocalProtocolError, LockLost, LockTimeout
+from coord_protocol.paths import parent_of
 
 # A ping is sent every third of the session timeout, so a healthy session is confirmed for more than 0.6 of the timeout.
 LONGEST_MARGIN: Final = 0.5  # fraction of the session timeout
+NAMING_TIMEOUT: Final = 0.2  # seconds after a timeout in which the name of the holder is read, for the error
 
-H = TypeVar("H", bound="Held")
 T = TypeVar("T")
 
 
-class Held:
-    """A lock, permit or leadership that this client holds."""
+class Claim:
+    """The request of one task or thread for a grant, from the start of its wait until its release.
 
-    def __init__(self, path: str, node: ContenderNode, validity: ValidityScope) -> None:
-        assert node.znode is not None, "a holder has a znode"
+    `margin`: seconds before the grant's deadline at which the work is stopped. `permits`: number of claims that can be
+    held at a time. Raises `LocalProtocolError` if the caller holds all of them, as it would wait for itself.
+    """
+
+    validity: ValidityScope
+    """Set by `begin`."""
+
+    def __init__(
+        self, client: BaseClient, path: str, node: ContenderNode, *, margin: float = 0.0, permits: int = 1
+    ) -> None:
+        require_seconds(margin=margin)
+        if not 0 <= margin <= LONGEST_MARGIN * client.session.timeout:
+            longest = LONGEST_MARGIN * client.session.timeout
+            raise LocalProtocolError(f"a margin of {margin:g} s: with this session it can be from 0 to {longest:g} s")
         self.path = path
+        self.node = node
+        self.lock = parent_of(node.path)
+        """Parent of the znodes of all holders, which identifies the grant."""
+        self.holder = current_holder()
+        self.at_end = ExitStack()
+        """Callbacks for the end of the claim."""
+        self._client = client
+        self._margin = margin
+        self._has_block = False
+        self._is_over = False
+        self._key = (self.lock, self.holder)
+        own = client.session.lifetime.claims.setdefault(self._key, [])
+        if len(own) >= permits:
+            raise LocalProtocolError(
+                f"{path}: this task or thread holds it already, and it is not re-entrant; release it first"
+            )
+        own.append(self)
+
+    def begin(self) -> None:
+        """Record that the grant is won. Raises `LockLost` if it has ended already, during a pause of this process."""
+        subject = f"<{self.path} held by {self.node.name!r}, token {self.node.token}>"
+        self.validity = ValidityScope(subject, self._client.session_deadline, margin=self._margin)
+        self.at_end.enter_context(self._client.session.lifetime.guarding(self.validity, self.node.session_id))
+        self.at_end.callback(self.validity.give_up)
+        self.node.add_callback(self.validity.end)
+        self.validity.check()
+        forget_blocks([block for block in inherited_blocks(self.lock) if block.ended is not None])
+
+    @asynccontextmanager
+    async def block(self) -> AsyncIterator[None]:
+        """Run a block under the grant, and then call `release`."""
+        self._has_block = True
+        try:
+            with guarded(self.validity, self.lock):
+                yield
+            await self.release()
+        finally:
+            await self.leave()
+
+    async def release(self) -> None:
+        """Call `leave`, and then raise `LockLost` if the grant was lost."""
+        lost = self.validity.lost
+        await self.leave()
+        if lost is not None:
+            raise LockLost(f"{self.validity.subject}: {lost}")
+
+    async def leave(self) -> None:
+        """End the claim and delete its znode. Later calls do nothing."""
+        if not self._is_over:
+            self._end()
+            await self.node.leave()
+
+    def give_up(self) -> None:
+        """Stop the block, whose exit deletes the znode. Without a block, delete the znode in the background."""
+        self.validity.give_up()
+        if not self._has_block and not self._is_over:
+            self._end()
+            self._client.start_soon(self.node.leave)
+
+    def _end(self) -> None:
+        self._is_over = True
+        claims = self._client.session.lifetime.claims
+        claims[self._key].remove(self)
+        if not claims[self._key]:
+            del claims[self._key]
+        self.at_end.close()
+
+
+class Held:
+    """A lock, permit or leadership that this client holds. Any thread may call `check`, `remaining` and `fence`."""
+
+    def __init__(self, claim: Claim) -> None:
+        node = claim.node
+        assert node.znode is not None, "a holder has a znode"
+        self.path: str = claim.path
         self.name: str = node.name
         """Name of this client, as other clients see it."""
         self.znode: str = node.znode
         self.token: int = node.token
         """Fencing token: the zxid at which our znode was created. It is higher than every earlier holder's token."""
         self._version = node.version
-        self._validity = validity
+        self._claim = claim
+        self._validity = claim.validity
 
     def fence(self) -> Check:
         """Return a check to put first in a transaction, which then fails if we no longer hold the lock.
@@ -54,8 +152,11 @@ class Held:
         return Check(self.znode, self._version)
 
     def release(self) -> None:
-        """Release the lock: the body is cancelled, and then our znode is deleted. `LockLost` is not raised."""
-        self._validity.give_up()
+        """Release the lock without waiting. `LockLost` is not raised.
+
+        The lock's block is cancelled, and its exit deletes our znode. After `acquire`, a background task deletes it.
+        """
+        self._claim.give_up()
 
     @property
     def deadline(self) -> float:
@@ -67,9 +168,7 @@ class Held:
 
     def remaining(self) -> float:
         """Seconds until the deadline; 0 if the lock was lost or was released."""
-        if self._validity.ended is not None:
-            return 0.0
-        return self.deadline - anyio.current_time()
+        return self._validity.remaining()
 
     @property
     def lost(self) -> str | None:
@@ -78,104 +177,146 @@ class Held:
 
     def check(self) -> None:
         """Raise `LockLost` if work under the lock must stop."""
-        reason = self.lost
-        if reason is not None:
-            raise LockLost(f"{self!r}: {reason}")
+        self._validity.check()
 
     async def wait_lost(self) -> str:
-        """Wait until work under the lock must stop, and return the reason.
+        """Wait until work under the lock must stop, and return the reason. Also returns when the lock is released.
 
-        Use this in tasks outside of the body, which are not cancelled with the body. Also returns when the body is
-        left.
+        Use this after `acquire`, and in tasks that are not cancelled with the lock's block.
         """
         return await self._validity.wait_ended()
 
     def __repr__(self) -> str:
-        return f"<{self.path} held by {self.name!r}, token {self.token}>"
+        return self._validity.subject
 
 
-@asynccontextmanager
-async def holding(
-    client: BaseClient,
-    node: ContenderNode,
-    win: Callable[[], Awaitable[None]],
-    make_held: Callable[[ContenderNode, ValidityScope], H],
-    *,
-    margin: float,
-) -> AsyncIterator[H]:
-    """Call `win` to acquire a grant for `node`, hold the grant during the body, and release it.
+class Contest(Protocol):
+    """The znodes by which clients compete for a grant: a queue, or the permits of a semaphore."""
 
-    `margin`: seconds before the grant's deadline at which the body is cancelled. Raises the errors of `win`, and
-    `LockLost`.
-    """
-    require_seconds(margin=margin)
-    if not 0 <= margin <= LONGEST_MARGIN * client.session.timeout:
-        longest = LONGEST_MARGIN * client.session.timeout
-        raise LocalProtocolError(f"a margin of {margin:g} s: with this session it can be from 0 to {longest:g} s")
-    body = TaskBody.of_grant()
-    lost = None
-    try:
-        await win()
-        validity = ValidityScope(client.session_deadline, margin=margin)
-        held = make_held(node, validity)
-        try:
-            with client.session.lifetime.guarding(validity, node.session_id), body.within(validity.scope):
-                node.add_callback(validity.end)
-                held.check()  # the session may have expired already if this process was paused after the reply
-                yield held
-            lost = validity.lost
-        finally:
-            validity.give_up()
-    finally:
-        await node.leave()
-    if lost is not None:
-        raise LockLost(f"{held!r}: {lost}")
+    def new_contender(self, name: str) -> ContenderNode:
+        """Return the znode of a new holder, which is not created yet."""
+
+    async def wait_for_turn(self, node: ContenderNode, *, may_wait: bool) -> bool:
+        """Wait until `node` holds the grant. Without `may_wait`, return False at once if the grant is not free."""
+
+    async def first(self) -> Contender | None:
+        """Return a holder, or None if the grant is free."""
 
 
-class SingleEntry(Generic[T]):
-    """Allow one entry at a time: an object can be entered repeatedly, but not while it is already entered.
+@dataclass(slots=True, eq=False)
+class _Entry(Generic[T]):
+    """One holder of a `Lockable`."""
 
-    A nested entry would wait forever for the lock that the same object holds.
+    holder: object
+    claim: Claim
+    held: T
+    block: AbstractAsyncContextManager[None] | None = None
+    """The holder's `with` block; None after `acquire`."""
+
+
+class Lockable(Generic[T]):
+    """A grant that is held by a `with` block, or from `acquire` to `release`.
+
+    When the grant is lost, its block is cancelled as its library cancels: by a cancel scope on trio, once on asyncio,
+    and in a thread at each blocking call of a client. From then on, each write through a client from that block raises,
+    also in tasks and threads that have inherited its context variables, and the `with` statement raises `LockLost`.
+
+    Tasks and threads may share the object, and then wait for each other. A task or thread that already holds the grant
+    through the same client, with any object, gets `LocalProtocolError`.
     """
 
-    def __init__(self, description: str) -> None:
-        self._description = description
-        self._is_entered = False
-        self._scope: AbstractAsyncContextManager[T] | None = None
+    def __init__(
+        self,
+        client: BaseClient,
+        path: str,
+        contest: Contest,
+        make_held: Callable[[Claim], T],
+        *,
+        name: str | None,
+        timeout: float | None,
+        margin: float,
+        permits: int = 1,
+    ) -> None:
+        self.path = path
+        self.name = name if name is not None else client.name
+        self.timeout = timeout
+        """Seconds to wait for the grant; 0: take it only if it is free; None: no limit."""
+        self.margin = margin
+        self._client = client
+        self._contest = contest
+        self._make_held = make_held
+        self._permits = permits
+        self._entries: list[_Entry[T]] = []
+        self._free = anyio.Semaphore(permits, fast_acquire=True)
+        """Limits the holders of this object. A holder that has lost the grant counts until it has released it."""
 
-    def _mark_entered(self) -> None:
-        if self._is_entered:
-            raise LocalProtocolError(f"{self._description} is in use, and not re-entrant; make one per holder")
-        self._is_entered = True
+    async def acquire(self, *, timeout: float | None = None) -> T:
+        """Acquire the grant without a scope, and hold it until any task or thread calls `release`.
 
-    @asynccontextmanager
-    async def guard(self, scope: AbstractAsyncContextManager[T]) -> AsyncIterator[T]:
-        """Enter `scope`. Raises `LocalProtocolError` if the object is already entered."""
-        self._mark_entered()
-        try:
-            async with scope as held:
-                yield held
-        finally:
-            self._is_entered = False
+        A loss interrupts nothing and refuses no write: use `check()` and `fence()` of the result.
 
-    async def enter(self, scope: AbstractAsyncContextManager[T]) -> T:
-        """Enter `scope`, for the `__aenter__` of an object that is itself a context manager."""
-        self._mark_entered()
-        try:
-            held = await scope.__aenter__()
-        except BaseException:
-            self._is_entered = False
-            raise
-        self._scope = scope
-        return held
+        `timeout`: seconds to wait, in place of the object's timeout. With 0, the call waits for no other holder, and at
+        most 1 s for the server. Raises `LockTimeout`, `SessionExpired`, `ConnectionLost`; our znode is then deleted.
+        """
+        return (await self._acquire(self.timeout if timeout is None else timeout)).held
 
-    async def leave(
+    async def release(self, held: T | None = None) -> None:
+        """Release the grant after `acquire`, and delete our znode. Raises `LockLost` if the grant was lost before.
+
+        `held`: the result of `acquire`. It is needed only if other tasks or threads hold several permits through this
+        object. Raises `LocalProtocolError` if there is nothing to release.
+        """
+        entries = [each for each in self._entries if each.block is None and (held is None or each.held is held)]
+        await entry_to_leave(entries, current_holder(), self.path).claim.release()
+
+    async def __aenter__(self) -> T:
+        """Acquire the grant for the block. Raises the errors of `acquire`."""
+        entry = await self._acquire(self.timeout)
+        entry.block = entry.claim.block()
+        await entry.block.__aenter__()
+        return entry.held
+
+    async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> bool | None:
-        """Leave the entered scope, for the `__aexit__` of the object."""
-        entered, self._scope = self._scope, None
-        assert entered is not None, "only an entered object can be left"
+        entry = entry_to_leave([each for each in self._entries if each.block is not None], current_holder(), self.path)
+        assert entry.block is not None
+        return await entry.block.__aexit__(kind, error, trace)
+
+    async def _acquire(self, timeout: float | None) -> _Entry[T]:
+        limit = within(timeout)
+        node = self._contest.new_contender(self.name)
+        claim = Claim(self._client, self.path, node, margin=self.margin, permits=self._permits)
         try:
-            return await entered.__aexit__(kind, error, trace)
-        finally:
-            self._is_entered = False
+            with limit:
+                if await self._win(claim, may_wait=timeout != 0):
+                    claim.begin()
+                    entry = _Entry(claim.holder, claim, self._make_held(claim))
+                    self._entries.append(entry)
+                    claim.at_end.callback(self._entries.remove, entry)
+                    return entry
+            reason = await self._describe_holder(node, max(limit.deadline, anyio.current_time() + NAMING_TIMEOUT))
+            raise LockTimeout(f"{self.path}: not won in {timeout:g} s: {reason}")
+        except BaseException:
+            with anyio.CancelScope(deadline=limit.deadline):  # the timeout also applies to the clean-up
+                await claim.leave()
+            raise
+
+    async def _win(self, claim: Claim, *, may_wait: bool) -> bool:
+        if not may_wait and self._free.value == 0:
+            return False
+        await self._free.acquire()
+        claim.at_end.callback(self._free.release)
+        with contending_for(claim.lock):
+            return await self._contest.wait_for_turn(claim.node, may_wait=may_wait)
+
+    async def _describe_holder(self, ours: ContenderNode, deadline: float) -> str:
+        """Return the reason for a timeout."""
+        with anyio.CancelScope(deadline=deadline), suppress(CoordError):
+            holder = await self._contest.first()
+            if holder is not None and holder.znode != ours.znode:
+                return f"held by {holder.name!r}"
+            if self._entries:
+                return f"{self.name!r} has lost it, but has not released this object yet"
+            return "it has no other holder now"
+        return "the server did not tell in time which client holds it"

@@ -34,16 +34,16 @@ from functools import partial
 import anyio
 
 from coord_client.base_client import BaseClient
-from coord_client.body import TaskBody
+from coord_client.blocks import ended_block, guarded
 from coord_client.recipes.contenders import ContenderNode
 from coord_client.recipes.lock import Lock
 from coord_client.recipes.queue import DEFAULT_PRIORITY, entry_prefix, in_order
 from coord_client.recipes.recovery import children_and_watch, persistently
 from coord_client.retry import until_answered
+from coord_client.timeouts import within
 from coord_client.transaction import Create, Delete, Op
 from coord_client.validity import ValidityScope
 from coord_client.watches import Change
-from coord_protocol.arguments import require_optional_seconds
 from coord_protocol.errors import (
     ApiError,
     ClientClosed,
@@ -92,6 +92,8 @@ class Item:
         """
         if self.is_over:
             raise LocalProtocolError(f"{self.path} is consumed or given back already")
+        if self._validity.lost is not None:
+            raise self._loss_error(self._validity.lost)
         while not self.is_over:
             # Send this only in the session that took the item. In a later session, the znode in `taken` may be another
             # client's.
@@ -195,10 +197,9 @@ class LockingQueue:
         """`async with queue.take() as item: …`: take the first free item.
 
         Raises `LockTimeout` if no item was free for `timeout` seconds; we hold nothing then. With a `timeout` of 0, the
-        call does not wait, and may raise `ConnectionLost`. On exit, raises `LockLost` if we no longer hold the item.
+        call waits for no item, and at most 1 s for the server; it may raise `ConnectionLost`. On exit, raises
+        `LockLost` if we no longer hold the item.
         """
-        body = TaskBody.of_grant()
-        require_optional_seconds(timeout=timeout)
         search = _Search()
         lost = None
         try:
@@ -207,10 +208,10 @@ class LockingQueue:
             assert validity is not None, "a taken item has a validity scope"
             assert node is not None, "a taken item has a znode in `taken`"
             try:
-                with self._client.session.lifetime.guarding(validity, node.session_id), body.within(validity.scope):
+                with self._client.session.lifetime.guarding(validity, node.session_id):
                     node.add_callback(item._on_node_changed)
-                    item.check()  # the session may have expired already if this process was paused
-                    yield item
+                    with guarded(validity):
+                        yield item
                 if not item.is_over:
                     lost = validity.lost
             finally:
@@ -224,15 +225,20 @@ class LockingQueue:
             raise item._loss_error(lost)
 
     async def _find(self, search: _Search, timeout: float | None) -> Item:
-        with anyio.CancelScope() as scope:
-            if timeout:
-                scope.deadline = anyio.current_time() + timeout
+        with within(timeout) as limit:
             if timeout == 0:
                 await self._take_one_of(await self._free_items(), search)
             while search.item is None and timeout != 0:
-                with suppress(LockLost):  # our place in the queue of consumers was lost
+                try:
                     await persistently(partial(self._search, search))
+                except LockLost:  # our place in the queue of consumers was lost, or a lock of the caller
+                    if ended_block() is not None:
+                        raise
         if search.item is None:
+            node, search.node = search.node, None
+            if node is not None:
+                with anyio.CancelScope(deadline=limit.deadline):  # the timeout also applies to the clean-up
+                    await node.leave()
             raise LockTimeout(f"{self.path}: no item in {timeout:g} s")
         return search.item
 
@@ -296,6 +302,6 @@ class LockingQueue:
                 await search.node.leave()
                 search.node = None
             else:
-                search.validity = ValidityScope(self._client.session_deadline)
+                search.validity = ValidityScope(entry, self._client.session_deadline)
                 search.item = Item(self._client, entry, value, search.node, search.validity)
                 return

@@ -35,14 +35,14 @@ Znodes: the data of `path` is the last claim, as JSON. Workers write `path/clock
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
-from functools import partial
 from typing import Final, NamedTuple
 
 import anyio
 
 from coord_client.base_client import BaseClient
+from coord_client.blocks import contending_for
 from coord_client.logs import log
-from coord_client.recipes.holding import Held, holding
+from coord_client.recipes.holding import Claim, Held
 from coord_client.recipes.queueing import LOCK_RULES, ContenderQueue
 from coord_client.recipes.recovery import persistently
 from coord_client.retry import until_answered
@@ -60,7 +60,8 @@ LONGEST_SLEEP: Final = 60.0  # seconds until a waiting worker reads the time aga
 async def once_per(client: BaseClient, path: str, interval: float, *, wait: bool) -> AsyncIterator[Held | None]:
     """Yield a `Held` if this worker gets the run of the current period, and otherwise None; see the module docstring.
 
-    Raises `LockLost`. Without `wait`, also raises `ConnectionLost` and `SessionExpired`.
+    Raises `LockLost`. Without `wait`, also raises `ConnectionLost` and `SessionExpired`. A call from the block of a run
+    of the same job raises `LocalProtocolError`.
     """
     validate_path(path)
     require_seconds(interval=interval)
@@ -69,15 +70,18 @@ async def once_per(client: BaseClient, path: str, interval: float, *, wait: bool
             f"{path}: the interval is from {SHORTEST_INTERVAL:g} to {LONGEST_INTERVAL:g} seconds, not {interval}"
         )
     worker = _Worker(client, path, round(interval * 1000), waits=wait)
-    with suppress(_Skipped):
-        async with holding(client, worker.contender, worker.win, partial(Held, path), margin=0.0) as held:
-            yield held
-        return
+    claim = Claim(client, path, worker.contender)
+    try:
+        with contending_for(claim.lock):
+            is_won = await worker.win()
+        if is_won:
+            claim.begin()
+            async with claim.block():
+                yield Held(claim)
+            return
+    finally:
+        await claim.leave()
     yield None
-
-
-class _Skipped(Exception):
-    """The call gets no run."""
 
 
 class _Schedule(NamedTuple):
@@ -100,17 +104,16 @@ class _Worker:
         self._tolerance_ms = interval_ms // 2
         self._waits = waits
         self._queue = ContenderQueue(client, join(path, "lock"), LOCK_RULES["kazoo"])
-        self.contender = self._queue.new_contender(client.name or "")
+        self.contender = self._queue.new_contender(client.name)
 
-    async def win(self) -> None:
-        """Acquire the lock and claim a period. Raises `_Skipped`."""
+    async def win(self) -> bool:
+        """Acquire the lock and claim a period. Return False if this call gets no run."""
         if self._waits:
             await persistently(self._wait_for_period)
-            return
+            return True
         schedule = await self._read()
         # Only workers that can win join the queue. Otherwise frequent calls could keep the queue occupied for ever.
-        if schedule.now_ms < schedule.due_ms or await self._queue.first() or not await self._claim():
-            raise _Skipped
+        return schedule.now_ms >= schedule.due_ms and not await self._queue.first() and await self._claim()
 
     async def _wait_for_period(self) -> None:
         while True:

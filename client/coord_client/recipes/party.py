@@ -52,7 +52,7 @@ class Party:
 
     def __init__(self, client: BaseClient, path: str, *, name: str | None = None, shallow: bool = False) -> None:
         self.path = path
-        self.name = name if name is not None else client.name or ""
+        self.name = name if name is not None else client.name
         self.shallow = shallow
         self._client = client
 

@@ -28,16 +28,12 @@ lock by changing the holder's znode, which ends our lock at once.
 
 import re
 import uuid
-from contextlib import nullcontext
 from typing import Final, Literal, NamedTuple
-
-import anyio
 
 from coord_client.base_client import BaseClient
 from coord_client.recipes.contenders import ContenderNode
 from coord_client.transaction import Delete
-from coord_protocol.arguments import require_optional_seconds
-from coord_protocol.errors import ApiError, LockTimeout, NoNode
+from coord_protocol.errors import ApiError, NoNode
 from coord_protocol.paths import join, split
 
 Layout = Literal["kazoo", "curator"]
@@ -92,33 +88,22 @@ WRITE_RULES: Final[dict[Layout, Rules]] = {
 
 
 class ContenderQueue:
-    """The queue below `path`, for contenders of one kind."""
+    """The queue below `path`, for contenders of one kind. `mark`: the first hex digits of their unique names."""
 
-    def __init__(self, client: BaseClient, path: str, rules: Rules) -> None:
+    def __init__(self, client: BaseClient, path: str, rules: Rules, mark: str = "") -> None:
         self.path = path
         self._client = client
         self._rules = rules
+        self._mark = mark
         infixes = "|".join(re.escape(infix) for infix in sorted({rules.infix, *rules.waits_for}))
         self._parse = re.compile(rf"({infixes})(-?\d{{10}})$").search
 
     # Waiting.
 
-    def new_contender(self, name: str, mark: str = "") -> ContenderNode:
-        """Create a contender that has not joined the queue yet. `mark`: the first hex digits of its unique name."""
-        prefix = self._rules.new_prefix(mark + self._client.session.unique_name()[len(mark) :])
+    def new_contender(self, name: str) -> ContenderNode:
+        """Create a contender that has not joined the queue yet."""
+        prefix = self._rules.new_prefix(self._mark + self._client.session.unique_name()[len(self._mark) :])
         return ContenderNode(self._client, self.path, prefix, name, leave_to=self.leave_to)
-
-    async def win(self, node: ContenderNode, timeout: float | None) -> None:
-        """Join the queue and wait until we hold the lock.
-
-        `timeout`: seconds; 0: do not wait; None: no limit. Raises `LockTimeout`.
-        """
-        require_optional_seconds(timeout=timeout)
-        is_won = False
-        with anyio.move_on_after(timeout) if timeout else nullcontext():
-            is_won = await self.wait_for_turn(node, may_wait=timeout != 0)
-        if not is_won:
-            raise LockTimeout(f"{self.path}: not won in {timeout:g} s")
 
     async def wait_for_turn(self, node: ContenderNode, *, may_wait: bool = True) -> bool:
         """Wait until we hold the lock. Without `may_wait`, return False at once if the lock is not free."""

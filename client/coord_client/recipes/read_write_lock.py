@@ -17,19 +17,16 @@ Tokens increase in queue order: a writer's token is higher than the tokens of al
 before it.
 """
 
-from contextlib import AbstractAsyncContextManager
-from functools import partial
-
 from coord_client.base_client import BaseClient
-from coord_client.recipes.holding import Held, SingleEntry, holding
+from coord_client.recipes.holding import Held, Lockable
 from coord_client.recipes.queueing import READ_RULES, WRITE_RULES, Contender, ContenderQueue, Layout
 
 
 class ReadWriteLock:
     """A lock for several readers or one writer; see the module docstring.
 
-    The lock is not re-entrant, and a read lock cannot be upgraded to a write lock. `timeout` and `margin` have the same
-    meaning as for `Lock`.
+    Tasks and threads may share the object. The lock is not re-entrant, not even for a reader, because a writer may wait
+    between its two requests. A read lock cannot be upgraded. `timeout` and `margin` are the same as for `Lock`.
     """
 
     def __init__(
@@ -43,27 +40,24 @@ class ReadWriteLock:
         layout: Layout = "kazoo",
     ) -> None:
         self.path = path
-        self.name = name if name is not None else client.name or ""
+        self.name = name if name is not None else client.name
         self.timeout = timeout
         """Seconds to wait for the lock; 0: take it only if it is free; None: no limit."""
         self.margin = margin
         self._client = client
         self._readers = ContenderQueue(client, path, READ_RULES[layout])
         self._writers = ContenderQueue(client, path, WRITE_RULES[layout])
-        self._entry: SingleEntry[Held] = SingleEntry(f"{path}: this ReadWriteLock")
 
-    def read(self) -> AbstractAsyncContextManager[Held]:
-        """Acquire the lock shared with other readers. Raises `LockTimeout`, `SessionExpired`, `ConnectionLost`."""
-        return self._entry.guard(self._hold(self._readers))
+    def read(self) -> Lockable[Held]:
+        """Return the lock of one reader, for `async with` or `acquire`. Readers hold their locks at the same time."""
+        return self._lock(self._readers)
 
-    def write(self) -> AbstractAsyncContextManager[Held]:
-        """Acquire the lock exclusively. Raises `LockTimeout`, `SessionExpired`, `ConnectionLost`."""
-        return self._entry.guard(self._hold(self._writers))
+    def write(self) -> Lockable[Held]:
+        """Return the exclusive lock of a writer, for `async with` or `acquire`."""
+        return self._lock(self._writers)
 
-    def _hold(self, queue: ContenderQueue) -> AbstractAsyncContextManager[Held]:
-        node = queue.new_contender(self.name)
-        win = partial(queue.win, node, self.timeout)
-        return holding(self._client, node, win, partial(Held, self.path), margin=self.margin)
+    def _lock(self, queue: ContenderQueue) -> Lockable[Held]:
+        return Lockable(self._client, self.path, queue, Held, name=self.name, timeout=self.timeout, margin=self.margin)
 
     async def contenders(self) -> list[Contender]:
         """All clients in the queue, in order. `Contender.is_reader` is True for readers."""

@@ -2,11 +2,12 @@
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Final, TypeVar
+from typing import TypeVar
 
 import anyio
 
 from coord_client.base_client import BaseClient
+from coord_client.blocks import cleaning_up
 from coord_client.retry import RETRY_PAUSE, TEMPORARY
 from coord_client.retry import persistently as persistently  # noqa: PLC0414
 from coord_client.session_state import SessionState
@@ -18,8 +19,6 @@ from coord_protocol.errors import (
 )
 
 T = TypeVar("T")
-
-CLEAN_UP_TIMEOUT: Final = 1.0  # seconds that the caller waits for a deletion; then it continues in the background
 
 
 async def read_current(client: BaseClient, path: str, read: Callable[[], Awaitable[T]]) -> T:
@@ -61,14 +60,17 @@ async def clean_up(client: BaseClient, delete: Callable[[], Awaitable[None]]) ->
         with suppress(CoordError):
             await persistently(delete)
 
-    if client.state is SessionState.CONNECTED:
-        try:
-            with anyio.move_on_after(CLEAN_UP_TIMEOUT, shield=True), suppress(*TEMPORARY):
+    is_over = False
+    try:
+        if client.state is SessionState.CONNECTED:
+            with cleaning_up(), suppress(*TEMPORARY):
                 await delete()
-                return
-        except CoordError:
-            return
-    client.start_soon(later)
+                is_over = True
+    except CoordError:
+        is_over = True
+    finally:
+        if not is_over:
+            client.start_soon(later)
 
 
 async def children_and_watch(client: BaseClient, path: str) -> tuple[list[str], Change]:

@@ -18,17 +18,12 @@ Text that is not a number is ignored, as in kazoo. To change the number, delete 
 If this recipe has created the znode, the servers delete it some time after the last permit.
 """
 
-from contextlib import AbstractAsyncContextManager
-from functools import partial
-from types import TracebackType
 from typing import Final
-
-import anyio
 
 from coord_client.base_client import BaseClient
 from coord_client.parents import create_in_containers
 from coord_client.recipes.contenders import ContenderNode
-from coord_client.recipes.holding import Held, SingleEntry, holding
+from coord_client.recipes.holding import Held, Lockable
 from coord_client.recipes.queueing import LOCK_RULES, Contender, ContenderQueue, read_contenders
 from coord_client.transaction import Create, Delete
 from coord_protocol.arguments import require_optional_seconds, require_type
@@ -36,7 +31,6 @@ from coord_protocol.errors import (
     BadVersion,
     ConnectionLost,
     LocalProtocolError,
-    LockTimeout,
     NodeExists,
     NoNode,
     PermitsDiffer,
@@ -47,10 +41,12 @@ from coord_protocol.paths import join
 QUEUE_SUFFIX: Final = "-__lock__"  # appended to the path for the queue, as in kazoo
 
 
-class Semaphore:
+class Semaphore(Lockable[Held]):
     """A limited number of permits; see the module docstring.
 
-    An object holds one permit at a time: it is not re-entrant. `margin` has the same meaning as for `Lock`.
+    Tasks and threads may share the object, and each gets its own permit. A task or thread that holds all permits and
+    asks for another gets `LocalProtocolError`. `timeout` and `margin` have the same meaning as for `Lock`. Acquiring
+    also raises `PermitsDiffer`.
     """
 
     def __init__(
@@ -67,47 +63,55 @@ class Semaphore:
         require_optional_seconds(timeout=timeout)
         if permits < 1:
             raise LocalProtocolError(f"{path}: a semaphore with {permits} permits; it needs at least 1")
+        self.permits = permits
+        self._znodes = _Permits(client, path, permits)
+        super().__init__(client, path, self._znodes, Held, name=name, timeout=timeout, margin=margin, permits=permits)
+
+    async def holders(self) -> list[Contender]:
+        """Clients that hold a permit, in the order in which they got it."""
+        holders = await read_contenders(self._client, self.path, await self._znodes.taken())
+        return sorted(holders, key=lambda holder: holder.token)
+
+    async def waiting(self) -> list[Contender]:
+        """Clients that wait for a permit, in queue order."""
+        return await self._znodes.queue.contenders()
+
+
+class _Permits:
+    """The znodes of a semaphore: its permits, and the queue of the clients that wait for a permit."""
+
+    def __init__(self, client: BaseClient, path: str, permits: int) -> None:
         self.path = path
         self.permits = permits
-        self.name = name if name is not None else client.name or ""
-        self.timeout = timeout
-        """Seconds to wait for a permit; 0: take one only if it is free; None: no limit."""
-        self.margin = margin
+        self.queue = ContenderQueue(client, path + QUEUE_SUFFIX, LOCK_RULES["kazoo"])
         self._client = client
-        self._queue = ContenderQueue(client, path + QUEUE_SUFFIX, LOCK_RULES["kazoo"])
-        self._entry: SingleEntry[Held] = SingleEntry(f"{path}: this Semaphore")
 
-    async def __aenter__(self) -> Held:
-        """Acquire a permit. Raises `PermitsDiffer`, `LockTimeout`, `SessionExpired`, `ConnectionLost`."""
-        return await self._entry.enter(self._hold())
+    def new_contender(self, name: str) -> ContenderNode:
+        """Return the znode of a permit, which is not created yet."""
+        return ContenderNode(self._client, self.path, self._client.session.unique_name(), name)
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> bool | None:
-        return await self._entry.leave(kind, error, trace)
-
-    def _hold(self) -> AbstractAsyncContextManager[Held]:
-        permit = ContenderNode(self._client, self.path, self._client.session.unique_name(), self.name)
-        return holding(self._client, permit, partial(self._win, permit), partial(Held, self.path), margin=self.margin)
-
-    async def _win(self, permit: ContenderNode) -> None:
-        is_won = False
-        with anyio.CancelScope() as scope:
-            if self.timeout:
-                scope.deadline = anyio.current_time() + self.timeout
-            is_won = await self._acquire(permit)
-        if not is_won:
-            raise LockTimeout(f"{self.path}: no permit in {self.timeout:g} s")
-
-    async def _acquire(self, permit: ContenderNode) -> bool:
-        """Acquire a permit. Return False if none is free and `timeout` is 0."""
-        await self._ensure_permit_count()
-        place = self._queue.new_contender(self.name)
-        may_wait = self.timeout != 0
+    async def taken(self) -> list[str]:
+        """Return the znode names of the permits in use."""
         try:
-            while await self._queue.wait_for_turn(place, may_wait=may_wait):
-                if await self._wait_for_permit(place):
-                    if await self._take(place, permit):
+            return await self._client.get_children(self.path)
+        except NoNode:
+            return []
+
+    async def first(self) -> Contender | None:
+        """Return one of the holders, or None if no permit is in use."""
+        for name in sorted(await self.taken()):
+            for holder in await read_contenders(self._client, self.path, [name]):
+                return holder
+        return None
+
+    async def wait_for_turn(self, node: ContenderNode, *, may_wait: bool) -> bool:
+        """Acquire the permit `node`. Without `may_wait`, return False at once if no permit is free."""
+        await self._ensure_permit_count()
+        place = self.queue.new_contender(node.name)
+        try:
+            while await self.queue.wait_for_turn(place, may_wait=may_wait):
+                if await self._wait_for_permit(place, may_wait=may_wait):
+                    if await self._take(place, node):
                         return True
                 elif not may_wait:
                     return False
@@ -141,11 +145,11 @@ class Semaphore:
         elif stored != number and stored.isdigit():
             raise PermitsDiffer(f"{self.path}: it has {stored[:20].decode()} permits, not {self.permits}")
 
-    async def _wait_for_permit(self, place: ContenderNode) -> bool:
+    async def _wait_for_permit(self, place: ContenderNode, *, may_wait: bool) -> bool:
         """Wait until a permit is free. Only the first client of the queue does this.
 
-        Return False if another client changes or deletes our znode in the queue, or if no permit is free and `timeout`
-        is 0.
+        Return False if another client changes or deletes our znode in the queue, or if no permit is free and we
+        may not wait.
         """
         while True:
             try:
@@ -153,7 +157,7 @@ class Semaphore:
             except NoNode:
                 await self._ensure_permit_count()
                 continue
-            if len(taken) < self.permits or self.timeout == 0:
+            if len(taken) < self.permits or not may_wait:
                 change.cancel()
                 if taken:
                     await self._ensure_permit_count()  # the znode may have been created again with another count
@@ -167,7 +171,7 @@ class Semaphore:
         permit.session_id = place.session_id
         exchange = self._client.transaction(Delete(place.znode))
         try:
-            await exchange.create(permit.path, self.name.encode(), ephemeral=True).commit()
+            await exchange.create(permit.path, permit.name.encode(), ephemeral=True).commit()
         except NoNode as error:
             if error.op_index == 0:
                 place.forget()
@@ -182,15 +186,3 @@ class Semaphore:
             permit.znode = permit.path
         place.forget()
         return await permit.watch()
-
-    async def holders(self) -> list[Contender]:
-        """Clients that hold a permit, in the order in which they got it."""
-        try:
-            names = await self._client.get_children(self.path)
-        except NoNode:
-            return []
-        return sorted(await read_contenders(self._client, self.path, names), key=lambda holder: holder.token)
-
-    async def waiting(self) -> list[Contender]:
-        """Clients that wait for a permit, in queue order."""
-        return await self._queue.contenders()

@@ -15,7 +15,7 @@ its whole life:
 
     @functools.cache
     def coordination() -> Client:                # one per process, opened at the first call
-        return connect(settings.COORD_SERVERS, name=socket.gethostname())
+        return connect(settings.COORD_SERVERS)
 
     def nightly_report(request):
         with coordination().lock("/locks/report", timeout=0) as held:
@@ -31,8 +31,12 @@ computes, or waits for something else, continues. The thread learns of the loss 
     the end of the `with`      raises `LockLost`
     `held.check()`             raises `LockLost`. Call it before each step that must not be done twice
 
-Other threads that work for the holder have only `held.check()`, and `held.wait_lost()`, which waits for the loss. None
-of these checks stops a request that was sent already, but a fencing token does: `held.fence()` in transactions,
+A context variable tells which calls come from the block (`coord_client.blocks`). So the rule also applies in a thread
+that runs in a copy of the block's context, as with `asyncio.to_thread` or `contextvars.copy_context().run`. Other
+threads that work for the holder have only `held.check()`, and `held.wait_lost()`, which waits for the loss. The same is
+true after `lock.acquire()`, which has no block.
+
+None of these checks stops a request that was sent already, but a fencing token does: `held.fence()` in transactions,
 `held.token` for resources outside of coord. Elections and leases work in the same way.
 
 Fork: a client belongs to the process that created it. In a child process, every call raises `LocalProtocolError`, and

@@ -641,7 +641,7 @@ class _CrdtSet:
 class _BaseClient:
     """The state of a session, and its reads, writes, transactions and watches."""
 
-    name: str | None
+    name: str
     default_acl: tuple[ACL, ...]
     may_use_operator_socket: bool
     receipts: Any
@@ -795,7 +795,7 @@ class _BaseClient:
     def start_soon(self, function: Callable[..., Coroutine[Any, Any, None]], *args: object) -> None:
         """Run a function in the background until the client is closed. Do nothing if the client is closed already.
 
-        The function must handle its own errors."""
+        The function must handle its own errors. It belongs to the client, and not to the `with` block of a lock."""
 
 class _Mailbox(Generic[T]):
     """Queue of at most `size` items for one reader. After `close`, the iteration ends or raises the given error."""

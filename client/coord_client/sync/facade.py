@@ -23,7 +23,8 @@ from enum import Enum
 from typing import Any, Final, Self
 
 from coord_client.base_client import BaseClient
-from coord_client.sync.portal import Portal, the_portal
+from coord_client.blocks import entry_to_leave
+from coord_client.sync.portal import Portal, current_caller, the_portal
 from coord_client.sync.scope import Scope
 
 
@@ -200,7 +201,9 @@ def _enter(self: Facade) -> Any:
 
 
 def _exit(self: Facade, kind: object, error: BaseException | None, trace: object) -> bool:
-    return self._scopes.pop().leave(error)
+    scope = entry_to_leave(self._scopes.copy(), current_caller(), repr(self))
+    self._scopes.remove(scope)
+    return scope.leave(error)
 
 
 def _exit_plain(self: Facade, *error: Any) -> Any:

@@ -22,11 +22,13 @@ import os
 import sys
 import threading
 from collections.abc import Awaitable, Callable
-from types import FrameType
+from contextvars import ContextVar
+from dataclasses import dataclass
 from typing import Any, Final, Protocol
 
 import anyio
 
+from coord_client.blocks import Block, act_for_thread, current_blocks
 from coord_client.platform import call_in_forked_children
 from coord_client.signals import Event
 from coord_client.sync.loop import AsyncioLoop, Loop
@@ -52,6 +54,9 @@ class ScopeEnded(BaseException):
     not run forever.
     """
 
+    block: Block
+    """The block whose `with` handles this exception."""
+
 
 class Interrupted(BaseException):
     """A call was cancelled, by `Portal.interrupt` or by the end of the event loop."""
@@ -67,11 +72,28 @@ class OpenScope(Protocol):
     closed: Event
     """Set when the scope's exit has finished, or its entry has failed."""
 
-    def encloses(self, frame: FrameType | None) -> bool:
-        """Return whether `frame` belongs to the scope's body, or is called from the body."""
 
-    def ended(self) -> ScopeEnded:
-        """Return the exception for blocking calls from the body of the ended scope."""
+@dataclass(frozen=True, slots=True, eq=False)
+class Caller:
+    """A thread as the holder of locks. Callers are compared by identity."""
+
+    thread: int
+
+
+_caller: ContextVar[Caller | None] = ContextVar("coord_client.sync.caller", default=None)
+
+
+def current_caller() -> Caller:
+    """Return the identity of the current thread.
+
+    A web framework runs each request in a new context. A thread of its pool then gets a new identity, and so does not
+    count as the holder of a lock that it has taken for an earlier request.
+    """
+    caller = _caller.get()
+    if caller is None or caller.thread != threading.get_ident():
+        caller = Caller(threading.get_ident())
+        _caller.set(caller)
+    return caller
 
 
 class Call:
@@ -81,20 +103,26 @@ class Call:
         "_done",
         "_portal",
         "_start",
+        "blocks",
+        "caller",
         "cancel_scope",
+        "ended",
         "error",
         "is_begun",
         "is_cancelled",
         "is_done",
         "leaves",
         "result",
-        "thread",
     )
 
     def __init__(self, portal: Portal, start: Callable[[Call], object], *, leaves: OpenScope | None = None) -> None:
         """`start` is called in the loop. It finishes the call, or starts a task that does."""
         self._portal = portal
-        self.thread = threading.get_ident()
+        self.caller = current_caller()
+        self.blocks = current_blocks()
+        """Blocks of grants around the call."""
+        self.ended: ScopeEnded | None = None
+        """Error for the thread, if the call is cancelled because the grant of one of these blocks has ended."""
         self.leaves = leaves
         """Scope that this call leaves, if any. Such a call is started even if it is cancelled."""
         self._start = start
@@ -112,6 +140,7 @@ class Call:
         if not self.is_begun:
             self.is_begun = True
             try:
+                self.cancel_if_block_ended()
                 self._start(self)
             except BaseException as error:
                 self.fail(error)
@@ -137,6 +166,16 @@ class Call:
             self.is_begun = True
             self.fail(self._cancellation())
 
+    def cancel_if_block_ended(self) -> None:
+        """Cancel the call if the grant of a thread's block around it has ended, unless the call closes a client."""
+        for block in self.blocks:
+            if block in self._portal.blocks and block.ended is not None:
+                if self.leaves is None or not self.leaves.is_client:
+                    self.ended = ScopeEnded(f"{block.validity.subject}: {block.ended}, and the thread is in its block")
+                    self.ended.block = block
+                    self.cancel()
+                return
+
     def interrupt(self) -> None:
         """Cancel the call after Ctrl-C, possibly before the call has reached the loop."""
         if self.leaves is not None:
@@ -149,6 +188,7 @@ class Call:
 
     async def run(self, awaitable: Awaitable[Any]) -> None:
         """Await `awaitable`, and report the outcome to the thread."""
+        act_for_thread(self.caller, self.blocks)
         with anyio.CancelScope() as self.cancel_scope:
             if self.is_cancelled:
                 self.cancel_scope.cancel()
@@ -158,8 +198,7 @@ class Call:
                 self.fail(error)
 
     def _cancellation(self) -> BaseException:
-        scope = self._portal.ended_scope_around(self)
-        return Interrupted() if scope is None else scope.ended()
+        return self.ended or Interrupted()
 
 
 class Portal:
@@ -169,13 +208,13 @@ class Portal:
         self.loop = loop
         self.scopes: dict[OpenScope, None] = {}
         """All open scopes, in the order of entry."""
-        self.ended_scopes: list[OpenScope] = []
-        """Scopes that have ended and are not left yet."""
+        self.blocks: set[Block] = set()
+        """Blocks of grants that threads have entered and not left yet."""
         self._refusal: str | None = None
         """Reason why calls are refused; None while they are accepted."""
         self._is_stopped = False
-        self._calls: dict[Call, FrameType] = {}
-        """Calls that threads wait for, each with the top of its call stack. The threads add and remove them."""
+        self._calls: dict[Call, None] = {}
+        """Calls that threads wait for. The threads add and remove them."""
 
     # For threads.
 
@@ -186,11 +225,8 @@ class Portal:
             result = function(*args, **options)
             if not hasattr(result, "__await__"):
                 call.finish(result)
-            elif (ended := self.ended_scope_around(call)) is not None:
-                if hasattr(result, "close"):
-                    result.close()  # else Python warns that the coroutine was never awaited
-                call.fail(ended.ended())
             else:
+                # A cancelled call runs until its first wait, as on trio. So `finally: lock.release()` has its effect.
                 self.loop.spawn(call.run, result)
 
         return self.submit(Call(self, start))
@@ -199,7 +235,7 @@ class Portal:
         """Submit a call of the current thread, and wait for its result."""
         self.check()
         try:
-            self._calls[call] = sys._getframe()
+            self._calls[call] = None
             self._submit_and_wait(call)
             if call.error is not None:
                 if self._is_stopped:
@@ -226,7 +262,7 @@ class Portal:
     def interrupt(self, thread: threading.Thread) -> None:
         """Cancel the call that another thread waits for, if any."""
         for call in self._calls.copy():
-            if call.thread == thread.ident:
+            if call.caller.thread == thread.ident:
                 self.loop.post(call.cancel)
 
     @property
@@ -247,19 +283,11 @@ class Portal:
 
     # In the loop.
 
-    def ended_scope_around(self, call: Call) -> OpenScope | None:
-        """Return an ended scope whose body makes this call, or None."""
-        for scope in self.ended_scopes:
-            if scope.encloses(self._calls.get(call)):
-                return scope
-        return None
-
-    def cancel_calls_in(self, scope: OpenScope) -> None:
-        """Cancel the calls that the body of `scope` waits for, except the calls that close a client."""
-        for call, frame in self._calls.copy().items():
-            # A call that has not begun checks `ended_scopes` itself, and only if it has to wait.
-            if call.is_begun and scope.encloses(frame) and not (call.leaves is not None and call.leaves.is_client):
-                call.cancel()
+    def cancel_calls_of_ended_blocks(self) -> None:
+        """Cancel the running calls from blocks whose grants have ended. Later calls check their blocks themselves."""
+        for call in self._calls.copy():
+            if call.is_begun and not call.is_done:
+                call.cancel_if_block_ended()
 
     # Exit and fork.
 

@@ -151,7 +151,7 @@ class Counter(Generic[Number]):
 class DoubleBarrier:
     """One participant of a computation that starts and ends together; see the module docstring.
 
-    `timeout`: seconds to wait for the start; None: no limit."""
+    `timeout`: seconds to wait for the start; 0: start only if all other participants wait already; None: no limit."""
 
     path: str
     count: int
@@ -170,15 +170,10 @@ class DoubleBarrier:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> bool | None: ...
 
-class Election:
+class Election(_Lockable[Leadership]):
     """A candidate in a leader election, or an observer of it; see the module docstring.
 
-    `timeout` and `margin` have the same meaning as for `Lock`."""
-
-    path: str
-    name: str
-    timeout: float | None
-    margin: float
+    `with` and `acquire` return when we are the leader. `timeout` and `margin` are the same as for `Lock`."""
 
     def __init__(
         self,
@@ -190,12 +185,6 @@ class Election:
         margin: float = 0.0,
         layout: Layout = "kazoo",
     ) -> None: ...
-    def __enter__(self) -> Leadership:
-        """Return when we are the leader. Raises, as `Lock` does, `LockTimeout`, `SessionExpired`, `ConnectionLost`."""
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> bool | None: ...
     def leader(self) -> Contender | None:
         """Return the current leader, or None if there is no candidate."""
 
@@ -209,7 +198,7 @@ class Election:
         a short time may be skipped. Continues through connection loss and session expiry."""
 
 class Held:
-    """A lock, permit or leadership that this client holds."""
+    """A lock, permit or leadership that this client holds. Any thread may call `check`, `remaining` and `fence`."""
 
     path: str
     name: str
@@ -222,7 +211,9 @@ class Held:
         The transaction fails with `NoNode`, or with `BadVersion` if another client has written to our znode."""
 
     def release(self) -> None:
-        """Release the lock: the body is cancelled, and then our znode is deleted. `LockLost` is not raised."""
+        """Release the lock without waiting. `LockLost` is not raised.
+
+        The lock's block is cancelled, and its exit deletes our znode. After `acquire`, a background task deletes it."""
 
     @property
     def deadline(self) -> float:
@@ -241,10 +232,9 @@ class Held:
         """Raise `LockLost` if work under the lock must stop."""
 
     def wait_lost(self) -> str:
-        """Wait until work under the lock must stop, and return the reason.
+        """Wait until work under the lock must stop, and return the reason. Also returns when the lock is released.
 
-        Use this in tasks outside of the body, which are not cancelled with the body. Also returns when the body is
-        left."""
+        Use this after `acquire`, and in tasks that are not cancelled with the lock's block."""
 
 class Item:
     """An item that this client holds."""
@@ -354,17 +344,14 @@ class Leadership(Held):
         `LockLost` is not raised. Raises `NoCandidate`, and we stay the leader, if no other candidate has this name. If
         the successor has left the queue when the body ends, the next candidate leads."""
 
-class Lock:
-    """A fair, exclusive lock; see the module docstring. The object can be entered repeatedly, but it is not re-entrant.
+class Lock(_Lockable[Held]):
+    """A fair, exclusive lock; see the module docstring. Tasks and threads may share the object. It is not re-entrant.
 
+    `name`: shown to other clients; by default the client's name.
+    `timeout`: seconds to wait before `LockTimeout` is raised; 0: take the lock only if it is free; None: no limit.
     `margin`: seconds before the lock's deadline at which the body is cancelled, for work that takes time to stop.
     `extra_patterns`: further name parts before the number that mark a znode as a contender, as in kazoo's
     `extra_lock_patterns`. Example: "-lock-" of Go's `zk.Lock`, which in turn waits for kazoo's contenders."""
-
-    path: str
-    name: str
-    timeout: float | None
-    margin: float
 
     def __init__(
         self,
@@ -377,12 +364,6 @@ class Lock:
         layout: Layout = "kazoo",
         extra_patterns: tuple[str, ...] = (),
     ) -> None: ...
-    def __enter__(self) -> Held:
-        """Acquire the lock. Raises `LockTimeout`, `SessionExpired`, `ConnectionLost`; our znode is then deleted."""
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> bool | None: ...
     def contenders(self) -> list[Contender]:
         """All clients in the queue, the holder first. Empty if the lock is free."""
 
@@ -408,7 +389,8 @@ class LockingQueue:
         """`with queue.take() as item: …`: take the first free item.
 
         Raises `LockTimeout` if no item was free for `timeout` seconds; we hold nothing then. With a `timeout` of 0, the
-        call does not wait, and may raise `ConnectionLost`. On exit, raises `LockLost` if we no longer hold the item."""
+        call waits for no item, and at most 1 s for the server; it may raise `ConnectionLost`. On exit, raises
+        `LockLost` if we no longer hold the item."""
 
 class Log:
     """A sequence of entries that all clients see in the same order; see `coord_client.recipes.log`.
@@ -509,8 +491,8 @@ class Queue:
 class ReadWriteLock:
     """A lock for several readers or one writer; see the module docstring.
 
-    The lock is not re-entrant, and a read lock cannot be upgraded to a write lock. `timeout` and `margin` have the same
-    meaning as for `Lock`."""
+    Tasks and threads may share the object. The lock is not re-entrant, not even for a reader, because a writer may wait
+    between its two requests. A read lock cannot be upgraded. `timeout` and `margin` are the same as for `Lock`."""
 
     path: str
     name: str
@@ -527,11 +509,11 @@ class ReadWriteLock:
         margin: float = 0.0,
         layout: Layout = "kazoo",
     ) -> None: ...
-    def read(self) -> AbstractContextManager[Held]:
-        """Acquire the lock shared with other readers. Raises `LockTimeout`, `SessionExpired`, `ConnectionLost`."""
+    def read(self) -> _Lockable[Held]:
+        """Return the lock of one reader, for `with` or `acquire`. Readers hold their locks at the same time."""
 
-    def write(self) -> AbstractContextManager[Held]:
-        """Acquire the lock exclusively. Raises `LockTimeout`, `SessionExpired`, `ConnectionLost`."""
+    def write(self) -> _Lockable[Held]:
+        """Return the exclusive lock of a writer, for `with` or `acquire`."""
 
     def contenders(self) -> list[Contender]:
         """All clients in the queue, in order. `Contender.is_reader` is True for readers."""
@@ -579,16 +561,14 @@ class Replicated(Generic[S_co]):
 
         `bank.wait(bank.position + 1)` waits for the next commands of any process."""
 
-class Semaphore:
+class Semaphore(_Lockable[Held]):
     """A limited number of permits; see the module docstring.
 
-    An object holds one permit at a time: it is not re-entrant. `margin` has the same meaning as for `Lock`."""
+    Tasks and threads may share the object, and each gets its own permit. A task or thread that holds all permits and
+    asks for another gets `LocalProtocolError`. `timeout` and `margin` have the same meaning as for `Lock`. Acquiring
+    also raises `PermitsDiffer`."""
 
-    path: str
     permits: int
-    name: str
-    timeout: float | None
-    margin: float
 
     def __init__(
         self,
@@ -600,12 +580,6 @@ class Semaphore:
         timeout: float | None = None,
         margin: float = 0.0,
     ) -> None: ...
-    def __enter__(self) -> Held:
-        """Acquire a permit. Raises `PermitsDiffer`, `LockTimeout`, `SessionExpired`, `ConnectionLost`."""
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> bool | None: ...
     def holders(self) -> list[Contender]:
         """Clients that hold a permit, in the order in which they got it."""
 
@@ -704,6 +678,42 @@ class TreeCache:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None: ...
+
+class _Lockable(Generic[T]):
+    """A grant that is held by a `with` block, or from `acquire` to `release`.
+
+    When the grant is lost, its block is cancelled as its library cancels: by a cancel scope on trio, once on asyncio,
+    and in a thread at each blocking call of a client. From then on, each write through a client from that block raises,
+    also in tasks and threads that have inherited its context variables, and the `with` statement raises `LockLost`.
+
+    Tasks and threads may share the object, and then wait for each other. A task or thread that already holds the grant
+    through the same client, with any object, gets `LocalProtocolError`."""
+
+    path: str
+    name: str
+    timeout: float | None
+    margin: float
+
+    def acquire(self, *, timeout: float | None = None) -> T:
+        """Acquire the grant without a scope, and hold it until any task or thread calls `release`.
+
+        A loss interrupts nothing and refuses no write: use `check()` and `fence()` of the result.
+
+        `timeout`: seconds to wait, in place of the object's timeout. With 0, the call waits for no other holder, and at
+        most 1 s for the server. Raises `LockTimeout`, `SessionExpired`, `ConnectionLost`; our znode is then deleted."""
+
+    def release(self, held: T | None = None) -> None:
+        """Release the grant after `acquire`, and delete our znode. Raises `LockLost` if the grant was lost before.
+
+        `held`: the result of `acquire`. It is needed only if other tasks or threads hold several permits through this
+        object. Raises `LocalProtocolError` if there is nothing to release."""
+
+    def __enter__(self) -> T:
+        """Acquire the grant for the block. Raises the errors of `acquire`."""
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> bool | None: ...
 
 class _Registration:
     """A registered service, while the scope of `ServiceRegistry.register` is open."""

@@ -1,32 +1,27 @@
 """Async context managers for threads: a task in the portal keeps the context open until the thread leaves it.
 
-In async code, the body of a scope runs in the scope's own task, and is cancelled there. A thread cannot be cancelled,
-but its blocking calls can. After the end of the scope, all blocking calls from its body raise `ScopeEnded` at once,
-until the scope is left. The exit treats `ScopeEnded` as the cancellation that caused it. Until the exit, the context
-stays open: a lock's znode is not deleted while its body still runs.
-
-A scope belongs to no thread. A call comes from the body if one of the body's frames is on its call stack
-(`coord_client.body`). So other work of the entering thread is not affected, and a generator may change threads.
+A thread cannot be cancelled, but its blocking calls can. When a thread enters the scope of a grant, the grant's block
+is added to the thread's context variables (`coord_client.blocks`). After the end of the grant, all blocking calls from
+that context raise `ScopeEnded` at once, until the scope is left. The exit swallows `ScopeEnded`, as it would swallow a
+cancellation. Until the exit, the context manager stays open: a lock's znode is not deleted while its block still runs.
 """
 
 from __future__ import annotations
 
-from contextlib import AbstractAsyncContextManager, AsyncExitStack
-from types import FrameType
+from contextlib import AbstractAsyncContextManager
 from typing import Any
 
 import anyio
-import anyio.lowlevel
 
-from coord_client.body import stack_from, thread_body
+from coord_client.blocks import Block, act_for_thread, current_blocks, forget_blocks
 from coord_client.signals import Event, new_event
-from coord_client.sync.portal import Call, Portal, ScopeEnded
+from coord_client.sync.portal import Call, Portal, ScopeEnded, current_caller
 
 
 class Scope:
     """An async context manager that a thread has entered, see the module's docstring.
 
-    A client's context has no body: all threads may use the client, and any may close it.
+    A client's context has no block: all threads may use the client, and any may close it.
     """
 
     left: Event
@@ -36,13 +31,15 @@ class Scope:
 
     def __init__(self, portal: Portal, manager: AbstractAsyncContextManager[Any], *, is_client: bool = False) -> None:
         self.is_client = is_client
+        self.holder: object = current_caller()
+        """Thread that enters the scope."""
         self._portal = portal
         self._cancel_scope: anyio.CancelScope | None = None
         self._manager = manager
-        self._stack = AsyncExitStack()
-        """Exit stack that enters the manager. Unlike a call of `__aenter__`, this lets the manager cancel our task."""
-        self._body: list[FrameType] = []
-        self._value: Any = None
+        self._block: Block | None = None
+        """Block for the thread's context; None if the manager holds no grant."""
+        self._replaced: list[Block] = []
+        """Inherited blocks of the same lock, from which the entry has freed the thread."""
         self._error: BaseException | None = None
         """Exception of the body with which the thread leaves the context, if any."""
         self._leaving: Call | None = None
@@ -53,11 +50,12 @@ class Scope:
 
     def enter(self) -> Any:
         """Enter the context and return its value."""
-        body = [] if self.is_client else thread_body()
         entering = Call(self._portal, self._start)
         try:
             value = self._portal.submit(entering)
-            self._body = body
+            if self._block is not None:
+                forget_blocks(self._replaced)
+                self._block.__enter__()
             return value
         except BaseException:
             if entering.is_done and entering.error is None:  # Ctrl-C came after the entry, but before this line
@@ -70,27 +68,20 @@ class Scope:
         Does nothing after a fork, where the context belongs to the parent, and at the interpreter's exit, where the
         portal closes all contexts.
         """
+        if self._block is not None:
+            self._block.__exit__()
         if not self._portal.is_usable:
             return False
-        self._body = []
-        leaving = Call(self._portal, lambda call: self._leave(call, error), leaves=self)
+        is_ours = isinstance(error, ScopeEnded) and error.block is self._block
+        leaving = Call(self._portal, lambda call: self._leave(call, None if is_ours else error), leaves=self)
         is_swallowed: bool = self._portal.submit(leaving)
-        return is_swallowed
+        return is_ours or is_swallowed
 
     # In the loop.
 
-    def encloses(self, frame: FrameType | None) -> bool:
-        """Return whether `frame` belongs to the body, or is called from it."""
-        return any(caller in self._body for caller in stack_from(frame))
-
-    def ended(self) -> ScopeEnded:
-        """Return the exception for the thread's blocking calls."""
-        return ScopeEnded(f"{self._value!r}: this scope has ended, and the thread is still in it")
-
     def _start(self, entering: Call) -> None:
-        ended = self._portal.ended_scope_around(entering)
-        if ended is not None:
-            raise ended.ended()
+        if entering.ended is not None:
+            raise entering.ended
         self.left, self.closed = new_event(), new_event()
         self._portal.scopes[self] = None
         self._portal.loop.spawn(self._run, entering)
@@ -102,57 +93,60 @@ class Scope:
         self._error = error
         self._leaving = leaving
         leaving.cancel_scope = self._cancel_scope
-        has_outer_ended = self._portal.ended_scope_around(leaving) is not None and not self.is_client
-        if has_outer_ended or leaving.is_cancelled:
+        if leaving.is_cancelled:
             leaving.cancel()
         self.left.set()
 
     async def _run(self, entering: Call) -> None:
+        act_for_thread(entering.caller, entering.blocks)
         with anyio.CancelScope() as self._cancel_scope:
             entering.cancel_scope = self._cancel_scope
             if entering.is_cancelled:
                 self._cancel_scope.cancel()
             try:
-                self._value = await self._stack.enter_async_context(self._manager)
+                value = await self._manager.__aenter__()
             except BaseException as error:
                 entering.fail(error)
             else:
-                entering.finish(self._value)
+                added = [block for block in current_blocks() if block not in entering.blocks]
+                if added:
+                    (block,) = added
+                    self._block = Block(block.validity, block.lock)
+                    self._replaced = [each for each in entering.blocks if each not in current_blocks()]
+                    self._portal.blocks.add(self._block)
+                entering.finish(value)
                 await self._wait_until_left()
-                self._outcome = await self._exit(await self._error_to_leave_with())
+                if self._block is not None:
+                    self._portal.blocks.remove(self._block)
+                self._outcome = await self._exit(self._error)
         del self._portal.scopes[self]
         self.closed.set()
         if self._leaving is not None:
             self._report_exit(self._leaving)
 
     async def _wait_until_left(self) -> None:
-        """Wait until the thread leaves; a client's context also ends when it is cancelled."""
-        try:
-            await self.left.wait()
-        except anyio.get_cancelled_exc_class() as cancelled:
-            if self.is_client:
-                self._error = cancelled
-                return
-            self._portal.ended_scopes.append(self)
-            self._portal.cancel_calls_in(self)
-            with anyio.CancelScope(shield=True):
-                await self.left.wait()
-            self._portal.ended_scopes.remove(self)
+        """Wait until the thread leaves; a client's context also ends when it is cancelled.
 
-    async def _error_to_leave_with(self) -> BaseException | None:
-        """Return the body's error; for `ScopeEnded`, the cancellation that caused it."""
-        if isinstance(self._error, ScopeEnded):
+        The end of a grant cancels this task, because the task is in the grant's block.
+        """
+        was_cancelled = False
+        while True:
             try:
-                await anyio.lowlevel.checkpoint_if_cancelled()
+                with anyio.CancelScope(shield=was_cancelled):
+                    await self.left.wait()
+                return
             except anyio.get_cancelled_exc_class() as cancelled:
-                return cancelled
-        return self._error
+                if self.is_client:
+                    self._error = cancelled
+                    return
+                was_cancelled = True
+                self._portal.cancel_calls_of_ended_blocks()
 
     async def _exit(self, error: BaseException | None) -> bool | BaseException:
         """Leave the context manager. Return whether it swallowed the error, or the new error that it raised."""
         trace = None if error is None else error.__traceback__
         try:
-            return bool(await self._stack.__aexit__(None if error is None else type(error), error, trace))
+            return bool(await self._manager.__aexit__(None if error is None else type(error), error, trace))
         except BaseException as raised:
             return False if raised is error else raised
 

@@ -1,8 +1,6 @@
 """Common parts of `coord lock`, `elect` and `once`: the options, and the session that holds the lock."""
 
-import os
 import signal
-import socket
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
@@ -15,6 +13,7 @@ from coord.cli.common.acl_option import acl_option
 from coord.cli.common.cluster import ClusterOptions, connection_options
 from coord.cli.locks.command_guard import SLACK
 from coord_client import ACL, Client
+from coord_client.base_client import process_name
 
 T = TypeVar("T")
 
@@ -104,7 +103,7 @@ def lock_options(command: Callable[..., T]) -> Callable[..., T]:
         kill_after: float | None,
         **kwargs: Any,
     ) -> T:
-        name = name or f"{socket.gethostname()}:{os.getpid()}"
+        name = name or process_name()
         return command(LockOptions(cluster, acl, name, session_timeout, kill_after), *args, **kwargs)
 
     return with_options

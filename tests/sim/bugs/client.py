@@ -5,17 +5,17 @@ from contextlib import nullcontext, suppress
 
 import pytest
 
-from coord_client.body import TaskBody
 from coord_client.chroot import Chroot
 from coord_client.idempotence import IdempotentCommits
 from coord_client.leases import Lease
 from coord_client.lifetime import SessionLifetime
 from coord_client.recipes import contenders, party, queueing
 from coord_client.recipes.contenders import ContenderNode
-from coord_client.recipes.semaphore import Semaphore
+from coord_client.recipes.semaphore import _Permits
 from coord_client.retry import until_answered
-from coord_client.sync.portal import Portal
+from coord_client.sync.portal import Call
 from coord_client.transaction import Op
+from coord_client.validity import ValidityScope
 from coord_client.watches import Watches
 from coord_protocol.errors import CoordError
 from tests.sim import scenarios
@@ -31,7 +31,7 @@ def client_relies_on_its_session_until_it_is_told(patch: pytest.MonkeyPatch) -> 
 @bug(scenarios.ELECTION_EXPIRES, "a body runs only while its lock is held", is_slow=True)
 def body_is_not_cancelled(patch: pytest.MonkeyPatch) -> None:
     """A leader works on after its session may have expired."""
-    patch.setattr(TaskBody, "within", lambda self, scope: nullcontext())
+    patch.setattr(ValidityScope, "cancelling", lambda self: nullcontext())
 
 
 @bug(scenarios.LOCK_RECONNECTS, "every wait ends")
@@ -105,11 +105,11 @@ def writer_ignores_readers(patch: pytest.MonkeyPatch) -> None:
 def first_in_the_queue_always_gets_a_permit(patch: pytest.MonkeyPatch) -> None:
     """The permits in use are not counted."""
 
-    async def at_once(self: Semaphore, place: ContenderNode) -> bool:
+    async def at_once(self: _Permits, place: ContenderNode, *, may_wait: bool) -> bool:
         await self._ensure_permit_count()
         return True
 
-    patch.setattr(Semaphore, "_wait_for_permit", at_once)
+    patch.setattr(_Permits, "_wait_for_permit", at_once)
 
 
 @bug(scenarios.LEASE_EXPIRES, "no lease ends while its holder believes in it", is_slow=True)
@@ -141,4 +141,4 @@ def member_does_not_join_again(patch: pytest.MonkeyPatch) -> None:
 )
 def thread_is_not_told_of_a_lost_lock(patch: pytest.MonkeyPatch) -> None:
     """The calls in the body of a lost lock succeed."""
-    patch.setattr(Portal, "ended_scope_around", lambda self, call: None)
+    patch.setattr(Call, "cancel_if_block_ended", lambda self: None)

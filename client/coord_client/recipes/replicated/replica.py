@@ -23,6 +23,7 @@ from typing import Any, Final, Generic, Protocol, TypeVar
 import anyio
 
 from coord_client.base_client import BaseClient
+from coord_client.blocks import ended_block, refuse_write
 from coord_client.recipes.background import running
 from coord_client.recipes.codec import Codec
 from coord_client.recipes.log.log import Log
@@ -261,6 +262,9 @@ class _Tasks:
     async def submit(self, submission: _Submission) -> None:
         """Add a command to the last batch, and wait until the command has an outcome."""
         self.raise_if_stopped()
+        if (block := ended_block()) is not None:  # a background task sends the command, outside of the caller's blocks
+            submission.outcome = _WITHDRAWN
+            await refuse_write(block)
         size = COMMAND_OVERHEAD_BYTES + len(submission.data)
         batches = self._batches
         if not batches or batches[-1].is_sent or batches[-1].size + size > MAX_BATCH_BYTES:

@@ -1,0 +1,41 @@
+"""The meaning of a `timeout` argument, which is the same in all calls.
+
+    None      the call waits without a limit
+    above 0   the call ends after that many seconds, also if the server is silent
+    0         the call does not wait for other clients. It makes one attempt, and waits `REPLY_TIMEOUT` for the replies
+
+A call that has reached its timeout may take a little longer to finish or undo its own writes. Each such step has a
+limit of one or two seconds.
+"""
+
+from math import inf
+from typing import Final
+
+import anyio
+
+from coord_protocol.arguments import require_optional_seconds
+from coord_protocol.errors import LocalProtocolError
+
+REPLY_TIMEOUT: Final = 1.0
+"""Seconds for the replies to one attempt. This is far more than a few round trips, and enough for most elections."""
+
+
+def seconds_of(timeout: float | None, name: str = "timeout") -> float:
+    """Return the seconds that a call with this timeout may take. `name`: the argument's name, for errors.
+
+    Raises `LocalProtocolError` for a negative number, which means "no limit" in `threading`, and for NaN.
+
+    >>> seconds_of(None), seconds_of(0.25), seconds_of(0)
+    (inf, 0.25, 1.0)
+    """
+    require_optional_seconds(**{name: timeout})
+    if timeout is None:
+        return inf
+    if not timeout >= 0:
+        raise LocalProtocolError(f"{name} is {timeout}; pass a number of seconds from 0 on, or None")
+    return timeout or REPLY_TIMEOUT
+
+
+def within(timeout: float | None) -> anyio.CancelScope:
+    """Return a scope that ends its block silently when a call with this timeout must end."""
+    return anyio.move_on_after(seconds_of(timeout))

@@ -1,0 +1,232 @@
+"""Tests of the rule for the block of a lost grant: how it is cancelled, and that none of its writes succeeds."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, suppress
+from dataclasses import dataclass
+from typing import Any
+
+import anyio
+import pytest
+
+from coord_client import Client, LeaseLost, LockLost, LockTimeout
+from coord_client.recipes import Counter, DoubleBarrier, LockingQueue, Log, ReadWriteLock, Semaphore
+from coord_protocol.requests import OpCode
+from tests.client.backends import JumpingLoop, block, on_both_backends
+from tests.client.inline_server import Action, InlineServer, Once
+from tests.client.opening import client_of
+
+GRANTS: list[Callable[[Client], AbstractAsyncContextManager[Any]]] = [
+    lambda client: client.lock("/lock"),
+    lambda client: client.election("/election"),
+    lambda client: ReadWriteLock(client, "/files").read(),
+    lambda client: Semaphore(client, "/permits", 2),
+    lambda client: client.once_per("/job", 60),
+    lambda client: LockingQueue(client, "/queue").take(),
+    lambda client: DoubleBarrier(client, "/round", 1),
+    lambda client: client.lease(ttl=10),
+]
+LOST = (LockLost, LeaseLost)
+
+
+def on_asyncio(test: Callable[[], Awaitable[None]]) -> Callable[[], None]:
+    def run() -> None:
+        anyio.run(test, backend_options={"loop_factory": JumpingLoop})
+
+    run.__name__, run.__doc__ = test.__name__, test.__doc__
+    return run
+
+
+@dataclass
+class Total:
+    value: int = 0
+
+    def apply(self, command: int) -> None:
+        self.value += command
+
+
+@on_both_backends
+async def test_no_client_writes_from_the_block_of_any_lost_grant() -> None:
+    """The block notices nothing: its process was paused, and it is shielded."""
+    server = InlineServer()
+    async with client_of(server, timeout=3600.0) as other:
+        await LockingQueue(other, "/queue").put(b"")
+        for grant in GRANTS:
+            async with client_of(server) as client:
+                with pytest.raises(LOST, match="could not be confirmed"):  # noqa: PT012
+                    async with grant(client):
+                        block(10.0)
+                        with anyio.CancelScope(shield=True):
+                            for writer in (client, other):
+                                with suppress(anyio.get_cancelled_exc_class(), *LOST):
+                                    await writer.create("/late")
+
+                await other.create("/late")
+                await other.delete("/late")
+
+
+@on_both_backends
+async def test_recipes_do_not_write_from_a_lost_block_but_reads_work() -> None:
+    server = InlineServer()
+    async with client_of(server) as client, client.replicated("/total", Total) as total:
+        await LockingQueue(client, "/queue").put(b"")
+        writes: list[Callable[[], Awaitable[object]]] = [
+            lambda: total.submit(1),
+            lambda: Log(client, "/log").append(b""),
+            lambda: Counter(client, "/counter").add(1),
+            lambda: client.counter("/crdt").add(1),
+            LockingQueue(client, "/queue").take().__aenter__,
+            client.lock("/other").acquire,
+        ]
+        async with client.lock("/lock") as held:
+            with anyio.CancelScope(shield=True):
+                held.release()
+                with suppress(anyio.get_cancelled_exc_class()):
+                    await anyio.sleep(1.0)
+                zxid = server.zxid
+                for write in writes:
+                    with pytest.raises(LockLost, match="writes from its `with` block are refused"):
+                        await write()
+                assert await client.exists(held.znode)
+                assert server.zxid == zxid
+
+
+@on_both_backends
+async def test_task_of_a_lost_block_cannot_write_after_the_block() -> None:
+    async def write(path: str) -> None:
+        await anyio.sleep(1.0)
+        with suppress(LockLost):
+            await client.create(path)
+
+    server = InlineServer()
+    async with client_of(server) as client, anyio.create_task_group() as tasks:
+        async with client.lock("/lock"):
+            tasks.start_soon(write, "/of-released")
+        with suppress(LockLost):
+            async with client.lock("/lock") as held:
+                tasks.start_soon(write, "/of-lost")
+                client.start_soon(write, "/of-client")
+                await client.delete(held.znode)
+        tasks.start_soon(write, "/later")
+        await anyio.sleep(2.0)
+
+    assert {"/of-released", "/of-lost", "/of-client", "/later"} - set(server.znodes) == {"/of-lost"}
+
+
+@on_both_backends
+async def test_task_of_a_lost_block_can_write_when_it_holds_the_same_lock() -> None:
+    async def take_over() -> None:
+        await anyio.sleep(1.0)
+        with pytest.raises(LockLost):
+            await client.lock("/other").acquire()
+        async with client.lock("/lock"):
+            await client.create("/of-successor")
+
+    server = InlineServer()
+    async with client_of(server) as client, anyio.create_task_group() as tasks:
+        with suppress(LockLost):
+            async with client.lock("/lock") as held:
+                tasks.start_soon(take_over)
+                await client.delete(held.znode)
+
+    assert "/of-successor" in server.znodes
+
+
+@on_both_backends
+async def test_write_that_waited_for_a_connection_is_refused() -> None:
+    async def write() -> None:
+        with pytest.raises(LockLost):
+            await client.create("/late")
+
+    server = InlineServer()
+    async with client_of(server, retry_timeout=60.0) as client, anyio.create_task_group() as tasks:
+        with pytest.raises(LockLost):  # noqa: PT012
+            async with client.lock("/lock"):
+                server.is_reachable = False
+                server.cut_all()
+                await anyio.sleep(1.0)
+                tasks.start_soon(write)
+                await anyio.sleep_forever()
+        server.is_reachable = True
+
+    assert "/late" not in server.znodes
+
+
+@on_asyncio
+async def test_asyncio_cancels_once_so_that_a_clean_up_can_wait() -> None:
+    server = InlineServer()
+    async with client_of(server) as client:
+        await LockingQueue(client, "/queue").put(b"")
+    for grant in GRANTS:
+        is_rolled_back = False
+        async with client_of(server) as client:
+            with pytest.raises(LOST):  # noqa: PT012
+                async with grant(client):
+                    try:
+                        server.is_silent = True
+                        await asyncio.sleep(600)
+                    finally:
+                        server.heal()
+                        await asyncio.sleep(1.0)
+                        is_rolled_back = True
+
+        assert is_rolled_back
+        assert asyncio.current_task().cancelling() == 0  # type: ignore[union-attr]
+
+
+@on_asyncio
+async def test_block_does_not_swallow_another_cancellation() -> None:
+    async with client_of(InlineServer()) as client:
+        with pytest.raises(TimeoutError):  # noqa: PT012
+            async with asyncio.timeout(5.0), client.lock("/lock") as held:
+                try:
+                    await client.delete(held.znode)
+                finally:
+                    await asyncio.sleep(600)
+
+
+@on_asyncio
+async def test_cancellation_does_not_hit_the_code_after_the_block() -> None:
+    async with client_of(InlineServer()) as client:
+        async with client.lock("/lock") as held:
+            held.release()
+
+        await asyncio.sleep(1.0)
+
+
+@on_asyncio
+async def test_clean_up_continues_after_a_cancellation_by_asyncio() -> None:
+    """No shield stops such a cancellation. Here it comes while the server has not seen the deletion."""
+    server = InlineServer()
+    async with client_of(server) as client:
+        with pytest.raises(TimeoutError):  # noqa: PT012
+            async with asyncio.timeout(0.5), client.lock("/lock") as held:
+                server.is_silent = True
+                server.on_request = Once(Action.CUT_BEFORE, OpCode.DELETE)
+        server.heal()
+        await asyncio.sleep(5.0)
+
+        assert held.znode not in server.znodes
+
+
+@on_both_backends
+async def test_queue_and_barrier_keep_their_timeouts_when_the_server_falls_silent() -> None:
+    def fall_silent(opcode: OpCode, _: object) -> Action:
+        server.is_silent = opcode in (OpCode.MULTI, OpCode.CREATE2)
+        return Action.SERVE
+
+    server = InlineServer()
+    async with client_of(server, timeout=60.0) as client:
+        queue = LockingQueue(client, "/queue")
+        await queue.put(b"")
+        for timeout in (0, 2):
+            for scope in (queue.take(timeout=timeout), DoubleBarrier(client, "/round", 2, timeout=timeout)):
+                server.on_request = fall_silent
+                started = anyio.current_time()
+                with pytest.raises(LockTimeout):
+                    await scope.__aenter__()
+
+                assert anyio.current_time() - started < (timeout or 1) + 0.5
+                server.on_request = lambda *_: Action.SERVE
+                server.heal()
+                await anyio.sleep(1.0)
