@@ -16,14 +16,16 @@ import anyio
 from coord_client.blocks import outside_of_blocks
 from coord_client.changes import ChangeStream
 from coord_client.connection import ANSWER_OFFSET, Request
+from coord_client.deletion import delete_subtree
 from coord_client.idempotence import IdempotentCommits
 from coord_client.lease_key import LeaseKey
+from coord_client.misuse import checked_scope
 from coord_client.pages import ChildPages
 from coord_client.reads import ReadConsistency, Reads
 from coord_client.session import Session
 from coord_client.session_state import SessionState
 from coord_client.signals import Mailbox
-from coord_client.transaction import Create, Op, OpResult, Transaction, creation, failure_of, result_of
+from coord_client.transaction import Create, Op, OpResult, Transaction, creation, failure_of, missing_parent, result_of
 from coord_client.watches import DEFAULT_STREAM_SIZE, Change, WatchStream
 from coord_client.znode import Znode
 from coord_protocol.arguments import require_type
@@ -196,7 +198,7 @@ class BaseClient:
                 break
             except NoNode:
                 if not make_parents:
-                    raise
+                    raise missing_parent(path, self.session.chroot, "pass make_parents=True") from None
                 await self._ensure_path(parent_of(path), entries)
         response = Create2Response.decode(answer.frame, ANSWER_OFFSET)
         created = self.session.chroot.to_client(response.path)
@@ -249,8 +251,16 @@ class BaseClient:
         """Return the ACL of a new znode: `acl`, or `default_acl` if that is None."""
         return self.default_acl if acl is None else tuple(acl)
 
-    async def delete(self, path: str, version: int = ANY_VERSION) -> None:
-        """Delete a znode. Raises `NoNode`, `NotEmpty`, `BadVersion`."""
+    async def delete(self, path: str, version: int = ANY_VERSION, *, recursive: bool = False) -> None:
+        """Delete a znode. Raises `NoNode`, `NotEmpty`, `BadVersion`.
+
+        `recursive` first deletes the znode's descendants, from the leaves up, in transactions of up to 500 znodes. Each
+        transaction checks `version`. So the deletion is not atomic: after an error that is not `definite`, a part of
+        the subtree may be deleted. `NotEmpty` then means that other clients keep creating znodes in the subtree.
+        """
+        if recursive:
+            await delete_subtree(self, path, version, [])
+            return
         full = self.session.chroot.to_server(path)
         await self.session.call(Request(OpCode.DELETE, DeleteRequest(full, version).encode(), full))
 
@@ -279,7 +289,10 @@ class BaseClient:
         return SetACLResponse.decode(answer.frame, ANSWER_OFFSET).stat
 
     def transaction(self, *first: Op) -> Transaction:
-        """Start a transaction: either all of its operations are applied, or none. See `coord_client.transaction`."""
+        """Start a transaction: either all of its operations are applied, or none. See `coord_client.transaction`.
+
+        `async with client.transaction() as transaction: …` commits at the end of the block, unless the block raises.
+        """
         return Transaction(self.multi, *first)
 
     async def multi(self, operations: list[Op]) -> list[OpResult]:
@@ -297,7 +310,7 @@ class BaseClient:
                 requests.append(operation.request(path))
         answer = await self.session.call(Request(OpCode.MULTI, encode_multi_request(requests)))
         results = decode_multi_response(answer.frame, ANSWER_OFFSET)
-        failure = failure_of(operations, results)
+        failure = failure_of(operations, results, self.session.chroot)
         if failure is not None:
             raise failure
         return [result_of(record, self.session.chroot.to_client) for _, record in results]
@@ -473,8 +486,8 @@ class BaseClient:
         more than `size` events behind, and `SessionExpired` if the session expires.
         """
         if after is None:
-            return self._watch_persistently(path, recursive=recursive, size=size)
-        return self._watch_after(path, after, recursive=recursive)
+            return checked_scope("watch", self._watch_persistently(path, recursive=recursive, size=size))
+        return checked_scope("watch", self._watch_after(path, after, recursive=recursive))
 
     @asynccontextmanager
     async def _watch_after(
@@ -509,7 +522,7 @@ class BaseClient:
             )
             yield stream
         finally:
-            stream.close()
+            stream.leave()
             if watches.remove_stream(full, stream):
                 with anyio.move_on_after(UNWATCH_TIMEOUT, shield=True):
                     await self.session.unwatch(full, mode)

@@ -22,6 +22,7 @@ from typing import NamedTuple, Self
 import anyio
 
 from coord_client.connection import ANSWER_OFFSET, Request
+from coord_client.misuse import stream_left
 from coord_client.retry import persistently
 from coord_client.session import Session
 from coord_client.watches import Change, WatchEvent
@@ -129,6 +130,8 @@ class ChangeStream:
             self._next_change.fire(WatchEvent(EventType.NONE, self.path, self._session.last_zxid + 1))
 
     def __aiter__(self) -> Self:
+        if self._is_closed:
+            raise stream_left()
         return self
 
     async def __anext__(self) -> ChangeSet:

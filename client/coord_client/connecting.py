@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import AsyncIterator, Iterable
-from contextlib import asynccontextmanager
+from functools import partial
 from random import Random, SystemRandom
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from coord_client.chroot import Chroot
 from coord_client.client import Client
 from coord_client.client_tasks import client_tasks, wait_for_first_connection
 from coord_client.dialing import Dial, dial_tcp
 from coord_client.host_provider import HostProvider, parse_hosts
+from coord_client.misuse import scope_function
 from coord_client.options import DEFAULT_DRIFT, DEFAULT_SESSION_TIMEOUT, SessionOptions
 from coord_client.session import Session
+from coord_client.timeouts import seconds_of
 from coord_protocol.arguments import require_optional_seconds, require_seconds, require_type, wrong_type
 from coord_protocol.errors import LocalProtocolError
 from coord_protocol.frames import MAX_FRAME_BYTES
@@ -25,18 +28,19 @@ if TYPE_CHECKING:
 MAX_SESSION_TIMEOUT: Final = 2**31 // 1000  # seconds; the handshake has milliseconds in 32 bits
 
 
-@asynccontextmanager
+@scope_function
 async def connect(
-    hosts: str,
+    hosts: str | None = None,
     *,
+    profile: str | None = None,
     session_timeout: float = DEFAULT_SESSION_TIMEOUT,
     name: str | None = None,
     auth: Iterable[tuple[str, str | bytes]] = (),
-    default_acl: Iterable[ACL] = OPEN_ACL_UNSAFE,
+    default_acl: Iterable[ACL] | None = None,
     connect_timeout: float | None = None,
     retry_timeout: float | None = None,
     drift: float = DEFAULT_DRIFT,
-    tls: SSLContext | None = None,
+    tls: SSLContext | bool | None = None,
     read_only: bool = False,
     max_request_bytes: int = MAX_FRAME_BYTES,
     dial: Dial = dial_tcp,
@@ -45,19 +49,26 @@ async def connect(
 ) -> AsyncIterator[Client]:
     """Open a session with one of `hosts` ("host:port,host:port/chroot"), and close it at the end of the scope.
 
+    Without `hosts`, the servers, credentials, default ACL and TLS files are chosen as by the command `coord`: from
+    `COORD_SERVERS` and the other variables, then from the profile in `~/.config/coord.toml`. The default server is
+    127.0.0.1:2181. Arguments take precedence. With `hosts` and without `profile`, no variable or file is read.
+
+    - `profile`: name of the profile to use. The environment variables are then ignored.
     - `session_timeout`: seconds for which the servers keep the session without hearing from the client.
     - `name`: shown to other clients as the holder of this session's locks and znodes. Without a name, locks and
       other recipes show `host:pid`.
     - `auth`: identities such as ("digest", "user:password").
     - `default_acl`: ACL of each znode that the client or one of its recipes creates without an explicit ACL. With
-      `CREATOR_ALL_ACL`, only clients with the same identities can use or delete these znodes.
+      `CREATOR_ALL_ACL`, only clients with the same identities can use or delete these znodes. By default,
+      all clients can.
     - `connect_timeout`: seconds to wait for the first connection before `OperationTimeout` is raised. The default is
-      `session_timeout`.
+      `session_timeout`. With 0, the servers get one second.
     - `retry_timeout`: seconds for which an operation waits for a connection. The default is `session_timeout`.
     - `drift`: safety margin for clocks of different speed. The client relies on the session for only (1 - drift) of
       the timeout that the server has granted.
-    - `tls`: context for TLS connections, such as `ssl.create_default_context(cafile=…)`. Call its `load_cert_chain`
-      if the servers ask for a certificate.
+    - `tls`: True for TLS with the system's CAs, or with the TLS files of the variables or the profile. Otherwise a
+      context, such as `ssl.create_default_context(cafile=…)`. Call its `load_cert_chain` if the servers ask for a
+      certificate.
     - `read_only`: also use a server that has no quorum. That server's data may be stale, and it accepts only writes
       to CRDT subtrees. Other writes raise `NotReadOnly`.
     - `max_request_bytes`: the setting `jute.maxbuffer` of ZooKeeper servers; coord announces its own limit. Larger
@@ -70,37 +81,85 @@ async def connect(
     - `rng`: source of all randomness of the client and its recipes. Unique znode names come from it, so each client
       needs a different seed.
     """
-    addresses, chroot = parse_hosts(hosts)
+    target = _choose_target(hosts, profile, tuple(auth), default_acl, tls)
+    addresses, chroot = parse_hosts(target.hosts)
     _check_times(session_timeout, drift, connect_timeout=connect_timeout, retry_timeout=retry_timeout)
     require_type("name", name, str, optional=True)
     require_type("max_request_bytes", max_request_bytes, int)
-    acl = tuple(default_acl)
-    if not acl or not all(isinstance(entry, ACL) for entry in acl):
-        raise LocalProtocolError(
-            f"default_acl: expected a sequence of ACL such as CREATOR_ALL_ACL, not {default_acl!r}"
-        )
+    if target.tls is not None and dial is not dial_tcp:
+        raise LocalProtocolError("`dial` replaces the TCP connection, and cannot be used with TLS")
     rng = rng or SystemRandom()  # unlike `Random`, it has no state that forked processes would share
     options = SessionOptions(
         session_timeout=session_timeout,
-        connect_timeout=session_timeout if connect_timeout is None else connect_timeout,
+        connect_timeout=session_timeout if connect_timeout is None else seconds_of(connect_timeout),
         retry_timeout=session_timeout if retry_timeout is None else retry_timeout,
         drift=drift,
         max_request_bytes=max_request_bytes,
         name=name,
         dial=dial,
-        tls=tls,
+        tls=target.tls,
     )
     session = Session(
         host_provider or HostProvider(addresses, shuffle=rng.shuffle, jitter=rng.random),
         Chroot(chroot),
         options,
         rng,
-        credentials=map(_credentials_of, auth),
+        credentials=target.credentials,
         accepts_read_only=read_only,
     )
     async with client_tasks(session) as tasks:
-        await wait_for_first_connection(session, hosts)
-        yield Client(session, tasks, acl)
+        await wait_for_first_connection(session, target.hosts)
+        yield Client(session, tasks, target.acl)
+
+
+class _Target(NamedTuple):
+    """The arguments of `connect` that environment variables or a profile can provide."""
+
+    hosts: str
+    credentials: list[tuple[str, bytes]]
+    acl: tuple[ACL, ...]
+    tls: SSLContext | None
+
+
+def _choose_target(
+    hosts: str | None,
+    profile: str | None,
+    auth: tuple[object, ...],
+    default_acl: Iterable[ACL] | None,
+    tls: SSLContext | bool | None,
+) -> _Target:
+    require_type("profile", profile, str, optional=True)
+    acl: tuple[ACL, ...] = OPEN_ACL_UNSAFE
+    context = None
+    if hosts is None or profile is not None:
+        from coord_client.profiles.settings import choose_settings  # noqa: PLC0415  (it loads `ssl`)
+
+        if hosts is not None:
+            parse_hosts(hosts)  # an empty list must not select the profile's servers
+        explicit = {"servers": hosts, "profile": profile, "auth": auth}
+        settings = choose_settings(
+            {name: value for name, value in explicit.items() if value},
+            warn=partial(warnings.warn, category=RuntimeWarning),
+            has_tls=bool(tls),
+        )
+        hosts, auth, acl, context = settings.servers, settings.auth, settings.default_acl, settings.tls
+    acl = acl if default_acl is None else tuple(default_acl)
+    if not acl or not all(isinstance(entry, ACL) for entry in acl):
+        raise LocalProtocolError(
+            f"default_acl: expected a sequence of ACL such as CREATOR_ALL_ACL, not {default_acl!r}"
+        )
+    return _Target(hosts, [*map(_credentials_of, auth)], acl, context if tls is None else _context_of(tls, context))
+
+
+def _context_of(tls: object, from_files: SSLContext | None) -> SSLContext | None:
+    """Return the context for the argument `tls`. `from_files`: the context of the variables or the profile, if any."""
+    import ssl  # noqa: PLC0415  (programs without TLS start faster)
+
+    if isinstance(tls, ssl.SSLContext):
+        return tls
+    if not isinstance(tls, bool):
+        raise wrong_type("tls", tls, "True or an SSLContext, such as ssl.create_default_context(cafile=…)")
+    return (from_files or ssl.create_default_context()) if tls else None
 
 
 def _credentials_of(identity: object) -> tuple[str, bytes]:

@@ -12,12 +12,16 @@ session only until `confirmed_at` + timeout·(1 − drift), where `confirmed_at`
 ping or handshake was *sent*. Answers to reads do not count: they prove that a server is alive, not that the leader has
 extended the session. So a ping is sent every third of the timeout, also when there are other requests. If the server is
 silent for two thirds of the timeout, the connection is closed.
+
+A call of `advance_time` that is much too late shows that the client itself was paused, so it may not have sent its
+ping. The server then gets a little more time.
 """
 
 from __future__ import annotations
 
 from collections import deque
 from enum import Enum, auto
+from math import inf
 from struct import Struct
 from struct import error as struct_error
 from typing import NamedTuple
@@ -45,6 +49,9 @@ PASSWORD_BYTES = 16
 NO_SESSION = 0  # session id of a client without a session; in a handshake, it asks for a new session
 NO_PASSWORD = bytes(PASSWORD_BYTES)
 MAX_XID = 2**31 - 1
+PAUSE_SHARE = 1 / 12
+"""Share of the timeout by which a timer must be late to count as a pause of the client, and which the server gets to
+answer after that pause. It is small, because the client may need the remaining time to find another server."""
 _LENGTH_AND_HEADER = Struct(">iii")
 _SPECIAL_XIDS: dict[int, int] = {
     OpCode.AUTH: AUTH_XID,
@@ -197,6 +204,8 @@ class Connection:
         """Fault of the server for which the client has closed the connection; otherwise None."""
         self._heard_at = now
         self._advanced_at = now
+        self._resumed_at = -inf
+        """End of the latest pause of the client for which the server got more time."""
         self._ping_sent_at: float | None = None
         self._splitter = FrameSplitter(MAX_REPLY_BYTES)
         self._xid = 0
@@ -307,7 +316,11 @@ class Connection:
         since = self._heard_at
         if self._ping_sent_at is not None:
             since = min(since, self._ping_sent_at)  # answers to other requests do not confirm the session
-        return since + self.timeout * 2 / 3
+        return max(since + self.timeout * 2 / 3, self._resumed_at + self.timeout * PAUSE_SHARE)
+
+    def is_silent(self, now: float) -> bool:
+        """Return whether the server has been silent for too long, as far as the received bytes show."""
+        return now >= self._silent_at()
 
     def next_deadline(self) -> float:
         """Return the latest time for the next call of `advance_time`."""
@@ -321,8 +334,11 @@ class Connection:
 
         Closes the connection if the server was silent for too long.
         """
+        was_paused = now > self.next_deadline() + self.timeout * PAUSE_SHARE
+        if was_paused and self._resumed_at <= self.confirmed_at:  # once per ping: a busy client may always be late
+            self._resumed_at = now
         self._advanced_at = now
-        if self.phase is not Phase.CLOSED and now >= self._silent_at():
+        if self.phase is not Phase.CLOSED and self.is_silent(now):
             self.close(f"the server was silent for two thirds of {self.timeout:g} s", ServerFault.SILENCE)
         if self.phase is not Phase.OPEN or self._ping_sent_at is not None or now < self._ping_due_at():
             return False

@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
+import socket
+import threading
 from collections.abc import Awaitable, Callable
+from concurrent.futures import Future
 from functools import partial
 from ipaddress import ip_address
-from socket import SOCK_STREAM
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Protocol, TypeVar
 
 import anyio
 
+from coord_client.signals import running_trio
 from coord_protocol.address import Address
 
 if TYPE_CHECKING:
     from ssl import SSLContext
+
+T = TypeVar("T")
 
 
 class ByteStream(Protocol):
@@ -64,9 +69,42 @@ async def _resolve(address: Address) -> list[str]:
     try:
         ip_address(address.host)
     except ValueError:
-        found = await anyio.getaddrinfo(address.host, address.port, type=SOCK_STREAM)
-        return sorted({ip for *_, (ip, _) in found})
+        return await _in_daemon_thread(partial(_look_up, address))
     return [address.host]
+
+
+def _look_up(address: Address) -> list[str]:
+    found = socket.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM)
+    # The fourth item of an IPv6 address is its zone, which only a link-local address has.
+    return sorted({f"{ip}%{rest[-1]}" if rest and rest[-1] else str(ip) for *_, (ip, _, *rest) in found})
+
+
+async def _in_daemon_thread(function: Callable[[], T]) -> T:
+    """Call a blocking function. A cancellation abandons the call.
+
+    Not `anyio.getaddrinfo`: asyncio's executor refuses work once the main thread has ended. And a call that hangs in
+    that executor delays the end of the event loop and of the process.
+    """
+    outcome: Future[T] = Future()
+    outcome.set_running_or_notify_cancel()
+
+    def run() -> None:
+        try:
+            outcome.set_result(function())
+        except Exception as error:  # the caller gets it
+            outcome.set_exception(error)
+
+    try:
+        if (trio := running_trio()) is not None:
+            await trio.to_thread.run_sync(run, abandon_on_cancel=True, limiter=trio.CapacityLimiter(1))
+        else:
+            import asyncio  # noqa: PLC0415  (a trio program need not load it)
+
+            threading.Thread(target=run, name="coord_client resolver", daemon=True).start()
+            await asyncio.wrap_future(outcome)
+    except RuntimeError:  # no thread can be started, as in an atexit handler of Python 3.12
+        return function()
+    return outcome.result()
 
 
 async def _dial_tls(context: SSLContext, address: Address, ip: str) -> ByteStream:

@@ -5,9 +5,11 @@ server accepts no connection, or the TLS handshake fails. In asynchronous code, 
 """
 
 import socket
+import time
 from ssl import SSLContext
 from typing import Final
 
+from coord_client.timeouts import seconds_of
 from coord_protocol.address import Address
 
 DEFAULT_TIMEOUT: Final = 1.0  # seconds; a running server answers at once, and a paused server never
@@ -15,7 +17,7 @@ DEFAULT_TIMEOUT: Final = 1.0  # seconds; a running server answers at once, and a
 
 def open_socket(address: Address, timeout: float, tls: SSLContext | None) -> socket.socket:
     """Open a blocking connection to a server, with TLS if there is a context."""
-    connection = socket.create_connection(address, timeout)
+    connection = socket.create_connection(address, seconds_of(timeout))
     if tls is None:
         return connection
     with connection:  # the TLS socket takes over its file descriptor
@@ -26,10 +28,12 @@ def ask(server: str, word: str, timeout: float = DEFAULT_TIMEOUT, tls: SSLContex
     """Return the answer of the server at HOST:PORT to a word such as `srvr`, or "" if it does not answer."""
     with open_socket(Address.parse(server), timeout, tls) as connection:
         answer = b""
+        deadline = time.monotonic() + seconds_of(timeout)
         try:
             connection.sendall(word.encode())
             while data := connection.recv(65536):
                 answer += data
+                connection.settimeout(max(deadline - time.monotonic(), 0))
         except OSError:
             return ""
         return answer.decode(errors="replace")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from itertools import cycle
 
@@ -16,17 +17,27 @@ FIRST_PAUSE = 0.05  # seconds before each attempt of the second round; doubled i
 LONGEST_PAUSE = 2.0  # seconds; limits the pause, so that clients soon find a cluster that is up again
 SETTLED_AFTER = 1.0  # seconds; a connection that lasts this long resets the pauses
 
+_names_server = re.compile(r",|[;\s]\S+:[0-9]+(/|$)").search
+_ends_with_port = re.compile(r":[0-9]+$").search
+
 
 def parse_hosts(hosts: str) -> tuple[list[Address], str]:
     """Return the servers of an address list in kazoo's format, and its chroot ("" if none).
+
+    Raises `LocalProtocolError`, also for a chroot with a comma, which is usually a chroot behind each server.
 
     >>> parse_hosts("zk1,zk2:2182,[::1]:2183/app")
     ([Address(host='zk1', port=2181), Address(host='zk2', port=2182), Address(host='::1', port=2183)], '/app')
     """
     if not isinstance(hosts, str):
         raise wrong_type("hosts", hosts, 'a str such as "zk1:2181,zk2:2181"')
-    servers, slash, chroot = hosts.partition("/")
+    servers, slash, chroot = hosts.strip().partition("/")
     chroot = f"/{chroot}".rstrip("/") if slash else ""
+    if _names_server(chroot) or (":" not in servers.rpartition(",")[2] and _ends_with_port(chroot)):
+        raise LocalProtocolError(
+            f"{hosts!r}: the chroot {chroot!r} contains a server or a port; write the chroot once, at the end, as in"
+            " zk1:2181,zk2:2181/app"
+        )
     if chroot and not is_valid_path(chroot):
         raise LocalProtocolError(f"{hosts!r}: {chroot!r} is not a path")
     addresses = [Address.parse(server.strip(), DEFAULT_PORT) for server in servers.split(",") if server.strip()]

@@ -47,6 +47,7 @@ from coord_client.base_client import BaseClient
 from coord_client.blocks import cleaning_up, guarded
 from coord_client.connection import ANSWER_OFFSET, Request
 from coord_client.lease_key import LeaseKey
+from coord_client.misuse import checked_scope
 from coord_client.pages import read_lease
 from coord_client.session import Session
 from coord_client.session_state import SessionState
@@ -225,11 +226,11 @@ class LeaseKeeper:
     def grant(self, ttl: float, name: str, meta: bytes) -> AbstractAsyncContextManager[Lease]:
         """Return a scope with a new lease."""
         require_seconds(ttl=ttl)
-        return self._hold(partial(self._granted, ttl, name, meta))
+        return checked_scope("lease", self._hold(partial(self._granted, ttl, name, meta)))
 
     def resume(self, key: LeaseKey) -> AbstractAsyncContextManager[Lease]:
         """Return a scope with a lease that was granted before."""
-        return self._hold(partial(self._resumed, key))
+        return checked_scope("resume_lease", self._hold(partial(self._resumed, key)))
 
     @asynccontextmanager
     async def _hold(self, take: Callable[[], Awaitable[Lease]]) -> AsyncIterator[Lease]:
@@ -315,12 +316,13 @@ class LeaseKeeper:
             return
         body = LeaseKeepAliveRequest([LeaseAndSecret(lease.id, lease.key.secret) for lease in due]).encode()
         timeout = min(lease.ttl for lease in due) / KEEP_ALIVES_PER_TTL
+        request = Request(OpCode.LEASE_KEEP_ALIVE, body)
         try:
             with anyio.fail_after(timeout):
-                answer = await self._session.call_extension(Request(OpCode.LEASE_KEEP_ALIVE, body))
+                answer = await self._session.call_extension(request)
             remaining_ms = LeaseKeepAliveResponse.decode(answer.frame, ANSWER_OFFSET).remaining_ms
         except TimeoutError:
-            await self._session.leave_server(f"no answer to a keep-alive of leases for {timeout:g} s")
+            await self._session.leave_if_unanswered(request, f"no answer to a keep-alive of leases for {timeout:g} s")
             return
         except (ConnectionLost, SessionExpired, ClientClosed):
             return  # the leases are still due, and are sent on the next connection, also in a new session

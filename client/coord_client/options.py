@@ -38,6 +38,6 @@ class SessionOptions:
     """Name of the session, which other clients and operators see."""
 
     dial: Dial = dial_tcp
-    """Function that opens a connection. It is not used with `tls`."""
+    """Function that opens a connection. With `tls`, the connection is always TCP."""
 
     tls: SSLContext | None = None

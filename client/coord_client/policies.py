@@ -13,8 +13,8 @@ If a member does not finish in time, the old policy is written again.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from typing import Final, NamedTuple
 
 import anyio
@@ -26,6 +26,7 @@ from coord_client.pages import ChildPages
 from coord_client.retry import until_answered
 from coord_client.server_status import read_status
 from coord_client.session import Session
+from coord_client.timeouts import REPLY_TIMEOUT, seconds_of
 from coord_protocol.arguments import require_seconds, require_type
 from coord_protocol.errors import (
     BadArguments,
@@ -38,6 +39,7 @@ from coord_protocol.errors import (
     NodeExists,
     NoNode,
     NotEmpty,
+    OperationTimeout,
 )
 from coord_protocol.jute import Record
 from coord_protocol.paths import join, parent_of
@@ -101,10 +103,28 @@ async def set_policy(
 ) -> None:
     """Implement `Client.set_policy` for the subtree `full`."""
     require_type("policy", policy, str, Policy)
-    require_seconds(timeout=timeout)
     new = parse_policy(str(policy))
     if full == "/":
         raise LocalProtocolError("the root has no policy: set one for each subtree below it")
+    with _changing(client, full, timeout) as deadline:
+        await _set_policy(client, full, new, acl, deadline)
+
+
+@contextmanager
+def _changing(client: BaseClient, full: str, timeout: float) -> Iterator[float]:
+    """Yield the time at which the block stops waiting for other members. Cancel the block if the server is silent."""
+    require_seconds(timeout=timeout)
+    # The additional time is for the reads that explain which member is missing.
+    with anyio.move_on_after(seconds_of(timeout) + REPLY_TIMEOUT):
+        yield anyio.current_time() + timeout
+        return
+    raise OperationTimeout(
+        f"{client.session.chroot.to_client(full)}: no reply to a change of its policy in {timeout:g} s; repeat the"
+        " call, because a CRDT subtree may refuse writes until then"
+    )
+
+
+async def _set_policy(client: BaseClient, full: str, new: Policy, acl: Sequence[ACL] | None, deadline: float) -> None:
     await _require_coord(client.session, full)
     path = client.session.chroot.to_client(full)
     await client.sync()  # another client may have cleared a conflicting policy at another server
@@ -112,7 +132,6 @@ async def set_policy(
         await _require_no_conflict(client.session, full, new)
     if (new.type is not None or new.is_chain) and await client.exists(path) is None:
         await until_answered(lambda: client.ensure_path(path, acl=acl))
-    deadline = anyio.current_time() + timeout
     while True:
         # Read the feature level before the write: the cluster may raise the level just after it has refused the write.
         level = (await read_status(client.session)).feature_level
@@ -132,13 +151,17 @@ async def set_policy(
 
 async def clear_policy(client: BaseClient, full: str, timeout: float) -> bool:
     """Implement `Client.clear_policy` for the subtree `full`."""
-    require_seconds(timeout=timeout)
+    with _changing(client, full, timeout) as deadline:
+        return await _clear_policy(client, full, deadline)
+
+
+async def _clear_policy(client: BaseClient, full: str, deadline: float) -> bool:
     session = client.session
     await _require_coord(session, full)
     await client.sync()  # another client may have set the policy at another server
     if (await _read(session, full)).policy is None:
         return False
-    await _replace(client, full, None, anyio.current_time() + timeout)
+    await _replace(client, full, None, deadline)
     policy, version = await _read(session, full)
     if policy is None and version is not None:
         with suppress(NotEmpty, NoNode, BadVersion):  # an empty policy znode has no effect, and may have children

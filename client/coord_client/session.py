@@ -51,7 +51,7 @@ from coord_client.lifetime import SessionLifetime
 from coord_client.logs import log
 from coord_client.options import SessionOptions
 from coord_client.session_state import SessionState, StateBroadcast
-from coord_client.signals import event_class
+from coord_client.signals import event_class, loop_getter
 from coord_client.suspects import Suspects
 from coord_client.transport import Transport
 from coord_client.watch_registration import WatchRegistration
@@ -64,6 +64,7 @@ from coord_protocol.errors import (
     ConnectionLost,
     CoordError,
     ExtensionUnavailable,
+    LocalProtocolError,
     MarshallingError,
     NoWatcher,
     RequestTooLarge,
@@ -144,6 +145,8 @@ class Session:
         """Error for `run` to raise, if a server has refused the credentials."""
         # Not `new_event()` for each request: that costs 0.5 µs more on trio and 2.1 µs on asyncio, of 29 µs for a read.
         self._new_event = event_class()
+        self._running_loop = loop_getter()
+        self._loop = self._running_loop()
 
     @property
     def session_id(self) -> int:
@@ -201,6 +204,11 @@ class Session:
         Raises the error in the answer to `check` or to `request`, or one of the errors in the module's docstring. A
         write from the block of a lost grant raises `LockLost` or `LeaseLost`: see `coord_client.blocks`.
         """
+        if self._running_loop() is not self._loop and not self.is_closed:  # the call would never be woken
+            raise LocalProtocolError(
+                "this client belongs to another event loop, thread or process; call connect() again here, or share a"
+                " client of coord_client.sync between threads"
+            )
         give_up_at: float | None = None
         expiries = self.lifetime.expiries
         while True:
@@ -277,6 +285,13 @@ class Session:
         """Close the connection, as if it had broken, if there is another server to connect to."""
         if self.connector.has_other_server:
             await self._disconnect(reason)
+
+    async def leave_if_unanswered(self, request: Request, reason: str) -> None:
+        """Call `leave_server` unless the reply to a request has arrived, even if that reply was not read yet."""
+        if self.transport is not None:
+            await self.transport.read_arrived()
+        if request.fate is not Fate.ANSWERED:
+            await self.leave_server(reason)
 
     async def move_to(self, address: Address) -> None:
         """Close the connection, and try the server at `address` first for the next connection."""

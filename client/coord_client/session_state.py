@@ -25,6 +25,7 @@ class StateBroadcast:
         self.current = SessionState.SUSPENDED
         self._readers: list[Mailbox[SessionState]] = []
         self._changed = new_event()
+        self._is_closed = False
 
     def set(self, state: SessionState) -> None:
         """Change the state, and wake all readers and waiting tasks."""
@@ -35,6 +36,7 @@ class StateBroadcast:
 
     def close(self) -> None:
         """End the iteration of all readers and wake the waiting tasks, because the client is closed."""
+        self._is_closed = True
         for reader in self._readers:
             reader.close()
         self._wake_waiting()
@@ -48,11 +50,14 @@ class StateBroadcast:
         """Return a mailbox that receives the current state and each later state. A full mailbox drops its oldest."""
         reader: Mailbox[SessionState] = Mailbox(STATES_KEPT)
         reader.put(self.current)
+        if self._is_closed:
+            reader.close()
         self._readers.append(reader)
         try:
             yield reader
         finally:
             self._readers.remove(reader)
+            reader.leave()
 
     def _wake_waiting(self) -> None:
         self._changed.set()

@@ -10,6 +10,8 @@ from typing import Generic, Protocol, Self, TypeVar
 
 import anyio
 
+from coord_client.misuse import stream_left
+
 T = TypeVar("T")
 
 
@@ -58,6 +60,16 @@ def event_class() -> type[Event]:
     return asyncio.Event
 
 
+def loop_getter() -> Callable[[], object]:
+    """Return a function that identifies the running event loop, for loops of the same library as the current loop."""
+    if (trio := running_trio()) is not None:
+        getter: Callable[[], object] = trio.lowlevel.current_trio_token
+        return getter
+    import asyncio  # noqa: PLC0415  (a trio program need not load it)
+
+    return asyncio.get_running_loop
+
+
 def new_event() -> Event:
     """Create an event of the running loop."""
     return event_class()()
@@ -71,6 +83,7 @@ class Mailbox(Generic[T]):
         self._items: deque[T] = deque()
         self._arrived = new_event()
         self._is_closed = False
+        self._is_left = False
         self._failure: Exception | None = None
 
     def put(self, item: T) -> bool:
@@ -97,7 +110,14 @@ class Mailbox(Generic[T]):
             self._failure = failure
             self._arrived.set()
 
+    def leave(self) -> None:
+        """Close the mailbox at the end of its scope. A loop that begins later raises `LocalProtocolError`."""
+        self._is_left = True
+        self.close()
+
     def __aiter__(self) -> Self:
+        if self._is_left:
+            raise stream_left()
         return self
 
     async def __anext__(self) -> T:

@@ -1,27 +1,35 @@
 """Transactions: operations that are all applied, or none of them.
 
-    results = await (
-        client.transaction(held.fence())       # refused as a whole if the lock was lost
-        .set("/jobs/7", b"done")
-        .delete("/todo/7")
-        .commit()
-    )
+    async with client.transaction(held.fence()) as transaction:    # refused as a whole if the lock was lost
+        transaction.set("/jobs/7", b"done")
+        transaction.delete("/todo/7")
+    print(transaction.results)
 
-`commit` raises the error of the operation that was refused; its `op_index` is the index of that operation. There is one
+    results = await client.transaction().set("/jobs/7", b"done").delete("/todo/7").commit()
+
+The end of the block commits the transaction. If the block raises an exception, nothing is sent.
+
+A commit raises the error of the operation that was refused; its `op_index` is the index of that operation. There is one
 result per operation: the path for a create, the `Stat` for a set, None for a delete or check.
 """
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from types import TracebackType
 from typing import NamedTuple, Self
 
+import anyio.lowlevel
+
+from coord_client.chroot import Chroot
 from coord_client.lease_key import LeaseKey
+from coord_client.misuse import MustBeUsed
 from coord_protocol.arguments import require_seconds
-from coord_protocol.errors import ApiError, CoordError, LocalProtocolError, error_for
+from coord_protocol.errors import ApiError, Code, CoordError, LocalProtocolError, NoNode, error_for
 from coord_protocol.extensions import CreateWithLeaseRequest
 from coord_protocol.jute import Record
 from coord_protocol.multi import Operation, Result, culprit_of
+from coord_protocol.paths import parent_of
 from coord_protocol.records import ACL, Stat
 from coord_protocol.requests import (
     ANY_VERSION,
@@ -128,17 +136,31 @@ Op = Check | Create | Set | Delete
 OpResult = str | Stat | None
 
 
-class Transaction:
-    """List of operations that `commit` sends."""
+class Transaction(MustBeUsed):
+    """List of operations that `commit`, or the end of an `async with` block, sends.
+
+    A transaction is applied at most once: after its commit has returned, further use raises `LocalProtocolError`. A
+    commit that has failed can be repeated. A transaction that is dropped without a commit causes a `RuntimeWarning`.
+    """
 
     def __init__(self, send: Callable[[list[Op]], Awaitable[list[OpResult]]], *first: Op) -> None:
         self._send = send
         self.operations: list[Op] = list(first)
+        self._results: list[OpResult] | None = None
+        self._handled = 0
+        """Number of operations at the latest commit, or when a block has discarded them."""
+        self._is_over = False
+
+    @property
+    def results(self) -> list[OpResult]:
+        """One result for each operation. Raises `LocalProtocolError` until the transaction is committed."""
+        if self._results is None:
+            raise LocalProtocolError(f"{self!r} has no results: read them after its block, or after `commit`")
+        return self._results
 
     def check(self, path: str, version: int = ANY_VERSION) -> Self:
         """Refuse the transaction unless `path` exists and has `version`."""
-        self.operations.append(Check(path, version))
-        return self
+        return self._add(Check(path, version))
 
     def create(
         self,
@@ -150,31 +172,84 @@ class Transaction:
         acl: Sequence[ACL] | None = None,
     ) -> Self:
         """Create `path`, with the client's `default_acl` unless `acl` is given."""
-        self.operations.append(Create(path, data, ephemeral, sequence, acl))
-        return self
+        return self._add(Create(path, data, ephemeral, sequence, acl))
 
     def set(self, path: str, data: bytes, version: int = ANY_VERSION) -> Self:
         """Write the data of `path`."""
-        self.operations.append(Set(path, data, version))
-        return self
+        return self._add(Set(path, data, version))
 
     def delete(self, path: str, version: int = ANY_VERSION) -> Self:
         """Delete `path`."""
-        self.operations.append(Delete(path, version))
-        return self
+        return self._add(Delete(path, version))
 
     async def commit(self) -> list[OpResult]:
         """Apply all operations and return their results, or raise the error of the operation that was refused."""
-        return await self._send(self.operations)
+        self._require_open()
+        self._handled = len(self.operations)
+        self._results = await self._send(self.operations)
+        self._is_over = True
+        return self._results
+
+    async def __aenter__(self) -> Self:
+        """Return the transaction. Nothing is sent before the end of the block."""
+        self._require_open()
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        """Commit, unless the block has raised an exception, is cancelled, or has called `commit` itself."""
+        try:
+            if error is None and self._handled < len(self.operations):
+                await anyio.lowlevel.checkpoint_if_cancelled()
+                await self.commit()
+            elif error is None and not self.operations:
+                self._results = []
+        finally:
+            self._handled = len(self.operations)
+            self._is_over = True
+
+    def __repr__(self) -> str:
+        return f"<transaction on {', '.join(str(operation.path) for operation in self.operations[:3]) or 'no znode'}>"
+
+    def _omission(self) -> str | None:
+        if self._handled == len(self.operations):
+            return None
+        return f"{self!r} was never committed: call `commit`, or use it as a `with` block"
+
+    def _add(self, operation: Op) -> Self:
+        self._require_open()
+        self.operations.append(operation)
+        return self
+
+    def _require_open(self) -> None:
+        if self._is_over:
+            raise LocalProtocolError(f"{self!r} was committed, or its block has ended; start a new transaction")
 
 
-def failure_of(operations: list[Op], results: list[Result]) -> CoordError | None:
+def missing_parent(path: str, chroot: Chroot, remedy: str) -> NoNode:
+    """Return the error for a create whose parent does not exist.
+
+    >>> print(missing_parent("/a/b", Chroot(), "create it"))
+    /a/b: its parent /a does not exist: create it
+    """
+    parent = parent_of(path)
+    named = f"the chroot {chroot.path}" if parent == "/" else f"its parent {parent}"
+    return NoNode(path, remedy, summary=f"{named} does not exist")
+
+
+def failure_of(operations: list[Op], results: list[Result], chroot: Chroot) -> CoordError | None:
     """Return the error of a refused transaction; None if it was applied."""
     culprit = culprit_of(results)
     if culprit is None:
         return None
     index, code = culprit
-    error = error_for(code, operations[index].path, f"operation {index + 1} of {len(operations)}")
+    operation, place = operations[index], f"operation {index + 1} of {len(operations)}"
+    error: CoordError
+    if code == Code.NO_NODE and isinstance(operation, Create):
+        error = missing_parent(operation.path, chroot, f"{place}; a transaction has no make_parents: use ensure_path")
+    else:
+        error = error_for(code, operation.path, place)
     if isinstance(error, ApiError):
         error.op_index = index
     return error

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Final
 
 import anyio
+import anyio.lowlevel
 
 from coord_client.connection import Connection, ConnectionEvent, Phase, Request
 from coord_client.dialing import ByteStream, close_now
@@ -13,6 +14,8 @@ from coord_client.signals import new_event
 from coord_protocol.address import Address
 
 RECEIVE_BYTES: Final = 1 << 16
+READ_TURNS: Final = 20  # turns of the event loop for the reader to get bytes from the socket; it needs only a few
+MAX_ARRIVED_READS: Final = 1000  # limit for a server that never stops sending; 16 MB with TLS, more than a socket holds
 _STREAM_ERRORS: Final = (OSError, anyio.BrokenResourceError, anyio.ClosedResourceError)
 
 
@@ -36,6 +39,8 @@ class Transport:
         self._on_events = on_events
         self._has_output = new_event()
         self._serving = anyio.CancelScope()
+        self._reads = 0
+        """Number of times that the reader has received bytes."""
 
     def submit(self, request: Request) -> None:
         """Queue a request, and wake the task that sends it."""
@@ -61,9 +66,23 @@ class Transport:
                 await self._read()
                 self._serving.cancel()
 
+    async def read_arrived(self) -> None:
+        """Wait until the reader has handled the bytes that have arrived already. This waits for no timer.
+
+        After the event loop was blocked, timers may run before the reader, although the replies are in the socket. So
+        call this method before concluding that the server has not answered.
+        """
+        for _ in range(MAX_ARRIVED_READS):
+            reads = self._reads
+            for _ in range(READ_TURNS):
+                await anyio.lowlevel.checkpoint()
+            if self._reads == reads:
+                return
+
     async def _receive_during(self, phase: Phase) -> None:
         while self.connection.phase is phase:
             data = await self.stream.receive(RECEIVE_BYTES)
+            self._reads += 1
             self._on_events(self, self.connection.receive(data, anyio.current_time()))
 
     async def _read(self) -> None:
@@ -88,6 +107,8 @@ class Transport:
     async def _run_timer(self) -> None:
         while self.connection.phase is Phase.OPEN:
             await anyio.sleep_until(self.connection.next_deadline())
+            if self.connection.is_silent(anyio.current_time()):
+                await self.read_arrived()
             if self.connection.advance_time(anyio.current_time()):
                 self._has_output.set()
         self._serving.cancel()

@@ -144,7 +144,12 @@ class WatchStream:
         """End the stream, with an exception if given."""
         self._box.close(failure)
 
+    def leave(self) -> None:
+        """End the stream at the end of its scope. A loop that begins later raises `LocalProtocolError`."""
+        self._box.leave()
+
     def __aiter__(self) -> Self:
+        aiter(self._box)
         return self
 
     async def __anext__(self) -> WatchEvent:

@@ -11,7 +11,6 @@ import pytest
 import trio
 
 import coord
-from coord.cli.common.acl_option import parse_acl
 from coord.cli.servers.doctor import acls, machine
 from coord.cli.servers.doctor.configuration import check_configuration
 from coord.cli.servers.doctor.findings import Finding, Verdict
@@ -20,6 +19,7 @@ from coord.cli.servers.doctor.servers import Probe, check_servers
 from coord.local.cluster import running
 from coord.local.ports import free_ports
 from coord_client import Create
+from coord_client.profiles.values import parse_acl
 from coord_client.sync import connect
 from coord_protocol.address import Address
 from coord_protocol.errors import NoAuth

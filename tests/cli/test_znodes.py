@@ -146,6 +146,7 @@ def test_acl_is_printed_as_given(shell: Shell) -> None:
 
 
 def test_create_numbers_makes_parents_and_refuses_ephemerals(shell: Shell) -> None:
+    assert "its parent /q does not exist: give --parents" in shell.ask("create", "/q/deep").stderr
     assert shell.ask("create", "/q/deep/", "--sequence", "--parents").text == "/q/deep/0000000000\n"
     assert shell.ask("create", "/q/deep/n-", "--sequence").text == "/q/deep/n-0000000001\n"
 

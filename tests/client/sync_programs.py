@@ -1,7 +1,10 @@
 """Programs for `test_sync_processes`. Each runs in its own process with `host:port/chroot` as its argument."""
 
+import asyncio
+import atexit
 import errno
 import functools
+import gc
 import multiprocessing
 import os
 import resource
@@ -12,8 +15,9 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import NoReturn
 
+import coord_client
 from coord_client.sync import Client, SessionState, connect
-from coord_client.sync.recipes import Held
+from coord_client.sync.recipes import ConfigCache, Held
 from coord_protocol.errors import LocalProtocolError, NodeExists
 
 WORKERS = 2
@@ -72,6 +76,92 @@ def connects_without_free_descriptors(server: str) -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
     with connect(server) as client:
         report(client.state.value)
+
+
+# The exit. Each program creates `/late`, and an ephemeral znode `/mine` that must be deleted with its session.
+
+
+def _work_late(client: Client) -> None:
+    client.create("/mine", ephemeral=True)
+    client.create("/late")
+
+
+def _by_name(server: str) -> str:
+    return server.replace("127.0.0.1", "localhost")
+
+
+def _after_main_thread(work: Callable[[], object]) -> None:
+    def run() -> None:
+        threading.main_thread().join()
+        work()
+
+    threading.Thread(target=run).start()
+
+
+def connects_after_the_main_thread(server: str) -> None:
+    _after_main_thread(lambda: _work_late(connect(_by_name(server))))
+
+
+def runs_asyncio_after_the_main_thread(server: str) -> None:
+    async def work() -> None:
+        async with coord_client.connect(_by_name(server)) as client:
+            await client.create("/late")
+
+    _after_main_thread(lambda: asyncio.run(work()))
+
+
+def registers_an_exit_handler_before_it_connects(server: str) -> None:
+    atexit.register(lambda: _work_late(client))
+    client = connect(server)
+
+
+def connects_in_an_exit_handler(server: str) -> None:
+    atexit.register(lambda: _work_late(connect(_by_name(server))))
+
+
+def leaves_a_thread_in_a_forked_process(server: str) -> None:
+    def start() -> None:
+        client = connect(server)
+        _after_main_thread(lambda: _work_late(client))
+
+    multiprocessing.get_context("fork").Process(target=start).start()
+
+
+class _Owner:
+    """Closes its client when it is collected."""
+
+    def __init__(self, client: Client) -> None:
+        self.client = client
+        self.cycle = self
+
+    def __del__(self) -> None:
+        self.client.close()
+
+
+def collects_a_client_in_its_own_thread(server: str) -> None:
+    gc.disable()
+    _work_late(_Owner(connect(server)).client)
+    with connect(server) as other, ConfigCache(other, "/late", parse=lambda _: gc.collect()):
+        stat, change = other.exists_and_watch("/mine")
+        if stat is not None:
+            change.wait()
+
+
+class _ConnectsWhenCollected:
+    def __init__(self, server: str) -> None:
+        self.calls = functools.partial(connect, server), LocalProtocolError, os.write
+
+    def __del__(self) -> None:
+        connect, refused, write = self.calls
+        try:
+            connect()
+        except refused:
+            write(1, b"refused")
+
+
+def connects_while_modules_are_removed(server: str) -> None:
+    """No thread runs any more, so the call must fail instead of waiting forever."""
+    vars(sys.modules["__main__"])["kept"] = _ConnectsWhenCollected(server)
 
 
 # fork.

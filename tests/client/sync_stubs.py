@@ -323,7 +323,7 @@ def _type_of_value(value: ast.expr, types: dict[str, ast.expr | None]) -> ast.ex
 
 def _function(original: Function, source: Source, stub: Stub) -> ast.FunctionDef:
     decorators = [ast.unparse(each) for each in original.decorator_list]
-    is_scope = "asynccontextmanager" in decorators or "contextmanager" in decorators
+    is_scope = not {"asynccontextmanager", "contextmanager", "scope_function"}.isdisjoint(decorators)
     kept = [each for each in decorators if each in {"overload", "property", "staticmethod", "classmethod"}]
     if "overload" in kept:
         stub.import_value("overload", "typing", "overload")

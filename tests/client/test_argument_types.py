@@ -60,6 +60,8 @@ async def test_operation_names_the_wrong_argument(message: str) -> None:
         ("session_timeout", "9"),
         ("drift", "0"),
         ("name", 7),
+        ("profile", 7),
+        ("tls", "ca.pem"),
         ("max_request_bytes", "9"),
     ],
 )

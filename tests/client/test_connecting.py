@@ -2,10 +2,12 @@
 
 import random
 import socket
+import threading
 from typing import Any
 
 import anyio
 import pytest
+import trio
 
 from coord_client import connect
 from coord_client.dialing import ByteStream
@@ -21,11 +23,17 @@ async def test_each_address_of_a_name_is_tried_within_connect_timeout() -> None:
     server = InlineServer()
     server.cut_off = {"10.0.0.1", "10.0.0.2", "name"}
 
-    async def resolve(*_: object, **__: object) -> list[Any]:
+    def resolve(*_: object, **__: object) -> list[Any]:
         return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (f"10.0.0.{last}", 1)) for last in (1, 2, 3)]
 
+    def refuse(*_: object, **__: object) -> None:
+        """The name is then resolved in the event loop. Virtual time would not wait for a thread."""
+        raise RuntimeError("can't start new thread")
+
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(anyio, "getaddrinfo", resolve)
+        patch.setattr(socket, "getaddrinfo", resolve)
+        patch.setattr(threading.Thread, "start", refuse)
+        patch.setattr(trio.to_thread, "run_sync", refuse)
         patch.setattr(anyio, "connect_tcp", lambda host, port: server.dialler(host)(Address(host, port)))
         for seed in range(5):
             async with connect("name", connect_timeout=2, rng=random.Random(seed)) as client:

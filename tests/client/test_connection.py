@@ -300,6 +300,17 @@ def test_silence_for_two_thirds_of_timeout_closes_connection() -> None:
     assert "silent" in connection.closed_because
 
 
+def test_server_gets_more_time_once_after_a_pause_of_the_client() -> None:
+    connection = opened(now=100.0)
+
+    connection.advance_time(107.0)
+    assert sent_by(connection) == [(PING_XID, OpCode.PING)]
+    assert connection.next_deadline() == 107.75
+
+    connection.advance_time(109.0)
+    assert not is_open(connection)
+
+
 def test_unanswered_ping_closes_connection_although_replies_arrive() -> None:
     """A server that cannot renew the session is useless for the client; another one may be able to."""
     connection = opened(now=100.0)
@@ -310,6 +321,7 @@ def test_unanswered_ping_closes_connection_although_replies_arrive() -> None:
     connection.take_bytes()
     for xid, now in enumerate([104.0, 106.0, 108.0], start=1):
         connection.receive(reply(xid), now)
+        connection.advance_time(now)
 
     connection.advance_time(108.9)
     assert is_open(connection)

@@ -1,12 +1,16 @@
 """Mistakes in the use of the client raise an error that names the remedy."""
 
+import asyncio
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
+import anyio
 import pytest
 
-from coord_client import BadArguments, LocalProtocolError
-from coord_client.recipes import ConfigCache, KeyValueMap, TreeCache
+from coord_client import BadArguments, LocalProtocolError, NoNode, connect, sync
+from coord_client.host_provider import parse_hosts
+from coord_client.recipes import ConfigCache, KeyValueMap, LockingQueue, Party, Service, ServiceRegistry, TreeCache
 from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of
 
@@ -46,3 +50,117 @@ async def test_cache_refuses_a_relative_path() -> None:
     async with client_of(InlineServer()) as client, TreeCache(client, "/app") as cache:
         with pytest.raises(BadArguments):
             cache.get("limits")
+
+
+SCOPES: dict[str, Callable[[Any], Any]] = {
+    "connect": lambda client: connect("a"),
+    "watch": lambda client: client.watch("/a"),
+    "lease": lambda client: client.lease(),
+    "once_per": lambda client: client.once_per("/a", 60),
+    "replicated": lambda client: client.replicated("/a", dict),
+    "watch_leader": lambda client: client.election("/a").watch_leader(),
+    "join": lambda client: Party(client, "/a").join(),
+    "watch_members": lambda client: Party(client, "/a").watch_members(),
+    "register": lambda client: ServiceRegistry(client, "/a").register(Service("mail")),
+    "take": lambda client: LockingQueue(client, "/a").take(),
+    "changes": lambda client: TreeCache(client, "/a").changes(),
+}
+
+
+async def test_scope_that_is_not_entered_with_async_with_names_the_remedy() -> None:
+    async with client_of(InlineServer()) as client:
+        for name, make in SCOPES.items():
+            with pytest.warns(RuntimeWarning, match=f"`{name}.*never entered: use `async with`"):
+                make(client)
+            with pytest.raises(TypeError, match="needs `async with`"), make(client):
+                pass
+
+
+async def test_scope_is_not_its_value_and_is_entered_once() -> None:
+    scope: Any = client_of(InlineServer())
+    with pytest.raises(AttributeError, match="`as`"):
+        scope.get("/")
+    async with scope:
+        pass
+    with pytest.raises(LocalProtocolError, match="only once"):
+        await scope.__aenter__()
+
+
+def test_threads_are_told_of_a_scope_or_transaction_without_effect() -> None:
+    with sync.connect("a", dial=InlineServer().dial) as client:
+
+        def omit_second_steps() -> None:
+            client.watch("/a")
+            client.transaction().create("/a")
+            client.exists("/")  # the event loop has then released both objects
+
+        with pytest.warns(RuntimeWarning) as warned:
+            omit_second_steps()
+
+    assert ["never entered" in str(each.message) for each in warned] == [True, False]
+
+
+async def test_loop_over_a_stream_after_its_scope_is_refused() -> None:
+    async with client_of(InlineServer()) as client, TreeCache(client, "/a") as cache:
+        with client.states() as states:
+            streams: list[Any] = [states]
+        for scope in (
+            *(
+                client.watch("/a"),
+                client.watch("/a", after="now"),
+                client.election("/a").watch_leader(),
+                cache.changes(),
+            ),
+            *(Party(client, "/a").watch_members(), ServiceRegistry(client, "/a").watch("mail")),
+        ):
+            async with scope as stream:
+                streams.append(stream)
+        for stream in streams:
+            with pytest.raises(LocalProtocolError, match="inside of the block"):
+                aiter(stream)
+
+
+async def test_states_of_a_closed_client_end() -> None:
+    async with client_of(InlineServer()) as client:
+        pass
+    with anyio.fail_after(1), client.states() as states:
+        assert len([state async for state in states]) == 1
+
+
+async def test_registration_refuses_an_update_after_its_scope() -> None:
+    async with client_of(InlineServer()) as client:
+        async with ServiceRegistry(client, "/a").register(Service("mail")) as registration:
+            pass
+        with pytest.raises(LocalProtocolError, match="register it again"):
+            await registration.update(enabled=False)
+
+
+def test_client_refuses_calls_from_another_event_loop() -> None:
+    async def main() -> None:
+        async with client_of(InlineServer()) as client:
+            with ThreadPoolExecutor(1) as pool, pytest.raises(LocalProtocolError, match="another event loop"):
+                pool.submit(asyncio.run, asyncio.wait_for(client.exists("/"), 1)).result()
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("hosts", ["a:1/app,b:1/app", "a/app,b", "a:1/app;b:1/app", "a:1/app b:1", "a/app:2181"])
+def test_server_in_the_chroot_is_refused(hosts: str) -> None:
+    with pytest.raises(LocalProtocolError, match="write the chroot once"):
+        parse_hosts(hosts)
+
+
+@pytest.mark.parametrize(("hosts", "chroot"), [("a:1/app:7", "/app:7"), ("a/my app", "/my app"), ("a/app\n", "/app")])
+def test_unusual_chroot_is_accepted(hosts: str, chroot: str) -> None:
+    assert parse_hosts(hosts)[1] == chroot
+
+
+async def test_create_names_the_missing_parent() -> None:
+    async with client_of(InlineServer()) as client, client.lease() as lease:
+        for create in client.create, client.put, lease.create, lambda *it: client.transaction().create(*it).commit():
+            with pytest.raises(NoNode, match=r"^/a/b: its parent /a does not exist: .*make_parents") as raised:
+                await create("/a/b", b"")
+            assert raised.value.path == "/a/b"
+    async with client_of(InlineServer(), hosts="a/app") as client:
+        with pytest.raises(NoNode, match="the chroot /app does not exist: pass make_parents=True"):
+            await client.create("/a")

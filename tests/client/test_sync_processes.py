@@ -71,6 +71,29 @@ def test_sessions_are_closed_when_the_interpreter_exits(
     assert client.get_children("/lock") == []
 
 
+@pytest.mark.parametrize(
+    "program",
+    [
+        sync_programs.connects_after_the_main_thread,
+        sync_programs.runs_asyncio_after_the_main_thread,
+        sync_programs.registers_an_exit_handler_before_it_connects,
+        sync_programs.connects_in_an_exit_handler,
+        sync_programs.leaves_a_thread_in_a_forked_process,
+        sync_programs.collects_a_client_in_its_own_thread,
+    ],
+)
+def test_client_works_until_the_end_of_its_process(program: Callable[[str], None], server: str, client: Client) -> None:
+    with running(program, server) as process:
+        assert end_of(process) == (0, "", "")
+
+    assert client.get_children("/") == ["late"]
+
+
+def test_connect_fails_at_once_when_threads_have_stopped(server: str) -> None:
+    with running(sync_programs.connects_while_modules_are_removed, server) as process:
+        assert end_of(process) == (0, "refused", "")
+
+
 def test_ctrl_c_removes_waiting_thread_from_queue(server: str, client: Client) -> None:
     with client.lock("/lock"), running(sync_programs.waits_for_a_lock_until_ctrl_c, server) as process:
         wait_until(lambda: len(client.get_children("/lock")) == 2)

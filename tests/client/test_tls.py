@@ -58,6 +58,29 @@ def test_tls_works_in_threads(address: str, context: ssl.SSLContext) -> None:
         assert ("x509", "CN=alice,OU=ops,O=Example") in alice.who_am_i()
 
 
+@pytest.mark.ci
+def test_tls_true_trusts_the_cas_of_the_system(
+    address: str, authority: Authority, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """This server then asks for a client certificate, which shows that the client has accepted the server."""
+    with pytest.raises(OperationTimeout, match="certificate verify failed"):
+        in_threads.connect(address, tls=True, connect_timeout=0.3)
+    monkeypatch.setenv("SSL_CERT_FILE", str(authority.pem))
+    with pytest.raises(OperationTimeout, match="certificate required"):
+        in_threads.connect(address, tls=True, connect_timeout=0.3)
+
+
+@pytest.mark.parametrize("tls", [None, True])
+async def test_connect_takes_tls_files_from_variables(
+    address: str, authority: Authority, monkeypatch: pytest.MonkeyPatch, *, tls: bool | None
+) -> None:
+    monkeypatch.setenv("COORD_SERVERS", address)
+    monkeypatch.setenv("COORD_TLS_CA", str(authority.pem))
+    monkeypatch.setenv("COORD_TLS_CERT", str(authority.issue("alice@example.org", "alice").both))
+    async with connect(tls=tls) as alice:
+        assert ("x509", "CN=alice,OU=ops,O=Example") in await alice.who_am_i()
+
+
 async def test_untrusted_server_is_reported_with_the_reason(address: str, tmp_path: Path) -> None:
     context = Authority(tmp_path).client_context()
     with pytest.raises(OperationTimeout, match="certificate verify failed"):

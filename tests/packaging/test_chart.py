@@ -13,12 +13,12 @@ from typing import Any
 
 import pytest
 
-from coord.cli.common.client_tls import client_context
 from coord.server.configuration.settings import Limits
 from coord.tree.acl import digest_of
 from coord.tree.leases import MAX_SESSIONS_BYTES
 from coord.version import __version__
 from coord_client import ACL
+from coord_client.profiles.tls import client_context
 from coord_client.sync import Client, connect
 from coord_protocol.errors import NoAuth, NoNode, QuotaExceeded
 from tests.certificates import Authority

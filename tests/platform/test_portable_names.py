@@ -17,22 +17,22 @@ ROOT = Path(__file__).parents[2]
 SAME_EVERYWHERE = """
     __future__ abc argparse array atexit base64 bisect codecs collections concurrent contextlib contextvars copy
     dataclasses datetime decimal difflib dis enum errno fractions functools gc glob gzip hashlib heapq hmac html http
-    importlib inspect io ipaddress itertools json linecache logging math operator pathlib platform queue random re
-    secrets shlex shutil sqlite3 ssl stat statistics string struct subprocess tempfile textwrap threading traceback
-    types typing urllib uuid warnings weakref wsgiref zlib asyncio
+    importlib inspect io ipaddress itertools json linecache logging math multiprocessing operator pathlib platform queue
+    random re secrets shlex shutil sqlite3 ssl stat statistics string struct subprocess tempfile textwrap threading
+    tomllib traceback types typing urllib uuid warnings weakref wsgiref zlib asyncio
 """
 """Modules of the standard library that may be used freely."""
 
 ON_WINDOWS = {
     "os": """O_APPEND O_CREAT O_RDONLY O_RDWR O_TRUNC O_WRONLY PathLike SEEK_END SEEK_SET W_OK X_OK _exit access close
         cpu_count devnull dup2 environ execvp execvpe fsdecode fsencode fspath fstat ftruncate get_terminal_size getcwd
-        getpid getppid isatty kill listdir lseek mkdir open path read rename scandir stat strerror unlink urandom
-        waitpid waitstatus_to_exitcode write""",
+        getpid getppid isatty kill listdir lseek mkdir name open path read rename scandir stat strerror unlink
+        urandom waitpid waitstatus_to_exitcode write""",
     "signal": "SIGINT SIGTERM SIG_DFL SIG_IGN Signals default_int_handler set_wakeup_fd signal strsignal",
     "socket": """AF_INET AF_INET6 SOCK_DGRAM SOCK_STREAM SOL_SOCKET SO_ERROR create_connection create_server getaddrinfo
         gethostname socket socketpair""",
-    "sys": """__stderr__ _getframe argv exc_info excepthook executable exit getsizeof modules stderr stdin stdout
-        version_info""",
+    "sys": """__stderr__ _getframe argv exc_info excepthook executable exit getsizeof is_finalizing modules stderr
+        stdin stdout version_info""",
     "time": """gmtime monotonic perf_counter perf_counter_ns process_time sleep strftime thread_time thread_time_ns time
         time_ns""",
 }

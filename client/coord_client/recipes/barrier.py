@@ -15,14 +15,12 @@ Lost replies: all operations are idempotent and are repeated until the server re
 Fairness: all waiting clients continue at the same time; each is notified by one watch event.
 """
 
-import anyio
-
 from coord_client.base_client import BaseClient
 from coord_client.parents import create_in_containers
 from coord_client.recipes.recovery import persistently
 from coord_client.retry import until_answered
+from coord_client.timeouts import within
 from coord_client.transaction import Create
-from coord_protocol.arguments import require_optional_seconds
 from coord_protocol.errors import NoAuth, NodeExists, NoNode
 
 
@@ -66,11 +64,10 @@ class Barrier:
         return await until_answered(delete)
 
     async def wait(self, timeout: float | None = None) -> bool:
-        """Wait until the barrier is removed. Return False after `timeout` seconds, or at once if `timeout` is 0."""
-        require_optional_seconds(timeout=timeout)
-        if timeout == 0:
-            return await self._client.exists(self.path) is None
-        with anyio.move_on_after(timeout):
+        """Wait until the barrier is removed. Return False after `timeout` seconds; with 0, after one read."""
+        with within(timeout):
+            if timeout == 0:
+                return await persistently(lambda: self._client.exists(self.path)) is None
             await persistently(self._wait_until_removed)
             return True
         return False

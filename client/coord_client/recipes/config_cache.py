@@ -19,13 +19,13 @@ After the reconnect, the znode is read again, and then `is_live` is True. This c
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
 from enum import Enum
 from types import TracebackType
 from typing import Any, Final, Generic, Literal, NamedTuple, TypeVar, overload
 
 from coord_client.base_client import BaseClient
 from coord_client.logs import log
+from coord_client.misuse import scope_function
 from coord_client.recipes.feed import Feed
 from coord_client.recipes.subtree import ChangeKind, TreeChange
 from coord_client.recipes.tree_cache import TreeCache
@@ -128,7 +128,7 @@ class ConfigCache(Generic[T]):
         """Time at which `is_live` last changed, on the clock of `anyio.current_time()`."""
         return self._cache.since
 
-    @asynccontextmanager
+    @scope_function
     async def changes(self) -> AsyncIterator[Mailbox[ConfigState[T]]]:
         """`async with config.changes() as changes: async for state in changes: …`
 

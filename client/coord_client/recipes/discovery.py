@@ -32,18 +32,18 @@ import json
 import time
 import uuid
 from collections.abc import AsyncGenerator, AsyncIterator
-from contextlib import aclosing, asynccontextmanager
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, Final
 
 from coord_client.base_client import BaseClient
+from coord_client.misuse import scope_function, streaming
 from coord_client.parents import create_in_containers
 from coord_client.recipes.background import running
 from coord_client.recipes.recovery import clean_up, forever
 from coord_client.recipes.tree_cache import TreeCache
 from coord_client.signals import Mailbox
-from coord_client.transaction import Check, Create
+from coord_client.transaction import Check, Create, Delete, Set
 from coord_client.watches import Change
 from coord_client.znode import Znode
 from coord_protocol.errors import (
@@ -151,6 +151,7 @@ class Registration:
         self._service = service
         self._is_registered = False
         self._is_displaced = False
+        self._is_withdrawn = False
 
     @property
     def service(self) -> Service:
@@ -170,8 +171,11 @@ class Registration:
         """Change the metadata or `enabled`; an argument that is not given keeps its value.
 
         If the service is not registered now, its next registration uses the new values. Raises `ConnectionLost` if the
-        outcome is unknown; later registrations use the new values in any case.
+        outcome is unknown; later registrations use the new values in any case. Raises `LocalProtocolError` after the
+        end of the scope.
         """
+        if self._is_withdrawn:
+            raise LocalProtocolError(f"{self.path}: updated after the end of its `with` block; register it again")
         before = self._service
         if metadata is not ...:
             self._service = replace(self._service, metadata=metadata)
@@ -183,7 +187,7 @@ class Registration:
                 version = (await self._client.get(parent)).stat.version
                 if (await self._client.get(self.path)).stat.ephemeral_owner != self._client.session_id:
                     return  # another client has replaced our znode, and its watch event has not arrived yet
-                await self._client.transaction(Check(parent, version)).set(self.path, self._service.to_json()).commit()
+                await self._client.multi([Check(parent, version), Set(self.path, self._service.to_json())])
                 return
             except RequestTooLarge:
                 self._service = before  # otherwise each later registration would fail
@@ -231,12 +235,11 @@ class Registration:
         transaction also increments the parent's version, by which `update` in the other client detects the replacement.
         The version of the znode itself does not help, because a new znode starts at version 0 again.
         """
-        eviction = self._client.transaction().delete(self.path, version)
         parent = parent_of(self.path)
         try:
             data, stat = await self._client.get(parent)
-            eviction.create(self.path, self._service.to_json(), ephemeral=True).set(parent, data, stat.version)
-            await eviction.commit()
+            ours = Create(self.path, self._service.to_json(), ephemeral=True)
+            await self._client.multi([Delete(self.path, version), ours, Set(parent, data, stat.version)])
         except (NoNode, BadVersion):
             return
         except (ConnectionLost, RequestTimeout) as error:
@@ -258,6 +261,7 @@ class Registration:
     async def _withdraw(self) -> None:
         """Delete our znode: now if possible, otherwise in the background as soon as possible."""
         self._is_registered = False
+        self._is_withdrawn = True
         await clean_up(self._client, self._delete)
 
     async def _delete(self) -> None:
@@ -274,7 +278,7 @@ class ServiceRegistry:
         self.base = base
         self._client = client
 
-    @asynccontextmanager
+    @scope_function
     async def register(self, service: Service) -> AsyncIterator[Registration]:
         """`async with registry.register(Service(…)) as registration: …`: register until the scope is left.
 
@@ -324,7 +328,7 @@ class ServiceRegistry:
                 continue
         return found
 
-    @asynccontextmanager
+    @scope_function
     async def watch(self, name: str) -> AsyncIterator[AsyncIterator[list[Service]]]:
         """`async with registry.watch(name) as changes: async for instances in changes: …`
 
@@ -335,7 +339,7 @@ class ServiceRegistry:
         path = join(self.base, name)
         async with (
             TreeCache(self._client, path, depth=1, on_change=lambda _: changes.put_over_oldest(None)) as cache,
-            aclosing(self._lists(cache, changes)) as lists,
+            streaming(self._lists(cache, changes)) as lists,
         ):
             yield lists
 

@@ -22,13 +22,13 @@ with one or two round trips each (`ContenderQueue.leave_to`). kazoo and Curator 
 """
 
 from collections.abc import AsyncGenerator, AsyncIterator
-from contextlib import aclosing, asynccontextmanager
 from functools import partial
 from typing import Final
 
 import anyio
 
 from coord_client.base_client import BaseClient
+from coord_client.misuse import scope_function, streaming
 from coord_client.recipes.holding import Claim, Held, Lockable
 from coord_client.recipes.queueing import LOCK_RULES, Contender, ContenderQueue, Layout
 from coord_client.recipes.recovery import children_and_watch, persistently
@@ -98,14 +98,14 @@ class Election(Lockable[Leadership]):
         """All candidates, the leader first."""
         return await self._queue.contenders()
 
-    @asynccontextmanager
+    @scope_function
     async def watch_leader(self) -> AsyncIterator[AsyncIterator[Contender | None]]:
         """`async with election.watch_leader() as leaders: async for leader in leaders: …`
 
         Yields the current leader and then each new leader; None while there is no leader. A leader that leads only for
         a short time may be skipped. Continues through connection loss and session expiry.
         """
-        async with aclosing(self._leaders()) as leaders:
+        async with streaming(self._leaders()) as leaders:
             yield leaders
 
     async def _leaders(self) -> AsyncGenerator[Contender | None, None]:

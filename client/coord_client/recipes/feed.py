@@ -44,7 +44,7 @@ class Feed(Generic[T]):
             yield box
         finally:
             self._boxes.remove(box)
-            box.close()
+            box.leave()
 
     def close(self) -> None:
         """Close the stream: readers receive what is queued for them, and then end."""

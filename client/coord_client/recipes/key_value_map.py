@@ -28,13 +28,13 @@ have been applied.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterator, Mapping
-from contextlib import asynccontextmanager
 from enum import Enum
 from types import TracebackType
 from typing import Any, Final, Generic, Literal, NamedTuple, TypeVar, overload
 from urllib.parse import unquote_to_bytes
 
 from coord_client.base_client import BaseClient
+from coord_client.misuse import scope_function
 from coord_client.recipes.codec import BYTES, Codec
 from coord_client.recipes.feed import Feed
 from coord_client.recipes.subtree import ChangeKind, TreeChange
@@ -209,7 +209,7 @@ class KeyValueMap(Generic[V]):
         """Time at which `is_live` last changed, on the clock of `anyio.current_time()`."""
         return self._cache.since
 
-    @asynccontextmanager
+    @scope_function
     async def changes(self, *, size: int = DEFAULT_STREAM_SIZE) -> AsyncIterator[Mailbox[MapChange[V]]]:
         """`async with map.changes() as changes: async for change in changes: …`
 

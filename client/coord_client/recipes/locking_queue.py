@@ -28,13 +28,14 @@ consumers do not use this queue.
 """
 
 from collections.abc import AsyncIterator, Iterable
-from contextlib import asynccontextmanager, suppress
+from contextlib import suppress
 from functools import partial
 
 import anyio
 
 from coord_client.base_client import BaseClient
 from coord_client.blocks import ended_block, guarded
+from coord_client.misuse import scope_function
 from coord_client.recipes.contenders import ContenderNode
 from coord_client.recipes.lock import Lock
 from coord_client.recipes.queue import DEFAULT_PRIORITY, entry_prefix, in_order
@@ -192,7 +193,7 @@ class LockingQueue:
 
     # Consumers.
 
-    @asynccontextmanager
+    @scope_function
     async def take(self, *, timeout: float | None = None) -> AsyncIterator[Item]:
         """`async with queue.take() as item: …`: take the first free item.
 

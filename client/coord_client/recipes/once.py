@@ -34,7 +34,7 @@ Znodes: the data of `path` is the last claim, as JSON. Workers write `path/clock
 
 import json
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 import anyio
@@ -42,6 +42,7 @@ import anyio
 from coord_client.base_client import BaseClient
 from coord_client.blocks import contending_for
 from coord_client.logs import log
+from coord_client.misuse import scope_function
 from coord_client.recipes.holding import Claim, Held
 from coord_client.recipes.queueing import LOCK_RULES, ContenderQueue
 from coord_client.recipes.recovery import persistently
@@ -56,7 +57,7 @@ LONGEST_INTERVAL: Final = 1e9  # seconds: 31 years
 LONGEST_SLEEP: Final = 60.0  # seconds until a waiting worker reads the time again; its own clock may be slow
 
 
-@asynccontextmanager
+@scope_function
 async def once_per(client: BaseClient, path: str, interval: float, *, wait: bool) -> AsyncIterator[Held | None]:
     """Yield a `Held` if this worker gets the run of the current period, and otherwise None; see the module docstring.
 

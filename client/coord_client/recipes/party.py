@@ -23,11 +23,12 @@ Fairness: not relevant, since the number of members is not limited.
 """
 
 from collections.abc import AsyncGenerator, AsyncIterator
-from contextlib import aclosing, asynccontextmanager, suppress
+from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple
 
 from coord_client.base_client import BaseClient
+from coord_client.misuse import scope_function, streaming
 from coord_client.recipes.background import running
 from coord_client.recipes.contenders import ContenderNode
 from coord_client.recipes.recovery import children_and_watch, forever, persistently
@@ -58,7 +59,7 @@ class Party:
 
     # Joining.
 
-    @asynccontextmanager
+    @scope_function
     async def join(self) -> AsyncIterator[Member]:
         """`async with party.join(): …`: be a member until the scope is left. Each call adds a separate member.
 
@@ -87,14 +88,14 @@ class Party:
             return frozenset()
         return await self._read_members(children, frozenset())
 
-    @asynccontextmanager
+    @scope_function
     async def watch_members(self) -> AsyncIterator[AsyncIterator[frozenset[Member]]]:
         """`async with party.watch_members() as views: async for members in views: …`
 
         Yields the current members, and again after each change. Changes in quick succession may be combined. Continues
         through connection loss and session expiry.
         """
-        async with aclosing(self._views()) as views:
+        async with streaming(self._views()) as views:
             yield views
 
     async def _views(self) -> AsyncGenerator[frozenset[Member], None]:

@@ -19,14 +19,15 @@ could delete a new item in place of the item that it has read.
 Lost replies: a put or get happens once, because its transaction also writes a receipt (`coord_client.idempotence`). If
 the session expires, or no server is reached, before the outcome is known, the error (`SessionExpired`,
 `ConnectionLost`) has `definite` False: the operation may have happened. The item may then be in the queue (put) or be
-lost (get). An item may also be lost if `get` is cancelled from outside while it takes the item; its own `timeout` never
-causes this.
+lost (get). An item may also be lost if `get` is cancelled from outside while it takes the item, or raises
+`OperationTimeout`. If `get` returns None, it has taken no item.
 Session expiry: has no other effect, because the items are persistent znodes. Waiting consumers continue in the next
 session.
 Fairness: none among consumers; each put notifies all waiting consumers.
 """
 
 import re
+from functools import partial
 from typing import Final
 
 import anyio
@@ -34,9 +35,10 @@ import anyio
 from coord_client.base_client import BaseClient
 from coord_client.recipes.recovery import children_and_watch, persistently
 from coord_client.retry import until_answered
+from coord_client.timeouts import REPLY_TIMEOUT, seconds_of
 from coord_client.transaction import Create, Delete
-from coord_protocol.arguments import require_optional_seconds, require_type
-from coord_protocol.errors import BadArguments, NoNode
+from coord_protocol.arguments import require_type
+from coord_protocol.errors import BadArguments, NoNode, OperationTimeout
 from coord_protocol.paths import join, parent_of, validate_path
 
 DEFAULT_PRIORITY: Final = 100  # as in kazoo
@@ -85,20 +87,27 @@ class Queue:
                 await until_answered(lambda: self._client.ensure_path(self.path))
 
     async def get(self, timeout: float | None = None) -> bytes | None:
-        """Take the first item; wait if the queue is empty. Return None after `timeout` seconds, which may be 0."""
-        require_optional_seconds(timeout=timeout)
-        deadline = float("inf") if timeout is None else anyio.current_time() + timeout
-        names = await self._entries() if timeout == 0 else []
+        """Take the first item; wait if the queue is empty. Return None after `timeout` seconds, which may be 0.
+
+        If the item's deletion was sent by then, the call waits one more second for the reply. Without a reply it raises
+        `OperationTimeout`, and the item may be lost.
+        """
+        deadline = anyio.current_time() + seconds_of(timeout)
+        names: list[str] = []
         while True:
-            for name in names:
-                value = await self._take(name)
-                if value is not None:
-                    return value
-            names = []
-            with anyio.CancelScope(deadline=deadline):
-                names = await persistently(self._wait_for_entries)
-            if not names:
+            with anyio.CancelScope(deadline=deadline) as search:
+                names = names or await persistently(self._entries if timeout == 0 else self._wait_for_entries)
+                if not names:
+                    return None
+                path = join(self.path, names.pop(0))
+                try:
+                    value, _ = await persistently(partial(self._client.get, path))
+                except NoNode:
+                    continue
+            if search.cancelled_caught:
                 return None
+            if await self._delete(path, deadline + REPLY_TIMEOUT):
+                return value
 
     async def size(self) -> int:
         """Number of items in the queue."""
@@ -122,12 +131,12 @@ class Queue:
             finally:
                 change.cancel()
 
-    async def _take(self, name: str) -> bytes | None:
-        """Take the item `name`. Return None if another consumer took it first."""
-        path = join(self.path, name)
-        try:
-            value, _ = await self._client.get(path)
-            await self._client.receipts.commit(Delete(path), home=self._receipts_home)
-        except NoNode:
-            return None
-        return value
+    async def _delete(self, path: str, deadline: float) -> bool:
+        """Delete an item. Return False if another consumer took it first."""
+        with anyio.CancelScope(deadline=deadline):
+            try:
+                await self._client.receipts.commit(Delete(path), home=self._receipts_home)
+            except NoNode:
+                return False
+            return True
+        raise OperationTimeout(f"{path}: no reply to the deletion of this item within the timeout; it may be lost")

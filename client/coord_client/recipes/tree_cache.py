@@ -33,7 +33,7 @@ cache stores no data on the servers.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, suppress
 from types import TracebackType
 from typing import Final
 
@@ -42,6 +42,7 @@ import anyio
 from coord_client.base_client import BaseClient
 from coord_client.changes import HistoryCursor
 from coord_client.connection import NO_SESSION
+from coord_client.misuse import scope_function
 from coord_client.recipes.background import running
 from coord_client.recipes.feed import Feed
 from coord_client.recipes.readings import Reading, Readings
@@ -167,7 +168,7 @@ class TreeCache:
         """Time at which `is_live` last changed, on the clock of `anyio.current_time()`; -inf before the first load."""
         return self._since
 
-    @asynccontextmanager
+    @scope_function
     async def changes(self, *, size: int = DEFAULT_STREAM_SIZE) -> AsyncIterator[Mailbox[TreeChange]]:
         """`async with cache.changes() as changes: async for change in changes: …`
 

@@ -44,6 +44,9 @@ nothing is sent on the connection; call `connect` again there. A server that for
 `preload_app`) must open its client in the worker. `coordination()` above opens it there, unless it is called before the
 fork. If that can happen, clear its cache in `os.register_at_fork(after_in_child=…)`.
 
+Exit: threads may use a client after the main thread has ended, and so may all atexit handlers. Then the open clients
+are closed. In a `__del__` that runs even later, `close()` does nothing, and other calls raise `LocalProtocolError`.
+
 Ctrl-C interrupts a blocking call, and cancels it. Callbacks that the client calls in its event loop's thread cannot
 make calls: these raise `LocalProtocolError`. In a coroutine of another event loop, a call works, but blocks that loop.
 """
@@ -59,12 +62,14 @@ from coord_client.sync.portal import ScopeEnded, the_portal
 __all__ = coord_client.__all__ + ["ScopeEnded"]  # noqa: RUF005  (linters understand only this form)
 
 
-def connect(hosts: str, **options: Any) -> ClientFacade:
+def connect(hosts: str | None = None, **options: Any) -> ClientFacade:
     """Open a client. Options are those of `coord_client.connect`.
 
     The client is closed by `close()`, at the end of `with connect(…) as client`, or at the interpreter's exit.
     """
-    return ClientFacade.opened(coord_client.connect(hosts, **options), the_portal())
+    portal = the_portal()
+    portal.check()
+    return ClientFacade.opened(coord_client.connect(hosts, **options), portal)
 
 
 def __getattr__(name: str) -> Any:

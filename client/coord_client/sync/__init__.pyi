@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from contextlib import AbstractContextManager
 from random import Random
 from ssl import SSLContext
+from types import TracebackType
 from typing import Any, Generic, Literal, Self, overload
 
 from coord_client import (
@@ -205,16 +206,17 @@ __all__ = [
 ]
 
 def connect(
-    hosts: str,
+    hosts: str | None = None,
     *,
+    profile: str | None = None,
     session_timeout: float = ...,
     name: str | None = None,
     auth: Iterable[tuple[str, str | bytes]] = (),
-    default_acl: Iterable[ACL] = ...,
+    default_acl: Iterable[ACL] | None = None,
     connect_timeout: float | None = None,
     retry_timeout: float | None = None,
     drift: float = ...,
-    tls: SSLContext | None = None,
+    tls: SSLContext | bool | None = None,
     read_only: bool = False,
     max_request_bytes: int = ...,
     dial: Dial = ...,
@@ -383,7 +385,8 @@ class Client(_BaseClient):
         conflicts with a policy above or below `path` raises `BadArguments`.
 
         The call waits for all members in a new cluster, and also when it replaces a CRDT policy (see `clear_policy`).
-        After `timeout` seconds it raises `ExtensionError`, and the subtree keeps its old policy."""
+        After `timeout` seconds it raises `ExtensionError`, and the subtree keeps its old policy. If the server is
+        silent, the call raises `OperationTimeout`."""
 
     def get_policy(self, path: str, *, inherited: bool = False) -> Policy | None:
         """Return the policy that was set for `path`, or None. `str(policy)` is its text.
@@ -394,7 +397,8 @@ class Client(_BaseClient):
         """Remove the policy that was set for `path`, and return whether there was one. The znodes remain.
 
         A CRDT subtree refuses writes while the call waits for the last deltas of all members. After `timeout` seconds
-        the call raises `ExtensionError`, and the subtree keeps its policy and accepts writes again."""
+        the call raises `ExtensionError`, and the subtree keeps its policy and accepts writes again. If the server is
+        silent, the call raises `OperationTimeout`."""
 
     def counter(self, path: str) -> _CrdtCounter:
         """Return a CRDT counter, in a subtree with `kind=crdt type=counter`: `client.counter(path).add(5)`.
@@ -469,7 +473,8 @@ class Client(_BaseClient):
     def close(self) -> None:
         """End the session; its ephemeral znodes and locks are deleted at once. Further calls do nothing.
 
-        In a child process after a fork, this also does nothing, as the session belongs to the parent."""
+        In a child process after a fork, this also does nothing, as the session belongs to the parent. In the
+        client's own thread, where a callback or `__del__` may run, the call returns before the session ends."""
 
     def __enter__(self) -> Self: ...
     def __exit__(self, kind: object, error: object, trace: object) -> None: ...
@@ -537,12 +542,19 @@ class Lease:
 
         The znode must have been created with `sequence`. At any other path, another client could create a new znode."""
 
-class Transaction:
-    """List of operations that `commit` sends."""
+class Transaction(_MustBeUsed):
+    """List of operations that `commit`, or the end of an `with` block, sends.
+
+    A transaction is applied at most once: after its commit has returned, further use raises `LocalProtocolError`. A
+    commit that has failed can be repeated. A transaction that is dropped without a commit causes a `RuntimeWarning`."""
 
     operations: list[Op]
 
     def __init__(self, send: Callable[[list[Op]], Awaitable[list[OpResult]]], *first: Op) -> None: ...
+    @property
+    def results(self) -> list[OpResult]:
+        """One result for each operation. Raises `LocalProtocolError` until the transaction is committed."""
+
     def check(self, path: str, version: int = ...) -> Self:
         """Refuse the transaction unless `path` exists and has `version`."""
 
@@ -566,6 +578,14 @@ class Transaction:
     def commit(self) -> list[OpResult]:
         """Apply all operations and return their results, or raise the error of the operation that was refused."""
 
+    def __enter__(self) -> Self:
+        """Return the transaction. Nothing is sent before the end of the block."""
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        """Commit, unless the block has raised an exception, is cancelled, or has called `commit` itself."""
+
 class WatchStream:
     """Events of a persistent watch, for one reader: `for event in stream`.
 
@@ -582,6 +602,9 @@ class WatchStream:
 
     def close(self, failure: Exception | None = None) -> None:
         """End the stream, with an exception if given."""
+
+    def leave(self) -> None:
+        """End the stream at the end of its scope. A loop that begins later raises `LocalProtocolError`."""
 
     def __iter__(self) -> Self: ...
     def __next__(self) -> WatchEvent: ...
@@ -705,8 +728,12 @@ class _BaseClient:
 
         A znode that a recipe has created as a parent stays temporary: the servers delete it after its last child."""
 
-    def delete(self, path: str, version: int = ...) -> None:
-        """Delete a znode. Raises `NoNode`, `NotEmpty`, `BadVersion`."""
+    def delete(self, path: str, version: int = ..., *, recursive: bool = False) -> None:
+        """Delete a znode. Raises `NoNode`, `NotEmpty`, `BadVersion`.
+
+        `recursive` first deletes the znode's descendants, from the leaves up, in transactions of up to 500 znodes. Each
+        transaction checks `version`. So the deletion is not atomic: after an error that is not `definite`, a part of
+        the subtree may be deleted. `NotEmpty` then means that other clients keep creating znodes in the subtree."""
 
     def set(self, path: str, data: bytes, version: int = ...) -> Stat:
         """Write the data of a znode. Raises `NoNode`, `BadVersion`."""
@@ -718,7 +745,9 @@ class _BaseClient:
         """Replace the ACL; `version` is compared with `Stat.aversion`. Raises `NoNode`, `BadVersion`, `InvalidAcl`."""
 
     def transaction(self, *first: Op) -> Transaction:
-        """Start a transaction: either all of its operations are applied, or none. See `coord_client.transaction`."""
+        """Start a transaction: either all of its operations are applied, or none. See `coord_client.transaction`.
+
+        `with client.transaction() as transaction: …` commits at the end of the block, unless the block raises."""
 
     def multi(self, operations: list[Op]) -> list[OpResult]:
         """Apply all operations or none, and return one result for each.
@@ -797,6 +826,11 @@ class _BaseClient:
 
         The function must handle its own errors. It belongs to the client, and not to the `with` block of a lock."""
 
+class _MustBeUsed:
+    """An object that has no effect until the caller takes a second step, such as a commit.
+
+    If it is dropped without that step, it causes a `RuntimeWarning`, as a coroutine does that is never awaited."""
+
 class _Mailbox(Generic[T]):
     """Queue of at most `size` items for one reader. After `close`, the iteration ends or raises the given error."""
 
@@ -813,6 +847,9 @@ class _Mailbox(Generic[T]):
         """Close the mailbox. The reader gets the remaining items, then `failure` is raised, if given.
 
         Later calls have no effect."""
+
+    def leave(self) -> None:
+        """Close the mailbox at the end of its scope. A loop that begins later raises `LocalProtocolError`."""
 
     def __iter__(self) -> Self: ...
     def __next__(self) -> T: ...

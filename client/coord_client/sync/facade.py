@@ -16,7 +16,6 @@ async class, with the same names, docstrings and signatures.
 from __future__ import annotations
 
 import functools
-import threading
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 from enum import Enum
@@ -24,6 +23,7 @@ from typing import Any, Final, Self
 
 from coord_client.base_client import BaseClient
 from coord_client.blocks import entry_to_leave
+from coord_client.misuse import excuse
 from coord_client.sync.portal import Portal, current_caller, the_portal
 from coord_client.sync.scope import Scope
 
@@ -77,10 +77,15 @@ class ClientFacade(Facade):
     def close(self) -> None:
         """End the session; its ephemeral znodes and locks are deleted at once. Further calls do nothing.
 
-        In a child process after a fork, this also does nothing, as the session belongs to the parent.
+        In a child process after a fork, this also does nothing, as the session belongs to the parent. In the
+        client's own thread, where a callback or `__del__` may run, the call returns before the session ends.
         """
         while self._scopes:
-            self._scopes.pop().leave(None)
+            scope = self._scopes.pop()
+            if self._portal.is_usable and self._portal.loop.is_current():
+                self._portal.loop.post(scope.left.set)
+            else:
+                scope.leave(None)
 
     def __enter__(self) -> Self:
         self._portal.check()
@@ -105,10 +110,10 @@ def to_facade(value: Any, portal: Portal) -> Any:
 
 def facade_of(kind: type) -> type[Facade] | None:
     """Return the facade class for objects of this class; None if such objects are plain values."""
-    with _facade_lock:
-        if kind not in _facade_classes:
-            _facade_classes[kind] = _make(kind) if is_of_api(kind) else None
-        return _facade_classes[kind]
+    if kind not in _facade_classes:
+        # If two threads generate a class, both use the first. Not a lock: a fork could leave it locked in the child.
+        _facade_classes.setdefault(kind, _make(kind) if is_of_api(kind) else None)
+    return _facade_classes[kind]
 
 
 def is_of_api(kind: type) -> bool:
@@ -122,7 +127,6 @@ def is_of_api(kind: type) -> bool:
 
 
 _facade_classes: dict[type, type[Facade] | None] = {}
-_facade_lock = threading.RLock()  # else two threads could generate two facades for one class
 
 
 def _make(kind: type) -> type[Facade]:
@@ -153,7 +157,11 @@ def _forwarding(name: str, function: Callable[..., Any]) -> Callable[..., Any]:
     @_looks_like(function)
     def forward(self: Facade, *arguments: Any, **options: Any) -> Any:
         bound = getattr(self._target, name)
-        result = self._portal.call(bound, *map(_to_async, arguments), **_options_to_async(options))
+        try:
+            result = self._portal.call(bound, *map(_to_async, arguments), **_options_to_async(options))
+        except BaseException:
+            excuse(self._target)  # a commit does not begin if a lock around it was lost
+            raise
         return self if result is self._target else to_facade(result, self._portal)
 
     return forward
@@ -194,6 +202,7 @@ def for_threads(doc: str | None) -> str | None:
 
 
 def _enter(self: Facade) -> Any:
+    excuse(self._target)  # the entry does not begin if a lock around it was lost
     scope = Scope(self._portal, self._target)
     value = scope.enter()
     self._scopes.append(scope)

@@ -3,7 +3,9 @@
     thread   Portal.call(function) ──► the queue of calls ──► the loop runs it, as a task if it has to wait
              waits on a latch      ◄── result or error    ◄──
 
-The portal of a process starts at the first use and stops at the interpreter's exit, after all clients were closed.
+The portal of a process starts at the first use and stops at the interpreter's exit. It closes all clients after
+the last thread that is not a daemon has ended, and after all atexit handlers.
+
 anyio's portal does the same at nearly twice the cost per call: it creates a cancel scope, a `concurrent.futures.Future`
 and a wake-up for each call.
 
@@ -24,6 +26,7 @@ import threading
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final, Protocol
 
 import anyio
@@ -39,10 +42,12 @@ _FORKED: Final = (
     "this client was made in process {}, before a fork, and its session belongs to that process; "
     "call connect() again in this one"
 )
-_STOPPED: Final = "the interpreter is exiting, and all clients are closed"
+_STOPPED: Final = (
+    "the interpreter is exiting, and all clients are closed; use them earlier, such as in an atexit handler"
+)
 _INSIDE: Final = (
-    "coord_client.sync was called from its own event loop's thread, by a callback, where the call would never return; "
-    "call it in another thread"
+    "coord_client.sync was called from its own event loop's thread, by a callback or by `__del__`, where the call "
+    "would never return; call it in another thread"
 )
 
 
@@ -323,12 +328,50 @@ def the_portal() -> Portal:
     global _portal  # noqa: PLW0603  (one per process is the point)
     with _starting:
         if _portal is None:
+            if sys.is_finalizing():  # a new thread would never run
+                raise LocalProtocolError(_STOPPED)
             loop = AsyncioLoop()
             _portal = Portal(loop)
-            atexit.register(_stop, _portal, loop)
+            stop = partial(_stop, _portal, loop)
+            atexit.register(_AfterExitHandlers(stop))
             if (finalizers := sys.modules.get("multiprocessing.util")) is not None:
-                finalizers.Finalize(None, _stop, (_portal, loop), exitpriority=0)  # its processes exit without atexit
+                finalizers.Finalize(None, _stop_forked_process, (stop,), exitpriority=0)
         return _portal
+
+
+class _AfterExitHandlers:
+    """An atexit handler that calls its function after all other handlers.
+
+    Handlers run in the reverse order of their registration, so a handler that the application has registered before its
+    first `connect` runs later than this handler. But `atexit` releases its handlers only when all have run, and threads
+    still work then. It also releases a handler that was registered by another handler, which it never calls.
+    """
+
+    def __init__(self, function: Callable[[], None]) -> None:
+        self._function = function
+
+    def __call__(self) -> None:
+        """Do nothing, because other handlers may follow."""
+
+    def __del__(self) -> None:
+        self._function()
+
+
+def _stop_forked_process(stop: Callable[[], None]) -> None:
+    """In a process that `multiprocessing` has forked, call `stop` when all threads but daemons have ended.
+
+    Such a process exits without `atexit`. It runs the finalizers of `multiprocessing`, and then waits for its threads.
+    """
+    import multiprocessing  # noqa: PLC0415  (it is loaded already, and other programs need not load it)
+
+    def stop_last() -> None:
+        this = threading.current_thread()
+        while others := [one for one in threading.enumerate() if one.is_alive() and not one.daemon and one is not this]:
+            others[0].join()
+        stop()
+
+    if multiprocessing.parent_process() is not None and multiprocessing.get_start_method() != "spawn":
+        threading.Thread(target=stop_last, name="coord_client.sync exit", daemon=False).start()
 
 
 def _stop(portal: Portal, loop: AsyncioLoop) -> None:

@@ -66,7 +66,7 @@ class Barrier:
         first attempt deleted it."""
 
     def wait(self, timeout: float | None = None) -> bool:
-        """Wait until the barrier is removed. Return False after `timeout` seconds, or at once if `timeout` is 0."""
+        """Wait until the barrier is removed. Return False after `timeout` seconds; with 0, after one read."""
 
 class ConfigCache(Generic[T]):
     """The parsed data of one znode, kept up to date; see the module docstring.
@@ -483,7 +483,10 @@ class Queue:
         """Add an item. Returns when it is committed. Creates missing parents."""
 
     def get(self, timeout: float | None = None) -> bytes | None:
-        """Take the first item; wait if the queue is empty. Return None after `timeout` seconds, which may be 0."""
+        """Take the first item; wait if the queue is empty. Return None after `timeout` seconds, which may be 0.
+
+        If the item's deletion was sent by then, the call waits one more second for the reply. Without a reply it raises
+        `OperationTimeout`, and the item may be lost."""
 
     def size(self) -> int:
         """Number of items in the queue."""
@@ -736,4 +739,5 @@ class _Registration:
         """Change the metadata or `enabled`; an argument that is not given keeps its value.
 
         If the service is not registered now, its next registration uses the new values. Raises `ConnectionLost` if the
-        outcome is unknown; later registrations use the new values in any case."""
+        outcome is unknown; later registrations use the new values in any case. Raises `LocalProtocolError` after the
+        end of the scope."""

@@ -1,6 +1,5 @@
 """ACL entries on the command line, in the form SCHEME:ID:PERMISSIONS, and in the output of `--json`."""
 
-import re
 from collections.abc import Iterable
 from typing import Final
 
@@ -8,33 +7,7 @@ import click
 
 from coord.cli.common.parameters import Parsed
 from coord_client import ACL
-
-LETTERS: Final = {"c": 4, "d": 8, "r": 1, "w": 2, "a": 16}
-"""Permission bit for each letter: create, delete, read, write, administer."""
-
-_is_hashed = re.compile(r"[^:]*:[A-Za-z0-9+/]{27}=").fullmatch
-"""Matches USER:HASH, where HASH is a SHA-1 hash in base64. An ACL with a plain password in place of the hash would lock
-out all clients."""
-
-
-def parse_acl(text: str) -> ACL:
-    """Parse an ACL entry. Its id may contain colons.
-
-    Raises `ValueError`. The message does not repeat `text`, which may contain a password.
-
-    >>> parse_acl("ip:10.0.0.0/8:rw")
-    ACL(perms=3, scheme='ip', id='10.0.0.0/8')
-    """
-    match = re.fullmatch("([^:]+):(.*):([cdrwa]*)", text, re.DOTALL)
-    if match is None:
-        raise ValueError("expected SCHEME:ID:PERMISSIONS with permissions of cdrwa, like world:anyone:r")
-    scheme, name, letters = match.groups()
-    if scheme == "digest" and not _is_hashed(name):
-        raise ValueError(
-            "expected digest:USER:HASH:PERMISSIONS; use auth::PERMISSIONS with --auth"
-            " digest:USER:PASSWORD, or make USER:HASH with `coord digest USER`"
-        )
-    return ACL(sum(LETTERS[letter] for letter in set(letters)), scheme, name)
+from coord_client.profiles.values import LETTERS, parse_acl
 
 
 def format_acl(acl: ACL) -> str:

@@ -9,9 +9,8 @@ Commands connect only through `ClusterOptions`, so that each connection has the 
 user's credentials and operator rights are used only at the cluster for which they are meant.
 """
 
-import os
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import wraps
@@ -25,42 +24,26 @@ import click
 from click.core import ParameterSource
 
 from coord.cli.common.acl_option import acl_entry
-from coord.cli.common.client_tls import client_context
 from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes
 from coord.cli.common.parameters import Parsed
-from coord.cli.common.profiles import FILE_KEYS, KEYS, read_profile
 from coord.cli.common.suggestions import similar_path
 from coord_client import ACL, OPEN_ACL_UNSAFE, Client, connect
 from coord_client.four_letter_words import ask, monitor
 from coord_client.host_provider import parse_hosts
 from coord_client.operators import as_operator
 from coord_client.policies import crdt_type
+from coord_client.profiles.settings import DEFAULT_SERVERS, OPTIONS, choose_settings
+from coord_client.profiles.values import check_servers, parse_credentials
 from coord_protocol.address import Address
 from coord_protocol.errors import CoordError, LocalProtocolError, NoNode, OperationTimeout
 
 if TYPE_CHECKING:
     from anyio.from_thread import BlockingPortal
 
-DEFAULT_SERVERS: Final = "127.0.0.1:2181"
-LOCAL_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
 DEFAULT_TIMEOUT: Final = 5.0  # seconds; longer than an election takes, short enough for interactive use
 RUOK_TIMEOUT: Final = 0.5  # seconds; a running server answers in a few milliseconds
 
 T = TypeVar("T")
-
-
-def check_servers(text: str) -> str:
-    """Check servers in the form `host:port,host:port/chroot`, and return them unchanged."""
-    parse_hosts(text)
-    return text
-
-
-def parse_credentials(text: str) -> tuple[str, str]:
-    """Parse `scheme:credentials`. ZooKeeper's scheme is digest:USER:PASSWORD."""
-    scheme, colon, credentials = text.partition(":")
-    if not scheme or not colon:
-        raise ValueError("expected SCHEME:CREDENTIALS, such as digest:user:password")
-    return scheme, credentials
 
 
 _FILE: Final = click.Path(dir_okay=False, readable=False, path_type=Path)
@@ -97,7 +80,6 @@ _OPTIONS: Final = (
         help="Take servers, credentials, default ACL and TLS files from [NAME] in ~/.config/coord.toml.",
     ),
 )  # fmt: skip
-_NAMES: Final = (*KEYS, "profile")
 
 
 class SharedSession(NamedTuple):
@@ -266,91 +248,32 @@ def cluster_of(context: click.Context) -> ClusterOptions:
     The command line takes precedence over the environment variables, and the variables over the profile. Inside
     `coord shell`, the result is the shell's options.
     """
-    typed = [name for name in _NAMES if context.get_parameter_source(name) is ParameterSource.COMMANDLINE]
+    typed = [name for name in OPTIONS if context.get_parameter_source(name) is ParameterSource.COMMANDLINE]
     if (shell := context.find_object(ClusterOptions)) is not None:
         if typed:
-            option = typed[0].replace("_", "-")
-            raise Failure(f"the shell has one session: give --{option} to `coord shell` itself", ExitCode.USAGE)
+            raise Failure(
+                f"the shell has one session: give {_option_of(typed[0])} to `coord shell` itself", ExitCode.USAGE
+            )
         return shell
-    # With `--profile staging`, a forgotten COORD_SERVERS must not direct the command to production.
-    used = typed if "profile" in typed else _NAMES
-    given = {name: context.params[name] for name in used if context.params.get(name)}
-    profile = read_profile(context, context.params.get("profile"))
-    if "profile" not in given and _is_elsewhere(given.get("servers"), profile.get("servers")):
-        _refuse_downgrade(given, profile)
-        profile = {}
-    values: dict[str, Any] = {"servers": DEFAULT_SERVERS} | profile | given
-    stray = _stray_sources(values["servers"], typed, given, profile)
-    source = "auth" if "auth" in given else "profile"
-    if source in stray and "auth" not in typed and values.pop("auth", ()):
-        click.echo(
-            f"warning: the credentials are meant for {stray[source]}, and are not sent to {values['servers']}; to send"
-            " them there, set both COORD_SERVERS and COORD_AUTH",
-            err=True,
+    try:
+        settings = choose_settings(
+            {name: context.params[name] for name in typed if name in context.params},
+            warn=lambda text: click.echo(f"warning: {text}", err=True),
+            spell=_option_of,
         )
-    ignored = [variable for name in _NAMES if name not in used and (variable := _variable(name)) in os.environ]
-    passed_on = {
-        _variable(name): os.path.abspath(value) if name in FILE_KEYS else value
-        for name, value in values.items()
-        if name not in ("auth", "default_acl")  # an ACL entry with the scheme `auth` needs the credentials
-    }
-    # A child process gets our servers, so it must not inherit credentials that are meant for other servers.
-    withheld = [_variable(name) for name in stray]
+    except LocalProtocolError as error:
+        raise Failure(str(error), ExitCode.USAGE) from None
     return ClusterOptions(
-        values["servers"],
-        values.get("auth", ()),
-        default_acl=values.get("default_acl") or OPEN_ACL_UNSAFE,
-        tls=client_context(values.get("tls_ca"), values.get("tls_cert"), values.get("tls_key")),
-        environment=dict.fromkeys(ignored, "") | passed_on | dict.fromkeys(withheld, ""),
+        settings.servers,
+        settings.auth,
+        default_acl=settings.default_acl,
+        tls=settings.tls,
+        environment=settings.environment,
     )
 
 
-def _stray_sources(
-    servers: str, typed: Collection[str], given: Mapping[str, Any], profile: Mapping[str, Any]
-) -> dict[str, str]:
-    """Return the sources of credentials that must not be sent to `servers`, each with the servers that it is meant for.
-
-    The sources are "auth" for COORD_AUTH, and "profile" for the profile's `auth`. A source that is meant for no
-    particular servers ("") may be sent to any server.
-    """
-    # --profile on the command line turns the variables off.
-    variable_servers = "" if "profile" in typed else os.environ.get(_variable("servers"), "")
-    profile_servers = profile.get("servers", "")
-
-    meant_for = {"auth": variable_servers or profile_servers}
-    if "auth" in profile:
-        if profile_servers:
-            meant_for["profile"] = profile_servers
-        elif "profile" in given:  # the user has named the profile
-            meant_for["profile"] = variable_servers
-        else:  # the profile is [default]
-            meant_for["profile"] = DEFAULT_SERVERS
-    return {source: meant for source, meant in meant_for.items() if _is_elsewhere(servers, meant)}
-
-
-def _variable(name: str) -> str:
-    return f"COORD_{name.upper()}"
-
-
-def _is_elsewhere(servers: str | None, meant: str | None) -> bool:
-    """Return whether `servers` contains an address that is not in `meant`. Return False if either list is missing."""
-    if not servers or not meant:
-        return False
-    try:
-        return not set(parse_hosts(servers)[0]) <= set(parse_hosts(meant)[0])
-    except LocalProtocolError:  # COORD_SERVERS is invalid, and was not checked because --servers is given
-        return True
-
-
-def _refuse_downgrade(given: Mapping[str, Any], profile: Mapping[str, Any]) -> None:
-    """Raise `Failure` if credentials would leave this machine as plain text because the profile is not used."""
-    loses_tls = profile.keys() & FILE_KEYS and not given.keys() & FILE_KEYS
-    if loses_tls and "auth" in given and any(host not in LOCAL_HOSTS for host, _ in parse_hosts(given["servers"])[0]):
-        raise Failure(
-            f"{given['servers']} is not in the profile [default], and would get the credentials without TLS;"
-            " give --tls-ca, or --profile with the name of a profile for it",
-            ExitCode.USAGE,
-        )
+def _option_of(name: str) -> str:
+    return f"--{name.replace('_', '-')}"
 
 
 def connection_options(command: Callable[..., T]) -> Callable[..., T]:
@@ -358,7 +281,7 @@ def connection_options(command: Callable[..., T]) -> Callable[..., T]:
 
     @wraps(command)
     def with_cluster(*args: Any, **kwargs: Any) -> T:
-        others = {name: value for name, value in kwargs.items() if name not in _NAMES}
+        others = {name: value for name, value in kwargs.items() if name not in OPTIONS}
         return command(cluster_of(click.get_current_context()), *args, **others)
 
     for option in reversed(_OPTIONS):

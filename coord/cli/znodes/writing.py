@@ -15,6 +15,7 @@ from coord.cli.common.znode_documents import stat_document
 from coord.cli.common.znode_paths import path_argument, znode_path
 from coord_client import ACL, OPEN_ACL_UNSAFE, Client, Stat
 from coord_client.policies import crdt_type
+from coord_client.transaction import missing_parent
 from coord_protocol.errors import NoNode, NotReadOnly
 from coord_protocol.paths import parent_of, validate_path
 from coord_protocol.requests import ANY_VERSION
@@ -65,6 +66,18 @@ def _write(cluster: ClusterOptions, write: Callable[[Client], Awaitable[T]]) -> 
 
     written = cluster.run(at_any_server, writes=True, read_only=True)
     return cluster.run(write, writes=True) if written is None else written
+
+
+def _create(cluster: ClusterOptions, create: Callable[[Client], Awaitable[T]]) -> T:
+    """Like `_write`. The error for a missing parent names the command's option, not the client's."""
+
+    async def write(client: Client) -> T:
+        try:
+            return await create(client)
+        except NoNode as error:
+            raise missing_parent(error.path, client.session.chroot, "give --parents") from None
+
+    return _write(cluster, write)
 
 
 @click.command(name="set", cls=TakesNegativeValue)
@@ -155,7 +168,7 @@ def create(
     if path.endswith("/") and not sequence:
         path = path.rstrip("/") or "/"
     data = _value_of(value, file) or b""
-    created, stat = _write(
+    created, stat = _create(
         cluster,
         lambda client: client.create(
             path,
@@ -195,5 +208,5 @@ def put(
     An existing znode keeps its ACL. Exits with 1 if the parent does not exist.
     """
     data = _required_value(value, file)
-    stat = _write(cluster, lambda client: client.put(path, data, acl=acl or None, make_parents=parents))
+    stat = _create(cluster, lambda client: client.put(path, data, acl=acl or None, make_parents=parents))
     click.echo(json.dumps({"path": path, **stat_document(stat)}) if as_json else stat.version)

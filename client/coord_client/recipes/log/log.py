@@ -3,16 +3,15 @@
 from contextlib import suppress
 from functools import partial
 
-import anyio
-
 from coord_client.base_client import BaseClient
 from coord_client.recipes.log.appender import Appender
 from coord_client.recipes.log.layout import Layout
 from coord_client.recipes.log.reader import LogReader, read_first
 from coord_client.recipes.recovery import read_current
 from coord_client.retry import until_answered
+from coord_client.timeouts import within
 from coord_client.transaction import Check, Delete, Set
-from coord_protocol.arguments import require_optional_seconds, require_type
+from coord_protocol.arguments import require_type
 from coord_protocol.errors import BadVersion, LocalProtocolError, OperationTimeout
 
 DELETED_ENTRIES = 500
@@ -46,10 +45,9 @@ class Log:
         """
         require_type("data", data, bytes)
         require_type("fence", fence, Check, optional=True)
-        require_optional_seconds(timeout=timeout)
         if after is not None:
             self._require_position("after", after, lowest=0)
-        with anyio.move_on_after(timeout):
+        with within(timeout):
             return await self._appender.append(data, after, fence)
         raise OperationTimeout(f"{self.path}: no reply to an append in {timeout:g} s; the log may have the entry")
 

@@ -20,10 +20,9 @@ from functools import partial
 from inspect import iscoroutinefunction
 from typing import Any, Final, Generic, Protocol, TypeVar
 
-import anyio
-
 from coord_client.base_client import BaseClient
 from coord_client.blocks import ended_block, refuse_write
+from coord_client.misuse import scope_function
 from coord_client.recipes.background import running
 from coord_client.recipes.codec import Codec
 from coord_client.recipes.log.log import Log
@@ -35,7 +34,8 @@ from coord_client.recipes.replicated.comparison import find_difference
 from coord_client.recipes.replicated.machine import Machine, Raised, Rules, describe
 from coord_client.recipes.replicated.snapshots import Snapshots
 from coord_client.signals import Event, new_event
-from coord_protocol.arguments import require_optional_seconds, require_type
+from coord_client.timeouts import within
+from coord_protocol.arguments import require_type
 from coord_protocol.errors import (
     ClientClosed,
     CoordError,
@@ -160,8 +160,7 @@ class Replicated(Generic[S_co]):
 
         The call continues through lost connections. After `timeout` seconds it raises `OperationTimeout`.
         """
-        require_optional_seconds(timeout=timeout)
-        with anyio.move_on_after(timeout):
+        with within(timeout):
             return await self._tasks.catch_up()
         raise OperationTimeout(f"{self.path}: the replica has not caught up in {timeout:g} s", definite=True)
 
@@ -174,8 +173,7 @@ class Replicated(Generic[S_co]):
         await self._tasks.wait_until(lambda: self._machine.position >= position)
 
     async def _submit_within(self, timeout: float, submission: _Submission) -> None:
-        require_optional_seconds(timeout=timeout)
-        with anyio.move_on_after(timeout):
+        with within(timeout):
             return await self._tasks.submit(submission)
         is_withdrawn = submission.outcome is _WITHDRAWN
         fate = "it was not sent" if is_withdrawn else "it may still be applied"
@@ -405,7 +403,7 @@ class _Tasks:
             await self._changed.wait()
 
 
-@asynccontextmanager
+@scope_function
 async def replicated(
     client: BaseClient,
     path: str,

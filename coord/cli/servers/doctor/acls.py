@@ -9,15 +9,16 @@ from typing import Final
 
 import trio
 
-from coord.cli.common.acl_option import LETTERS, format_acl
+from coord.cli.common.acl_option import format_acl
 from coord.cli.common.cluster import ClusterOptions
-from coord.cli.common.concurrency import for_each
 from coord.cli.common.unfiltered import read_unfiltered
 from coord.cli.servers.doctor.findings import Finding, ok, unknown, warn
 from coord.tree.quotas import QUOTA_PATH
 from coord.tree.system import is_system_path
 from coord.tree.tree import ROOT, SYSTEM_ROOT
 from coord_client import ACL, Client
+from coord_client.concurrency import for_each
+from coord_client.profiles.values import LETTERS
 from coord_protocol.errors import CoordError, NoAuth, NoNode
 from coord_protocol.paths import join
 from coord_protocol.policies import POLICY_PATH

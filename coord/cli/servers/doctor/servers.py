@@ -11,13 +11,13 @@ from typing import Final
 import trio
 
 from coord.cli.common.cluster import ClusterOptions
-from coord.cli.common.concurrency import for_each
 from coord.cli.servers.doctor.configuration import check_voters
 from coord.cli.servers.doctor.findings import Finding, bad, ok, unknown, warn
 from coord.cli.servers.doctor.handshake import check_handshake
 from coord.cli.servers.doctor.machine import judge_syncs
 from coord.version import __version__
 from coord_client import Client
+from coord_client.concurrency import for_each
 from coord_client.members import members_to_ask
 from coord_protocol.address import Address
 from coord_protocol.errors import CoordError, ExtensionUnavailable, NoAuth

@@ -4,9 +4,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from itertools import chain, islice
 from typing import Final, TypeVar
 
-import trio
-
-from coord.cli.common.exit_codes import first_leaf
+import anyio
 
 T = TypeVar("T")
 
@@ -25,8 +23,8 @@ async def for_each(items: Iterable[T], work: Callable[[T], Awaitable[None]]) -> 
             await work(item)
 
     try:
-        async with trio.open_nursery() as nursery:
+        async with anyio.create_task_group() as tasks:
             for item in islice(waiting, MAX_CONCURRENT):  # a task for each of a million items would take gigabytes
-                nursery.start_soon(work_through, item)
+                tasks.start_soon(work_through, item)
     except ExceptionGroup as group:
-        raise first_leaf(group) from None
+        raise group.exceptions[0] from None

@@ -1,0 +1,123 @@
+"""Reports of mistakes that Python would let pass silently, or without naming the remedy."""
+
+from __future__ import annotations
+
+import functools
+import warnings
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine
+from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
+from types import TracebackType
+from typing import Any, Generic, NoReturn, ParamSpec, Self, TypeVar
+
+from coord_protocol.errors import LocalProtocolError
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+class MustBeUsed:
+    """An object that has no effect until the caller takes a second step, such as a commit.
+
+    If it is dropped without that step, it causes a `RuntimeWarning`, as a coroutine does that is never awaited.
+    """
+
+    _is_excused = False
+
+    def _omission(self) -> str | None:
+        """Return the text of the warning; None if no step is missing."""
+        raise NotImplementedError
+
+    def __del__(self) -> None:
+        if not self._is_excused and (omission := self._omission()) is not None:
+            warnings.warn(omission, RuntimeWarning, stacklevel=2)
+
+
+def excuse(target: object) -> None:
+    """Prevent the warning of a `MustBeUsed`, because a call was interrupted before it has reached the object."""
+    if isinstance(target, MustBeUsed):
+        target._is_excused = True
+
+
+def checked_scope(name: str, manager: AbstractAsyncContextManager[T]) -> AbstractAsyncContextManager[T]:
+    """Return a context manager that reports each use other than one `async with`. `name`: the public function."""
+    return _Scope(manager, f"`{name}(…)`")
+
+
+def scope_function(function: Callable[P, AsyncIterator[T]]) -> Callable[P, AbstractAsyncContextManager[T]]:
+    """Like `asynccontextmanager`, but the function returns a `checked_scope`. Use it for the public API."""
+    make_manager = asynccontextmanager(function)
+
+    @functools.wraps(function)
+    def make_scope(*arguments: P.args, **options: P.kwargs) -> AbstractAsyncContextManager[T]:
+        return checked_scope(function.__name__, make_manager(*arguments, **options))
+
+    return make_scope
+
+
+class _Scope(MustBeUsed, Generic[T]):
+    """A context manager that can be entered once."""
+
+    def __init__(self, manager: AbstractAsyncContextManager[T], name: str) -> None:
+        self._manager = manager
+        self._name = name
+        self._is_entered = False
+
+    # The facade for threads replaces these two methods by the two methods that follow them.
+
+    def __enter__(self) -> NoReturn:
+        excuse(self)
+        raise TypeError(f"{self._name} needs `async with`; for a plain `with`, use coord_client.sync")
+
+    def __exit__(self, *error: object) -> None:
+        """Do nothing. Python calls `__enter__` only if this method exists."""
+
+    def __aenter__(self) -> Coroutine[Any, Any, T]:
+        if self._is_entered:
+            raise LocalProtocolError(f"the result of {self._name} can be entered only once; call the function again")
+        self._is_entered = True
+        return self._manager.__aenter__()
+
+    def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> Coroutine[Any, Any, bool | None]:
+        return self._manager.__aexit__(kind, error, trace)
+
+    def __getattr__(self, name: str) -> NoReturn:
+        raise AttributeError(f"{name!r}: this is the scope of a `with` block; use the object that its `as` gives you")
+
+    def _omission(self) -> str | None:
+        if self._is_entered:
+            return None
+        return f"{self._name} had no effect, because it was never entered: use `async with` (in threads: `with`)"
+
+
+def stream_left() -> LocalProtocolError:
+    """Return the error for a loop over a stream that begins after the stream's scope. It would end without an item."""
+    return LocalProtocolError("this stream has ended with its `with` block; iterate over it inside of the block")
+
+
+@asynccontextmanager
+async def streaming(items: AsyncGenerator[T, None]) -> AsyncIterator[AsyncIterator[T]]:
+    """Like `aclosing`, but a loop that begins after the scope raises `LocalProtocolError`."""
+    stream = _Stream(items)
+    async with aclosing(items):
+        try:
+            yield stream
+        finally:
+            stream.is_left = True
+
+
+class _Stream(Generic[T]):
+    """The items of a generator, during a scope."""
+
+    def __init__(self, items: AsyncGenerator[T, None]) -> None:
+        self._items = items
+        self.is_left = False
+
+    def __aiter__(self) -> Self:
+        if self.is_left:
+            raise stream_left()
+        return self
+
+    async def __anext__(self) -> T:
+        return await anext(self._items)

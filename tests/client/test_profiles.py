@@ -1,0 +1,82 @@
+"""`connect` takes its options from variables and profiles. tests/cli/test_profiles.py tests the rules of precedence."""
+
+from pathlib import Path
+from typing import Any
+
+import anyio
+import pytest
+
+from coord_client import CREATOR_ALL_ACL, LocalProtocolError, connect, sync
+from tests.client.inline_server import InlineServer
+
+PROFILES = """
+default = {servers = "a:1/app", auth = "digest:ann:secret", default_acl = "auth::cdrwa"}
+other = {servers = "b:2"}
+"""
+
+
+@pytest.fixture(autouse=True)
+def profiles(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    file = tmp_path / "coord.toml"
+    file.write_text(PROFILES)
+    file.chmod(0o600)
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    return file
+
+
+@pytest.mark.parametrize(
+    ("variables", "options", "expected"),
+    [
+        ("", {}, "a:1 ann"),
+        ("", {"auth": [("digest", "bob:secret")]}, "a:1 bob"),
+        ("COORD_SERVERS=c:3", {}, "c:3"),
+        ("COORD_SERVERS=c:3 COORD_AUTH=digest:eve:secret", {}, "c:3 eve"),
+        ("COORD_PROFILE=other", {}, "b:2"),
+        ("COORD_SERVERS=c:3 COORD_AUTH=digest:eve:secret", {"profile": "other"}, "b:2"),
+        ("COORD_SERVERS=a:1 COORD_AUTH=digest:eve:secret", {"hosts": "a:1"}, "a:1"),
+        ("", {"hosts": "a:1", "profile": "default"}, "a:1 ann"),
+    ],
+)
+async def test_connect_chooses_servers_and_credentials(
+    variables: str, options: dict[str, Any], expected: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for variable in variables.split():
+        monkeypatch.setenv(*variable.split("="))
+    server = InlineServer()
+
+    async with connect(dial=server.dial, **options) as client:
+        users = [user for scheme, user in await client.who_am_i() if scheme == "digest"]
+
+    assert " ".join([str(server.dialled[0]), *users]) == expected
+
+
+def test_threads_get_chroot_and_default_acl_from_the_profile() -> None:
+    server = InlineServer()
+    with sync.connect(dial=server.dial) as client:
+        client.ensure_path("/")
+        assert (server.children("/"), client.default_acl) == (["app"], CREATOR_ALL_ACL)
+
+
+async def test_default_server_is_on_this_machine(profiles: Path) -> None:
+    await anyio.Path(profiles).unlink()
+    server = InlineServer()
+    async with connect(dial=server.dial):
+        assert str(server.dialled[0]) == "127.0.0.1:2181"
+
+
+async def test_credentials_of_a_profile_are_withheld_from_other_servers() -> None:
+    with pytest.warns(RuntimeWarning, match="meant for a:1/app, and are not sent to c:3"):
+        async with connect("c:3", profile="default", dial=InlineServer().dial) as client:
+            assert client.session.credentials == []
+
+
+async def test_invalid_source_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("COORD_SERVERS", "a:b")
+    for options, message in (
+        ({}, "COORD_SERVERS: 'a:b'"),
+        ({"profile": "none"}, "no profile .none.; it has: default, other"),
+        ({"hosts": "", "profile": "other"}, "expected host:port"),
+        ({"hosts": "a", "tls": True, "dial": InlineServer().dial}, "cannot be used with TLS"),
+    ):
+        with pytest.raises(LocalProtocolError, match=message):
+            await connect(**options).__aenter__()

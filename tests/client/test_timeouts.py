@@ -1,0 +1,180 @@
+"""Each timeout is kept, also 0, and also if the server is silent. A pause of the client is not the server's silence."""
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from dataclasses import dataclass
+from itertools import count
+from typing import Any, NamedTuple
+
+import anyio
+import anyio.lowlevel
+import pytest
+import trio.testing
+
+from coord_client import Client, LocalProtocolError, LockTimeout, OperationTimeout, connect
+from coord_client.recipes import Barrier, DoubleBarrier, LockingQueue, Log, Queue
+from coord_client.timeouts import REPLY_TIMEOUT
+from coord_protocol.requests import OpCode
+from tests.client.backends import block, on_both_backends
+from tests.client.inline_server import Action, InlineServer, Once
+from tests.client.opening import client_of
+
+CLEAN_UP = 1.0  # seconds by which a call may exceed its timeout, to finish or undo its writes
+
+
+@dataclass
+class Total:
+    value: int = 0
+
+    def apply(self, command: int) -> int:
+        self.value += command
+        return self.value
+
+
+async def enter(scope: AbstractAsyncContextManager[object], server: InlineServer) -> bool:
+    """Enter the scope, and leave it with a working server: a timeout applies only to the entry."""
+    async with scope:
+        server.on_request = lambda opcode, record: Action.SERVE
+        return True
+
+
+class Given(NamedTuple):
+    """A client with two queues that have an item, a policy, and a replica."""
+
+    server: InlineServer
+    client: Client
+    replica: Any
+
+
+CALLS: dict[str, Callable[[Given, float], Awaitable[object]]] = {
+    "Barrier.wait": lambda it, timeout: Barrier(it.client, "/open").wait(timeout),
+    "DoubleBarrier": lambda it, timeout: enter(DoubleBarrier(it.client, "/round", 1, timeout=timeout), it.server),
+    "Queue.get": lambda it, timeout: Queue(it.client, "/queue").get(timeout),
+    "LockingQueue.take": lambda it, timeout: enter(LockingQueue(it.client, "/jobs").take(timeout=timeout), it.server),
+    "Log.append": lambda it, timeout: Log(it.client, "/log").append(b"", timeout=timeout),
+    "Replicated.submit": lambda it, timeout: it.replica.submit(1, timeout=timeout),
+    "Replicated.sync": lambda it, timeout: it.replica.sync(timeout=timeout),
+    "set_policy": lambda it, timeout: it.client.set_policy("/new", "reads=linearizable", timeout=timeout),
+    "clear_policy": lambda it, timeout: it.client.clear_policy("/old", timeout=timeout),
+}
+WITHOUT_RESULT = ("Replicated.sync", "set_policy")
+
+
+@asynccontextmanager
+async def given() -> AsyncIterator[Given]:
+    server = InlineServer()
+    async with client_of(server, timeout=30) as client, client.replicated("/total", Total) as replica:
+        await Queue(client, "/queue").put(b"item")
+        await LockingQueue(client, "/jobs").put(b"item")
+        await client.create("/old")
+        await client.set_policy("/old", "reads=linearizable")
+        yield Given(server, client, replica)
+
+
+@on_both_backends
+async def test_timeout_of_zero_makes_one_attempt_and_a_negative_timeout_is_refused() -> None:
+    async with given() as it:
+        for name, call in CALLS.items():
+            for invalid in -1, float("nan"):
+                with pytest.raises(LocalProtocolError, match="timeout is"):
+                    await call(it, invalid)
+            assert await call(it, 0) or name in WITHOUT_RESULT, name
+
+
+@on_both_backends
+async def test_timeout_of_zero_does_not_wait_for_other_clients() -> None:
+    async with client_of(InlineServer()) as client:
+        await client.create("/closed")
+        assert not await Barrier(client, "/closed").wait(0)
+        assert await Queue(client, "/queue").get(0) is None
+        for scope in DoubleBarrier(client, "/round", 2, timeout=0), LockingQueue(client, "/jobs").take(timeout=0):
+            with pytest.raises(LockTimeout):
+                await scope.__aenter__()
+        assert anyio.current_time() < 0.01
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("timeout", [0, 3])
+@pytest.mark.parametrize("name", CALLS)
+def test_timeout_is_kept_whenever_the_server_becomes_silent(name: str, timeout: float) -> None:
+    trio.run(call_with_late_silence, name, timeout, clock=trio.testing.MockClock(autojump_threshold=0))
+
+
+async def call_with_late_silence(name: str, timeout: float) -> None:
+    """The server answers the first requests of the call, from none of them to all of them."""
+    for answered in range(30):
+        async with given() as it:
+            requests = count()
+
+            def hold_late(*_: object, requests: Iterator[int] = requests, answered: int = answered) -> Action:
+                return Action.SERVE if next(requests) < answered else Action.HOLD
+
+            it.server.on_request = hold_late
+            began = anyio.current_time()
+            with suppress(OperationTimeout, LockTimeout):
+                await CALLS[name](it, timeout)
+            took = anyio.current_time() - began
+
+            assert took <= (timeout or REPLY_TIMEOUT) + CLEAN_UP + 0.01
+            if all(link.held is None for link in it.server.links):
+                assert answered, "the call has sent a request"
+                return
+    pytest.fail("the call never gets all its replies")
+
+
+@on_both_backends
+async def test_connect_timeout_of_zero_makes_one_attempt() -> None:
+    server = InlineServer()
+    async with connect("a", dial=server.dial, connect_timeout=0):
+        pass
+    server.is_silent = True
+    with pytest.raises(OperationTimeout):
+        await connect("a", dial=server.dial, connect_timeout=0).__aenter__()
+    assert anyio.current_time() == pytest.approx(REPLY_TIMEOUT)
+
+
+@on_both_backends
+async def test_queue_reports_an_item_that_its_timeout_may_have_lost() -> None:
+    async with given() as it:
+        it.server.on_request = Once(Action.HOLD, OpCode.MULTI)
+        with pytest.raises(OperationTimeout, match="may be lost") as raised:
+            await Queue(it.client, "/queue").get(2)
+        assert not raised.value.definite
+
+
+@on_both_backends
+async def test_idle_connection_survives_a_pause_of_the_client() -> None:
+    server = InlineServer()
+    async with client_of(server, timeout=9) as client:
+        await anyio.sleep(0.1)
+        block(7)
+        await client.create("/a")
+        await anyio.sleep(20)
+        assert client.session.connections == 1
+
+
+@on_both_backends
+async def test_replies_that_have_arrived_count_before_the_server_is_called_silent() -> None:
+    """The ping of 3 s is answered at the last moment, behind a large reply. The timer is due at the same time."""
+    server = InlineServer()
+    async with client_of(server, timeout=9) as client, anyio.create_task_group() as tasks:
+        await client.create("/a", bytes(500_000))
+        server.on_request = Once(Action.HOLD, OpCode.GET_DATA)
+        tasks.start_soon(client.get, "/a")
+        await anyio.sleep(5.9)
+        server.links[0].release()
+        block(0.2)
+        await anyio.sleep(20)
+        assert client.session.connections == 1
+
+
+@on_both_backends
+async def test_reply_to_a_keep_alive_counts_after_a_pause_of_the_client() -> None:
+    server = InlineServer()
+    async with client_of(server, timeout=30) as client, client.lease(ttl=3):
+        server.on_request = Once(Action.HOLD, OpCode.LEASE_KEEP_ALIVE)
+        await anyio.sleep(1.9)
+        server.links[0].release()
+        block(0.2)
+        await anyio.sleep(5)
+        assert client.session.connections == 1
