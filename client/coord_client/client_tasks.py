@@ -62,7 +62,7 @@ async def wait_for_first_connection(session: Session, hosts: str) -> None:
                     with suppress(NoAuth, NoNode):
                         await session.call(Request(OpCode.EXISTS, body, root, is_repeatable=True))
                 return
-    problem = f"{hosts}: no server reached in {timeout:g} s: {session.connector.last_error}"
+    problem = f"{hosts}: no server reached in {timeout:g} s: {session.last_error}"
     if session.connector.may_lack_quorum and not session.accepts_read_only:
         problem += "; to use CRDT subtrees without a quorum, a program connects with read_only=True"
     raise OperationTimeout(problem, definite=True)

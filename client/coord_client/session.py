@@ -172,6 +172,11 @@ class Session:
         return max(self._last_zxid, self.transport.connection.last_zxid if self.transport is not None else 0)
 
     @property
+    def last_error(self) -> str:
+        """Message that says why the last connection has ended, and why each server could not be reached since."""
+        return self.connector.last_error
+
+    @property
     def has_extensions(self) -> bool:
         """Whether the server of the latest connection offers coord's extensions. ZooKeeper does not."""
         return self._handshake is not None and self._handshake.extensions > 0
@@ -342,7 +347,7 @@ class Session:
                 if self.transport is not None:
                     return self.transport
                 await self.states.wait_changed()
-        raise ConnectionLost(f"not sent, as no server could be reached: {self.connector.last_error}", definite=True)
+        raise ConnectionLost(f"not sent, as no server could be reached: {self.last_error}", definite=True)
 
     @property
     def _max_request_bytes(self) -> int:
