@@ -59,8 +59,8 @@ async def connect(
       other recipes show `host:pid`.
     - `auth`: identities such as ("digest", "user:password").
     - `default_acl`: ACL of each znode that the client or one of its recipes creates without an explicit ACL. With
-      `CREATOR_ALL_ACL`, only clients with the same identities can use or delete these znodes. By default,
-      all clients can.
+      `CREATOR_ALL_ACL`, only clients with the same identities can use or delete these znodes. By default, all
+      clients can.
     - `connect_timeout`: seconds to wait for the first connection before `OperationTimeout` is raised. The default is
       `session_timeout`. With 0, the servers get one second.
     - `retry_timeout`: seconds for which an operation waits for a connection. The default is `session_timeout`.
@@ -84,10 +84,6 @@ async def connect(
     target = _choose_target(hosts, profile, tuple(auth), default_acl, tls)
     addresses, chroot = parse_hosts(target.hosts)
     _check_times(session_timeout, drift, connect_timeout=connect_timeout, retry_timeout=retry_timeout)
-    require_type("name", name, str, optional=True)
-    require_type("max_request_bytes", max_request_bytes, int)
-    if target.tls is not None and dial is not dial_tcp:
-        raise LocalProtocolError("`dial` replaces the TCP connection, and cannot be used with TLS")
     rng = rng or SystemRandom()  # unlike `Random`, it has no state that forked processes would share
     options = SessionOptions(
         session_timeout=session_timeout,
@@ -99,6 +95,7 @@ async def connect(
         dial=dial,
         tls=target.tls,
     )
+    _check_options(options)
     session = Session(
         host_provider or HostProvider(addresses, shuffle=rng.shuffle, jitter=rng.random),
         Chroot(chroot),
@@ -169,6 +166,13 @@ def _credentials_of(identity: object) -> tuple[str, bytes]:
         case (str(scheme), bytes(data)):
             return scheme, data
     raise wrong_type("each item of auth", identity, 'a pair such as ("digest", "user:password")')
+
+
+def _check_options(options: SessionOptions) -> None:
+    require_type("name", options.name, str, optional=True)
+    require_type("max_request_bytes", options.max_request_bytes, int)
+    if options.tls is not None and options.dial is not dial_tcp:
+        raise LocalProtocolError("`dial` replaces the TCP connection, and cannot be used with TLS")
 
 
 def _check_times(session_timeout: float, drift: float, **timeouts: float | None) -> None:

@@ -23,6 +23,9 @@ class MustBeUsed:
 
     _is_excused = False
 
+    def _excuse(self) -> None:
+        self._is_excused = True
+
     def _omission(self) -> str | None:
         """Return the text of the warning; None if no step is missing."""
         raise NotImplementedError
@@ -35,7 +38,7 @@ class MustBeUsed:
 def excuse(target: object) -> None:
     """Prevent the warning of a `MustBeUsed`, because a call was interrupted before it has reached the object."""
     if isinstance(target, MustBeUsed):
-        target._is_excused = True
+        target._excuse()
 
 
 def checked_scope(name: str, manager: AbstractAsyncContextManager[T]) -> AbstractAsyncContextManager[T]:
@@ -65,7 +68,7 @@ class _Scope(MustBeUsed, Generic[T]):
     # The facade for threads replaces these two methods by the two methods that follow them.
 
     def __enter__(self) -> NoReturn:
-        excuse(self)
+        self._excuse()
         raise TypeError(f"{self._name} needs `async with`; for a plain `with`, use coord_client.sync")
 
     def __exit__(self, *error: object) -> None:

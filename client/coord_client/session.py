@@ -173,8 +173,8 @@ class Session:
 
     @property
     def last_error(self) -> str:
-        """Message that says why the last connection has ended, and why each server could not be reached since."""
-        return self.connector.last_error
+        """Message that says why there is no connection, or else names the connected server."""
+        return self.connector.last_error if self.transport is None else f"connected to {self.transport.address}"
 
     @property
     def has_extensions(self) -> bool:
