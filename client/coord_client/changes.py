@@ -109,7 +109,8 @@ class ChangeStream:
         self._unread: deque[ChangeRecord] = deque()
         """Changes that were fetched. The next page may continue the transaction of the last change."""
         self._next_change: Change | None = None
-        """The server's watch, if the last page was fetched."""
+        """The server's watch, if the last page was fetched. Its event has the lowest zxid that can be a change: the
+        zxid of the next change, or the zxid after the last known state if the watch ends without a change."""
         self._is_closed = False
 
     @property

@@ -256,6 +256,8 @@ class Watches:
     def on_disconnected(self, last_zxid: int, watched_zxid: int) -> None:
         """Handle the end of a connection, on which the client has seen the state `last_zxid`.
 
+        The watches of readChanges fire with the first zxid that the client has not seen, which may be a change.
+
         `watched_zxid` is lower than `last_zxid` if the connection has ended before all watches were set again.
         """
         while self._resuming:

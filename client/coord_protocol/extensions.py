@@ -197,7 +197,7 @@ class ReadChangesRequest(Record):
 
 
 class ChangeRecord(Record):
-    """One change of a znode. `type` is an `EventType`. A deletion has no data, and the znode's last `stat`."""
+    """One change of a znode. `type` is an `EventType`. A deletion has no data, and its `stat` has no meaning."""
 
     zxid: int64
     type: int32
@@ -212,8 +212,8 @@ class ChangesPage(Record):
     `cluster`: id of the cluster; a position is valid only in one cluster. `after`: zxid up to which this page and the
     earlier pages have all changes. A change with a higher zxid belongs to a transaction that the next page continues.
 
-    `is_partial`: whether the subtree may have changed in other ways too. An ACL has hidden a change, or the subtree has
-    CRDT znodes, whose writes become changes only when the log has merged them.
+    `is_partial`: whether the subtree may have changed in other ways too. An ACL may have changed, or has hidden a
+    change, or the subtree has CRDT znodes, whose writes become changes only when the log has merged them.
     """
 
     cluster: int64

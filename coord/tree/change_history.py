@@ -13,9 +13,10 @@ from operator import attrgetter
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from coord.tree.sizes import overhead_of
-from coord.tree.znode import Znode
+from coord.tree.znode import MAX_CACHED_DATA_BYTES, Znode
 from coord_protocol.records import EventType
 
 WATCH_HISTORY_BYTES: Final = 64 * 1024 * 1024
@@ -30,14 +31,17 @@ _END: Final = attrgetter("end")
 
 
 class RecordedChange(msgspec.Struct, frozen=True, gc=False):
-    """The creation, the write of data, or the deletion of one znode."""
+    """The creation, the write of data, the deletion, or the new ACL of one znode."""
 
     zxid: int
+
     type: EventType
+    """NONE for a new ACL, which is no event for clients."""
+
     path: str
 
     znode: Znode
-    """The znode after the change, or before its deletion."""
+    """The znode after the change, or before its deletion. For a deletion and a new ACL, it has no data."""
 
     end: int
     """Memory of this change and of all changes that were recorded before it, in bytes."""
@@ -56,11 +60,17 @@ class ChangeHistory:
 
     def record(self, event_type: EventType, path: str, zxid: int, znode: Znode) -> None:
         """Add a change, and forget the oldest changes if the history is full."""
-        # The data counts twice, because a znode may cache a reply with a copy of its data.
-        self._recorded_bytes = end = self._recorded_bytes + overhead_of(path, znode.acl) + 2 * len(znode.data or b"")
+        data_bytes = len(znode.data or b"")
+        if data_bytes <= MAX_CACHED_DATA_BYTES:
+            data_bytes *= 2  # the znode may cache a reply with a copy of its data
+        self._recorded_bytes = end = self._recorded_bytes + overhead_of(path, znode.acl) + data_bytes
         self.changes.append(RecordedChange(zxid, event_type, path, znode, end))
         if end - self._forgotten_bytes > self.max_bytes:
             self._forget_oldest()
+
+    def record_without_data(self, event_type: EventType, path: str, zxid: int, znode: Znode) -> None:
+        """Add a deletion or a new ACL. With their data, a few deletions of large znodes would fill the history."""
+        self.record(event_type, path, zxid, replace(znode, data=None, body=None, siblings=None))
 
     def restart(self, zxid: int) -> None:
         """Forget all changes, because the machine has skipped to the state at `zxid`."""

@@ -408,7 +408,7 @@ class Machine:
         outcome = delete(self.tree, self.leases, session, path, version, zxid)
         if not isinstance(outcome, Znode):
             return outcome
-        self.history.record(EventType.DELETED, path, zxid, outcome)
+        self.history.record_without_data(EventType.DELETED, path, zxid, outcome)
         if self._watching:
             parent = parent_of(path)
             self.watches.fire_deleted(path, parent, zxid, outcome.acl, self.znodes[parent].acl)
@@ -436,6 +436,8 @@ class Machine:
         outcome = set_acl(self.tree, self.leases, session, path, acl, version)
         if self.tree.touches_chain:
             self.acl_index = zxid
+        if isinstance(outcome, Znode):
+            self.history.record_without_data(EventType.NONE, path, zxid, outcome)
         return outcome
 
     def _multi(self, data: bytes, body: int, end: int, session: Session, zxid: int, *_: int) -> Steps:
@@ -562,7 +564,7 @@ class Machine:
         assert parent.child_count, f"{parent_path} does not count its child {path}"
         self.tree.note_access(path)
         self.tree.remove(path, parent_path, parent, zxid)
-        self.history.record(EventType.DELETED, path, zxid, znode)
+        self.history.record_without_data(EventType.DELETED, path, zxid, znode)
         if self._watching:
             self.watches.fire_deleted(path, parent_path, zxid, znode.acl, parent.acl)
 

@@ -79,7 +79,7 @@ class Multi:
             results.append((opcode, outcome))
             if len(results) % STEP == 0:
                 yield
-        assert 2 * len(self._undo) >= len(self._events), "each operation that is recorded and fired can be undone"
+        assert bool(self._undo) == bool(self._events), "a multi that has changed the tree records its changes"
         yield from self._call_all(self._events)
         return MultiDone(results)
 
@@ -136,7 +136,7 @@ class Multi:
         self._undo.append((tree.undo_remove, (path, outcome, parent_path, parent)))
         if holder is not None:
             self._undo.append((self._leases.undo_remove_znode, (holder, path, order)))
-        self._events.append((self._history.record, (EventType.DELETED, path, zxid, outcome)))
+        self._events.append((self._history.record_without_data, (EventType.DELETED, path, zxid, outcome)))
         if self._watches.connections:
             arguments = (path, parent_path, zxid, outcome.acl, parent.acl)
             self._events.append((self._watches.fire_deleted, arguments))

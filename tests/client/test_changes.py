@@ -155,6 +155,20 @@ async def test_slow_watcher_costs_nothing_and_learns_that_it_is_too_late() -> No
 
 
 @on_both_backends
+async def test_deletions_of_large_znodes_do_not_fill_the_history() -> None:
+    async with scene(history_bytes=SHORT_HISTORY) as (_, client, writer):
+        paths = [await writer.create(f"/app/{name}", bytes(SHORT_HISTORY)) for name in "abc"]
+        async with client.watch("/app", after="now") as changes:
+            await writer.delete(paths[0])
+            await writer.transaction().delete(paths[1]).delete(paths[2]).commit()
+
+            assert await drained(changes) == [
+                [(DELETED, paths[0], None)],
+                [(DELETED, path, None) for path in paths[1:]],
+            ]
+
+
+@on_both_backends
 async def test_position_of_a_quiet_watch_follows_the_writes_elsewhere() -> None:
     async with scene(history_bytes=SHORT_HISTORY) as (server, client, writer):
         async with client.watch("/app", after="now") as changes:
@@ -180,7 +194,7 @@ async def test_position_of_a_quiet_watch_follows_the_writes_elsewhere() -> None:
 
 @on_both_backends
 async def test_old_position_is_accepted_if_the_tree_proves_that_nothing_has_changed() -> None:
-    async with scene(history_bytes=SHORT_HISTORY) as (_, client, writer):
+    async with scene(history_bytes=SHORT_HISTORY) as (server, client, writer):
         await writer.create("/app/a/b", make_parents=True)
         before = writer.token()
         await writer.set("/app/a/b", b"1")
@@ -191,6 +205,12 @@ async def test_old_position_is_accepted_if_the_tree_proves_that_nothing_has_chan
         for path, recursive, zxid in ("/app", True, after), ("/app", False, before), ("/app/missing", True, before):
             async with client.watch(path, recursive=recursive, after=zxid) as changes:
                 assert await drained(changes) == []
+        server.set_acl("/app/a", UNREADABLE)
+        for path, zxid in ("/app", after), ("/app/a/missing", after):
+            with pytest.raises(HistoryCompacted):
+                async with client.watch(path, recursive=True, after=zxid):
+                    pass
+        server.set_acl("/app/a", OPEN_ACL_UNSAFE)
         for path, zxid in ("/app", before), ("/app", after - 1), ("/app/a/b/gone", before):
             with pytest.raises(HistoryCompacted):
                 async with client.watch(path, recursive=True, after=zxid):

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 import anyio
 import pytest
 
-from coord_client import OPEN_ACL_UNSAFE, Client, Create
+from coord_client import OPEN_ACL_UNSAFE, Client, Create, EventType
 from coord_client.recipes.subtree import ChangeKind, TreeChange
 from coord_client.recipes.tree_cache import READS_AT_ONCE, TreeCache
 from coord_client.session_state import SessionState
@@ -496,3 +496,48 @@ async def test_cache_notices_changes_that_an_acl_hides_from_the_history() -> Non
 
         assert list(cache) == ["/app"]
         assert cache.unreadable == ["/app/hidden"]
+
+
+@on_both_backends
+async def test_cache_notices_an_acl_that_was_set_during_the_interruption() -> None:
+    async with scene() as (server, client, _), TreeCache(client, "/app") as cache:
+        await interrupt(server, client, cache)
+        server.set_acl("/app/a", UNREADABLE)
+        server.is_reachable = True
+        await until_live(cache)
+
+        assert cache.unreadable == ["/app/a"]
+
+
+@on_both_backends
+async def test_event_before_the_gap_does_not_hide_the_changes_of_the_gap() -> None:
+    """A server sets many watches in steps, so it can send an event before its reply to setWatches."""
+    async with scene() as (server, client, other), TreeCache(client, "/app") as cache:
+        await interrupt(server, client, cache)
+        await other.set("/app/a", b"missed")
+        later = await other.set("/app", b"reported")
+        client.session.watches.notify(EventType.DATA_CHANGED, "/app", later.mzxid)
+        server.is_reachable = True
+        await until_live(cache)
+
+        assert shown(cache) == {"/app": b"reported", "/app/a": b"missed"}
+
+
+@on_both_backends
+async def test_expiry_while_a_gap_is_loaded_does_not_hide_the_changes_of_the_gap() -> None:
+    async with scene() as (server, client, other), TreeCache(client, "/app") as cache:
+        await interrupt(server, client, cache)
+        await other.set("/app/a", b"missed")
+        session_id = client.session_id
+
+        def expire_at_first_page(opcode: OpCode, record: Record | None) -> Action:
+            if opcode is not OpCode.READ_CHANGES or session_id not in server.sessions:
+                return Action.SERVE
+            server.expire(session_id)
+            return Action.CUT_BEFORE
+
+        server.on_request, server.is_reachable = expire_at_first_page, True
+        await until_live(cache)
+
+        assert client.session_id != session_id
+        assert shown(cache)["/app/a"] == b"missed"

@@ -17,8 +17,8 @@ answered. To see a write of the same client at once, call `refresh`. A network p
 the session timeout, so until then the cache may be that old. When the connection or the session is lost, the cache
 keeps its content, with `is_live` False. After the reconnect, it asks the server's history which znodes have changed
 (`coord_client.changes`), reads these znodes, and is live again. It reads all znodes again if the history cannot tell:
-on ZooKeeper, after too many changes, if an ACL hides a change, or if the subtree has CRDT znodes. The cache recovers in
-this way until the scope is left.
+on ZooKeeper, after too many changes, if an ACL has changed or hides a change, or if the subtree has CRDT znodes. The
+cache recovers in this way until the scope is left.
 
 The cache uses a persistent recursive watch (ZooKeeper since 3.6, and coord). ZooKeeper 3.8 keeps only one watch per
 path and connection (ZOOKEEPER-4466): there, a `get_and_watch` of the cache's root path by the same client would remove
@@ -26,7 +26,8 @@ the cache's watch. Several caches do not interfere, because all of them use this
 
 A `Stat` is from the last read of the znode's data: `cversion`, `pzxid`, `num_children` and `aversion` may be older
 than the children in the cache, because the watch does not report these fields. Znodes that we may not read are left
-out, with their descendants: `unreadable` lists them, their change is UNREADABLE, and a lookup raises `NoAuth`. The
+out, with their descendants: `unreadable` lists them, their change is UNREADABLE, and a lookup raises `NoAuth`. No
+event reports a new ACL, so a connected cache keeps the last state that its client could read. The
 cache stores no data on the servers.
 """
 
@@ -275,19 +276,23 @@ class TreeCache:
         return False
 
     async def _process(self, events: WatchStream) -> None:
-        """Request a read for each event, and keep track of the zxid up to which no event is missing."""
-        try:
-            async for event in events:
-                if event.is_gap:
-                    self._skip_to(event.zxid)
-                    await self._load()
-                    continue
-                self._skip_to(event.zxid - 1)  # the same transaction may have further events
-                if self._covers(event.path):
-                    self._request_read(event.path)
-        except SessionExpired:
-            self._skip_to(events.disconnected_at)
-            raise
+        """Request a read for each event, and load the changes of each gap.
+
+        The zxid of an ordinary event must not advance the cursor: after a reconnect, events can precede the gap.
+        """
+        while True:
+            try:
+                event = await anext(events, None)
+            except SessionExpired:
+                self._skip_to(events.disconnected_at)  # all earlier gaps are loaded
+                raise
+            if event is None:
+                return
+            if event.is_gap:
+                self._skip_to(event.zxid)
+                await self._load()
+            elif self._covers(event.path):
+                self._request_read(event.path)
 
     def _skip_to(self, zxid: int) -> None:
         if self._history is not None:
@@ -314,7 +319,7 @@ class TreeCache:
         self._is_interrupted = False
 
     async def _request_changed(self) -> bool:
-        """Request a read of each znode that has changed since the last event. Return False if these are not known.
+        """Request a read of each znode that has changed after the cursor. Return False if these are not known.
 
         The values in the history are not used: reads that were in progress may have stored newer values already.
         """
@@ -336,7 +341,8 @@ class TreeCache:
             full = session.chroot.to_server(self.path)
             history = HistoryCursor(session, full, session.last_zxid, is_recursive=True, omits_data=True)
             with suppress(*_NO_HISTORY):
-                await history.read()  # the first page tells the cursor which cluster its position belongs to
+                # The cursor learns the id of the cluster. The page's changes do not matter, as a full load follows.
+                await history.read()
                 return history
         return None
 

@@ -70,9 +70,10 @@ def watch(
         coord watch /config --initial -- sh -c 'coord get /config > app.conf'
         coord watch /jobs --recursive --after now
 
-    The znode need not exist. With --after, a line also has the zxid and the new data, and no change is missed. To
-    continue later, pass the last zxid to --after. --count then lets the last transaction end. Exits with 1 if the
-    server has forgotten the changes after that zxid.
+    The znode need not exist. With --after, a line also has the zxid and the new data, and no change is missed. All
+    lines of a transaction have the same zxid, and --count lets the last transaction end. To continue later, pass the
+    last zxid to --after. After an interruption, pass that zxid minus 1, which repeats the last transaction. Exits with
+    1 if the server has forgotten the changes after the zxid.
 
     Without --after, an event does not contain the znode's new data, so read the znode if you need it. A GAP line means
     that events may be missing, because the connection was renewed or events came too fast. After a GAP, read the znodes

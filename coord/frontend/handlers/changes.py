@@ -19,6 +19,7 @@ from coord.tree.change_history import RecordedChange
 from coord.tree.machine import Machine
 from coord.tree.restore import INDEX_JUMP
 from coord.tree.watches import Watches
+from coord.tree.znode import Znode
 from coord_protocol.errors import Code
 from coord_protocol.extensions import ChangeRecord, ChangesPage, ReadChangesRequest
 from coord_protocol.paths import is_valid_path, join, parent_of
@@ -50,7 +51,7 @@ class Changes:
         if not is_valid_path(request.path) or min(request.after, request.skip) < 0:
             raise RequestRefused(Code.BAD_ARGUMENTS)
         root = machine.znodes.get(request.path)
-        if root is not None and not permits(root.acl, READ, caller.identities):
+        if root is not None and not _may_read(caller, root):
             raise RequestRefused(Code.NO_AUTH)
         assert machine.cluster is not None, "a client has a session only after the cluster is initialized"
         policies = machine.tree.policies
@@ -60,7 +61,9 @@ class Changes:
             page.after, page.skip = request.after, request.skip
         elif request.after >= machine.history.start:
             self._fill(page, caller, request)
-        elif not self._is_unchanged(request):
+        elif self._is_unchanged(caller, request):
+            page.is_partial = True  # a new ACL leaves no zxid in the tree
+        else:
             text = f"this server has only the changes after zxid {machine.history.start}, not after {request.after}"
             raise RequestRefused(Code.HISTORY_COMPACTED, f"{text}; read the znodes again, and watch from there")
         if request.watch and not page.has_more:
@@ -86,10 +89,10 @@ class Changes:
             current = self._machine.znodes.get(change.path, change.znode)
             work += _WORK_PER_CHANGE + len(change.znode.acl) + len(current.acl)
             # The present ACL counts too, so that a client cannot read the old values of a znode that was closed to it.
-            if not all(permits(znode.acl, READ, caller.identities) for znode in (change.znode, current)):
+            if change.type is EventType.NONE or not (_may_read(caller, change.znode) and _may_read(caller, current)):
                 page.is_partial = True
                 continue
-            data = None if request.omits_data or change.type is EventType.DELETED else change.znode.data
+            data = None if request.omits_data else change.znode.data
             size += len(change.path.encode()) + len(data or b"")
             if page.changes and size > MAX_PAGE_BYTES:
                 self._end_before(page, index)
@@ -102,10 +105,11 @@ class Changes:
         page.after, page.has_more = history.changes[index].zxid - 1, True
         page.skip = index - history.index_after(page.after)
 
-    def _is_unchanged(self, request: ReadChangesRequest) -> bool:
+    def _is_unchanged(self, caller: Caller, request: ReadChangesRequest) -> bool:
         """Return whether the zxids in the tree prove that the request's znodes have not changed since its position.
 
         So a watch on quiet znodes survives a history that has moved on, or a server that has started from a snapshot.
+        Only znodes that the client may read can prove this, because the result tells something about their zxids.
         """
         znodes, paths = self._machine.znodes, [request.path]
         if self._machine.applied_index - request.after >= INDEX_JUMP:
@@ -114,10 +118,10 @@ class Changes:
             ancestor = parent_of(request.path)
             while ancestor not in znodes:
                 ancestor = parent_of(ancestor)
-            return znodes[ancestor].pzxid <= request.after
+            return znodes[ancestor].pzxid <= request.after and _may_read(caller, znodes[ancestor])
         for path in paths:  # the list grows during the loop
             znode = znodes[path]
-            if max(znode.mzxid, znode.pzxid) > request.after:
+            if max(znode.mzxid, znode.pzxid) > request.after or not _may_read(caller, znode):
                 return False
             if request.is_recursive and znode.children:
                 if len(paths) + znode.child_count > MAX_COMPARED_ZNODES:
@@ -126,5 +130,9 @@ class Changes:
         return True
 
 
+def _may_read(caller: Caller, znode: Znode) -> bool:
+    return permits(znode.acl, READ, caller.identities)
+
+
 def _adds_or_removes_child(change: RecordedChange, parent: str) -> bool:
-    return change.type is not EventType.DATA_CHANGED and parent_of(change.path) == parent
+    return change.type in (EventType.CREATED, EventType.DELETED) and parent_of(change.path) == parent
