@@ -176,27 +176,25 @@ CACHE_MISSES_CHANGES = scenario(
     "tree_cache " * 3, 3.0, CutClient(2.0, 1, 0, 9.0), *breaks(1, [2.0]), members=1, session_timeout=(4.0, 4.0)
 )
 
+_SHORT_HISTORY = {"tree.change_history.WATCH_HISTORY_BYTES": 5000}
+"""With a long history, the reader of a log gets even the truncated entries from its watch."""
+
 _SMALL_LOG = {"recipes.log.layout.SEGMENT_ENTRIES": 4, "recipes.replicated.snapshots.CHUNK_BYTES": 50}
 
 LOG = recipe("log").but(duration=3.0, think=0.05, limits=_SMALL_LOG)
 LOG_RECONNECTS = recipe("log", *breaks(3, times(0.5, 0.1, 25))).but(duration=3.0, think=0.03, **LONG_SESSIONS)
-_ABSENCES = [(0.6 + 0.3 * number, number % 3 + 1) for number in range(12)]
-LOG_LOSES_RECEIPTS = recipe(
-    "log",
-    *[CutClient(at, client, 0, 0.45) for at, client in _ABSENCES],
-    *[BreakClient(at + 0.4, client, True, True) for at, client in _ABSENCES],
-).but(
-    think=0.005,
-    limits={"recipes.log.appender.KEPT_RECEIPTS": 1, "recipes.log.appender.DELETED_RECEIPTS": 1},
-    session_timeout=(1.5, 1.5),
+LOG_LOSES_RECEIPTS = recipe("log").but(
+    duration=8.0, limits={"recipes.log.appender.KEPT_RECEIPTS": 1, "recipes.log.appender.DELETED_RECEIPTS": 2}
 )
 REPLICAS = recipe("replicated").but(duration=3.0, think=0.05, limits=_SMALL_LOG)
 REPLICAS_EXPIRE = recipe("replicated", *_EXPIRIES).but(think=0.03, limits=_SMALL_LOG)
+REPLICAS_LOSE_REPLIES = recipe("replicated").but(duration=8.0, limits=_SHORT_HISTORY)
+SLOW_SNAPSHOTS = REPLICAS.but(duration=5.0, limits={"recipes.replicated.snapshots.CHUNK_BYTES": 4})
 RESTORED_LOGS = scenario("log replicated", 1.5, members=1, is_lost=True)
 
 CHANGES = recipe("changes").but(duration=3.0, think=0.04)
 CHANGES_IN_SMALL_PAGES = CHANGES.but(limits={"frontend.handlers.changes.MAX_PAGE_WORK": 30})
-CHANGES_IN_SHORT_HISTORY = CHANGES.but(limits={"tree.change_history.WATCH_HISTORY_BYTES": 5000})
+CHANGES_IN_SHORT_HISTORY = CHANGES.but(limits=_SHORT_HISTORY)
 CHANGES_DURING_RESTARTS = recipe("changes", *[kill(at, 1, 0.05) for at in times(1.0, 0.8, 4)]).but(
     think=0.04, **SNAPSHOTS
 )

@@ -57,7 +57,7 @@ REPLICATION_SITUATIONS = {
     "receipt may be deleted": scenarios.LOG_LOSES_RECEIPTS,
     "reader behind the start": scenarios.LOG,
     "replica opened from a snapshot": scenarios.REPLICAS,
-    "running replica loaded a snapshot": scenarios.REPLICAS_EXPIRE,
+    "running replica loaded a snapshot": scenarios.REPLICAS_LOSE_REPLIES,
     "cluster made of what was left": scenarios.RESTORED_LOGS,
     "change set across sessions": scenarios.CHANGES_DURING_EXPIRIES,
     "watch position too old": scenarios.CHANGES_IN_SHORT_HISTORY,

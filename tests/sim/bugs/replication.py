@@ -121,7 +121,7 @@ def _ignore_digests(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Machine, "compare", lambda *_: None)
 
 
-@bug(scenarios.REPLICAS, "each command is applied once", is_slow=True)
+@bug(scenarios.REPLICAS_LOSE_REPLIES, "each command is applied once", is_slow=True)
 def batch_is_appended_again_after_a_lost_reply(patch: pytest.MonkeyPatch) -> None:
     """The commands of a batch whose reply is lost are applied twice, on all replicas."""
     writer_does_not_look_for_its_receipt(patch)
@@ -169,7 +169,7 @@ def sync_does_not_wait_for_the_entries(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(replica._Tasks, "catch_up", catch_up)
 
 
-@bug(scenarios.REPLICAS, Stop("LogTruncated", "was deleted"), is_slow=True)
+@bug(scenarios.SLOW_SNAPSHOTS, Stop("LogTruncated", "was deleted"), is_slow=True)
 def log_is_truncated_before_the_snapshot_is_stored(patch: pytest.MonkeyPatch) -> None:
     """A crash in the middle of a snapshot loses commands."""
     replace: Callable[..., Any] = Snapshots._replace

@@ -27,8 +27,11 @@ DROPPED_SHARE: Final = 0.15
 PAUSED_SHARE: Final = 0.03
 """Shares of the steps that are cancelled, that lose their connection, and that are paused, at a random moment."""
 
-ISOLATED_EVERY: Final = 5.0
-"""Mean seconds of work after which `Program.isolate_now_and_then` cuts a client off."""
+ISOLATED_EVERY: Final = 7.0
+"""Mean seconds of work after which `Program.isolate_now_and_then` cuts a client off, if each step calls it once."""
+
+MAX_POLLS: Final = 200
+"""Number of times that it asks whether a write is committed: 50 round trips of the client."""
 
 Znodes = Mapping[str, Znode]
 
@@ -74,15 +77,24 @@ class Program:
             timeline.after(self.moment(), host.pause)
             timeline.after(1.5 * self.client.session.timeout, host.resume)
 
-    def isolate_now_and_then(self) -> None:
-        """Now and then, cut the client off during the next requests, for longer than its session lasts. Unlike a paused
-        client, it then never gets the replies."""
-        world, streams, number = self.world, self.host.environment.streams, self.host.number
-        if world.rng.random() < 2 * world.think / ISOLATED_EVERY and not world.is_stopping:
-            begins = self.moment()
-            for member in world.cluster.servers:
-                world.cluster.timeline.after(begins, streams.cut, number, member)
-                world.cluster.timeline.after(begins + 1.3 * self.client.session.timeout, streams.heal, number, member)
+    def isolate_now_and_then(self, is_committed: Callable[[], bool] | None = None) -> None:
+        """Now and then, cut the client off for longer than its session lasts.
+
+        The cut begins when `is_committed` becomes true, so that the reply to that write is lost. Without that function,
+        it begins during the next requests.
+        """
+        cluster, streams, number = self.world.cluster, self.host.environment.streams, self.host.number
+
+        def isolate(polls: int) -> None:
+            if is_committed is None or is_committed():
+                for member in cluster.servers:
+                    streams.cut(number, member)
+                    cluster.timeline.after(1.3 * self.client.session.timeout, streams.heal, number, member)
+            elif polls < MAX_POLLS:
+                cluster.timeline.after(cluster.profile.client_delay / 2, isolate, polls + 1)
+
+        if self.world.rng.random() < 2 * self.world.think / ISOLATED_EVERY and not self.world.is_stopping:
+            cluster.timeline.after(self.moment() if is_committed is None else 0.0, isolate, 0)
 
     def moment(self) -> float:
         """Return a delay that ends within the next few round trips, or sometimes later."""

@@ -27,6 +27,7 @@ from coord_protocol.errors import (
     AppendConflict,
     ConnectionLost,
     LogTruncated,
+    NoNode,
     OperationTimeout,
     ResultLost,
     SessionExpired,
@@ -71,10 +72,11 @@ def _check_once(world: "World", path: str) -> None:
 
 
 @contextmanager
-def _attempt(world: "World", path: str) -> Iterator[str]:
+def _attempt(program: Program, path: str) -> Iterator[str]:
     """Yield a new value, which the body appends or submits. Then check that the log has each value once."""
-    effects = world.effects[path]
+    world, effects = program.world, program.world.effects[path]
     value = str(effects.attempts)
+    program.isolate_now_and_then(lambda: value in _values_in(world, path))
     try:
         with effects.attempt(value):
             yield value
@@ -106,7 +108,6 @@ async def _concurrently(program: Program, *operations: Callable[[], Awaitable[No
         with suppress(*EXPECTED, OperationTimeout):
             await operation()
 
-    program.isolate_now_and_then()
     rng = program.world.rng
     async with trio.open_nursery() as nursery:
         for operation in rng.choices(operations, k=rng.choice((1, 1, 2, 3))):
@@ -136,7 +137,7 @@ class _LogUser:
     async def append(self, after: int | None = None, fence: Check | None = None) -> None:
         program, known = self._program, self.committed.acknowledged
         try:
-            with _attempt(self._world, LOG) as value, program.counted("append"):
+            with _attempt(program, LOG) as value, program.counted("append"):
                 self.committed.conditions[value.encode()] = Condition(after, fence and fence.path)
                 position = await self._log.append(value.encode(), after=after, fence=fence, timeout=_timeout(program))
                 if self.committed.entries[position - 1 : position] != [value.encode()]:
@@ -293,7 +294,7 @@ async def _replica(program: Program, client: Client) -> AsyncIterator[Replicated
 
 async def _submit(program: Program, client: Client, replica: Replicated[Journal]) -> None:
     world = program.world
-    with _attempt(world, MACHINE_LOG) as line, program.counted("command", client):
+    with _attempt(program, MACHINE_LOG) as line, program.counted("command", client):
         raises = world.rng.random() < 0.2
         try:
             outcome = False, await replica.submit((WriteAndRaise if raises else Write)(line), timeout=_timeout(program))
@@ -313,6 +314,14 @@ async def _sync(program: Program, replica: Replicated[Journal]) -> None:
     with program.counted("sync of a replica"):
         await replica.sync(timeout=_timeout(program))
     _check_last(program.world.committed.log(MACHINE_LOG), replica.position, known)
+
+
+async def _truncate(program: Program) -> None:
+    """Truncate the log up to the current snapshot. The recipe keeps more entries, so that in a short run a replica that
+    was away would rarely need a snapshot."""
+    with suppress(NoNode):
+        head, _ = await program.client.get(f"{MACHINE}/snapshots")
+        await Log(program.client, MACHINE_LOG).truncate(int(head.partition(b" ")[0] or 0) + 1)
 
 
 async def _crash(program: Program) -> None:
@@ -365,7 +374,8 @@ async def replicated(program: Program) -> None:
         while True:
             await trio.sleep(world.rng.choice((0.0, 0.0, 1.5)) * world.rng.random())
             async with _replica(program, client) as replica:
-                operations = *[partial(_submit, program, client, replica)] * 4, partial(_sync, program, replica)
+                submit = partial(_submit, program, client, replica)
+                operations = *[submit] * 4, partial(_sync, program, replica), partial(_truncate, program)
                 with trio.move_on_after(world.rng.expovariate(1 / 8.0)) as restart:
                     await program.repeat(partial(_concurrently, program, *operations))
                 if not restart.cancelled_caught:
