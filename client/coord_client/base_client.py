@@ -28,7 +28,7 @@ from coord_client.signals import Mailbox
 from coord_client.transaction import Create, Op, OpResult, Transaction, creation, failure_of, missing_parent, result_of
 from coord_client.watches import DEFAULT_STREAM_SIZE, Change, WatchStream
 from coord_client.znode import Znode
-from coord_protocol.arguments import require_type
+from coord_protocol.arguments import require_type, wrong_type
 from coord_protocol.errors import LocalProtocolError, NoAuth, NodeExists, NoNode
 from coord_protocol.multi import decode_multi_response, encode_multi_request
 from coord_protocol.paths import parent_of
@@ -256,7 +256,7 @@ class BaseClient:
 
         `recursive` first deletes the znode's descendants, from the leaves up, in transactions of up to 500 znodes. Each
         transaction checks `version`. So the deletion is not atomic: after an error that is not `definite`, a part of
-        the subtree may be deleted. `NotEmpty` then means that other clients keep creating znodes in the subtree.
+        the subtree may be deleted. With `recursive`, `NotEmpty` means that other clients keep creating znodes there.
         """
         if recursive:
             await delete_subtree(self, path, version, [])
@@ -427,7 +427,9 @@ class BaseClient:
             full = self.session.chroot.to_server(path)
             await self.session.call(Request(OpCode.SYNC, SyncRequest(full).encode(), full, is_repeatable=True))
         if at_least is not None and self.token() < at_least:
-            raise LocalProtocolError(f"token {at_least} is not of this cluster, which is at {self.token()}")
+            raise LocalProtocolError(
+                f"zxid {at_least} is not of this cluster, which is at {self.token()}; check the zxid and the servers"
+            )
 
     def token(self) -> int:
         """Return the zxid of the newest state that this client has seen. Another client can pass it to `sync`."""
@@ -474,7 +476,7 @@ class BaseClient:
         """`async with client.watch(path) as events: async for event in events: …`: watch `path` until the scope ends.
 
         The watch covers the znode and its list of children. With `recursive`, it covers all znodes in the subtree.
-        `path` need not exist.
+        `path` need not exist. With `after`, a change of the list is reported as the child's creation or deletion.
 
         With `after`, the watch misses nothing. It delivers one `ChangeSet` for each transaction after that zxid, with
         the data and the `Stat` of each change, also across lost connections and expired sessions. "now" begins after
@@ -497,7 +499,8 @@ class BaseClient:
             await self.sync(path)
             after = self.token()
         else:
-            require_type("after", after, int)
+            if not isinstance(after, int):
+                raise wrong_type("after", after, 'a zxid (an int) or "now"')
             if after < 0:
                 raise LocalProtocolError(f'{path}: after is {after}; pass a zxid, or "now"')
             await self.sync(path, at_least=after)  # raises an error for a zxid that this cluster has not reached

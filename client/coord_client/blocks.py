@@ -1,15 +1,15 @@
 """The `with` block of a grant, such as a lock or a lease, and what stops it when the grant is lost.
 
-The rule: when a grant is lost, its block is cancelled as its library cancels: by a cancel scope on trio, once on
-asyncio (as `asyncio.timeout` does), and in a thread at each blocking call of a client. From then on, each write through
-a client from that block raises, also in tasks and threads that have inherited the block's context variables, and the
-`with` statement raises `LockLost`.
+The rule has two parts. When a grant is lost, its block is cancelled: by a cancel scope on trio, once on asyncio (as by
+`asyncio.timeout`), and at each blocking call of a client in a thread. From then on, each write through a client from
+that block raises, also in tasks and threads that have inherited the block's context variables, and the `with` statement
+raises `LockLost`.
 
 Cancellation alone would not be enough: code can shield or swallow a cancellation, and asyncio does not cancel the tasks
 and threads that a block has started. So a context variable lists the blocks around the running code, and `Session.call`
 reads that variable directly before it queues a write. A write that is already queued is stopped only by a fence.
 
-A task or thread that has inherited a lost block may take the same lock itself. It is then free of that block.
+A task or thread that has inherited a lost block may enter a block of the same lock, and can then write again.
 """
 
 from __future__ import annotations

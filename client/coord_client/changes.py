@@ -4,7 +4,7 @@
         async for change_set in changes:                  # one for each transaction
             for event in change_set.events:
                 print(event.type, event.path, event.data)
-            zxid = change_set.zxid                        # store it, to resume after a restart of the program
+            zxid = changes.position                       # store it, to resume after a restart of the program
 
 Each server keeps the latest changes in memory. The iteration reads them in pages, when it has run out of changes. So no
 queue grows behind a slow reader, and a new connection or session needs no special treatment. After the last page, the
@@ -68,6 +68,7 @@ class HistoryCursor:
         self.after = after
         """Zxid up to which all changes were read."""
         self._skip = 0
+        """Number of the server's recorded changes after `after` that were passed. A page can end in a transaction."""
         self._cluster: int | None = None
         """Id of the cluster that has sent the first page."""
 

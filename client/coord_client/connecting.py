@@ -87,7 +87,7 @@ async def connect(
     rng = rng or SystemRandom()  # unlike `Random`, it has no state that forked processes would share
     options = SessionOptions(
         session_timeout=session_timeout,
-        connect_timeout=session_timeout if connect_timeout is None else seconds_of(connect_timeout),
+        connect_timeout=session_timeout if connect_timeout is None else seconds_of(connect_timeout, "connect_timeout"),
         retry_timeout=session_timeout if retry_timeout is None else retry_timeout,
         drift=drift,
         max_request_bytes=max_request_bytes,
@@ -133,6 +133,8 @@ def _choose_target(
 
         if hosts is not None:
             parse_hosts(hosts)  # an empty list must not select the profile's servers
+        if profile == "":
+            raise LocalProtocolError("profile is empty; pass the name of a profile, or None")
         explicit = {"servers": hosts, "profile": profile, "auth": auth}
         settings = choose_settings(
             {name: value for name, value in explicit.items() if value},

@@ -24,7 +24,7 @@ _ends_with_port = re.compile(r":[0-9]+$").search
 def parse_hosts(hosts: str) -> tuple[list[Address], str]:
     """Return the servers of an address list in kazoo's format, and its chroot ("" if none).
 
-    Raises `LocalProtocolError`, also for a chroot with a comma, which is usually a chroot behind each server.
+    Raises `LocalProtocolError`, also if the chroot contains a server or a port, as in "zk1/app,zk2/app".
 
     >>> parse_hosts("zk1,zk2:2182,[::1]:2183/app")
     ([Address(host='zk1', port=2181), Address(host='zk2', port=2182), Address(host='::1', port=2183)], '/app')
@@ -33,6 +33,7 @@ def parse_hosts(hosts: str) -> tuple[list[Address], str]:
         raise wrong_type("hosts", hosts, 'a str such as "zk1:2181,zk2:2181"')
     servers, slash, chroot = hosts.strip().partition("/")
     chroot = f"/{chroot}".rstrip("/") if slash else ""
+    # The two mistakes are "zk1:2181/app,zk2:2181/app" and "zk1/app:2181".
     if _names_server(chroot) or (":" not in servers.rpartition(",")[2] and _ends_with_port(chroot)):
         raise LocalProtocolError(
             f"{hosts!r}: the chroot {chroot!r} contains a server or a port; write the chroot once, at the end, as in"

@@ -65,7 +65,7 @@ class _Scope(MustBeUsed, Generic[T]):
         self._name = name
         self._is_entered = False
 
-    # The facade for threads replaces these two methods by the two methods that follow them.
+    # The facade for threads does not use `__enter__` and `__exit__`. It calls `__aenter__` and `__aexit__` in its loop.
 
     def __enter__(self) -> NoReturn:
         self._excuse()

@@ -38,6 +38,6 @@ class SessionOptions:
     """Name of the session, which other clients and operators see."""
 
     dial: Dial = dial_tcp
-    """Function that opens a connection. With `tls`, the connection is always TCP."""
+    """Function that opens a connection. `connect` refuses a custom function together with `tls`."""
 
     tls: SSLContext | None = None

@@ -350,13 +350,14 @@ class Session:
         raise ConnectionLost(f"not sent, as no server could be reached: {self.last_error}", definite=True)
 
     @property
-    def _max_request_bytes(self) -> int:
+    def max_request_bytes(self) -> int:
+        """Size limit for a request at the server of the latest connection."""
         assert self._handshake is not None, "the size limit is known only after a handshake"
         return self._handshake.max_request_bytes or self.options.max_request_bytes
 
     def _check_size(self, request: Request) -> None:
-        if request.size > self._max_request_bytes:
-            raise RequestTooLarge(self.chroot.to_client(request.path), request.size, self._max_request_bytes)
+        if request.size > self.max_request_bytes:
+            raise RequestTooLarge(self.chroot.to_client(request.path), request.size, self.max_request_bytes)
 
     def _error_of(self, request: Request) -> CoordError:
         path = self.chroot.to_client(request.path)
@@ -455,11 +456,11 @@ class Session:
             request = Request(OpCode.AUTH, AuthPacket(0, scheme, auth).encode(), scheme)
             self._check_size(request)
             transport.submit(request)
-        for request in self._registration.restore(self._max_request_bytes):
+        for request in self._registration.restore(self.max_request_bytes):
             transport.submit(request)
         if self.options.name and self.has_extensions:
             request = Request(OpCode.NAME_SESSION, NameSessionRequest(self.options.name).encode())
-            if request.size <= self._max_request_bytes:  # a session also works without a name
+            if request.size <= self.max_request_bytes:  # a session also works without a name
                 transport.submit(request)
         self.transport = transport
         self.states.set(SessionState.CONNECTED)

@@ -17,7 +17,8 @@ from coord_protocol.arguments import require_optional_seconds
 from coord_protocol.errors import LocalProtocolError
 
 REPLY_TIMEOUT: Final = 1.0
-"""Seconds for the replies to one attempt. This is far more than a few round trips, and enough for most elections."""
+"""Seconds for the replies to one attempt. This is far more than a few round trips, and usually enough for the
+servers to elect a new leader."""
 
 
 def seconds_of(timeout: float | None, name: str = "timeout") -> float:

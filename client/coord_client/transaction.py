@@ -139,8 +139,10 @@ OpResult = str | Stat | None
 class Transaction(MustBeUsed):
     """List of operations that `commit`, or the end of an `async with` block, sends.
 
-    A transaction is applied at most once: after its commit has returned, further use raises `LocalProtocolError`. A
-    commit that has failed can be repeated. A transaction that is dropped without a commit causes a `RuntimeWarning`.
+    After a successful commit, or after the end of its block, further use raises `LocalProtocolError`. A failed `commit`
+    can be repeated. If its error was not `definite`, the operations may then be applied twice.
+
+    A transaction that is dropped without a commit causes a `RuntimeWarning`.
     """
 
     def __init__(self, send: Callable[[list[Op]], Awaitable[list[OpResult]]], *first: Op) -> None:

@@ -149,7 +149,7 @@ class WatchStream:
         self._box.leave()
 
     def __aiter__(self) -> Self:
-        aiter(self._box)
+        aiter(self._box)  # raises an error if the scope was left
         return self
 
     async def __anext__(self) -> WatchEvent:

@@ -417,7 +417,8 @@ class HistoryCompacted(ExtensionError):
 class HistoryChanged(CoordError):
     """The cluster has another history than before: entries of its log were changed or removed.
 
-    That happens if its data was replaced by a backup, if members lost data, or if its files were changed.
+    That happens if its data was replaced by a backup, if members lost data, or if its files were changed. A watch
+    with `after` raises this error if its servers now belong to another cluster.
     """
 
     definite = True
@@ -490,7 +491,10 @@ class LockError(CoordError):
 
 
 class LockTimeout(LockError):
-    """The lock was not acquired within the timeout. The message names the holder. The contender leaves the queue."""
+    """The lock was not acquired within the timeout. The contender leaves the queue.
+
+    For locks, semaphores and elections, the message names the holder if the server replies in time.
+    """
 
 
 class NoCandidate(LockError):

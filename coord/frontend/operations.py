@@ -84,10 +84,12 @@ class Operation:
     reply_size: ReplySize = ReplySize.UNKNOWN
 
     shows_descendants: bool = False
-    """Whether the reply of a read depends on znodes below the children of its path."""
+    """Whether the reply of a read depends on znodes below the children of its path, as a count of descendants does. The
+    reply still follows only the rules of its path's subtree."""
 
     shows_other_subtrees: bool = False
-    """Whether the reply of a read has the data of znodes below its path, which may be in other kinds of subtrees."""
+    """Whether the reply of a read has the data of znodes below its path, so that the reply must also follow the rules
+    of the subtrees that begin there."""
 
     is_cheap: bool = False
     """Whether the request takes only microseconds, so that the turn's time budget need not be checked after it."""

@@ -305,6 +305,7 @@ def test_watch_after_a_zxid_shows_values(coord_address: str) -> None:
     shell.ask("create", "/resumed", "old")
     zxid = json.loads(shell.ask("stat", "/resumed", "--json").stdout)["mzxid"]
     shell.ask("set", "/resumed", "two\nlines")
+    assert shell.coord("watch", "/resumed", "--after", "now", "--initial", "-n1", "--", "cat").stdout == b"two\nlines"
     shell.ask("rm", "/resumed")
     watch = ("watch", "/resumed", "--after", str(zxid))
 

@@ -6,7 +6,7 @@ Each test runs for every lock that can be held exclusively, while another client
 import os
 import re
 import socket
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from itertools import count, product
 from typing import Any, NamedTuple
 
@@ -77,10 +77,10 @@ CASES: dict[str, Case] = {
 Story = Callable[[InlineServer, Case], Awaitable[None]]
 
 
-def for_every_lock(story: Story) -> Callable[..., None]:
+def for_every_lock(story: Story, names: Iterable[str] = CASES) -> Callable[..., None]:
     """Create a test for each lock, on both backends, in virtual time."""
 
-    @pytest.mark.parametrize("name", CASES)
+    @pytest.mark.parametrize("name", names)
     def run(name: str) -> None:
         @on_both_backends
         async def once() -> None:
@@ -93,6 +93,10 @@ def for_every_lock(story: Story) -> Callable[..., None]:
     run.__name__ = getattr(story, "__name__", "")
     run.__doc__ = story.__doc__
     return run
+
+
+def for_every_exclusive_lock(story: Story) -> Callable[..., None]:
+    return for_every_lock(story, [name for name in CASES if name != "read"])
 
 
 def left_behind(server: InlineServer) -> list[str]:
@@ -362,7 +366,7 @@ async def test_result_of_acquire_can_release_the_lock(server: InlineServer, case
 # Sharing and re-entry.
 
 
-@for_every_lock
+@for_every_exclusive_lock
 async def test_tasks_that_share_an_object_wait_for_each_other(server: InlineServer, case: Case) -> None:
     """The second task inherits the first task's block, but is another holder."""
     log: list[str] = []
@@ -376,7 +380,7 @@ async def test_tasks_that_share_an_object_wait_for_each_other(server: InlineServ
     assert log == ["a ends", "b begins", "b ends"]
 
 
-@for_every_lock
+@for_every_exclusive_lock
 async def test_shared_object_stays_taken_until_its_lost_holder_releases_it(server: InlineServer, case: Case) -> None:
     """Otherwise the late `release` of the first task would release the lock of the second task."""
     async with client_of(server) as client:

@@ -200,3 +200,18 @@ def test_writer_never_overlaps_with_another_holder(seed: int) -> None:
             tasks.cancel_scope.cancel()
 
     story(backend_of(seed))
+
+
+@on_both_backends
+async def test_each_side_can_be_released_through_a_later_call() -> None:
+    server = InlineServer()
+    async with client_of(server) as client:
+        lock = ReadWriteLock(client, "/files")
+        for side in (lock.write, lock.read):
+            await side().acquire()
+            await side().release()
+            assert await lock.holders() == []
+
+        held = await lock.write().acquire()
+        held.release()
+        await lock.write().release(held)  # as in a `finally` clause

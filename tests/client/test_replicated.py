@@ -7,11 +7,12 @@ import subprocess
 import sys
 from collections import defaultdict, deque
 from dataclasses import dataclass, field
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
 from pathlib import Path
 from typing import Any, assert_type
+from uuid import UUID
 
 import anyio
 import pytest
@@ -19,7 +20,7 @@ import pytest
 from coord_client import ClientClosed, ResultLost, StateDiverged, UnknownCommand, UnsupportedState
 from coord_client.recipes import Codec, Log
 from coord_client.recipes.replicated import snapshots, typed
-from coord_protocol.errors import MarshallingError, OperationTimeout, RequestTooLarge
+from coord_protocol.errors import DataInconsistency, MarshallingError, OperationTimeout, RequestTooLarge
 from coord_protocol.jute import Record
 from coord_protocol.requests import OpCode
 from examples.replicated_bank import Bank, Deposit, Overdrawn, Withdraw
@@ -461,3 +462,46 @@ def test_example_of_a_test_passes() -> None:
     ]
 
     subprocess.run(command, cwd=Path(__file__).parents[2], timeout=100, check=True)
+
+
+@pytest.mark.parametrize("extensions", [True, False], ids=["coord", "zookeeper"])
+async def test_replica_stops_if_its_log_is_deleted(extensions: bool, autojump_clock: object) -> None:
+    """Otherwise the replica would report new commands as applied, because their positions are in its past."""
+    async with client_of(InlineServer(extensions=extensions)) as client, client.replicated(PATH, Bank) as bank:
+        await bank.submit(Deposit("ann", 1))
+        await anyio.sleep(1)
+        await client.delete(PATH, recursive=True)
+
+        with pytest.raises(DataInconsistency, match=r"the log was deleted.*restart all processes"):
+            await bank.submit(Deposit("ann", 10))
+
+
+@dataclass
+class Tagged:
+    tag: UUID
+
+
+@dataclass
+class Timed:
+    duration: timedelta
+
+
+@on_both_backends
+async def test_uuid_is_supported_and_another_type_names_the_remedy() -> None:
+    @dataclass
+    class Tags:
+        def apply(self, command: Tagged) -> UUID:
+            return command.tag
+
+    @dataclass
+    class Times:
+        def apply(self, command: Timed) -> None: ...
+
+    async with client_of(InlineServer()) as client:
+        async with client.replicated(PATH, Tags) as tags:
+            assert await tags.submit(Tagged(UUID(int=7))) == UUID(int=7)
+            with pytest.raises(OperationTimeout):
+                await tags.wait(tags.position + 1, timeout=5)
+        with pytest.raises(TypeError, match=r"Timed contains .*timedelta.*commands=Codec"):
+            async with client.replicated("/times", Times):
+                pass

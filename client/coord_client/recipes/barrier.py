@@ -17,8 +17,7 @@ Fairness: all waiting clients continue at the same time; each is notified by one
 
 from coord_client.base_client import BaseClient
 from coord_client.parents import create_in_containers
-from coord_client.recipes.recovery import persistently
-from coord_client.retry import until_answered
+from coord_client.retry import persistently, until_answered
 from coord_client.timeouts import within
 from coord_client.transaction import Create
 from coord_protocol.errors import NoAuth, NodeExists, NoNode

@@ -34,7 +34,8 @@ import anyio
 from coord_client.base_client import BaseClient
 from coord_client.blocks import guarded
 from coord_client.recipes.contenders import ContenderNode
-from coord_client.recipes.recovery import clean_up, persistently
+from coord_client.recipes.recovery import clean_up
+from coord_client.retry import persistently
 from coord_client.timeouts import within
 from coord_client.transaction import Create, Delete, Op
 from coord_client.validity import ValidityScope

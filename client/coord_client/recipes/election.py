@@ -31,7 +31,8 @@ from coord_client.base_client import BaseClient
 from coord_client.misuse import scope_function, streaming
 from coord_client.recipes.holding import Claim, Held, Lockable
 from coord_client.recipes.queueing import LOCK_RULES, Contender, ContenderQueue, Layout
-from coord_client.recipes.recovery import children_and_watch, persistently
+from coord_client.recipes.recovery import children_and_watch
+from coord_client.retry import persistently
 from coord_protocol.errors import NoCandidate, NoNode
 
 ELECTION_MARK: Final = "e1ec7104"
@@ -50,13 +51,13 @@ class Leadership(Held):
         self._queue = queue
 
     def resign(self) -> None:
-        """End the leadership: the body is cancelled, and then the next candidate leads. `LockLost` is not raised."""
+        """End the leadership: the body is cancelled, and then the next candidate leads. See `Held.release`."""
         self.release()
 
     async def hand_over(self, name: str) -> None:
         """Hand the leadership to the candidate `name`: the body is cancelled, then that candidate leads.
 
-        `LockLost` is not raised. Raises `NoCandidate`, and we stay the leader, if no other candidate has this name. If
+        It ends like `resign`. Raises `NoCandidate`, and we stay the leader, if no other candidate has this name. If
         the successor has left the queue when the body ends, the next candidate leads.
         """
         self.check()

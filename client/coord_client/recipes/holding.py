@@ -16,6 +16,7 @@ afterwards are refused if they carry the token: `held.token` for external stores
 seen, and `held.fence()` for transactions in coord.
 """
 
+import sys
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
@@ -152,9 +153,10 @@ class Held:
         return Check(self.znode, self._version)
 
     def release(self) -> None:
-        """Release the lock without waiting. `LockLost` is not raised.
+        """Release the lock without waiting.
 
-        The lock's block is cancelled, and its exit deletes our znode. After `acquire`, a background task deletes it.
+        The lock's block is cancelled, and its exit deletes our znode. The block raises `LockLost` only if it still
+        tries to write. After `acquire`, a background task deletes the znode.
         """
         self._claim.give_up()
 
@@ -217,9 +219,8 @@ class _Entry(Generic[T]):
 class Lockable(Generic[T]):
     """A grant that is held by a `with` block, or from `acquire` to `release`.
 
-    When the grant is lost, its block is cancelled as its library cancels: by a cancel scope on trio, once on asyncio,
-    and in a thread at each blocking call of a client. From then on, each write through a client from that block raises,
-    also in tasks and threads that have inherited its context variables, and the `with` statement raises `LockLost`.
+    When the grant is lost, its block is cancelled, each later write from the block raises, and the `with` statement
+    raises `LockLost`. `coord_client.blocks` has the exact rule.
 
     Tasks and threads may share the object, and then wait for each other. A task or thread that already holds the grant
     through the same client, with any object, gets `LocalProtocolError`.
@@ -236,7 +237,9 @@ class Lockable(Generic[T]):
         timeout: float | None,
         margin: float,
         permits: int = 1,
+        is_shared: bool = False,
     ) -> None:
+        """`permits`: number of holders at a time. `is_shared`: whether any number of tasks can hold one permit each."""
         self.path = path
         self.name = name if name is not None else client.name
         self.timeout = timeout
@@ -247,7 +250,7 @@ class Lockable(Generic[T]):
         self._make_held = make_held
         self._permits = permits
         self._entries: list[_Entry[T]] = []
-        self._free = anyio.Semaphore(permits, fast_acquire=True)
+        self._free = anyio.Semaphore(sys.maxsize if is_shared else permits, fast_acquire=True)
         """Limits the holders of this object. A holder that has lost the grant counts until it has released it."""
 
     async def acquire(self, *, timeout: float | None = None) -> T:
@@ -255,8 +258,10 @@ class Lockable(Generic[T]):
 
         A loss interrupts nothing and refuses no write: use `check()` and `fence()` of the result.
 
-        `timeout`: seconds to wait, in place of the object's timeout. With 0, the call waits for no other holder, and at
-        most 1 s for the server. Raises `LockTimeout`, `SessionExpired`, `ConnectionLost`; our znode is then deleted.
+        `timeout`: seconds to wait. None uses the object's timeout, and `math.inf` waits without a limit. With 0, the
+        call waits for no other holder, and at most 1 s for the server.
+
+        Raises `LockTimeout`, `SessionExpired` or `ConnectionLost`; our znode is then deleted.
         """
         return (await self._acquire(self.timeout if timeout is None else timeout)).held
 
@@ -264,10 +269,12 @@ class Lockable(Generic[T]):
         """Release the grant after `acquire`, and delete our znode. Raises `LockLost` if the grant was lost before.
 
         `held`: the result of `acquire`. It is needed only if other tasks or threads hold several permits through this
-        object. Raises `LocalProtocolError` if there is nothing to release.
+        object. Raises `LocalProtocolError` if there is nothing to release. But with `held`, the call does nothing if
+        the grant was released before, for example by `held.release()` or `resign()`.
         """
         entries = [each for each in self._entries if each.block is None and (held is None or each.held is held)]
-        await entry_to_leave(entries, current_holder(), self.path).claim.release()
+        if held is None or any(each.held is held for each in self._entries):
+            await entry_to_leave(entries, current_holder(), self.path).claim.release()
 
     async def __aenter__(self) -> T:
         """Acquire the grant for the block. Raises the errors of `acquire`."""

@@ -39,8 +39,8 @@ from coord_client.misuse import scope_function
 from coord_client.recipes.contenders import ContenderNode
 from coord_client.recipes.lock import Lock
 from coord_client.recipes.queue import DEFAULT_PRIORITY, entry_prefix, in_order
-from coord_client.recipes.recovery import children_and_watch, persistently
-from coord_client.retry import until_answered
+from coord_client.recipes.recovery import children_and_watch
+from coord_client.retry import persistently, until_answered
 from coord_client.timeouts import within
 from coord_client.transaction import Create, Delete, Op
 from coord_client.validity import ValidityScope
@@ -127,7 +127,7 @@ class Item:
         self._node.forget()
 
     def give_back(self) -> None:
-        """Return the item to the queue: the body is cancelled, and then the item is free. `LockLost` is not raised."""
+        """Return the item to the queue: the body is cancelled, and then the item is free. See `Held.release`."""
         self.is_over = True
         self._validity.give_up()
 

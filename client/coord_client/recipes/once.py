@@ -45,8 +45,7 @@ from coord_client.logs import log
 from coord_client.misuse import scope_function
 from coord_client.recipes.holding import Claim, Held
 from coord_client.recipes.queueing import LOCK_RULES, ContenderQueue
-from coord_client.recipes.recovery import persistently
-from coord_client.retry import until_answered
+from coord_client.retry import persistently, until_answered
 from coord_client.transaction import Check, Set
 from coord_protocol.arguments import require_seconds
 from coord_protocol.errors import BadVersion, LocalProtocolError, MarshallingError, NoNode

@@ -31,7 +31,8 @@ from coord_client.base_client import BaseClient
 from coord_client.misuse import scope_function, streaming
 from coord_client.recipes.background import running
 from coord_client.recipes.contenders import ContenderNode
-from coord_client.recipes.recovery import children_and_watch, forever, persistently
+from coord_client.recipes.recovery import children_and_watch, forever
+from coord_client.retry import persistently
 from coord_protocol.errors import BadArguments, NoNode, SessionExpired
 from coord_protocol.paths import join
 

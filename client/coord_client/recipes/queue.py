@@ -33,8 +33,8 @@ from typing import Final
 import anyio
 
 from coord_client.base_client import BaseClient
-from coord_client.recipes.recovery import children_and_watch, persistently
-from coord_client.retry import until_answered
+from coord_client.recipes.recovery import children_and_watch
+from coord_client.retry import persistently, until_answered
 from coord_client.timeouts import REPLY_TIMEOUT, seconds_of
 from coord_client.transaction import Create, Delete
 from coord_protocol.arguments import require_type

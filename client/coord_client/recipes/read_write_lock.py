@@ -41,23 +41,18 @@ class ReadWriteLock:
     ) -> None:
         self.path = path
         self.name = name if name is not None else client.name
-        self.timeout = timeout
-        """Seconds to wait for the lock; 0: take it only if it is free; None: no limit."""
-        self.margin = margin
-        self._client = client
-        self._readers = ContenderQueue(client, path, READ_RULES[layout])
+        readers = ContenderQueue(client, path, READ_RULES[layout])
         self._writers = ContenderQueue(client, path, WRITE_RULES[layout])
+        self._read = Lockable(client, path, readers, Held, name=name, timeout=timeout, margin=margin, is_shared=True)
+        self._write = Lockable(client, path, self._writers, Held, name=name, timeout=timeout, margin=margin)
 
     def read(self) -> Lockable[Held]:
-        """Return the lock of one reader, for `async with` or `acquire`. Readers hold their locks at the same time."""
-        return self._lock(self._readers)
+        """Return the lock for readers, for `async with` or `acquire`. Readers hold their locks at the same time."""
+        return self._read
 
     def write(self) -> Lockable[Held]:
         """Return the exclusive lock of a writer, for `async with` or `acquire`."""
-        return self._lock(self._writers)
-
-    def _lock(self, queue: ContenderQueue) -> Lockable[Held]:
-        return Lockable(self._client, self.path, queue, Held, name=self.name, timeout=self.timeout, margin=self.margin)
+        return self._write
 
     async def contenders(self) -> list[Contender]:
         """All clients in the queue, in order. `Contender.is_reader` is True for readers."""

@@ -3,6 +3,8 @@
 If a read is requested while another read of the same path is in progress, the new read starts after the current read
 has ended: only a read that starts after a watch event is sure to include the change. At most one read per path waits to
 start.
+
+A *load* is a set of reads that must be done before the cache is up to date.
 """
 
 from collections import OrderedDict

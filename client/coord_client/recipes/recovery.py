@@ -8,8 +8,7 @@ import anyio
 
 from coord_client.base_client import BaseClient
 from coord_client.blocks import cleaning_up
-from coord_client.retry import RETRY_PAUSE, TEMPORARY
-from coord_client.retry import persistently as persistently  # noqa: PLC0414
+from coord_client.retry import RETRY_PAUSE, TEMPORARY, persistently
 from coord_client.session_state import SessionState
 from coord_client.watches import Change
 from coord_protocol.errors import (

@@ -545,8 +545,10 @@ class Lease:
 class Transaction(_MustBeUsed):
     """List of operations that `commit`, or the end of an `with` block, sends.
 
-    A transaction is applied at most once: after its commit has returned, further use raises `LocalProtocolError`. A
-    commit that has failed can be repeated. A transaction that is dropped without a commit causes a `RuntimeWarning`."""
+    After a successful commit, or after the end of its block, further use raises `LocalProtocolError`. A failed `commit`
+    can be repeated. If its error was not `definite`, the operations may then be applied twice.
+
+    A transaction that is dropped without a commit causes a `RuntimeWarning`."""
 
     operations: list[Op]
 
@@ -733,7 +735,7 @@ class _BaseClient:
 
         `recursive` first deletes the znode's descendants, from the leaves up, in transactions of up to 500 znodes. Each
         transaction checks `version`. So the deletion is not atomic: after an error that is not `definite`, a part of
-        the subtree may be deleted. `NotEmpty` then means that other clients keep creating znodes in the subtree."""
+        the subtree may be deleted. With `recursive`, `NotEmpty` means that other clients keep creating znodes there."""
 
     def set(self, path: str, data: bytes, version: int = ...) -> Stat:
         """Write the data of a znode. Raises `NoNode`, `BadVersion`."""

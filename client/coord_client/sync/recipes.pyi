@@ -211,9 +211,10 @@ class Held:
         The transaction fails with `NoNode`, or with `BadVersion` if another client has written to our znode."""
 
     def release(self) -> None:
-        """Release the lock without waiting. `LockLost` is not raised.
+        """Release the lock without waiting.
 
-        The lock's block is cancelled, and its exit deletes our znode. After `acquire`, a background task deletes it."""
+        The lock's block is cancelled, and its exit deletes our znode. The block raises `LockLost` only if it still
+        tries to write. After `acquire`, a background task deletes the znode."""
 
     @property
     def deadline(self) -> float:
@@ -254,7 +255,7 @@ class Item:
         item then. Raises `LockLost` if we no longer held the item."""
 
     def give_back(self) -> None:
-        """Return the item to the queue: the body is cancelled, and then the item is free. `LockLost` is not raised."""
+        """Return the item to the queue: the body is cancelled, and then the item is free. See `Held.release`."""
 
 class KeyValueMap(Generic[V]):
     """A mapping that is stored in the children of a znode; see the module docstring.
@@ -336,12 +337,12 @@ class Leadership(Held):
     The token is higher than the token of every earlier leader. Refuse requests that carry an older token."""
 
     def resign(self) -> None:
-        """End the leadership: the body is cancelled, and then the next candidate leads. `LockLost` is not raised."""
+        """End the leadership: the body is cancelled, and then the next candidate leads. See `Held.release`."""
 
     def hand_over(self, name: str) -> None:
         """Hand the leadership to the candidate `name`: the body is cancelled, then that candidate leads.
 
-        `LockLost` is not raised. Raises `NoCandidate`, and we stay the leader, if no other candidate has this name. If
+        It ends like `resign`. Raises `NoCandidate`, and we stay the leader, if no other candidate has this name. If
         the successor has left the queue when the body ends, the next candidate leads."""
 
 class Lock(_Lockable[Held]):
@@ -499,8 +500,6 @@ class ReadWriteLock:
 
     path: str
     name: str
-    timeout: float | None
-    margin: float
 
     def __init__(
         self,
@@ -513,7 +512,7 @@ class ReadWriteLock:
         layout: Layout = "kazoo",
     ) -> None: ...
     def read(self) -> _Lockable[Held]:
-        """Return the lock of one reader, for `with` or `acquire`. Readers hold their locks at the same time."""
+        """Return the lock for readers, for `with` or `acquire`. Readers hold their locks at the same time."""
 
     def write(self) -> _Lockable[Held]:
         """Return the exclusive lock of a writer, for `with` or `acquire`."""
@@ -559,10 +558,11 @@ class Replicated(Generic[S_co]):
 
         The call continues through lost connections. After `timeout` seconds it raises `OperationTimeout`."""
 
-    def wait(self, position: int) -> None:
+    def wait(self, position: int, *, timeout: float | None = None) -> None:
         """Wait until this replica has applied the entry at `position`.
 
-        `bank.wait(bank.position + 1)` waits for the next commands of any process."""
+        `bank.wait(bank.position + 1)` waits for the next commands of any process. After `timeout` seconds the
+        call raises `OperationTimeout`."""
 
 class Semaphore(_Lockable[Held]):
     """A limited number of permits; see the module docstring.
@@ -685,9 +685,8 @@ class TreeCache:
 class _Lockable(Generic[T]):
     """A grant that is held by a `with` block, or from `acquire` to `release`.
 
-    When the grant is lost, its block is cancelled as its library cancels: by a cancel scope on trio, once on asyncio,
-    and in a thread at each blocking call of a client. From then on, each write through a client from that block raises,
-    also in tasks and threads that have inherited its context variables, and the `with` statement raises `LockLost`.
+    When the grant is lost, its block is cancelled, each later write from the block raises, and the `with` statement
+    raises `LockLost`. `coord_client.blocks` has the exact rule.
 
     Tasks and threads may share the object, and then wait for each other. A task or thread that already holds the grant
     through the same client, with any object, gets `LocalProtocolError`."""
@@ -702,14 +701,17 @@ class _Lockable(Generic[T]):
 
         A loss interrupts nothing and refuses no write: use `check()` and `fence()` of the result.
 
-        `timeout`: seconds to wait, in place of the object's timeout. With 0, the call waits for no other holder, and at
-        most 1 s for the server. Raises `LockTimeout`, `SessionExpired`, `ConnectionLost`; our znode is then deleted."""
+        `timeout`: seconds to wait. None uses the object's timeout, and `math.inf` waits without a limit. With 0, the
+        call waits for no other holder, and at most 1 s for the server.
+
+        Raises `LockTimeout`, `SessionExpired` or `ConnectionLost`; our znode is then deleted."""
 
     def release(self, held: T | None = None) -> None:
         """Release the grant after `acquire`, and delete our znode. Raises `LockLost` if the grant was lost before.
 
         `held`: the result of `acquire`. It is needed only if other tasks or threads hold several permits through this
-        object. Raises `LocalProtocolError` if there is nothing to release."""
+        object. Raises `LocalProtocolError` if there is nothing to release. But with `held`, the call does nothing if
+        the grant was released before, for example by `held.release()` or `resign()`."""
 
     def __enter__(self) -> T:
         """Acquire the grant for the block. Raises the errors of `acquire`."""

@@ -3,6 +3,7 @@
 import json
 import os
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
 from math import inf
@@ -18,7 +19,7 @@ from coord.cli.common.parameters import Parsed
 from coord.cli.common.znode_documents import data_document, stat_document
 from coord.cli.common.znode_paths import path_argument
 from coord_client import Client, SessionState, WatchEvent, Znode
-from coord_protocol.errors import SessionExpired, WatchOverflow
+from coord_protocol.errors import NoNode, SessionExpired, WatchOverflow
 from coord_protocol.printable import printable
 
 
@@ -30,14 +31,17 @@ class _Event(NamedTuple):
     zxid: int | None = None
     """None if it is not known."""
     znode: Znode | None = None
-    """The znode after the change; None for a deletion, and without --after."""
+    """The znode after the change, or at the start; None for a deletion, and without --after."""
 
 
 Report = Callable[[_Event], Awaitable[None]]
 
 
 def _parse_position(text: str) -> int | Literal["now"]:
-    return "now" if text == "now" else int(text, 0)
+    try:
+        return "now" if text == "now" else int(text, 0)
+    except ValueError:
+        raise ValueError(f"{text!r}: give a zxid, such as the mzxid of `coord stat`, or now") from None
 
 
 @click.command()
@@ -64,7 +68,7 @@ def watch(
     as_json: bool,
     command: tuple[str, ...],
 ) -> None:
-    """Print a line for each change of a znode, until Ctrl-C: time, type and path. Or run COMMAND for each.
+    """Print a line for each change of a znode, until Ctrl-C: time of arrival, type and path. Or run COMMAND.
 
     \b
         coord watch /config --initial -- sh -c 'coord get /config > app.conf'
@@ -128,7 +132,10 @@ async def _follow_after(
         start = changes.position if after == "now" else after
         click.echo(f"watching {path} after zxid {start}", err=True)
         if initial:
-            await report(_Event("INITIAL", path, start))
+            znode = None
+            with suppress(NoNode):  # without the data, a COMMAND that copies its stdin would empty its copy
+                znode = await client.get(path)
+            await report(_Event("INITIAL", path, start, znode))
             left -= 1
         while left > 0 and (change_set := await anext(changes, None)) is not None:
             for event_type, changed, data, stat in change_set.events:

@@ -21,8 +21,8 @@ import anyio
 
 from coord_client.base_client import BaseClient
 from coord_client.recipes.log.layout import Layout, last_in, position_of, sequence_of, split_position
-from coord_client.recipes.recovery import clean_up, persistently, read_current
-from coord_client.retry import until_answered
+from coord_client.recipes.recovery import clean_up, read_current
+from coord_client.retry import persistently, until_answered
 from coord_client.transaction import Check, Create, Delete, Op, Set
 from coord_protocol.errors import (
     ApiError,

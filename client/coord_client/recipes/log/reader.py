@@ -112,6 +112,8 @@ class LogReader:
             raise
         for event in change_set.events:
             if event.path == changes.path:
+                if event.stat is None:
+                    raise log_deleted(self._layout.path)
                 self._known_last = max(self._known_last, last_in(segment, event.stat))
         # An entry is not in the change set if its ACL hides it. `_fetch` then raises the error.
         if self._position <= self._known_last:
@@ -170,6 +172,11 @@ class LogReader:
             if position < first:
                 raise LogTruncated(self._layout.path, position, first)
             raise DataInconsistency(self._layout.path, f"the log is damaged: a client has deleted {path}")
+
+
+def log_deleted(path: str) -> DataInconsistency:
+    """Return the error for a log that has lost entries which this process has seen."""
+    return DataInconsistency(path, "the log was deleted, or restored from a backup; restart all processes that use it")
 
 
 async def read_first(client: BaseClient, path: str) -> tuple[int, int]:

@@ -26,13 +26,13 @@ from coord_client.misuse import scope_function
 from coord_client.recipes.background import running
 from coord_client.recipes.codec import Codec
 from coord_client.recipes.log.log import Log
-from coord_client.recipes.log.reader import LogEntry
-from coord_client.recipes.recovery import persistently
+from coord_client.recipes.log.reader import LogEntry, log_deleted
 from coord_client.recipes.replicated import typed
 from coord_client.recipes.replicated.batches import ID_BYTES, MAX_VERSION, decode_head, encode_batch, split_commands
 from coord_client.recipes.replicated.comparison import find_difference
 from coord_client.recipes.replicated.machine import Machine, Raised, Rules, describe
 from coord_client.recipes.replicated.snapshots import Snapshots
+from coord_client.retry import persistently
 from coord_client.signals import Event, new_event
 from coord_client.timeouts import within
 from coord_protocol.arguments import require_type
@@ -164,13 +164,16 @@ class Replicated(Generic[S_co]):
             return await self._tasks.catch_up()
         raise OperationTimeout(f"{self.path}: the replica has not caught up in {timeout:g} s", definite=True)
 
-    async def wait(self, position: int) -> None:
+    async def wait(self, position: int, *, timeout: float | None = None) -> None:
         """Wait until this replica has applied the entry at `position`.
 
-        `await bank.wait(bank.position + 1)` waits for the next commands of any process.
+        `await bank.wait(bank.position + 1)` waits for the next commands of any process. After `timeout` seconds the
+        call raises `OperationTimeout`.
         """
         require_type("position", position, int)
-        await self._tasks.wait_until(lambda: self._machine.position >= position)
+        with within(timeout):
+            return await self._tasks.wait_until(lambda: self._machine.position >= position)
+        raise OperationTimeout(f"{self.path}: the replica has not reached {position} in {timeout:g} s", definite=True)
 
     async def _submit_within(self, timeout: float, submission: _Submission) -> None:
         with within(timeout):
@@ -327,11 +330,14 @@ class _Tasks:
     async def _write_batch(self, batch: _Batch) -> None:
         machine = self._machine
         data = encode_batch(batch.id, machine.newest_digest, [one.data for one in batch.submissions])
+        applied = machine.position
         try:
             position = await self._log.append(data)
         except CoordError as error:
             batch.fail(error)
             return
+        if position <= applied:
+            raise log_deleted(self._log.path)
         self._apply(LogEntry(position, data))
         await self._wait_for(lambda: machine.position >= position)
         if not batch.is_done:

@@ -24,8 +24,8 @@ from coord_client.base_client import BaseClient
 from coord_client.logs import log
 from coord_client.recipes.lock import Lock
 from coord_client.recipes.log.log import Log
-from coord_client.recipes.recovery import persistently, read_current
-from coord_client.retry import until_answered
+from coord_client.recipes.recovery import read_current
+from coord_client.retry import persistently, until_answered
 from coord_client.transaction import Check, Delete, Set
 from coord_protocol.errors import CoordError, LockTimeout, MarshallingError, NodeExists, NoNode, ReplicaStopped
 from coord_protocol.paths import join
@@ -34,7 +34,7 @@ ENTRY_OVERHEAD_BYTES: Final = 1024
 """Bytes that each entry counts as in addition to its data, because a new replica needs a read for each entry."""
 
 CHUNK_BYTES = 256 * 1024
-"""Size of a chunk: a quarter of the default limit for a request."""
+"""Size of a chunk: a quarter of the default limit for a request. A server with a low limit gets smaller chunks."""
 
 DELETED_CHUNKS: Final = 100
 """Chunks that one transaction deletes."""
@@ -121,8 +121,9 @@ class Snapshots:
         await self._delete_all_except(previous, fence)
         head = _Head(position, f"{position}-{self._client.session.unique_name()}", len(data), sha256(data).hexdigest())
         await self._create(f"{self._path}/{head.name}", b"")
-        for number, start in enumerate(range(0, len(data), CHUNK_BYTES)):
-            await self._create(f"{self._path}/{head.name}/{number}", data[start : start + CHUNK_BYTES])
+        length = min(CHUNK_BYTES, self._client.session.max_request_bytes // 2)
+        for number, start in enumerate(range(0, len(data), length)):
+            await self._create(f"{self._path}/{head.name}/{number}", data[start : start + length])
         await until_answered(partial(self._client.multi, [fence, Set(self._path, head.encode())]))
         self._known = head
         await self._log.truncate(previous.position + 1)

@@ -12,7 +12,9 @@ from decimal import Decimal
 from inspect import signature
 from types import UnionType
 from typing import Any, Final, Union, get_args, get_origin, get_type_hints
+from uuid import UUID
 
+from cattrs import StructureHandlerNotFoundError
 from cattrs.preconf.json import make_converter
 
 from coord_client.recipes.codec import Codec
@@ -32,6 +34,8 @@ _converter: Final = make_converter(
 _converter.register_unstructure_hook(float, float)
 _converter.register_unstructure_hook(Decimal, str)
 _converter.register_structure_hook(Decimal, lambda text, _: Decimal(text))
+_converter.register_unstructure_hook(UUID, str)
+_converter.register_structure_hook(UUID, lambda text, _: UUID(text))
 
 
 def codec_for_state(kind: type) -> Codec[Any]:
@@ -56,7 +60,13 @@ def codec_for_commands(kind: type) -> Codec[Any]:
     encoders, decoders = {}, {}
     for name, command_class, annotation in zip(names, classes, annotations, strict=True):
         encoders[command_class] = name, _converter.get_unstructure_hook(annotation)
-        decoders[name] = annotation, _converter.get_structure_hook(annotation)
+        try:
+            decoders[name] = annotation, _converter.get_structure_hook(annotation)
+        except StructureHandlerNotFoundError as error:
+            raise TypeError(
+                f"the command {name} contains {error.type_}, which has no conversion to JSON; use another type, or pass"
+                " `commands=Codec(encode, decode)`"
+            ) from None
 
     def encode(command: object) -> bytes:
         if type(command) not in encoders:
