@@ -227,6 +227,8 @@ async def test_change_needs_the_permission_to_read_then_and_now() -> None:
         assert await drained(changes) == [[(CREATED, "/app/open", b"")]]
 
         await writer.create("/app/hidden", acl=UNREADABLE)
+        await writer.create("/app/open/below")
+        server.set_acl("/app/open", UNREADABLE)
         assert await drained(changes) == []
         await writer.set("/app/opened", b"public")
         assert await drained(changes) == [[(CHANGED, "/app/opened", b"public")]]

@@ -14,7 +14,7 @@ from typing import Final
 
 from coord.frontend import reply_encoding
 from coord.frontend.request import BODY, Caller, RequestRefused
-from coord.tree.acl import READ, permits
+from coord.tree.acl import READ, Acl, permits
 from coord.tree.change_history import RecordedChange
 from coord.tree.machine import Machine
 from coord.tree.restore import INDEX_JUMP
@@ -86,10 +86,9 @@ class Changes:
                 change.path.startswith(below) and (request.is_recursive or _adds_or_removes_child(change, path))
             ):
                 continue
-            current = self._machine.znodes.get(change.path, change.znode)
-            work += _WORK_PER_CHANGE + len(change.znode.acl) + len(current.acl)
-            # The present ACL counts too, so that a client cannot read the old values of a znode that was closed to it.
-            if change.type is EventType.NONE or not (_may_read(caller, change.znode) and _may_read(caller, current)):
+            acls = self._acls_for(change, path)
+            work += _WORK_PER_CHANGE + change.path.count("/") + sum(map(len, acls))
+            if change.type is EventType.NONE or not all(permits(acl, READ, caller.identities) for acl in acls):
                 page.is_partial = True
                 continue
             data = None if request.omits_data else change.znode.data
@@ -98,6 +97,19 @@ class Changes:
                 self._end_before(page, index)
                 return
             page.changes.append(ChangeRecord(change.zxid, change.type, change.path, data, change.znode.stat()))
+
+    def _acls_for(self, change: RecordedChange, root: str) -> list[Acl]:
+        """Return the ACLs that must all allow a client to read, before it sees a change below the watched `root`.
+
+        Apart from the znode's ACL at that time, these are the present ACLs of the znode and of its ancestors below
+        `root`. So the history does not show the old values of a closed znode, nor the names below a closed parent.
+        """
+        acls, path = [change.znode.acl], change.path
+        while path != root:
+            if (znode := self._machine.znodes.get(path)) is not None:
+                acls.append(znode.acl)
+            path = parent_of(path)
+        return acls
 
     def _end_before(self, page: ChangesPage, index: int) -> None:
         """Let the next page begin with the change at this index of the history."""
