@@ -19,6 +19,7 @@ from coord.server.configuration.environment import VARIABLES
 from coord.tree.commands import CONTAINER, CommandKind
 from coord.tree.feature_levels import FEATURE_LEVELS, LATEST_FEATURE_LEVEL, FeatureLevel
 from coord_client.four_letter_words import ask
+from coord_client.profiles.settings import OPTIONS
 from coord_protocol.address import Address
 from tests.bench.kinds import ZOOKEEPER_JAR
 from tests.e2e.clusters import TEST_TIMEOUT
@@ -41,7 +42,7 @@ def pytest_configure() -> None:
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
     sys.dont_write_bytecode = False
     gc.set_threshold(20_000, 10, 10)  # the collection creates a million objects, and frees few of them
-    for name in (*VARIABLES, "COORD_SERVERS", "COORD_AUTH", "COORD_DEFAULT_ACL", "COORD_PROFILE"):
+    for name in (*VARIABLES, *(f"COORD_{option.upper()}" for option in OPTIONS)):
         os.environ.pop(name, None)  # servers and commands of the tests must not use the developer's cluster or data
 
 

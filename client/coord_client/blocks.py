@@ -23,7 +23,7 @@ import anyio
 import anyio.lowlevel
 
 from coord_client.platform import call_in_forked_children
-from coord_client.signals import current_task
+from coord_client.signals import current_task, is_cancelled_by_asyncio
 from coord_client.validity import ValidityScope
 from coord_protocol.errors import LocalProtocolError
 
@@ -81,11 +81,20 @@ class Block:
 def guarded(validity: ValidityScope, lock: str | None = None) -> Iterator[None]:
     """Run a block under a grant, by the rule of this module. The exit swallows the cancellation.
 
+    It also swallows an exception group that only reports the end of this grant. An `asyncio.TaskGroup` raises such
+    a group if its tasks try to write before the cancellation has reached them.
+
     Raises the grant's error if the grant has ended already, as it may have after a pause of this process.
     """
     validity.check()
-    with Block(validity, lock), validity.cancelling():
-        yield
+    try:
+        with Block(validity, lock), validity.cancelling():
+            yield
+    except ExceptionGroup as group:
+        # Before Python 3.13, `split` refuses a bound method.
+        _, others = group.split(lambda error: validity.is_reported_by(error))  # noqa: PLW0108
+        if others is not None:
+            raise
 
 
 def current_blocks() -> tuple[Block, ...]:
@@ -149,7 +158,7 @@ def cleaning_up() -> Iterator[None]:
     The caller must continue an unfinished clean-up in the background. It does so in a `finally` clause, because no
     shield stops a cancellation by asyncio.
     """
-    seconds = anyio.current_effective_deadline() - anyio.current_time()
+    seconds = 0.0 if is_cancelled_by_asyncio() else anyio.current_effective_deadline() - anyio.current_time()
     with outside_of_blocks(), anyio.move_on_after(min(max(seconds, SHORTEST_CLEAN_UP), LONGEST_CLEAN_UP), shield=True):
         yield
 

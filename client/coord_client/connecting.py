@@ -126,6 +126,8 @@ def _choose_target(
     tls: SSLContext | bool | None,
 ) -> _Target:
     require_type("profile", profile, str, optional=True)
+    if profile == "":  # it must not select the servers of the variables
+        raise LocalProtocolError("profile is empty; pass the name of a profile, or None")
     acl: tuple[ACL, ...] = OPEN_ACL_UNSAFE
     context = None
     if hosts is None or profile is not None:

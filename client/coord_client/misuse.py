@@ -13,6 +13,7 @@ from coord_protocol.errors import LocalProtocolError
 
 P = ParamSpec("P")
 T = TypeVar("T")
+C = TypeVar("C", bound=type)
 
 
 class MustBeUsed:
@@ -39,6 +40,25 @@ def excuse(target: object) -> None:
     """Prevent the warning of a `MustBeUsed`, because a call was interrupted before it has reached the object."""
     if isinstance(target, MustBeUsed):
         target._excuse()
+
+
+def _refuse_plain_with(target: object, name: str) -> NoReturn:
+    excuse(target)
+    raise TypeError(f"{name} needs `async with`; for a plain `with`, use coord_client.sync")
+
+
+def async_only(kind: C) -> C:
+    """Class decorator for an async context manager: a plain `with` raises a `TypeError` that names the remedy.
+
+    Type checkers do not see the added methods, and so still report the mistake.
+    """
+    methods: dict[str, Callable[..., object]] = {
+        "__enter__": lambda self: _refuse_plain_with(self, f"`{type(self).__name__}`"),
+        "__exit__": lambda self, *error: None,  # Python calls `__enter__` only if this method exists
+    }
+    for name, method in methods.items():
+        setattr(kind, name, method)
+    return kind
 
 
 def checked_scope(name: str, manager: AbstractAsyncContextManager[T]) -> AbstractAsyncContextManager[T]:
@@ -68,8 +88,7 @@ class _Scope(MustBeUsed, Generic[T]):
     # The facade for threads does not use `__enter__` and `__exit__`. It calls `__aenter__` and `__aexit__` in its loop.
 
     def __enter__(self) -> NoReturn:
-        self._excuse()
-        raise TypeError(f"{self._name} needs `async with`; for a plain `with`, use coord_client.sync")
+        _refuse_plain_with(self, self._name)
 
     def __exit__(self, *error: object) -> None:
         """Do nothing. Python calls `__enter__` only if this method exists."""

@@ -201,6 +201,18 @@ class Session:
 
     # For callers.
 
+    def require_own_loop(self) -> None:
+        """Raise `LocalProtocolError` if the client is open, and the caller does not run in the client's event loop."""
+        try:
+            is_own = self._running_loop() is self._loop
+        except RuntimeError:  # this thread runs no event loop, or a loop of the other library
+            is_own = False
+        if not is_own and not self.is_closed:
+            raise LocalProtocolError(
+                "this client belongs to another event loop, thread or process; call connect() again here, or share a"
+                " client of coord_client.sync between threads"
+            )
+
     async def call(self, request: Request, check: Request | None = None) -> Request:
         """Send a request, wait for its answer, and return the request with the answer filled in.
 
@@ -209,11 +221,7 @@ class Session:
         Raises the error in the answer to `check` or to `request`, or one of the errors in the module's docstring. A
         write from the block of a lost grant raises `LockLost` or `LeaseLost`: see `coord_client.blocks`.
         """
-        if self._running_loop() is not self._loop and not self.is_closed:  # the call would never be woken
-            raise LocalProtocolError(
-                "this client belongs to another event loop, thread or process; call connect() again here, or share a"
-                " client of coord_client.sync between threads"
-            )
+        self.require_own_loop()  # otherwise the call would never be woken
         give_up_at: float | None = None
         expiries = self.lifetime.expiries
         while True:

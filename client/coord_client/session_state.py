@@ -5,7 +5,10 @@ from contextlib import contextmanager
 from enum import Enum
 from typing import Final
 
+import anyio
+
 from coord_client.signals import Mailbox, new_event
+from coord_protocol.errors import ClientClosed
 
 STATES_KEPT: Final = 64  # number of unread state changes that are kept for one reader
 
@@ -26,6 +29,8 @@ class StateBroadcast:
         self._readers: list[Mailbox[SessionState]] = []
         self._changed = new_event()
         self._is_closed = False
+        self._waits: list[anyio.CancelScope] = []
+        """Scopes of the blocks of `until_closed`."""
 
     def set(self, state: SessionState) -> None:
         """Change the state, and wake all readers and waiting tasks."""
@@ -39,7 +44,23 @@ class StateBroadcast:
         self._is_closed = True
         for reader in self._readers:
             reader.close()
+        for scope in self._waits:
+            scope.cancel()
         self._wake_waiting()
+
+    @contextmanager
+    def until_closed(self) -> Iterator[None]:
+        """End a wait that involves no request with `ClientClosed` when the client is closed."""
+        if self._is_closed:
+            raise ClientClosed(definite=True)
+        with anyio.CancelScope() as scope:
+            self._waits.append(scope)
+            try:
+                yield
+            finally:
+                self._waits.remove(scope)
+        if scope.cancelled_caught:
+            raise ClientClosed(definite=True)
 
     async def wait_changed(self) -> None:
         """Wait for the next call of `set` or `close`."""

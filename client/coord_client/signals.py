@@ -38,6 +38,11 @@ def current_task() -> object:
     return sys.modules["asyncio"].current_task()
 
 
+def is_cancelled_by_asyncio() -> bool:
+    """Return whether the running task handles a cancellation by asyncio, which anyio's deadlines do not show."""
+    return running_trio() is None and sys.modules["asyncio"].current_task().cancelling() > 0
+
+
 def current_clock() -> Callable[[], float]:
     """Return a function like `anyio.current_time` for the running loop, which any thread may call."""
     trio = running_trio()

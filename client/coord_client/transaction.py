@@ -23,7 +23,7 @@ import anyio.lowlevel
 
 from coord_client.chroot import Chroot
 from coord_client.lease_key import LeaseKey
-from coord_client.misuse import MustBeUsed
+from coord_client.misuse import MustBeUsed, async_only
 from coord_protocol.arguments import require_seconds
 from coord_protocol.errors import ApiError, Code, CoordError, LocalProtocolError, NoNode, error_for
 from coord_protocol.extensions import CreateWithLeaseRequest
@@ -136,6 +136,7 @@ Op = Check | Create | Set | Delete
 OpResult = str | Stat | None
 
 
+@async_only
 class Transaction(MustBeUsed):
     """List of operations that `commit`, or the end of an `async with` block, sends.
 
@@ -188,8 +189,12 @@ class Transaction(MustBeUsed):
         """Apply all operations and return their results, or raise the error of the operation that was refused."""
         self._require_open()
         self._handled = len(self.operations)
-        self._results = await self._send(self.operations)
-        self._is_over = True
+        self._is_over = True  # before the wait, because another task or thread may also commit
+        try:
+            self._results = await self._send(self.operations)
+        except BaseException:
+            self._is_over = False
+            raise
         return self._results
 
     async def __aenter__(self) -> Self:

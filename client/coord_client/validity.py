@@ -115,6 +115,11 @@ class ValidityScope:
         if reason is not None:
             raise self.error_class(f"{self.subject}: {reason}")
 
+    def is_reported_by(self, error: BaseException) -> bool:
+        """Return whether `error` reports the end of this grant, as the errors of `check` and of refused writes do."""
+        is_about_grant = isinstance(error, self.error_class) and str(error).startswith(f"{self.subject}: ")
+        return is_about_grant and self.ended is not None
+
     def remaining(self) -> float:
         """Return the seconds until the deadline; 0 if the work must stop."""
         return self.deadline - self._now() if self.ended is None else 0.0

@@ -19,7 +19,7 @@ from typing import NamedTuple, Self
 
 from coord_client.chroot import Chroot
 from coord_client.signals import Mailbox, new_event
-from coord_protocol.errors import RequestTooLarge, WatchOverflow
+from coord_protocol.errors import LocalProtocolError, RequestTooLarge, WatchOverflow
 from coord_protocol.frames import LENGTH
 from coord_protocol.paths import parent_of
 from coord_protocol.records import EventType
@@ -75,11 +75,15 @@ class Change:
         self.is_cancelled = False
 
     async def wait(self) -> WatchEvent:
-        """Wait for the event. Raises `SessionExpired` or `ClientClosed` if the watch has ended."""
+        """Wait for the event. Raises `SessionExpired` or `ClientClosed` if the watch has ended.
+
+        Raises `LocalProtocolError` if `cancel` is called before the event.
+        """
         await self._fired.wait()
         if self._failure is not None:
             raise self._failure
-        assert self._event is not None, "a change fires with an event or with a failure"
+        if self._event is None:
+            raise LocalProtocolError("this watch was cancelled, and gets no event; read the znode with a new watch")
         return self._event
 
     @property
@@ -99,6 +103,7 @@ class Change:
     def cancel(self) -> None:
         """Stop waiting for the change. The watch stays on the server, and its event is ignored."""
         self.is_cancelled = True
+        self._fired.set()
         if self._forget is not None:
             self._forget(self)
 

@@ -1,7 +1,7 @@
 """Tests of the rule for the block of a lost grant: how it is cancelled, and that none of its writes succeeds."""
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import dataclass
 from typing import Any
@@ -9,7 +9,7 @@ from typing import Any
 import anyio
 import pytest
 
-from coord_client import Client, LeaseLost, LockLost, LockTimeout
+from coord_client import Client, ClientClosed, LeaseLost, LockLost, LockTimeout
 from coord_client.recipes import Counter, DoubleBarrier, LockingQueue, Log, ReadWriteLock, Semaphore
 from coord_protocol.requests import OpCode
 from tests.client.backends import JumpingLoop, block, on_both_backends
@@ -230,3 +230,79 @@ async def test_queue_and_barrier_keep_their_timeouts_when_the_server_falls_silen
                 server.on_request = lambda *_: Action.SERVE
                 server.heal()
                 await anyio.sleep(1.0)
+
+
+@on_asyncio
+async def test_timeout_of_asyncio_is_kept_when_the_server_is_silent() -> None:
+    server = InlineServer()
+    async with client_of(server, timeout=60.0) as client:
+        server.is_silent = True
+        started = anyio.current_time()
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(client.lock("/lock").acquire(), 2.0)
+
+        assert anyio.current_time() - started < 2.5
+        server.heal()
+
+
+@on_asyncio
+async def test_task_group_whose_writes_are_refused_ends_like_a_cancelled_block() -> None:
+    async def write(end: Callable[[], object], *others: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        async def end_and_write() -> None:
+            end()
+            await client.create("/late")
+
+        async with asyncio.TaskGroup() as tasks:
+            for work in (*others, end_and_write):
+                tasks.create_task(work())
+
+    async def lose_another_lock() -> None:
+        try:
+            await asyncio.sleep(600)
+        finally:
+            raise LockLost("/other: it was lost")
+
+    async with client_of(InlineServer()) as client:
+        async with client.election("/election") as leadership:
+            await write(leadership.resign)
+        with pytest.raises(ExceptionGroup):
+            async with client.election("/election") as leadership:
+                await write(leadership.resign, lose_another_lock)
+        with pytest.raises(LockLost):
+            async with client.lock("/lock"):
+                await write(lambda: block(10.0))
+
+
+@on_both_backends
+async def test_block_of_an_item_cannot_write_after_consume_has_reported_the_loss() -> None:
+    server = InlineServer()
+    async with client_of(server) as client:
+        queue = LockingQueue(client, "/queue")
+        await queue.put(b"")
+        with pytest.raises(LockLost):  # noqa: PT012
+            async with queue.take() as item:
+                await client.delete(item.path)
+                with suppress(LockLost):
+                    await item.consume()
+                await client.create("/late")
+
+    assert "/late" not in server.znodes
+
+
+@on_both_backends
+async def test_closing_the_client_ends_waits_for_a_shared_lock_object_and_for_a_period() -> None:
+    async def wait(start: Callable[[], Awaitable[object]]) -> None:
+        with pytest.raises(ClientClosed):
+            await start()
+
+    with anyio.fail_after(5.0):
+        async with anyio.create_task_group() as tasks:
+            async with client_of(InlineServer()) as client:
+                lock = client.lock("/lock")
+                await lock.acquire()
+                async with client.once_per("/job", 600):
+                    pass
+                tasks.start_soon(wait, lock.acquire)
+                tasks.start_soon(wait, client.once_per("/job", 600, wait=True).__aenter__)
+                await anyio.sleep(1.0)
+            tasks.start_soon(wait, lock.acquire)

@@ -10,7 +10,16 @@ import pytest
 
 from coord_client import BadArguments, LocalProtocolError, NoNode, connect, sync
 from coord_client.host_provider import parse_hosts
-from coord_client.recipes import ConfigCache, KeyValueMap, LockingQueue, Party, Service, ServiceRegistry, TreeCache
+from coord_client.recipes import (
+    ConfigCache,
+    DoubleBarrier,
+    KeyValueMap,
+    LockingQueue,
+    Party,
+    Service,
+    ServiceRegistry,
+    TreeCache,
+)
 from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of
 
@@ -164,3 +173,58 @@ async def test_create_names_the_missing_parent() -> None:
     async with client_of(InlineServer(), hosts="a/app") as client:
         with pytest.raises(NoNode, match="the chroot /app does not exist: pass make_parents=True"):
             await client.create("/a")
+
+
+async def test_object_in_a_plain_with_names_the_remedy() -> None:
+    async with client_of(InlineServer()) as client:
+        objects: list[Any] = [client.lock("/a"), client.election("/a"), DoubleBarrier(client, "/a", 1)]
+        for each in (*objects, client.transaction().create("/a"), *(make(client) for make in READS)):
+            with pytest.raises(TypeError, match=f"`{type(each).__name__}` needs `async with`"), each:
+                pass
+
+
+async def test_cancelled_watch_does_not_wait_forever() -> None:
+    async def wait() -> None:
+        with anyio.fail_after(1), pytest.raises(LocalProtocolError, match="was cancelled"):
+            await change.wait()
+
+    async with client_of(InlineServer()) as client, anyio.create_task_group() as tasks:
+        _, change = await client.exists_and_watch("/a")
+        tasks.start_soon(wait)
+        await client.exists("/")
+
+        change.cancel()
+
+        await wait()
+
+
+async def test_release_in_another_thread_is_refused_and_changes_nothing() -> None:
+    async with client_of(InlineServer()) as client:
+        lock, queue = client.lock("/lock"), LockingQueue(client, "/queue")
+        held = await lock.acquire()
+        await queue.put(b"")
+        async with queue.take() as item:
+            for release in (held.release, item.give_back, lambda: asyncio.run(lock.release())):
+                with ThreadPoolExecutor(1) as pool, pytest.raises(LocalProtocolError, match="another event loop"):
+                    pool.submit(release).result()
+
+        await lock.release()
+
+        assert (await lock.holder(), await queue.size()) == (None, 0)
+
+
+async def test_empty_profile_is_refused() -> None:
+    with pytest.raises(LocalProtocolError, match="profile is empty"):
+        await connect(profile="").__aenter__()
+
+
+async def test_transaction_refuses_a_second_commit_during_the_first() -> None:
+    async with client_of(InlineServer()) as client, anyio.create_task_group() as tasks:
+        transaction = client.transaction().create("/a-", sequence=True)
+
+        async def commit_again() -> None:
+            with pytest.raises(LocalProtocolError, match="was committed"):
+                await transaction.commit()
+
+        tasks.start_soon(commit_again)
+        await transaction.commit()

@@ -25,7 +25,7 @@ from typing import Any, Final, Generic, Literal, NamedTuple, TypeVar, overload
 
 from coord_client.base_client import BaseClient
 from coord_client.logs import log
-from coord_client.misuse import scope_function
+from coord_client.misuse import async_only, scope_function
 from coord_client.recipes.feed import Feed
 from coord_client.recipes.subtree import ChangeKind, TreeChange
 from coord_client.recipes.tree_cache import TreeCache
@@ -62,6 +62,7 @@ class ConfigState(NamedTuple, Generic[T]):
     is_live: bool
 
 
+@async_only
 class ConfigCache(Generic[T]):
     """The parsed data of one znode, kept up to date; see the module docstring.
 

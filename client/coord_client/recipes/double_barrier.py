@@ -33,6 +33,7 @@ import anyio
 
 from coord_client.base_client import BaseClient
 from coord_client.blocks import guarded
+from coord_client.misuse import async_only
 from coord_client.recipes.contenders import ContenderNode
 from coord_client.recipes.recovery import clean_up
 from coord_client.retry import persistently
@@ -55,6 +56,7 @@ from coord_protocol.records import Stat
 READY: Final = "ready"
 
 
+@async_only
 class DoubleBarrier:
     """One participant of a computation that starts and ends together; see the module docstring.
 

@@ -27,6 +27,7 @@ import anyio
 
 from coord_client.base_client import BaseClient
 from coord_client.blocks import contending_for, current_holder, entry_to_leave, forget_blocks, guarded, inherited_blocks
+from coord_client.misuse import async_only
 from coord_client.recipes.contenders import ContenderNode
 from coord_client.recipes.queueing import Contender
 from coord_client.timeouts import within
@@ -102,6 +103,7 @@ class Claim:
 
     async def release(self) -> None:
         """Call `leave`, and then raise `LockLost` if the grant was lost."""
+        self._client.session.require_own_loop()
         lost = self.validity.lost
         await self.leave()
         if lost is not None:
@@ -115,6 +117,7 @@ class Claim:
 
     def give_up(self) -> None:
         """Stop the block, whose exit deletes the znode. Without a block, delete the znode in the background."""
+        self._client.session.require_own_loop()
         self.validity.give_up()
         if not self._has_block and not self._is_over:
             self._end()
@@ -216,6 +219,7 @@ class _Entry(Generic[T]):
     """The holder's `with` block; None after `acquire`."""
 
 
+@async_only
 class Lockable(Generic[T]):
     """A grant that is held by a `with` block, or from `acquire` to `release`.
 
@@ -312,7 +316,8 @@ class Lockable(Generic[T]):
     async def _win(self, claim: Claim, *, may_wait: bool) -> bool:
         if not may_wait and self._free.value == 0:
             return False
-        await self._free.acquire()
+        with self._client.session.states.until_closed():
+            await self._free.acquire()
         claim.at_end.callback(self._free.release)
         with contending_for(claim.lock):
             return await self._contest.wait_for_turn(claim.node, may_wait=may_wait)

@@ -34,7 +34,7 @@ from typing import Any, Final, Generic, Literal, NamedTuple, TypeVar, overload
 from urllib.parse import unquote_to_bytes
 
 from coord_client.base_client import BaseClient
-from coord_client.misuse import scope_function
+from coord_client.misuse import async_only, scope_function
 from coord_client.recipes.codec import BYTES, Codec
 from coord_client.recipes.feed import Feed
 from coord_client.recipes.subtree import ChangeKind, TreeChange
@@ -130,6 +130,7 @@ def unescape(name: str) -> str | None:
     return key if escape(key) == name else None
 
 
+@async_only
 class KeyValueMap(Generic[V]):
     """A mapping that is stored in the children of a znode; see the module docstring.
 

@@ -119,7 +119,9 @@ class Item:
                 if isinstance(error, NoNode) and error.op_index == 0 and not was_definite:
                     self.is_over = True  # an earlier attempt succeeded: only the holder may consume the item
                 elif isinstance(error, NoNode) and error.op_index in (0, 1):
-                    raise self._loss_error("another client deleted the item or our znode in `taken`") from error
+                    reason = "another client deleted the item or our znode in `taken`"
+                    self._validity.end(reason)  # `_on_node_changed` has ignored a deletion during the transaction
+                    raise self._loss_error(reason) from error
                 else:
                     if error.op_index is not None:
                         error.op_index -= 2
@@ -128,6 +130,7 @@ class Item:
 
     def give_back(self) -> None:
         """Return the item to the queue: the body is cancelled, and then the item is free. See `Held.release`."""
+        self._client.session.require_own_loop()
         self.is_over = True
         self._validity.give_up()
 

@@ -121,7 +121,8 @@ class _Worker:
             await self.contender.try_leave()
             now_ms, due_ms, _ = await self._read()
             if now_ms < due_ms:
-                await anyio.sleep(min((due_ms - now_ms) / 1000, LONGEST_SLEEP))
+                with self._client.session.states.until_closed():
+                    await anyio.sleep(min((due_ms - now_ms) / 1000, LONGEST_SLEEP))
             elif await self._claim():
                 return
 

@@ -43,7 +43,7 @@ import anyio
 from coord_client.base_client import BaseClient
 from coord_client.changes import HistoryCursor
 from coord_client.connection import NO_SESSION
-from coord_client.misuse import scope_function
+from coord_client.misuse import async_only, scope_function
 from coord_client.recipes.background import running
 from coord_client.recipes.feed import Feed
 from coord_client.recipes.readings import Reading, Readings
@@ -76,6 +76,7 @@ _NO_HISTORY: Final = (ApiError, ExtensionUnavailable, HistoryChanged)
 """Errors that mean that the server cannot say which znodes have changed."""
 
 
+@async_only
 class TreeCache:
     """An in-memory copy of a subtree; see the module docstring.
 

@@ -235,7 +235,9 @@ class Change:
 
     def __init__(self) -> None: ...
     def wait(self) -> WatchEvent:
-        """Wait for the event. Raises `SessionExpired` or `ClientClosed` if the watch has ended."""
+        """Wait for the event. Raises `SessionExpired` or `ClientClosed` if the watch has ended.
+
+        Raises `LocalProtocolError` if `cancel` is called before the event."""
 
     @property
     def has_fired(self) -> bool:

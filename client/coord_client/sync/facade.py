@@ -81,11 +81,7 @@ class ClientFacade(Facade):
         client's own thread, where a callback or `__del__` may run, the call returns before the session ends.
         """
         while self._scopes:
-            scope = self._scopes.pop()
-            if self._portal.is_usable and self._portal.loop.is_current():
-                self._portal.loop.post(scope.left.set)
-            else:
-                scope.leave(None)
+            self._scopes.pop().leave(None)
 
     def __enter__(self) -> Self:
         self._portal.check()
@@ -139,6 +135,8 @@ def _make(kind: type) -> type[Facade]:
         "_api": kind,
     }
     for name, member in vars(kind).items():
+        if name in ("__enter__", "__exit__") and hasattr(kind, "__aenter__"):
+            continue  # these methods only report a plain `with` in async code
         if name in _SPECIAL:
             members |= _SPECIAL[name]
         elif isinstance(member, property):

@@ -49,7 +49,10 @@ class AsyncioLoop:
         """References to the running tasks, as asyncio keeps only weak references."""
         self._last: Callable[[], Coroutine[Any, Any, None]] | None = None
         """Function that runs before the loop ends; None until `stop` is called."""
-        self._is_awake = False
+        self._turn = 0
+        """Number of times that the loop has begun to read the queue."""
+        self._woken_after = -1
+        """A turn after which a thread has woken the loop."""
         self._wake = asyncio.Event()
         created: Future[asyncio.AbstractEventLoop] = Future()
         self._thread = threading.Thread(target=self._run, args=(created,), name="coord_client.sync", daemon=True)
@@ -59,14 +62,11 @@ class AsyncioLoop:
     def post(self, function: Callable[[], object]) -> None:
         """See `Loop.post`."""
         self._posted.append(function)
-        # The loop clears the flag before it reads the queue: if the flag is set, the loop will see this function.
-        if not self._is_awake:
-            try:
-                self._is_awake = True
-                self._loop.call_soon_threadsafe(self._wake.set)
-            except BaseException:  # Ctrl-C: the next call must wake the loop
-                self._is_awake = False
-                raise
+        turn = self._turn  # the next turn will see this function
+        if self._woken_after != turn:
+            self._loop.call_soon_threadsafe(self._wake.set)
+            # Not before the wake-up: a signal handler may interrupt this thread, and wait for a call of its own.
+            self._woken_after = turn
 
     def spawn(self, function: Callable[..., Coroutine[Any, Any, None]], *args: Any) -> None:
         """See `Loop.spawn`."""
@@ -106,7 +106,7 @@ class AsyncioLoop:
         while self._last is None:
             await self._wake.wait()
             self._wake.clear()
-            self._is_awake = False
+            self._turn += 1
             while self._posted:
                 self._posted.popleft()()
         await self._last()

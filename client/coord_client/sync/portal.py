@@ -23,7 +23,7 @@ import atexit
 import os
 import sys
 import threading
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import partial
@@ -31,7 +31,7 @@ from typing import Any, Final, Protocol
 
 import anyio
 
-from coord_client.blocks import Block, act_for_thread, current_blocks
+from coord_client.blocks import Block, act_for_thread, current_blocks, forget_blocks
 from coord_client.platform import call_in_forked_children
 from coord_client.signals import Event
 from coord_client.sync.loop import AsyncioLoop, Loop
@@ -113,6 +113,7 @@ class Call:
         "cancel_scope",
         "ended",
         "error",
+        "freed",
         "is_begun",
         "is_cancelled",
         "is_done",
@@ -126,6 +127,8 @@ class Call:
         self.caller = current_caller()
         self.blocks = current_blocks()
         """Blocks of grants around the call."""
+        self.freed: Sequence[Block] = ()
+        """Inherited blocks from which the call has freed the thread, by taking their lock."""
         self.ended: ScopeEnded | None = None
         """Error for the thread, if the call is cancelled because the grant of one of these blocks has ended."""
         self.leaves = leaves
@@ -155,6 +158,11 @@ class Call:
         self.result = result
         self.is_done = True
         self._done.release()
+
+    def finish_task(self, result: object) -> None:
+        """Like `finish`, in the task that has acted for the thread."""
+        self.freed = [block for block in self.blocks if block not in current_blocks()]
+        self.finish(result)
 
     def fail(self, error: BaseException) -> None:
         """Wake the thread with an error. A cancellation is reported as the end of the scope that caused it."""
@@ -198,7 +206,7 @@ class Call:
             if self.is_cancelled:
                 self.cancel_scope.cancel()
             try:
-                self.finish(await awaitable)
+                self.finish_task(await awaitable)
             except BaseException as error:
                 self.fail(error)
 
@@ -246,6 +254,8 @@ class Portal:
                 if self._is_stopped:
                     self.check()
                 raise call.error
+            if call.freed:
+                forget_blocks(call.freed)
             return call.result
         finally:
             self._calls.pop(call, None)
@@ -375,9 +385,11 @@ def _stop_forked_process(stop: Callable[[], None]) -> None:
 
 
 def _stop(portal: Portal, loop: AsyncioLoop) -> None:
-    if portal.is_usable:
-        portal.stop()
-        loop.stop(portal.close_scopes, 2 * STOP_TIMEOUT)
+    # From Python 3.13 on, a process of `multiprocessing` calls this in two threads. Both must wait for the clients.
+    with _starting:
+        if portal.is_usable:
+            portal.stop()
+            loop.stop(portal.close_scopes, 2 * STOP_TIMEOUT)
 
 
 def _after_fork_in_child() -> None:

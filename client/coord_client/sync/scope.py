@@ -13,7 +13,7 @@ from typing import Any
 
 import anyio
 
-from coord_client.blocks import Block, act_for_thread, current_blocks, forget_blocks
+from coord_client.blocks import Block, act_for_thread, current_blocks
 from coord_client.signals import Event, new_event
 from coord_client.sync.portal import Call, Portal, ScopeEnded, current_caller
 
@@ -38,8 +38,6 @@ class Scope:
         self._manager = manager
         self._block: Block | None = None
         """Block for the thread's context; None if the manager holds no grant."""
-        self._replaced: list[Block] = []
-        """Inherited blocks of the same lock, from which the entry has freed the thread."""
         self._error: BaseException | None = None
         """Exception of the body with which the thread leaves the context, if any."""
         self._leaving: Call | None = None
@@ -54,7 +52,6 @@ class Scope:
         try:
             value = self._portal.submit(entering)
             if self._block is not None:
-                forget_blocks(self._replaced)
                 self._block.__enter__()
             return value
         except BaseException:
@@ -66,11 +63,16 @@ class Scope:
         """Leave the context, with the error of the body, if any. Return True if the context swallows the error.
 
         Does nothing after a fork, where the context belongs to the parent, and at the interpreter's exit, where the
-        portal closes all contexts.
+        portal closes all contexts. In the loop's thread, where the garbage collector may close a generator or call
+        `__del__`, the call returns before the exit has run.
         """
         if self._block is not None:
             self._block.__exit__()
         if not self._portal.is_usable:
+            return False
+        if self._portal.loop.is_current():
+            self._error = error
+            self._portal.loop.post(self.left.set)
             return False
         is_ours = isinstance(error, ScopeEnded) and error.block is self._block
         leaving = Call(self._portal, lambda call: self._leave(call, None if is_ours else error), leaves=self)
@@ -112,9 +114,8 @@ class Scope:
                 if added:
                     (block,) = added
                     self._block = Block(block.validity, block.lock)
-                    self._replaced = [each for each in entering.blocks if each not in current_blocks()]
                     self._portal.blocks.add(self._block)
-                entering.finish(value)
+                entering.finish_task(value)
                 await self._wait_until_left()
                 if self._block is not None:
                     self._portal.blocks.remove(self._block)

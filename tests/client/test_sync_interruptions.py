@@ -1,0 +1,72 @@
+"""Tests of calls for threads from unusual places: signal handlers, the garbage collector, and inherited contexts."""
+
+import asyncio
+import threading
+from collections.abc import Iterator
+from contextvars import copy_context
+from typing import Any
+
+import pytest
+
+from coord_client import LockLost, sync
+from coord_client.sync.portal import the_portal
+from tests.client.inline_server import InlineServer
+
+WAIT_TIMEOUT = 5.0
+
+
+@pytest.fixture
+def client() -> Iterator[sync.Client]:
+    with sync.connect("a", dial=InlineServer().dial) as client:
+        yield client
+
+
+def test_call_works_while_its_thread_is_about_to_wake_the_loop(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A signal handler may run at that moment, for example to close the client."""
+    loop, has_run = the_portal().loop, threading.Event()
+    outcomes: list[bool] = []
+    wake = asyncio.BaseEventLoop.call_soon_threadsafe
+
+    def interrupted_wake(*arguments: Any) -> object:
+        monkeypatch.undo()
+        loop.post(has_run.set)
+        outcomes.append(has_run.wait(WAIT_TIMEOUT))
+        return wake(*arguments)
+
+    the_portal().call(int)
+    monkeypatch.setattr(asyncio.BaseEventLoop, "call_soon_threadsafe", interrupted_wake)
+
+    the_portal().call(int)
+
+    assert outcomes == [True]
+
+
+def test_generator_that_is_collected_in_the_thread_of_the_loop_releases_its_lock(client: sync.Client) -> None:
+    def hold() -> Iterator[None]:
+        with client.lock("/lock"):
+            yield
+
+    references: list[Any] = [hold()]
+    copy_context().run(next, references[0])
+    the_portal().call(references.clear)
+
+    with client.lock("/lock", timeout=WAIT_TIMEOUT):
+        pass
+
+
+def test_thread_of_a_lost_block_can_write_when_it_has_acquired_the_same_lock(client: sync.Client) -> None:
+    def take_over() -> None:
+        with pytest.raises(LockLost):
+            client.create("/late")
+        client.lock("/lock").acquire(timeout=WAIT_TIMEOUT)
+        client.create("/of-successor")
+
+    with pytest.raises(LockLost), client.lock("/lock") as held:  # noqa: PT012
+        context = copy_context()
+        client.delete(held.znode)
+
+    worker = threading.Thread(target=context.run, args=(take_over,))
+    worker.start()
+    worker.join()
+
+    assert client.exists("/of-successor")
