@@ -257,9 +257,11 @@ class BaseClient:
         `recursive` first deletes the znode's descendants, from the leaves up, in transactions of up to 500 znodes. Each
         transaction checks `version`. So the deletion is not atomic: after an error that is not `definite`, a part of
         the subtree may be deleted. With `recursive`, `NotEmpty` means that other clients keep creating znodes there.
+        As in kazoo, a recursive deletion of a missing znode does nothing.
         """
         if recursive:
-            await delete_subtree(self, path, version, [])
+            with suppress(NoNode):
+                await delete_subtree(self, path, version, [])
             return
         full = self.session.chroot.to_server(path)
         await self.session.call(Request(OpCode.DELETE, DeleteRequest(full, version).encode(), full))

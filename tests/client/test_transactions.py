@@ -108,8 +108,7 @@ async def test_recursive_delete_removes_only_the_subtree() -> None:
             await client.delete("/a", 0, recursive=True)
 
             assert server.children("/app") == ["ab"]
-            with pytest.raises(NoNode):
-                await client.delete("/a", recursive=True)
+            await client.delete("/a", recursive=True)  # as in kazoo, a missing znode is no error
 
 
 async def test_recursive_delete_refuses_the_root() -> None:

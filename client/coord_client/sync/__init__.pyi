@@ -737,7 +737,8 @@ class _BaseClient:
 
         `recursive` first deletes the znode's descendants, from the leaves up, in transactions of up to 500 znodes. Each
         transaction checks `version`. So the deletion is not atomic: after an error that is not `definite`, a part of
-        the subtree may be deleted. With `recursive`, `NotEmpty` means that other clients keep creating znodes there."""
+        the subtree may be deleted. With `recursive`, `NotEmpty` means that other clients keep creating znodes there.
+        As in kazoo, a recursive deletion of a missing znode does nothing."""
 
     def set(self, path: str, data: bytes, version: int = ...) -> Stat:
         """Write the data of a znode. Raises `NoNode`, `BadVersion`."""
