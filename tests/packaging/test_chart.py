@@ -99,8 +99,8 @@ def test_replicas_change_no_pod_and_initial_members_are_immutable() -> None:
         ("replicas=1", "less than initialMembers"),
         ("initialMembers=1", "cannot grow"),
         ("replicaCount=5", "replicaCount"),
-        ("resources.limits.memory=2Gi", "clients can fill 2560Mi: raise it"),
-        ("resources.limits.memory=4Gi,readers=1", "clients can fill 5120Mi: raise it"),
+        ("resources.limits.memory=2Gi", "clients can fill 2624Mi: raise it"),
+        ("resources.limits.memory=4Gi,readers=1", "clients can fill 5248Mi: raise it"),
         ("resources.limits.memory=4000000000", "give it in Mi or Gi"),
         ("env[0].name=COORD_LIMITS_MAX_STATE_BYTES", "use the value limits.stateMiB"),
         ("env[0].name=COORD_SUPER_DIGEST", "use the value superuserSecret"),
@@ -166,11 +166,11 @@ def test_upgrade_keeps_the_password(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("values", "state_mib", "memory"),
     [
-        ("", 256, "2560Mi"),
-        ("limits.stateMiB=2048", 2048, "11520Mi"),
-        ("readers=2", 256, "7680Mi"),
+        ("", 256, "2624Mi"),
+        ("limits.stateMiB=2048", 2048, "11584Mi"),
+        ("readers=2", 256, "7872Mi"),
         ("resources.limits.memory=2.5Gi", 256, "2.5Gi"),
-        ("resources=null", 256, "2560Mi"),
+        ("resources=null", 256, "2624Mi"),
     ],
 )
 def test_memory_limit_follows_the_limit_of_the_state(values: str, state_mib: int, memory: str) -> None:

@@ -38,6 +38,8 @@ limits:
   # Znodes and leases. Keep storage.size at ten times this value or more.
   stateMiB: 256
   watchesMiB: 128
+  # The latest changes, from which watches resume.
+  watchHistoryMiB: 64
   waitingRequestsMiB: 64
   unreadAnswersMiB: 64
 
