@@ -169,7 +169,7 @@ def test_upgrade_keeps_the_password(tmp_path: Path) -> None:
         ("", 256, "2624Mi"),
         ("limits.stateMiB=2048", 2048, "11584Mi"),
         ("readers=2", 256, "7872Mi"),
-        ("resources.limits.memory=2.5Gi", 256, "2.5Gi"),
+        ("resources.limits.memory=2.75Gi", 256, "2.75Gi"),
         ("resources=null", 256, "2624Mi"),
     ],
 )
