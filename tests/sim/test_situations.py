@@ -8,6 +8,7 @@ import trio
 from coord.sim.profile import Hardware
 from tests.sim import scenarios
 from tests.sim.faults.kinds import CutFollowers, RollBack, SlowDisk, Upgrade
+from tests.sim.faults.moves import Add
 from tests.sim.generator.limits import scaled
 from tests.sim.generator.swarm import with_bulk, with_limits
 from tests.sim.programs.program import Program
@@ -76,6 +77,20 @@ def test_disk_continues_with_queued_writes_after_slow_phase() -> None:
     inline = Hardware(disk_is_inline=True)
 
     scenario("pair pair", 4.0, *faults, members=1, hardware=inline, snapshot_log_bytes=300).reach("SnapshotTaken")
+
+
+@pytest.mark.ci
+def test_operator_waits_for_a_change_whose_batch_is_partly_applied() -> None:
+    """The reply can leave in the middle of the batch. The operator once took the change as given up then, and switched
+    off the new member."""
+    additions = [Add(at, 1, as_learners=True, late=0.0) for at in times(0.7, 0.2, 6)]
+    long_batches = scenario("bulk register register", 2.5, *additions, members=1, think=0.02, client_delay=0.0001)
+    in_small_steps = long_batches.but(limits={"tree.outcomes.STEP_BYTES": 1}, hardware=Hardware(turn=0.005, disk=0.02))
+
+    for seed in range(3):
+        result = in_small_steps.run(seed)
+        assert result.failure is None
+        assert "change given up" not in result.reached
 
 
 def test_clients_get_time_to_clean_up(monkeypatch: pytest.MonkeyPatch) -> None:

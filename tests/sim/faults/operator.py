@@ -159,7 +159,9 @@ class Operator:
                     cluster.environment.log(f"operator is refused: {text}")
                     break
             await trio.sleep(RETRY_INTERVAL)
-        while cluster.members.desired is not None:
+        # The reply can precede the end of its entry batch, and only then does `cluster.members` show the change.
+        requested_at = client.session.last_zxid
+        while cluster.invariants.frontier < requested_at or cluster.members.desired is not None:
             await trio.sleep(POLL_INTERVAL)
         cluster.wanted_voters = ()
         members = cluster.configuration.members
