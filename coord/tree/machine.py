@@ -33,7 +33,7 @@ from coord.raft.configuration import Membership, decode_configuration
 from coord.raft.types import EntryBatch, MemberId
 from coord.tree.acl import SUPER
 from coord.tree.chain import Chain
-from coord.tree.change_history import WATCH_HISTORY_BYTES, ChangeHistory
+from coord.tree.change_history import WATCH_HISTORY_BYTES, ChangeHistory, RecordedChange
 from coord.tree.commands import (
     BATCH_HEAD,
     BLOCK_HEAD,
@@ -204,6 +204,7 @@ class Machine:
             self.tree.sizes.propagate_if_many()
             yield
         self.tree.sizes.propagate_if_many()
+        self.history.on_batch(batch)
 
     def _steps(self, batch: EntryBatch, origin: Origin, on_outcome: OnOutcome) -> Iterator[None]:
         zxid: int = batch.first
@@ -395,7 +396,7 @@ class Machine:
                 return multi.create_with_parents(data, body, end, number, path_length)
             return outcome
         path = outcome.path
-        self.history.record(EventType.CREATED, path, zxid, outcome.znode)
+        self.history.changes.append(RecordedChange(zxid, EventType.CREATED, path, outcome.znode))
         if self._watching:
             parent = parent_of(path)
             self.watches.fire_created(path, parent, zxid, outcome.znode.acl, self.znodes[parent].acl)
@@ -424,7 +425,7 @@ class Machine:
             path, content = data[body:middle].decode(), data[middle:end]
         outcome = set_data(self.tree, self.leases, session, path, content, version, zxid, self.wall_ms)
         if type(outcome) is Znode:
-            self.history.record(EventType.DATA_CHANGED, path, zxid, outcome)
+            self.history.changes.append(RecordedChange(zxid, EventType.DATA_CHANGED, path, outcome))
             if self._watching:
                 self.watches.fire_data_changed(path, zxid, outcome.acl)
         return outcome
@@ -433,11 +434,12 @@ class Machine:
         self, data: bytes, body: int, end: int, session: Session, zxid: int, version: int, path_length: int
     ) -> Outcome:
         path, acl = decode_set_acl(data, body, end, path_length)
+        old = self.znodes.get(path)
         outcome = set_acl(self.tree, self.leases, session, path, acl, version)
         if self.tree.touches_chain:
             self.acl_index = zxid
-        if isinstance(outcome, Znode):
-            self.history.record_without_data(EventType.NONE, path, zxid, outcome)
+        if old is not None and isinstance(outcome, Znode):
+            self.history.record_without_data(EventType.NONE, path, zxid, old)
         return outcome
 
     def _multi(self, data: bytes, body: int, end: int, session: Session, zxid: int, *_: int) -> Steps:

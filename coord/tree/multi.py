@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final
 
 from coord.tree import system, transactions
-from coord.tree.change_history import ChangeHistory
+from coord.tree.change_history import ChangeHistory, RecordedChange
 from coord.tree.commands import (
     HEAD,
     LENGTH_OF_COMMAND,
@@ -117,7 +117,7 @@ class Multi:
         self._undo.append((self._tree.undo_add, (path, parent_path, parent)))
         if znode.owner:
             self._undo.append((self._leases.undo_add_znode, (self._leases.table[znode.owner], path)))
-        self._events.append((self._history.record, (EventType.CREATED, path, self._zxid, znode)))
+        self._record(EventType.CREATED, path, znode)
         if self._watches.connections:
             self._events.append((self._watches.fire_created, (path, parent_path, self._zxid, znode.acl, parent.acl)))
 
@@ -151,10 +151,14 @@ class Multi:
             return outcome
         assert old is not None, "a znode existed before its set_data"
         self._undo.append((tree.undo_set_data, (path, old)))
-        self._events.append((self._history.record, (EventType.DATA_CHANGED, path, zxid, outcome)))
+        self._record(EventType.DATA_CHANGED, path, outcome)
         if self._watches.connections:
             self._events.append((self._watches.fire_data_changed, (path, zxid, outcome.acl)))
         return outcome
+
+    def _record(self, event_type: EventType, path: str, znode: Znode) -> None:
+        """Let a create or a write enter the history if the multi succeeds."""
+        self._events.append((self._history.changes.append, (RecordedChange(self._zxid, event_type, path, znode),)))
 
     def _check(self, data: bytes, body: int, end: int, version: int, path_length: int) -> Outcome:
         return transactions.check(self._tree, self._session, decode_path(data, body, path_length), version)

@@ -4,7 +4,7 @@ import tracemalloc
 
 import pytest
 
-from tests.tree.world import World
+from tests.tree.world import ANYONE, World
 
 
 @pytest.mark.parametrize("length", [0, 4000, 30_000])
@@ -34,3 +34,18 @@ def test_history_begins_at_the_snapshot() -> None:
 
     assert world.machine.history.start == world.zxid
     assert world.machine.history.changes == []
+
+
+def test_history_counts_the_acls_that_only_it_keeps_alive() -> None:
+    """A short command can delete a znode with a long ACL."""
+    world = World()
+    client, history = world.session(), world.machine.history
+    history.max_bytes = 100_000
+    paths = [f"/{number}" for number in range(50)]
+    for path in paths:
+        client.create(path, acl=[*ANYONE, *[(1, "digest", f"{path}{entry}:{'x' * 1000}") for entry in range(20)]])
+
+    for path in paths:
+        client.delete(path)
+
+    assert 0 < len(history.changes) <= history.max_bytes // 20_000

@@ -162,7 +162,7 @@ SMALLEST: Final = {
     "frontend.handlers.changes.MAX_COMPARED_ZNODES": 1,
     "frontend.handlers.changes.MAX_PAGE_BYTES": 1,
     "frontend.handlers.changes.MAX_PAGE_WORK": 30,
-    "tree.change_history.MAX_FORGOTTEN_BYTES": 1,
+    "tree.change_history.SEGMENT_BYTES": 1,
     "tree.change_history.WATCH_HISTORY_BYTES": 5000,
 }
 
