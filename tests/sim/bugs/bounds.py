@@ -34,11 +34,12 @@ def leader_keeps_all_blocks(patch: pytest.MonkeyPatch) -> None:
 
 @bug(LONG_VALUES, "disk space is bounded")
 def entries_are_also_stored_as_values(patch: pytest.MonkeyPatch) -> None:
-    """Each write of the log stores a value that is never deleted."""
+    """Each write of the log stores several values that are never deleted."""
     take_values = Log.take_values
 
     def with_copies(self: Log, *arguments: float) -> dict[bytes, bytes] | None:
-        self.keep({b"x%d" % batch.first: batch.data for batch in self.batches[-1:]}, is_urgent=False)
+        copies = {b"x%d-%d" % (batch.first, copy): batch.data for batch in self.batches[-1:] for copy in range(8)}
+        self.keep(copies, is_urgent=False)
         return take_values(self, *arguments)  # type: ignore[arg-type]
 
     patch.setattr(Log, "take_values", with_copies)
