@@ -1,10 +1,12 @@
 """Tests of rare situations in the simulator. Each one sets up its situation, or searches for a run that reaches it."""
 
 from dataclasses import replace
+from typing import Any
 
 import pytest
 import trio
 
+from coord.replica.snapshots.writer import SnapshotWriter
 from coord.sim.profile import Hardware
 from tests.sim import scenarios
 from tests.sim.faults.kinds import CutFollowers, RollBack, SlowDisk, Upgrade
@@ -91,6 +93,24 @@ def test_operator_waits_for_a_change_whose_batch_is_partly_applied() -> None:
         result = in_small_steps.run(seed)
         assert result.failure is None
         assert "change given up" not in result.reached
+
+
+@pytest.mark.ci
+def test_member_with_one_late_snapshot_may_keep_its_whole_log(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The log replaces the only snapshot if that snapshot is damaged. A check once took this log for obsolete."""
+    construct = SnapshotWriter.__init__
+
+    def as_after_a_full_disk(self: SnapshotWriter, *arguments: Any) -> None:
+        construct(self, *arguments)
+        self._retry_at = self._raft.now + 2.55  # just after the clients have stopped
+
+    monkeypatch.setattr(SnapshotWriter, "__init__", as_after_a_full_disk)
+    busy = scenario("register register", 2.5, members=1, think=0.002, snapshot_log_bytes=2000)
+
+    result = busy.but(hardware=Hardware(segment_bytes=2048)).run(0)
+
+    assert result.failure is None
+    assert result.reached["SnapshotTaken"] == 1
 
 
 def test_clients_get_time_to_clean_up(monkeypatch: pytest.MonkeyPatch) -> None:

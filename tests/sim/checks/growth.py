@@ -50,7 +50,7 @@ def surplus(server: Server, profile: Profile, kept: Sequence[LogId]) -> str:
     stored = Store.open(
         VirtualFiles(server.image.durable_copy(), "/copy"), server.member, profile.hardware.segment_bytes
     ).stored
-    oldest = kept[0] if kept else BEGINNING
+    oldest = kept[0] if len(kept) > 1 else BEGINNING  # the whole log replaces a single snapshot that is damaged
     useless = _size([batch for batch in stored.batches if batch.last <= oldest.index])
     if useless > profile.hardware.segment_bytes + bound:
         return f"member {server.member} keeps {useless} bytes of log before all snapshots"
