@@ -502,6 +502,6 @@ async def test_uuid_is_supported_and_another_type_names_the_remedy() -> None:
             assert await tags.submit(Tagged(UUID(int=7))) == UUID(int=7)
             with pytest.raises(OperationTimeout):
                 await tags.wait(tags.position + 1, timeout=5)
-        with pytest.raises(TypeError, match=r"Timed contains .*timedelta.*commands=Codec"):
-            async with client.replicated("/times", Times):
-                pass
+        with pytest.raises(TypeError, match=r"timedelta.*commands=Codec"):
+            async with client.replicated("/times", Times) as times:  # cattrs before 25.1 fails only at the first use
+                await times.submit(Timed(timedelta(1)))

@@ -191,7 +191,10 @@ class Replicated(Generic[S_co]):
             decoded = decode(data)
             difference = None if decoded == command else find_difference(command, decoded)
         except Exception as error:  # a codec may raise anything
-            raise TypeError(f"{self.path}: cannot encode and decode the command: {describe(error)}") from error
+            raise TypeError(
+                f"{self.path}: cannot encode and decode the command: {describe(error)}; use other types in the command,"
+                " or pass `commands=Codec(encode, decode)`"
+            ) from error
         if difference is not None:
             name = type(command).__name__
             raise TypeError(
