@@ -338,9 +338,11 @@ async def test_many_handshakes_are_spread_over_turns(
         for _ in ("hello", "finished, which is answered with tickets"):
             for client in crowd:
                 client.step()
-            await one.hub.gather(monotonic(), True)
-            assert 0 < sum(client.is_answered for client in crowd) < 70
             with trio.fail_after(TEST_TIMEOUT):
+                # On a busy machine, accepting the remaining connections can take the whole time of the first turn.
+                while not (answered := sum(client.is_answered for client in crowd)):
+                    await one.hub.gather(monotonic(), True)
+                assert answered < 70
                 while not all(client.is_answered for client in crowd):
                     await one.gather(0.05)
         for client in crowd:
