@@ -13,6 +13,7 @@ This program uses the client for threads, and its own codec for snapshots.
 
 import argparse
 import sqlite3
+import weakref
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -44,7 +45,8 @@ class Database:
     """The replicated state. Only the client's own thread uses it: in `apply`, in `query` and in the codec."""
 
     def __init__(self, dump: bytes = b"") -> None:
-        self._connection = sqlite3.connect(":memory:", isolation_level=None)
+        self._connection = sqlite3.connect(":memory:", isolation_level=None, check_same_thread=False)
+        weakref.finalize(self, self._connection.close)  # the replica drops its state when it loads a snapshot
         self._connection.executescript(dump.decode())
         self._connection.set_authorizer(authorize)
 
