@@ -101,7 +101,7 @@ class LogReader:
             self._changes = ChangeStream(session, path, max(before, stat.mzxid if stat else 0), recursive=True)
 
     async def _take_change_set(self, changes: ChangeStream, segment: int) -> None:
-        """Wait for the next transaction in a segment, and keep the entry that it has appended if it is the next one."""
+        """Wait for the next transaction in a segment. If it appends the entry at `position`, keep that entry."""
         try:
             change_set = await anext(changes)
         except HistoryCompacted:
