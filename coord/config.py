@@ -98,14 +98,26 @@ class ReplicaConfig:
     """Memory limit for znodes and plain leases while this member leads (`leadership.state_limit`)."""
 
     super_digest: str = ""
-    """`super:base64(sha1("super:password"))`. A client that proves to know the password passes every ACL and is an
+    """`NAME:base64(sha1("NAME:PASSWORD"))`. A client that proves to know the password passes every ACL and is an
     operator (`coord.frontend.request.Caller.is_operator`). Empty: there is no such password."""
 
     closed_root: bool = False
     """Whether a new cluster begins with a closed root, if this member is its first leader (`Tree.close_root`)."""
 
     sasl_users: Mapping[str, str] = field(default_factory=dict)
-    """Passwords of the users that may authenticate with SASL, by user name. Empty: SASL is off."""
+    """Passwords of the users that may log in with SASL DIGEST-MD5, by user name. Empty: that mechanism is off."""
+
+    sasl_superusers: frozenset[str] = frozenset()
+    """SASL users that pass every ACL and are operators."""
+
+    sasl_allow_failed: bool = False
+    """Whether a client stays connected after a failed SASL login, unless `required_auth` contains `sasl`."""
+
+    required_auth: tuple[str, ...] = ()
+    """Schemes of which a client must have one identity before its first request. Empty: no identity is required."""
+
+    ensemble_names: tuple[str, ...] = ()
+    """Names of this cluster in the scheme `ensemble`. Empty: every name is accepted."""
 
     audit: bool = False
     """Whether requests that change something are reported as `Audited` events."""

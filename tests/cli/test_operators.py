@@ -90,7 +90,7 @@ def test_super_digest_is_not_accepted_on_command_line() -> None:
     assert gone.code == 2
     assert "--super-digest-file" in gone.stderr
     assert SUPER_DIGEST not in gone.stderr
-    assert in_environment.stderr == "Error: super_digest: expected super:BASE64, the digest of super:PASSWORD\n"
+    assert in_environment.stderr == "Error: super_digest: expected NAME:BASE64, as `coord digest NAME` prints it\n"
 
 
 @pytest.mark.ci

@@ -19,7 +19,14 @@ from tests.cli.commands import TEST_TIMEOUT, until
 from tests.conftest import serving
 
 SECRETS = {"peer_secret", "super_digest"}
-FILES_WITH_SECRETS = {"peer_secret_file", "super_digest_file", "sasl_users", "tls.key", "peer_tls.key"}
+FILES_WITH_SECRETS = {
+    "peer_secret_file",
+    "super_digest_file",
+    "sasl_users",
+    "tls.key",
+    "peer_tls.key",
+    "kerberos.keytab",
+}
 
 
 def test_no_secret_is_a_flag() -> None:
@@ -27,7 +34,7 @@ def test_no_secret_is_a_flag() -> None:
     suspects = {key for key in VARIABLES.values() if re.search("secret|digest|password|key|user|token", key)}
     forms = dict(usage.partition(" ")[::2] for usage in FLAGS)
 
-    assert suspects == SECRETS | FILES_WITH_SECRETS
+    assert suspects == SECRETS | FILES_WITH_SECRETS | {"sasl_superusers"}
     assert not SECRETS & forms.keys()
     assert {forms[key] for key in FILES_WITH_SECRETS} == {"FILE"}
 

@@ -44,10 +44,19 @@ FLAGS: Final = {
     "peer_tls.key FILE": "Private key of --peer-tls-cert.",
     "peer_auth_required": "Refuse members that lack the configured secret or certificate.  [default: yes]",
     "advertise_client HOST:PORT": "Address that clients are told, if it differs from --client.",
-    "super_digest_file FILE": "File with super:BASE64, the digest of super:PASSWORD, which bypasses all ACLs. Or set "
+    "super_digest_file FILE": "File with NAME:BASE64, the digest of NAME:PASSWORD, which bypasses all ACLs. Or set "
     "COORD_SUPER_DIGEST.",
     "closed_root": "In a new cluster, only operators may change the root and the system znodes.  [default: no]",
     "sasl_users FILE": "JSON file with the passwords of SASL users by name.",
+    "sasl_superusers NAME,…": "SASL users that bypass all ACLs and are operators.",
+    "sasl_allow_failed": "Keep a client connected, without an identity, after its SASL login failed.  [default: no]",
+    "required_auth SCHEME,…": "Serve only clients with an identity in one of these schemes, such as sasl or x509.",
+    "ensemble_names NAME,…": "Disconnect clients that name another cluster in the scheme `ensemble`.",
+    "kerberos.keytab FILE": "The server's Kerberos keys. Clients can then log in with SASL GSSAPI.",
+    "kerberos.principal TEXT": "The server's principal.  [default: any principal in the keytab]",
+    "kerberos.remove_host": "Remove the host from the principals of clients.  [default: no]",
+    "kerberos.remove_realm": "Remove the realm from the principals of clients.  [default: no]",
+    "kerberos.auth_to_local RULES": "Rules for the short names of principals, as in ZooKeeper.  [default: DEFAULT]",
     "four_letter_words stat,mntr,…": "Enabled four-letter words, as in ZooKeeper's whitelist; * for all.  "
     f"[default: {','.join(DEFAULT_WORDS)}]",
     "admin HOST:PORT": "Address for HTTP: /metrics, health probes, and ZooKeeper's /commands.  [default: none]",
@@ -168,7 +177,7 @@ def warn_of_readable_secrets(settings: Settings, config: Path | None) -> None:
     has_peer_secret = settings.peer_secret and not os.environ.get("COORD_PEER_SECRET")
     for path in (
         config if has_digest or has_peer_secret else None,
-        *(settings.super_digest_file, settings.sasl_users, settings.tls.key),
+        *(settings.super_digest_file, settings.sasl_users, settings.kerberos.keytab, settings.tls.key),
         *(settings.peer_secret_file, settings.peer_tls.key),
     ):
         if path is not None and path.is_file() and path.stat().st_mode & stat.S_IROTH:

@@ -87,7 +87,7 @@ def _read_digest(path: Path, other: str) -> str:
     except OSError as error:
         raise ConfigError(f"super_digest_file = {str(path)!r}: {error.strerror}; give a readable file") from error
     if not digest:
-        raise ConfigError(f"super_digest_file = {str(path)!r}: the file is empty; write super:BASE64 to it")
+        raise ConfigError(f"super_digest_file = {str(path)!r}: the file is empty; write NAME:BASE64 to it")
     return digest
 
 

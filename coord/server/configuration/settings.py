@@ -1,5 +1,6 @@
 """Types of the settings. `coord.server.configuration.loading` reads them from a file and flags."""
 
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
@@ -15,6 +16,7 @@ from coord.config import (
 from coord.raft.config import Config as RaftConfig
 from coord.raft.configuration import MemberInfo
 from coord.raft.types import MemberId
+from coord.server.security.principals import parse_rules
 from coord.tree.change_history import WATCH_HISTORY_BYTES
 from coord.tree.tree import MAX_STATE_BYTES
 from coord.tree.watches import MAX_WATCH_BYTES
@@ -33,6 +35,11 @@ DEFAULT_CLIENT_ADDRESS = Address("127.0.0.1", 2181)
 
 WILDCARDS = ("0.0.0.0", "::")
 """Addresses that are valid for listening, but not for connecting."""
+
+AUTH_SCHEMES = ("sasl", "x509", "digest", "ip")
+"""Schemes in which a client can have an identity."""
+
+_is_digest = re.compile(r"[^:]+:(?:[A-Za-z0-9+/=]{4})+").fullmatch
 
 
 class ConfigError(Exception):
@@ -159,6 +166,29 @@ class PeerTls:
 
 
 @dataclass(frozen=True, slots=True)
+class KerberosSettings:
+    """The table [kerberos]: SASL logins with Kerberos tickets, which need the extra `kerberos`."""
+
+    keytab: Path | None = None
+    """File with the server's keys; `keyTab` in ZooKeeper's JAAS file. It is read again for each login. None turns
+    Kerberos off."""
+
+    principal: str = ""
+    """The server's principal, such as `zookeeper/HOST@REALM`. If it is empty, a ticket for any principal in the keytab
+    is accepted, as with `principal="*"` in a JAAS file."""
+
+    remove_host: bool = False
+    """Whether user names omit the host of the principal; ZooKeeper's kerberos.removeHostFromPrincipal."""
+
+    remove_realm: bool = False
+    """Whether user names omit the realm of the principal; ZooKeeper's kerberos.removeRealmFromPrincipal."""
+
+    auth_to_local: str = "DEFAULT"
+    """Rules for the short name of a principal (`coord.server.security.principals`); ZooKeeper's
+    security.auth_to_local."""
+
+
+@dataclass(frozen=True, slots=True)
 class Settings:
     """All settings of a server. Each field is a key or a table of the configuration file."""
 
@@ -186,7 +216,7 @@ class Settings:
     advertise_client: Address | None = None
     """Client address that is published in the cluster's configuration, if it differs from `client`."""
     super_digest: str = ""
-    """`super:BASE64`, the digest of `super:PASSWORD`: clients with that password pass every ACL and are operators."""
+    """`NAME:BASE64`, the digest of `NAME:PASSWORD`: clients with that password pass every ACL and are operators."""
     super_digest_file: Path | None = None
     """File that contains the super digest, instead of `super_digest`."""
     closed_root: bool = False
@@ -194,6 +224,17 @@ class Settings:
     initial members need the setting. It has no effect on an existing cluster."""
     sasl_users: Path | None = None
     """File with the users that may authenticate with SASL: see `coord.server.security.users`."""
+    sasl_superusers: Sequence[str] = ()
+    """SASL users that pass every ACL and are operators; ZooKeeper's superUser and superUser.SUFFIX."""
+    sasl_allow_failed: bool = False
+    """Whether a client stays connected, without a SASL identity, after a failed SASL login; ZooKeeper's
+    allowSaslFailedClients. It has no effect if `required_auth` contains `sasl`."""
+    required_auth: Sequence[str] = ()
+    """Schemes of which a client must have one identity before its first request; ZooKeeper's enforce.auth.schemes.
+    ZooKeeper's sessionRequireClientSASLAuth is `["sasl"]`. Empty: no identity is required."""
+    ensemble_names: Sequence[str] = ()
+    """Names of this cluster in the scheme `ensemble`; ZooKeeper's ensembleAuthName. A client that names another
+    cluster is disconnected. Empty: every name is accepted."""
     reconfig: bool = False
     """Whether operators may also change members with ZooKeeper's `reconfig`."""
     read_only_mode: bool = False
@@ -213,6 +254,7 @@ class Settings:
     snapshots: SnapshotSettings = SnapshotSettings()
     tls: TlsSettings = TlsSettings()
     peer_tls: PeerTls = PeerTls()
+    kerberos: KerberosSettings = KerberosSettings()
 
     @property
     def answered_words(self) -> frozenset[str]:
@@ -291,6 +333,10 @@ class Settings:
             super_digest=self.super_digest,
             closed_root=self.closed_root,
             sasl_users=sasl_users,
+            sasl_superusers=frozenset(self.sasl_superusers),
+            sasl_allow_failed=self.sasl_allow_failed,
+            required_auth=tuple(self.required_auth),
+            ensemble_names=tuple(self.ensemble_names),
             reconfig=self.reconfig,
             audit=self.audit_log is not None,
             read_only_mode=self.read_only_mode,
@@ -357,12 +403,36 @@ def check(settings: Settings) -> None:
             raise ConfigError(f"four_letter_words = {word!r}: expected some of {', '.join(WORDS)}, or * for all")
     _check_tls(settings.tls)
     _check_peer_tls(settings.peer_tls)
-    if settings.super_digest and not settings.super_digest.startswith("super:"):
-        raise ConfigError("super_digest: expected super:BASE64, the digest of super:PASSWORD")  # the value is secret
+    _check_authentication(settings)
     if settings.log_level not in {"debug", "info", "warning", "error"}:
         raise ConfigError(f"log_level = {settings.log_level!r}: expected debug, info, warning or error")
     if settings.log_format not in {"text", "json"}:
         raise ConfigError(f"log_format = {settings.log_format!r}: expected text or json")
+
+
+def _check_authentication(settings: Settings) -> None:
+    """Check the settings for logins. A server that requires a scheme must offer it, or no client could log in."""
+    if settings.super_digest and not _is_digest(settings.super_digest):
+        raise ConfigError("super_digest: expected NAME:BASE64, as `coord digest NAME` prints it")  # the value is secret
+    for scheme in settings.required_auth:
+        if scheme not in AUTH_SCHEMES:
+            raise ConfigError(f"required_auth = {scheme!r}: expected some of {', '.join(AUTH_SCHEMES)}")
+    kerberos = settings.kerberos
+    missing = {"sasl"} if settings.sasl_users is None and kerberos.keytab is None else set()
+    missing |= {"x509"} if settings.tls.ca is None else set()
+    if settings.required_auth and missing.issuperset(settings.required_auth):
+        raise ConfigError(
+            f"required_auth = {', '.join(settings.required_auth)!r}: no client could log in; set sasl_users or"
+            " kerberos.keytab for sasl, or tls.ca for x509"
+        )
+    if kerberos.principal and kerberos.keytab is None:
+        raise ConfigError(f"kerberos.principal = {kerberos.principal!r}: its keys are missing; set kerberos.keytab")
+    try:
+        parse_rules(kerberos.auth_to_local)
+    except ValueError as error:
+        raise ConfigError(
+            f"kerberos.auth_to_local: {error}; expected DEFAULT, or rules like RULE:[1:$1@$0](.*@REALM)s/@.*//"
+        ) from None
 
 
 def _check_tls(tls: TlsSettings) -> None:
