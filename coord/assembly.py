@@ -137,7 +137,8 @@ def build_server(
         core.read_index,
         surroundings.entropy,
         surroundings.on_event,
-        on_latency=core.write_latency.add,
+        core.write_latency.add,
+        surroundings.kerberos,
     )
     frontend = Frontend(host, features)
     feed = None if readers is None else Feed(core, frontend, links, chain_backend, readers.publish)
@@ -204,6 +205,7 @@ def build_reader(
         surroundings.entropy,
         surroundings.on_event,
         on_latency,
+        surroundings.kerberos,
     )
     return Reader(start, host, Frontend(host, features), uplink, remote, chain_backend, published, batch_budget)
 

@@ -36,6 +36,13 @@ REQUIREMENTS: Final = {
     "git": Requirement("apt-get install git", ("git",)),
     "helm": Requirement("micromamba install -c conda-forge kubernetes-helm", ("helm",)),
     "java": Requirement("apt-get install default-jre-headless", ("java",)),
+    # Tests with this requirement form a tier of their own, because installing it takes minutes.
+    "kerberos": Requirement(
+        "apt-get install gcc krb5-admin-server krb5-kdc libkrb5-dev python3-dev && uv sync --group kerberos",
+        ("krb5-config", "kinit"),
+        (Path("/usr/sbin/krb5kdc"), Path("/usr/sbin/kadmin.local")),
+        ("gssapi", "k5test", "kerberos"),
+    ),
     "mount": Requirement("apt-get install mount", ("mount",)),
     "node": Requirement("apt-get install npm", ("node", "npm")),
     "openssl": Requirement("apt-get install openssl", ("openssl",)),

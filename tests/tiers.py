@@ -4,6 +4,7 @@
     default   the quick tier, and all other tests without one of the marks below
     ci        tests with the mark `needs` or `ci`; `.ci/run` runs them
     slow      tests with the mark `slow`; `.ci/long` runs them
+    kerberos  tests with the mark `needs("kerberos")`; `.ci/long` runs them
 
 A test that is named on the command line (`file.py::test_name`) runs in any tier.
 
@@ -23,14 +24,15 @@ import pytest
 
 from tests.requirements import REQUIREMENTS
 
-Tier = Literal["quick", "default", "ci", "slow"]
+Tier = Literal["quick", "default", "ci", "slow", "kerberos"]
 
 SELECTIONS: Final[dict[str, set[Tier]]] = {
     "quick": {"quick"},
     "default": {"quick", "default"},
     "ci": {"ci"},
     "slow": {"slow"},
-    "all": {"quick", "default", "ci", "slow"},
+    "kerberos": {"kerberos"},
+    "all": {"quick", "default", "ci", "slow", "kerberos"},
 }
 """The tests that each value of `--tier` runs."""
 
@@ -68,6 +70,8 @@ BASIC_PATH: Final = pytest.StashKey[str]()
 def tier_of(test: pytest.Item) -> Tier:
     """Return the first tier that runs the test."""
     marks = {mark.name for mark in test.iter_markers()}
+    if any("kerberos" in mark.args for mark in test.iter_markers("needs")):
+        return "kerberos"
     if "slow" in marks:
         return "slow"
     if marks & {"needs", "ci"}:

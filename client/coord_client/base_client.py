@@ -22,6 +22,7 @@ from coord_client.lease_key import LeaseKey
 from coord_client.misuse import checked_scope
 from coord_client.pages import ChildPages
 from coord_client.reads import ReadConsistency, Reads
+from coord_client.sasl import SASL_SCHEMES
 from coord_client.session import Session
 from coord_client.session_state import SessionState
 from coord_client.signals import Mailbox
@@ -444,6 +445,8 @@ class BaseClient:
 
         Raises `AuthFailed`; the server then closes the connection, and the client reconnects without the identity.
         """
+        if scheme in SASL_SCHEMES:
+            raise LocalProtocolError(f"a SASL login precedes all requests: pass the {scheme} credentials to connect()")
         data = auth.encode() if isinstance(auth, str) else auth
         await self.session.call(Request(OpCode.AUTH, AuthPacket(0, scheme, data).encode(), is_repeatable=True))
         self.session.credentials.append((scheme, data))

@@ -15,6 +15,7 @@ from coord_client.dialing import Dial, dial_tcp
 from coord_client.host_provider import HostProvider, parse_hosts
 from coord_client.misuse import scope_function
 from coord_client.options import DEFAULT_DRIFT, DEFAULT_SESSION_TIMEOUT, SessionOptions
+from coord_client.sasl import SASL_SCHEMES, check_login
 from coord_client.session import Session
 from coord_client.timeouts import seconds_of
 from coord_protocol.arguments import require_optional_seconds, require_seconds, require_type, wrong_type
@@ -57,7 +58,8 @@ async def connect(
     - `session_timeout`: seconds for which the servers keep the session without hearing from the client.
     - `name`: shown to other clients as the holder of this session's locks and znodes. Without a name, locks and
       other recipes show `host:pid`.
-    - `auth`: identities such as ("digest", "user:password").
+    - `auth`: identities such as ("digest", "user:password"). ("sasl", "user:password") logs in with SASL DIGEST-MD5.
+      ("kerberos", "zookeeper") logs in with a Kerberos ticket for the principal zookeeper/HOST.
     - `default_acl`: ACL of each znode that the client or one of its recipes creates without an explicit ACL. With
       `CREATOR_ALL_ACL`, only clients with the same identities can use or delete these znodes. By default, all
       clients can.
@@ -149,7 +151,11 @@ def _choose_target(
         raise LocalProtocolError(
             f"default_acl: expected a sequence of ACL such as CREATOR_ALL_ACL, not {default_acl!r}"
         )
-    return _Target(hosts, [*map(_credentials_of, auth)], acl, context if tls is None else _context_of(tls, context))
+    credentials = [*map(_credentials_of, auth)]
+    for scheme, data in credentials:
+        if scheme in SASL_SCHEMES:
+            check_login(scheme, data)
+    return _Target(hosts, credentials, acl, context if tls is None else _context_of(tls, context))
 
 
 def _context_of(tls: object, from_files: SSLContext | None) -> SSLContext | None:

@@ -271,6 +271,9 @@ class Connection:
             events.append(Notified(event.type, event.path, zxid))
             return
         self.last_zxid = max(self.last_zxid, zxid)
+        if xid == PING_XID and err == Code.SESSION_CLOSED_REQUIRE_SASL_AUTH:  # this answer confirms no session
+            self.close("the server requires a login")
+            return
         if xid == PING_XID:
             if self._ping_sent_at is not None:
                 self.confirmed_at = self._ping_sent_at

@@ -69,7 +69,7 @@ async def _resolve(address: Address) -> list[str]:
     try:
         ip_address(address.host)
     except ValueError:
-        return await _in_daemon_thread(partial(_look_up, address))
+        return await in_daemon_thread(partial(_look_up, address))
     return [address.host]
 
 
@@ -79,7 +79,7 @@ def _look_up(address: Address) -> list[str]:
     return sorted({f"{ip}%{rest[-1]}" if rest and rest[-1] else str(ip) for *_, (ip, _, *rest) in found})
 
 
-async def _in_daemon_thread(function: Callable[[], T]) -> T:
+async def in_daemon_thread(function: Callable[[], T]) -> T:
     """Call a blocking function. A cancellation abandons the call.
 
     Not `anyio.getaddrinfo`: asyncio's executor refuses work once the main thread has ended. And a call that hangs in
@@ -100,7 +100,7 @@ async def _in_daemon_thread(function: Callable[[], T]) -> T:
         else:
             import asyncio  # noqa: PLC0415  (a trio program need not load it)
 
-            threading.Thread(target=run, name="coord_client resolver", daemon=True).start()
+            threading.Thread(target=run, name="coord_client worker", daemon=True).start()
             await asyncio.wrap_future(outcome)
     except RuntimeError:  # no thread can be started, as in an atexit handler of Python 3.12
         return function()

@@ -25,6 +25,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 
 import anyio
@@ -41,6 +42,7 @@ from coord_client.connection import (
     Fate,
     Hello,
     Notified,
+    Phase,
     Pong,
     Request,
 )
@@ -50,6 +52,7 @@ from coord_client.host_provider import HostProvider
 from coord_client.lifetime import SessionLifetime
 from coord_client.logs import log
 from coord_client.options import SessionOptions
+from coord_client.sasl import SASL_SCHEMES, NoTicket, log_in
 from coord_client.session_state import SessionState, StateBroadcast
 from coord_client.signals import event_class, loop_getter
 from coord_client.suspects import Suspects
@@ -69,11 +72,20 @@ from coord_protocol.errors import (
     NoWatcher,
     RequestTooLarge,
     SessionExpired,
+    SessionRequiresSasl,
     error_for,
 )
 from coord_protocol.extensions import NameSessionRequest, extension_error
 from coord_protocol.policies import reason_for
-from coord_protocol.requests import AddWatchMode, AuthPacket, OpCode, RemoveWatchesRequest, WatcherType
+from coord_protocol.requests import (
+    AddWatchMode,
+    AuthPacket,
+    GetSASLRequest,
+    OpCode,
+    RemoveWatchesRequest,
+    SetSASLResponse,
+    WatcherType,
+)
 
 if TYPE_CHECKING:
     from random import Random
@@ -123,7 +135,7 @@ class Session:
         self.rng = rng
         """The only source of randomness of the client and its recipes."""
         self.credentials = list(credentials)
-        """Pairs of authentication scheme and data. They are sent first on each connection."""
+        """Pairs of authentication scheme and data. They are used first on each connection, beginning with SASL."""
         self.connector = Connector(host_provider, options, rng)
         self.lifetime = SessionLifetime(options.session_timeout, options.drift)
         self.states = StateBroadcast()
@@ -141,8 +153,8 @@ class Session:
         self._handshake: Connected | None = None
         """The server's answer to the latest successful handshake; None before the first connection."""
         self._last_zxid = 0
-        self._auth_failure: AuthFailed | None = None
-        """Error for `run` to raise, if a server has refused the credentials."""
+        self._auth_failure: AuthFailed | SessionRequiresSasl | None = None
+        """Error for `run` to raise, if a server has refused the credentials, or requires other credentials."""
         # Not `new_event()` for each request: that costs 0.5 µs more on trio and 2.1 µs on asyncio, of 29 µs for a read.
         self._new_event = event_class()
         self._running_loop = loop_getter()
@@ -379,7 +391,8 @@ class Session:
     async def run(self) -> None:
         """Connect, serve and reconnect, until the session is closed or this task is cancelled.
 
-        Raises `AuthFailed` if a server refuses the credentials, and `RequestTooLarge` if they are above its limit.
+        Raises `AuthFailed` if a server refuses the credentials, `SessionRequiresSasl` if it requires a login, and
+        `RequestTooLarge` if the credentials are above its limit.
         """
         while not self.is_closed:
             transport = await self.connector.connect(self._shake_hands, self._round_timeout())
@@ -417,11 +430,25 @@ class Session:
         )
         transport = Transport(address, stream, Connection(hello, anyio.current_time()), self._on_events)
         await transport.shake_hands()
+        if transport is not self.transport and transport.connection.phase is Phase.OPEN:
+            await self._log_in(transport)
+            self._open(transport)
         # An accepted connection is returned even if the bytes behind the handshake have closed it already: callers may
         # use it, so `run` must end it like any other connection.
         if transport is not self.transport:
             raise ConnectionLost(transport.connection.closed_because)
         return transport
+
+    async def _log_in(self, transport: Transport) -> None:
+        """Carry out the SASL logins on a connection that callers cannot use yet."""
+        try:
+            for scheme, data in self.credentials:
+                if scheme in SASL_SCHEMES:
+                    await log_in(scheme, data, transport.address.host, partial(_exchange_token, transport))
+        except NoTicket as error:
+            if self.connections:  # the session is kept, and the next attempt may get a ticket
+                raise ConnectionLost(str(error)) from None
+            raise AuthFailed(detail=str(error)) from None
 
     # Events of a connection.
 
@@ -450,17 +477,26 @@ class Session:
         elif request.opcode == OpCode.AUTH and request.err:  # sent by `_on_connected`, so no caller waits for it
             self._auth_failure = AuthFailed(detail=f"{request.path} credentials were refused")
             connection.close("the credentials were refused")
+        elif request.opcode != OpCode.SASL and request.err == Code.SESSION_CLOSED_REQUIRE_SASL_AUTH:
+            self._auth_failure = SessionRequiresSasl()  # each new connection would begin with the same request
+            connection.close("the server requires a login")
 
     def _on_confirmed(self, connection: Connection) -> None:
         self.lifetime.on_confirmed(connection.confirmed_at)
         self._suspects.forget_old(connection.confirmed_at)
 
     def _on_connected(self, transport: Transport, handshake: Connected) -> None:
-        """Queue the credentials, the watches and the session's name, and then let callers use the connection."""
-        self.connections += 1
         self._handshake = handshake
         self.lifetime.on_connected(handshake)
+        if not any(scheme in SASL_SCHEMES for scheme, _ in self.credentials):
+            self._open(transport)
+
+    def _open(self, transport: Transport) -> None:
+        """Queue the credentials, the watches and the session's name, and then let callers use the connection."""
+        self.connections += 1
         for scheme, auth in self.credentials:
+            if scheme in SASL_SCHEMES:
+                continue
             request = Request(OpCode.AUTH, AuthPacket(0, scheme, auth).encode(), scheme)
             self._check_size(request)
             transport.submit(request)
@@ -487,3 +523,17 @@ class Session:
         self.states.set(SessionState.SUSPENDED)
         if self._observer is not None:
             self._observer.on_disconnected(connection, lost)
+
+
+async def _exchange_token(transport: Transport, token: bytes) -> bytes | None:
+    """Send a SASL token, and return the server's token. Raises `AuthFailed` and `ConnectionLost`."""
+    request = Request(OpCode.SASL, GetSASLRequest(token).encode())
+    await transport.ask(request)
+    if request.fate is not Fate.ANSWERED:
+        raise ConnectionLost(transport.connection.closed_because)
+    if request.err:
+        raise AuthFailed(detail=f"{transport.address} has refused the SASL login; the server's log has the reason")
+    try:
+        return SetSASLResponse.decode(request.frame, ANSWER_OFFSET).token
+    except MarshallingError as error:
+        raise ConnectionLost(f"the server sent an invalid SASL token: {error}") from None

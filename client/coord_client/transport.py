@@ -8,7 +8,7 @@ from typing import Final
 import anyio
 import anyio.lowlevel
 
-from coord_client.connection import Connection, ConnectionEvent, Phase, Request
+from coord_client.connection import Connection, ConnectionEvent, Fate, Phase, Request
 from coord_client.dialing import ByteStream, close_now
 from coord_client.signals import new_event
 from coord_protocol.address import Address
@@ -57,6 +57,14 @@ class Transport:
         await self.stream.send(self.connection.take_bytes())
         await self._receive_during(Phase.HANDSHAKE)
 
+    async def ask(self, request: Request) -> None:
+        """Before `serve`: send a request, and wait until it is answered or the connection is closed. Raises the
+        stream's errors."""
+        self.connection.submit(request)
+        await self.stream.send(self.connection.take_bytes())
+        while self.connection.phase is Phase.OPEN and request.fate is Fate.WAITING:
+            await self._receive()
+
     async def serve(self) -> None:
         """Run the reader, the writer and the timer until the connection is closed."""
         with self._serving:
@@ -81,9 +89,12 @@ class Transport:
 
     async def _receive_during(self, phase: Phase) -> None:
         while self.connection.phase is phase:
-            data = await self.stream.receive(RECEIVE_BYTES)
-            self._reads += 1
-            self._on_events(self, self.connection.receive(data, anyio.current_time()))
+            await self._receive()
+
+    async def _receive(self) -> None:
+        data = await self.stream.receive(RECEIVE_BYTES)
+        self._reads += 1
+        self._on_events(self, self.connection.receive(data, anyio.current_time()))
 
     async def _read(self) -> None:
         try:

@@ -11,5 +11,6 @@ extensions  opcodes from 1000 on: status, leases, named sessions, requests of op
 status      the JSON document about a server and its cluster
 frames      lengths, headers, special xids
 policies    policies of subtrees: read consistency, chain and CRDT
+digest_md5  the SASL mechanism DIGEST-MD5
 history     Merkle proofs about the log
 """

@@ -336,10 +336,10 @@ class ReconfigDisabled(ApiError):
 
 
 class SessionRequiresSasl(ApiError):
-    """The server requires SASL authentication first, and closed the connection."""
+    """The server requires an identity that the client lacks, usually of SASL. It has closed the connection."""
 
     code = Code.SESSION_CLOSED_REQUIRE_SASL_AUTH
-    summary = "the server requires SASL authentication"
+    summary = "the server requires a login, such as with SASL"
 
 
 class QuotaExceeded(ApiError):

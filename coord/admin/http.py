@@ -16,6 +16,7 @@ AdminServer, this server is off by default, because port 8080 is often used by o
 
 import base64
 import hmac
+import logging
 from collections import Counter
 from collections.abc import Iterable
 from typing import NamedTuple, NoReturn
@@ -27,6 +28,8 @@ from coord.admin.commands import Commands, word_of
 from coord.admin.metrics import CONTENT_TYPE, exposition
 from coord.admin.statistics import StatisticsSource
 from coord.tree.acl import digest_of
+
+log = logging.getLogger("coord.server")
 
 MAX_CONNECTIONS = 50
 """Limit for the number of connections. At the limit, the address with the most connections loses its oldest one. A
@@ -121,7 +124,7 @@ class HttpServer:
         else:
             if not isinstance(request, h11.Request):
                 return  # the client has closed the connection, or has sent no complete request in time
-            answer = await self._respond(request)
+            answer = await self._respond(request, _host_of(stream))
             has_body = request.method != b"HEAD"
         status, content_type, body, headers = answer
         head = h11.Response(
@@ -140,9 +143,12 @@ class HttpServer:
             if not await stream.receive_some(READ_BYTES):
                 break
 
-    async def _respond(self, request: h11.Request) -> _Answer:
+    async def _respond(self, request: h11.Request, host: str) -> _Answer:
         path = request.target.partition(b"?")[0].decode("ascii").rstrip("/")
         if path not in OPEN_PATHS and not self._is_operator(request):
+            if b"authorization" in dict(request.headers):
+                reason = "wrong name or password for the superuser" if self._super_digest else "no super digest is set"
+                log.warning("login failed for the client at %s (HTTP): %s", host, reason)
             return _text(401, _ONLY_OPERATORS, ("WWW-Authenticate", 'Basic realm="coord"'))
         await self._source.refresh("mntr" if path == "/metrics" else word_of(path.removeprefix(f"{_ROOT}/")))
         async with self._answering:  # an answer blocks the main loop, so a turn must run between two answers

@@ -18,7 +18,7 @@ from typing import Final, NamedTuple, Protocol
 
 import msgspec
 
-from coord.frontend.inputs import ConnectionId
+from coord.frontend.inputs import ConnectionId, KerberosExchange
 from coord.frontend.operations import Operation
 from coord.frontend.reply_encoding import EncodeOutcome
 from coord.frontend.request import Caller
@@ -79,6 +79,9 @@ class Pause(Enum):
 
     IN_STEPS = auto()
     """The current request is served over several turns."""
+
+    CHECKING_TOKEN = auto()
+    """The current request has a Kerberos token, which is checked outside of the turns."""
 
     OUTPUT_FULL = auto()
     """The client must read its replies first (`MAX_LARGE_BYTES`)."""
@@ -263,6 +266,24 @@ class Liveness:
     """Number of the SDK's pings that wait for the next keep-alive command."""
 
 
+@dataclass(slots=True)
+class Login:
+    """The progress of the client's authentication (`coord.frontend.handlers.authentication`)."""
+
+    nonce: str = ""
+    """Nonce of the DIGEST-MD5 challenge that the client has not answered yet."""
+
+    kerberos: KerberosExchange | None = None
+    """The Kerberos login that the client has begun, and not finished."""
+
+    xid: int = 0
+    """Xid of the request whose Kerberos token is being checked."""
+
+    is_admitted: bool = False
+    """Whether the client has an identity in a scheme of `ReplicaConfig.required_auth`. This flag is set before
+    `Caller.identities` has the identity, because clients do not wait for the reply to `auth`."""
+
+
 @dataclass(slots=True, eq=False)
 class Connection:
     """One connection of a client. The docstring of each part names the module that is responsible for the part."""
@@ -279,12 +300,10 @@ class Connection:
     queue: RequestQueue = field(default_factory=RequestQueue)
     outbox: ClientOutbox = field(default_factory=ClientOutbox)
     liveness: Liveness = field(default_factory=Liveness)
+    login: Login = field(default_factory=Login)
 
     knows_read_only: bool = False
     """Whether the client's handshake had the byte `readOnly`. The answer must then have that byte too."""
-
-    nonce: str = ""
-    """Nonce of the SASL challenge that the client has not answered yet."""
 
     def pause(self, reason: Pause) -> None:
         """Serve no further request until `Backlog.resume` is called with the same reason."""

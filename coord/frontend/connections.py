@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from coord.frontend import reply_encoding
 from coord.frontend.connection import Connection, Pause, Phase, Sink
-from coord.frontend.events import ClientEvent, LimitReached, RequestFailed
+from coord.frontend.events import ClientEvent, LimitReached, LoginFailed, RequestFailed
 from coord.frontend.flow.output import Output
 from coord.frontend.inputs import ConnectionId
 from coord.tree.acl import READ, Acl, permits
@@ -145,6 +145,10 @@ class Connections:
         """Close a connection because of a limit. `limit` has the limit's name and value, for the server's log."""
         self._on_event(LimitReached(connection.caller.address, "disconnected", limit))
         self.close(connection)
+
+    def report_failed_login(self, connection: Connection, scheme: str, reason: str) -> None:
+        """Report for the server's log that a client has failed to prove an identity: see `LoginFailed`."""
+        self._on_event(LoginFailed(connection.caller.address, scheme, reason))
 
     def close_failed(self, connection: Connection, error: Exception) -> None:
         """Close a connection because serving its request has raised an unexpected error."""

@@ -39,4 +39,13 @@ class ReplyTooLong(msgspec.Struct, frozen=True, gc=False):
     limit: int
 
 
-ClientEvent = FrameTooLong | LimitReached | RequestFailed | ReplyTooLong
+class LoginFailed(msgspec.Struct, frozen=True, gc=False):
+    """A client has failed to prove an identity, or lacks an identity that the server requires."""
+
+    address: str
+    scheme: str
+    reason: str
+    """The reason may contain names that the client has chosen, but no password."""
+
+
+ClientEvent = LoginFailed | FrameTooLong | LimitReached | RequestFailed | ReplyTooLong

@@ -33,7 +33,17 @@ from coord.frontend.handlers.control import ControlRequests
 from coord.frontend.handlers.leases import LeaseWrites
 from coord.frontend.handlers.reads import Reads
 from coord.frontend.handlers.writes import write_handlers
-from coord.frontend.inputs import ClientInput, Closed, ConnectionId, Drained, Opened, Received, Replies
+from coord.frontend.inputs import (
+    ClientInput,
+    Closed,
+    ConnectionId,
+    Drained,
+    NewKerberosExchange,
+    Opened,
+    Received,
+    Replies,
+    TokenChecked,
+)
 from coord.frontend.mounted import MountedRequests
 from coord.frontend.proxies import Proxies
 from coord.frontend.read_index import ReadIndexWaiters
@@ -71,6 +81,9 @@ class Host:
 
     on_latency: Callable[[float], None]
     """Gets samples of the seconds from a write's arrival to the turn that answers it."""
+
+    kerberos: NewKerberosExchange | None
+    """Begins a client's Kerberos login; None if the server has no keytab."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,16 +133,17 @@ class Frontend:
         mounted = MountedRequests(machine, router, context, scheduler_for)
         self._all_reads = [scheduler.reads for scheduler in dict.fromkeys([tree_reads, *mounted.schedulers.values()])]
         control = ControlRequests(clock, context, backlog, keep_alives, router, mounted, tree_reads.reads)
+        self._logins = Authentication(config, clock, context, backlog, host.entropy, host.kerberos)
         handlers = Handlers(
             reads=tree_reads,
             writes={**write_handlers(mounted.check_transactional), **LeaseWrites(machine).handlers},
-            connection={**control.handlers, **Authentication(config, clock, context, host.entropy).handlers},
+            connection={**control.handlers, **self._logins.handlers},
             external=features.handlers,
             handshake=self._on_handshake,
         )
         dispatcher = Dispatcher(handlers, clock, context, backlog, keep_alives, router, mounted)
         self._intake = Intake(
-            dispatcher.serve,
+            self._logins.guarded(dispatcher.serve),
             connections,
             output,
             backlog,
@@ -180,6 +194,8 @@ class Frontend:
             self._handshakes.open(item)
         elif isinstance(item, Closed):
             self.connections.forget(item.connection)
+        elif isinstance(item, TokenChecked):
+            self._logins.on_token_checked(item)
         else:
             assert_never(item)
 

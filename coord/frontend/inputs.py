@@ -4,6 +4,7 @@ Inputs contain data, never objects that do I/O: a connection is a number that th
 for each ready socket and turn, not for each request.
 """
 
+from collections.abc import Callable
 from typing import Final, NewType, final
 
 import msgspec
@@ -46,7 +47,28 @@ class Closed(msgspec.Struct, frozen=True, gc=False):
     connection: ConnectionId
 
 
-ClientInput = Opened | Received | Drained | Closed
+class TokenChecked(msgspec.Struct, frozen=True, gc=False):
+    """The result for a token that was given to a `KerberosExchange`. Exactly one of the last three fields is set."""
+
+    connection: ConnectionId
+
+    token: bytes | None = None
+    """The server's next token, if the exchange continues."""
+
+    user: str = ""
+    """The client's identity in the scheme `sasl`, if the login has succeeded."""
+
+    problem: str = ""
+    """Reason why the login has failed."""
+
+
+KerberosExchange = Callable[[bytes], bool]
+"""Takes the next token of one client's Kerberos login. Kerberos reads files, so the token is checked outside of the
+turns, and the result is the input `TokenChecked`. Returns False, without a result, if too many tokens wait."""
+
+NewKerberosExchange = Callable[[ConnectionId], KerberosExchange]
+
+ClientInput = Opened | Received | Drained | Closed | TokenChecked
 
 
 class Replies(msgspec.Struct, gc=False):

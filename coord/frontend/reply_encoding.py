@@ -49,11 +49,11 @@ def error(xid: int, zxid: int, code: Code, text: str = "", leader_hint: str = ""
     return pack_head(HEAD_BYTES + len(failure), xid, zxid, code) + failure
 
 
-def sasl_failed(xid: int) -> bytes:
+def sasl_failed(xid: int, code: Code) -> bytes:
     """Encode the answer to a failed SASL exchange. As in ZooKeeper, it is the only standard error with a body: an empty
     token."""
     body = SetSASLResponse(None).encode()
-    return pack_head(HEAD_BYTES + len(body), xid, 0, Code.AUTH_FAILED) + body
+    return pack_head(HEAD_BYTES + len(body), xid, 0, code) + body
 
 
 @lru_cache(maxsize=1)

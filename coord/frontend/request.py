@@ -26,10 +26,10 @@ class Caller(msgspec.Struct, gc=False, array_like=True):
     is_operator: bool = False
     """Whether the client may send requests that affect a whole server or cluster, or the sessions of other clients.
 
-    A client is an operator if it has connected through the server's operator socket, or has proved the identity
-    `super`. Its address does not matter: every process on the server's machine has a loopback address, and so has every
-    client behind a proxy there. This flag is set before `identities` has `SUPER`, because clients do not wait for the
-    reply to `auth`.
+    A client is an operator if it has connected through the server's operator socket, or has logged in as a superuser.
+    Its address does not matter: every process on the server's machine has a loopback address, and so has every client
+    behind a proxy there. This flag is set before `identities` has `SUPER`, because clients do not wait for the reply to
+    `auth`.
     """
 
     session: int = 0

@@ -10,6 +10,7 @@ from coord.frontend.budget import Budget
 from coord.frontend.clock import TurnClock
 from coord.frontend.command_queue import CommandQueue
 from coord.frontend.durations import Durations
+from coord.frontend.inputs import NewKerberosExchange
 from coord.frontend.read_index import ReadIndexWaiters
 from coord.raft import Raft, Stored
 from coord.raft.types import BEGINNING
@@ -43,6 +44,9 @@ class Surroundings:
 
     on_ended: Callable[[Sequence[EndedLease], int], None] = lambda ended, at_ms: None
     """Gets the sessions and leases that have ended, with the leader's wall clock in ms: see `EventLog.add_ended`."""
+
+    kerberos: NewKerberosExchange | None = None
+    """Begins a client's Kerberos login; None if the server has no keytab."""
 
 
 class Core:

@@ -6,7 +6,7 @@ from typing import final
 
 import msgspec
 
-from coord.frontend.inputs import Closed, Drained, Opened, Received
+from coord.frontend.inputs import Closed, Drained, Opened, Received, TokenChecked
 from coord.raft.ready import Persist, ReadReady
 from coord.raft.types import EntryBatch, MemberId
 from coord.replica.messages import (
@@ -60,7 +60,19 @@ class Woken(msgspec.Struct, frozen=True, gc=False):
     """A turn is due, because messages have arrived from another process of the same server."""
 
 
-RareInput = Woken | Opened | Drained | Closed | PeerUp | PeerLost | HandOver | DataLost | DiskRoom | SnapshotAnswer
+RareInput = (
+    Woken
+    | Opened
+    | Drained
+    | Closed
+    | TokenChecked
+    | PeerUp
+    | PeerLost
+    | HandOver
+    | DataLost
+    | DiskRoom
+    | SnapshotAnswer
+)
 
 
 Input = Received | FromPeer | Persisted | RareInput

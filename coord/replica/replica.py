@@ -18,7 +18,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Protocol, assert_never
 
 from coord.frontend.frontend import Frontend
-from coord.frontend.inputs import Closed, Drained, Opened, Received, Replies
+from coord.frontend.inputs import Closed, Drained, Opened, Received, Replies, TokenChecked
 from coord.frontend.visibility import Viewer
 from coord.raft import EntryBatch, MalformedMessage, MemberId
 from coord.raft.follower import Follower
@@ -183,7 +183,7 @@ class Replica:
     def _handle_rare(self, item: RareInput) -> None:
         core = self.core
         match item:
-            case Opened() | Drained() | Closed():
+            case Opened() | Drained() | Closed() | TokenChecked():
                 self.frontend.handle(item)
             case PeerUp(member):
                 core.reporter.event_log.peer_up(member, core.clock.wall_ms)

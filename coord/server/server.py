@@ -49,6 +49,7 @@ from coord.server.network.clients import SingleProcess
 from coord.server.network.hub import SocketHub
 from coord.server.network.listeners import Listeners, SparingListener, address_of, listen
 from coord.server.security.certificates import Certificates, Reloadable, load_certificates
+from coord.server.security.kerberos import check_keytab, kerberos_logins
 from coord.server.security.peer_credentials import credentials_of, warn_if_open
 from coord.server.security.users import read_users
 from coord.storage.disk import Disk
@@ -106,6 +107,7 @@ async def serve(
     """
     member = MemberId(settings.id)
     users = read_users(settings.sasl_users)
+    check_keytab(settings.kerberos)
     certificates = None if settings.tls.cert is None else load_certificates(settings.tls)
     credentials = credentials_of(settings)
     with contextlib.ExitStack() as resources:
@@ -162,12 +164,15 @@ class _Server:
         operators = None if listeners.operators is None else listeners.operators.address
         self._stored_starts = StoredStarts(store.stored.batches)
         config = settings.replica_config(store.incarnation, store.directory_id, users, operators)
+        kerberos = kerberos_logins(settings.kerberos, lambda result: self._hub.post(result))  # noqa: PLW0108 - set below
         self._parts = build_server(
             replace(config, link_problem=lambda member: self._links.problem_with(member)),  # noqa: PLW0108 - set below
             store.stored,
             store.incarnation,
             clock.now(),
-            Surroundings(random.random, secrets.token_bytes, time.perf_counter, self._on_event, self._on_ended),
+            Surroundings(
+                random.random, secrets.token_bytes, time.perf_counter, self._on_event, self._on_ended, kerberos
+            ),
             store.read_state(),
             readers=ReaderHooks(self._publish, self._add_readers_to_status) if settings.readers else None,
         )

@@ -179,3 +179,12 @@ async def test_idle_connections_do_not_block_others(monkeypatch: pytest.MonkeyPa
             assert await crowd[0].receive_some() == b""
             await slow.send_all(b"ands/ruok HTTP/1.0\r\n\r\n")
             assert (await slow.receive_some()).startswith(b"HTTP/1.1 200")
+
+
+async def test_wrong_password_is_logged(caplog: pytest.LogCaptureFixture) -> None:
+    async with serving() as port:
+        await get(port, "/commands/dump", authorization="digest super:guess")
+
+    assert caplog.messages == [
+        "login failed for the client at 127.0.0.1 (HTTP): wrong name or password for the superuser"
+    ]

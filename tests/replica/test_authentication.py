@@ -1,4 +1,4 @@
-"""Test SASL DIGEST-MD5 with an independent implementation of the client's side."""
+"""Tests of logins, and of the settings that require them. The client's side of DIGEST-MD5 is written independently."""
 
 import re
 from collections.abc import Mapping
@@ -7,8 +7,12 @@ from types import MappingProxyType
 
 import pytest
 
-from coord.frontend.handlers.digest_md5 import REALM, InvalidProof, parse
+from coord.frontend.events import LoginFailed
+from coord.frontend.operations import OPERATIONS
+from coord.tree.acl import SUPER, digest_of
+from coord_protocol.digest_md5 import REALM, InvalidProof, parse
 from coord_protocol.errors import Code
+from coord_protocol.jute import Record
 from coord_protocol.records import ACL
 from coord_protocol.requests import (
     AuthPacket,
@@ -25,14 +29,14 @@ from tests.replica.world import Client, World
 
 pytestmark = pytest.mark.also_at_readers
 
-USERS = {"bob": "secret", "björn": "pässwörd", "日本": "東京"}
+USERS = {"bob": "secret", "björn": "pässwörd", "日本": "東京", "jörg": "東京"}
 URI = f"zookeeper/{REALM}"
 
 
-def digest(name: bytes, password: bytes, nonce: str, purpose: str = "AUTHENTICATE:", realm: str = REALM) -> bytes:
+def digest(name: bytes, password: bytes, nonce: str, purpose: str = "AUTHENTICATE:", authzid: str = "") -> bytes:
     """Compute the digest as in RFC 2831, section 2.1.2.1."""
-    key = md5(name + f":{realm}:".encode() + password).digest()
-    a1 = md5(key + f":{nonce}:c0".encode()).hexdigest()
+    key = md5(name + f":{REALM}:".encode() + password).digest()
+    a1 = md5(key + f":{nonce}:c0{authzid and ':'}{authzid}".encode()).hexdigest()
     a2 = md5(f"{purpose}{URI}".encode()).hexdigest()
     return md5(f"{a1}:{nonce}:00000001:c0:auth:{a2}".encode()).hexdigest().encode()
 
@@ -59,6 +63,10 @@ def connected(world: World, member: int = 1) -> Client:
     client = world.client(member)
     assert client.connect().session_id
     return client
+
+
+def failures(world: World) -> list[LoginFailed]:
+    return [event for event in world.events if isinstance(event, LoginFailed)]
 
 
 def challenged(client: Client) -> str:
@@ -113,6 +121,11 @@ def test_client_with_a_wrong_proof_is_refused(name: str, password: str, changed:
 
     assert (code, SetSASLResponse.decode(body).token) == (Code.AUTH_FAILED, None)
     assert client.is_closed
+    (failure,) = failures(client.world)
+    assert failure.scheme == "sasl DIGEST-MD5"
+    assert (
+        "unknown user" if name == "eve" else next(iter(changed.keys() - {"authzid"}), "wrong password")
+    ) in failure.reason
 
 
 def test_challenge_is_valid_for_one_answer() -> None:
@@ -164,3 +177,153 @@ def test_password_in_place_of_a_hash_is_stored() -> None:
     connected(world).call(OpCode.CREATE, CreateRequest("/a", b"", acl, 0), CreateResponse)
 
     assert world.leader.machine.znodes["/a"].acl == acl
+
+
+@pytest.mark.parametrize("authzid", ["bob", "björn"])
+def test_authorization_id_is_part_of_the_proof_but_not_the_identity(authzid: str) -> None:
+    client = connected(World(sasl_users=USERS, sasl_superusers=frozenset({"björn"})))
+    nonce = challenged(client)
+    changed = {"authzid": f'"{authzid}"', "response": digest(b"bob", b"secret", nonce, authzid=authzid).decode()}
+
+    reply = client.call(OpCode.SASL, GetSASLRequest(answer(nonce, "bob", "", changed=changed)), SetSASLResponse)
+
+    assert reply.token == b"rspauth=" + digest(b"bob", b"secret", nonce, ":", authzid)
+    assert client.connection.caller.identities == (("ip", "10.1.2.3"), ("sasl", "bob"))
+
+
+def test_name_and_password_may_have_different_encodings() -> None:
+    """Java chooses Latin-1 or UTF-8 for each of them."""
+    client = connected(World(sasl_users=USERS))
+    nonce = challenged(client)
+    changed = {"response": digest("jörg".encode("latin-1"), "東京".encode(), nonce).decode()}
+
+    assert client.ask(OpCode.SASL, GetSASLRequest(answer(nonce, "jörg", "", changed=changed)))[0] == Code.OK
+
+
+@pytest.mark.parametrize(
+    ("opcode", "request_", "scheme", "reason"),
+    [
+        (OpCode.AUTH, AuthPacket(0, "ann:hidden", b"hidden"), "ann", "`auth` accepts digest"),
+        (OpCode.AUTH, AuthPacket(0, "sasl", b"bob:hidden"), "sasl", "`auth` accepts digest"),
+        (OpCode.AUTH, AuthPacket(0, "x509", b""), "x509", "it has no certificate"),
+        (OpCode.AUTH, AuthPacket(0, "digest", b"admin:hidden"), "digest", "wrong password for the superuser"),
+        (OpCode.AUTH, AuthPacket(0, "ensemble", b"a\nb"), "ensemble", r"expects the cluster 'a\nb'"),
+        (OpCode.SASL, GetSASLRequest(b"a ticket"), "sasl GSSAPI", "kerberos.keytab is not set"),
+        (OpCode.GET_DATA, GetDataRequest("/", False), "sasl", "without the identity that required_auth names"),
+    ],
+)
+def test_failed_login_is_reported_with_its_reason(opcode: OpCode, request_: Record, scheme: str, reason: str) -> None:
+    world = World(
+        super_digest=digest_of(b"admin:right"), sasl_users=USERS, required_auth=("sasl",), ensemble_names=("ours",)
+    )
+
+    connected(world).request(opcode, request_)
+    world.settle()
+
+    (event,) = failures(world)
+    assert (event.address, event.scheme) == ("10.1.2.3", scheme)
+    assert reason in event.reason
+    assert "hidden" not in repr(event)
+
+
+def test_wrong_password_of_a_session_is_reported() -> None:
+    world = World()
+    session = world.client().connect().session_id
+
+    assert not world.client().connect(session, b"x" * 16).session_id
+    assert [event.reason for event in failures(world)] == [f"wrong password for {session:#x}"]
+
+
+def test_superuser_may_have_any_name() -> None:
+    client = connected(World(super_digest=digest_of(b"admin:right")))
+
+    client.ask(OpCode.AUTH, AuthPacket(0, "digest", b"admin:right"), -4)
+
+    assert SUPER in client.connection.caller.identities
+    assert client.connection.caller.is_operator
+
+
+@pytest.mark.parametrize(("superuser", "expected"), [("bob", Code.OK), ("björn", Code.NO_AUTH)])
+def test_sasl_superuser_passes_acls_and_is_an_operator(superuser: str, expected: Code) -> None:
+    world = World(sasl_users=USERS, sasl_superusers=frozenset({superuser}))
+    connected(world).call(OpCode.CREATE, CreateRequest("/a", b"", (ACL(31, "sasl", "ann"),), 0), CreateResponse)
+    bob = connected(world)
+
+    log_in(bob, "bob", "secret")
+
+    assert bob.ask(OpCode.GET_DATA, GetDataRequest("/a", False))[0] == expected
+    assert bob.connection.caller.is_operator == (expected is Code.OK)
+
+
+def test_client_without_a_required_identity_is_refused_every_request() -> None:
+    world = World(sasl_users=USERS, required_auth=("sasl",), super_digest=digest_of(b"admin:right"))
+    for opcode in OPERATIONS.keys() - {OpCode.AUTH, OpCode.SASL}:
+        client = connected(world)
+        client.ask(OpCode.AUTH, AuthPacket(0, "digest", b"admin:right"), -4)
+        challenged(client)
+
+        assert client.ask(OpCode(opcode)) == (Code.SESSION_CLOSED_REQUIRE_SASL_AUTH, b"")
+        assert client.is_closed
+
+
+def test_required_login_is_needed_again_on_each_connection() -> None:
+    world = World(sasl_users=USERS, required_auth=("sasl",), audit=True)  # a reader then passes writes on
+    first, second = world.client(), world.client()
+    session = first.connect()
+    log_in(first, "bob", "secret")
+    first.call(OpCode.CREATE, CreateRequest("/a", b"", (ACL(31, "world", "anyone"),), 0), CreateResponse)
+
+    second.connect(session.session_id, session.password)
+
+    assert second.ask(OpCode.GET_DATA, GetDataRequest("/a", False))[0] == Code.SESSION_CLOSED_REQUIRE_SASL_AUTH
+
+
+def test_request_directly_behind_a_required_auth_is_served() -> None:
+    client = connected(World(3, required_auth=("sasl", "digest")), 2)
+
+    client.request(OpCode.AUTH, AuthPacket(0, "digest", b"a:b"), -4)
+    client.request(OpCode.GET_DATA, GetDataRequest("/", False))
+    client.world.settle()
+
+    assert [client.take()[2], client.take()[2]] == [Code.OK, Code.OK]
+
+
+def test_certificate_and_operator_socket_need_no_login() -> None:
+    world = World(required_auth=("x509",))
+    clients = world.client(subject="CN=ann"), world.client(is_operator=True), world.client()
+    for client in clients:
+        client.connect()
+
+    codes = [client.ask(OpCode.GET_DATA, GetDataRequest("/", False))[0] for client in clients]
+
+    assert codes == [Code.OK, Code.OK, Code.SESSION_CLOSED_REQUIRE_SASL_AUTH]
+
+
+@pytest.mark.parametrize(("required", "expected"), [((), Code.OK), (("sasl",), Code.SESSION_CLOSED_REQUIRE_SASL_AUTH)])
+def test_failed_client_may_stay_unless_sasl_is_required(required: tuple[str, ...], expected: Code) -> None:
+    client = connected(World(sasl_users=USERS, sasl_allow_failed=True, required_auth=required))
+
+    code, body = client.ask(OpCode.SASL, GetSASLRequest(answer(challenged(client), "bob", "wrong")))
+
+    assert (code, SetSASLResponse.decode(body).token) == (expected, None)
+    assert client.is_closed if required else client.connection.caller.identities == (("ip", "10.1.2.3"),)
+
+
+@pytest.mark.parametrize(("names", "named"), [((), b"any"), (("a", "b"), b"b"), (("a",), b"")])
+def test_ensemble_gives_no_identity(names: tuple[str, ...], named: bytes) -> None:
+    client = connected(World(ensemble_names=names))
+
+    assert client.ask(OpCode.AUTH, AuthPacket(0, "ensemble", named), -4)[0] == Code.OK
+    assert client.connection.caller.identities == (("ip", "10.1.2.3"),)
+
+
+def test_client_of_another_ensemble_is_disconnected_before_its_next_request() -> None:
+    world = World(ensemble_names=("ours",))
+    client = connected(world)
+
+    client.request(OpCode.AUTH, AuthPacket(0, "ensemble", b"theirs"), -4)
+    client.request(OpCode.CREATE, CreateRequest("/a", b"", (ACL(31, "world", "anyone"),), 0))
+    world.settle()
+
+    assert (client.is_closed, client.frames) == (True, [])
+    assert "/a" not in world.leader.machine.znodes

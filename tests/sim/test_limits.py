@@ -72,6 +72,7 @@ NOT_DRAWN = {
         "tree.znode.MAX_TTL_MS",
     ),
     "the length of a valid text, which decides no more than whether one request is refused": (
+        "frontend.handlers.authentication.MAX_TOKEN_BYTES",
         "storage.skipped.MAX_BYTES",
         "tree.acl.MAX_ID_LENGTH",
         "tree.acl._MAX_ADDRESS_LENGTH",

@@ -86,6 +86,8 @@ def bench(
     The command creates its own subtree, and deletes it at the end. Exits with 1 if an answer was wrong: an error, a
     reply out of order, a zxid that went back, or no answer at all.
     """
+    if cluster.logins:  # its sessions would send the password in an `auth` request
+        raise click.UsageError("bench does not log in with SASL: use the scheme digest, or a client certificate")
     scenario = Scenario(mix, sessions, outstanding, size, keys, policy)
     hosts = cluster.addresses
     access = Access(cluster.tls, [(scheme, text.encode()) for scheme, text in cluster.auth], cluster.chroot)

@@ -34,8 +34,9 @@ from coord_client.operators import as_operator
 from coord_client.policies import crdt_type
 from coord_client.profiles.settings import DEFAULT_SERVERS, OPTIONS, choose_settings
 from coord_client.profiles.values import check_servers, parse_credentials
+from coord_client.sasl import SASL_SCHEMES
 from coord_protocol.address import Address
-from coord_protocol.errors import CoordError, LocalProtocolError, NoNode, OperationTimeout
+from coord_protocol.errors import AuthFailed, CoordError, LocalProtocolError, NoNode, OperationTimeout
 
 if TYPE_CHECKING:
     from anyio.from_thread import BlockingPortal
@@ -55,8 +56,8 @@ _OPTIONS: Final = (
     ),
     click.option(
         "--auth", type=Parsed("SCHEME:CREDENTIALS", parse_credentials), multiple=True, envvar="COORD_AUTH",
-        show_envvar=True, help="Credentials, such as digest:user:password. `ps` shows them to all users: prefer the "
-        "variable, which can hold several, separated by spaces.",
+        show_envvar=True, help="Credentials: digest:USER:PASSWORD, sasl:USER:PASSWORD or kerberos:SERVICE. `ps` shows "
+        "them to all users: prefer the variable, which can hold several, separated by spaces.",
     ),
     click.option(
         "--default-acl", type=acl_entry, multiple=True, envvar="COORD_DEFAULT_ACL", show_envvar=True,
@@ -131,6 +132,11 @@ class ClusterOptions:
         """Path to which all znode paths are relative, or "" if `servers` has no chroot."""
         return parse_hosts(self.servers)[1]
 
+    @property
+    def logins(self) -> tuple[tuple[str, str], ...]:
+        """The items of `auth` that are SASL logins."""
+        return tuple(each for each in self.auth if each[0] in SASL_SCHEMES)
+
     def at(self, *addresses: Address) -> "ClusterOptions":
         """Return the options for a separate session with one of these servers, without a chroot."""
         named = self.named or tuple(self.addresses)
@@ -141,10 +147,12 @@ class ClusterOptions:
         """Open a new session. `options` are passed to `coord_client.connect`."""
         options.setdefault("default_acl", self.default_acl)
         is_learned = bool(self.named) and not set(self.addresses) <= set(self.named)
-        async with connect(self.servers, auth=() if is_learned else self.auth, tls=self.tls, **options) as client:
+        # A SASL login sends no password, and a server may require the login before it reports its cluster id.
+        auth = self.logins if is_learned else self.auth
+        async with connect(self.servers, auth=auth, tls=self.tls, **options) as client:
             if is_learned:
                 await self._trust_if_same_cluster(client)
-            elif self.named and self.auth:
+            elif (self.named and self.auth) or self.logins:
                 with suppress(CoordError):  # a plain ZooKeeper has no status, and names no other servers
                     self.cluster_ids.add((await client.status()).cluster_id)
             yield client
@@ -165,7 +173,10 @@ class ClusterOptions:
         client.may_use_operator_socket = not members.isdisjoint(map(str, self.named))
         if status.cluster_id in self.cluster_ids:
             for scheme, credentials in self.auth:
-                await client.add_auth(scheme, credentials)
+                if scheme not in SASL_SCHEMES:
+                    await client.add_auth(scheme, credentials)
+        elif self.logins and self.cluster_ids:
+            raise AuthFailed(detail=f"{self.servers} belongs to another cluster, so the SASL login is not used there")
 
     async def is_up(self, address: Address) -> bool:
         """Return whether a server runs at `address`.

@@ -4,5 +4,5 @@ reads            requests that are answered from the local state; `listings` cac
 writes           requests that become a command of the log
 leases           the writes for coord's leases
 control          ping, sync, setWatches and closeSession
-authentication   `auth` and SASL; `digest_md5` has the format of SASL's tokens
+authentication   `auth` and SASL, and the refusal of clients that lack a required identity
 """

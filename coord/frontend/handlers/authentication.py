@@ -9,88 +9,222 @@ sends them again on its next connection.
 import base64
 from collections.abc import Callable, Mapping
 from functools import partial
+from typing import Final
 
 from coord.config import ReplicaConfig
 from coord.frontend import reply_encoding
 from coord.frontend.clock import TurnClock
-from coord.frontend.connection import Connection, Phase, Slot
-from coord.frontend.handlers import digest_md5
+from coord.frontend.connection import AT_A_COST, Connection, Pause, Phase, Served, Slot
+from coord.frontend.flow.backlog import Backlog
 from coord.frontend.handlers.control import ConnectionHandler
+from coord.frontend.inputs import NewKerberosExchange, TokenChecked
 from coord.frontend.reply import ReplyContext
 from coord.frontend.request import BODY
 from coord.tree import commands
-from coord.tree.acl import SUPER, Identity, digest_of
+from coord.tree.acl import MAX_ID_LENGTH, SUPER, Identity, digest_of
 from coord.tree.leases import MAX_IDENTITIES, MAX_SESSIONS_BYTES
 from coord.tree.machine import Outcome
+from coord_protocol import digest_md5
 from coord_protocol.errors import Code
+from coord_protocol.frames import REQUEST_HEADER
 from coord_protocol.requests import AuthPacket, GetSASLRequest, OpCode, SetSASLResponse
 
 _NONCE_BYTES = 24
 
+MAX_TOKEN_BYTES: Final = 65_535
+"""Limit for a Kerberos token. Active Directory, whose tickets list the user's groups, has the same limit."""
+
+_LOGGED_CHARACTERS: Final = 64
+"""Number of characters of a client's scheme or ensemble name that the log shows."""
+
+_Serve = Callable[[Connection, bytes], Served]
+
 
 class Authentication:
-    """The handlers of `auth` and of SASL."""
+    """The handlers of `auth` and of SASL. Each failed login is reported as `LoginFailed`."""
 
     def __init__(
-        self, config: ReplicaConfig, clock: TurnClock, context: ReplyContext, entropy: Callable[[int], bytes]
+        self,
+        config: ReplicaConfig,
+        clock: TurnClock,
+        context: ReplyContext,
+        backlog: Backlog,
+        entropy: Callable[[int], bytes],
+        kerberos: NewKerberosExchange | None,
     ) -> None:
-        self._super_digest = config.super_digest
-        self._users = config.sasl_users
+        self._config = config
         self._clock = clock
         self._machine = context.machine
         self._connections = context.connections
         self._output = context.output
         self._replies = context.replies
+        self._backlog = backlog
         self._entropy = entropy
+        self._kerberos = kerberos
+        self._report = context.connections.report_failed_login
         self.handlers: Mapping[int, ConnectionHandler] = {OpCode.AUTH: self._auth, OpCode.SASL: self._sasl}
 
+    # Required identities
+
+    def guarded(self, serve: _Serve) -> _Serve:
+        """Return a function that passes a frame to `serve` only if its client has a required identity, or logs in."""
+        return partial(self._serve_if_admitted, serve) if self._config.required_auth else serve
+
+    def _serve_if_admitted(self, serve: _Serve, connection: Connection, frame: bytes) -> Served:
+        login, caller, required = connection.login, connection.caller, self._config.required_auth
+        if login.is_admitted or connection.outbox.sink is not None:  # the process with the socket has checked a proxy
+            return serve(connection, frame)
+        if connection.phase is Phase.HANDSHAKE:
+            login.is_admitted = caller.is_operator or "ip" in required or ("x509" in required and bool(caller.subject))
+            return serve(connection, frame)
+        if len(frame) < REQUEST_HEADER.size:
+            return serve(connection, frame)  # the dispatcher closes the connection
+        xid, opcode = REQUEST_HEADER.unpack_from(frame)
+        # A ping overtakes the token that is being checked, so it may come from a client that has finished its login.
+        if opcode in self.handlers or (opcode == OpCode.PING and Pause.CHECKING_TOKEN in connection.pauses):
+            return serve(connection, frame)
+        self._report(
+            connection, " or ".join(required), "it sent a request without the identity that required_auth names"
+        )
+        self._end(connection, xid, Code.SESSION_CLOSED_REQUIRE_SASL_AUTH)
+        return AT_A_COST
+
+    # The request `auth`
+
     def _auth(self, connection: Connection, xid: int, frame: bytes) -> None:
-        """Serve an `auth` request. The scheme `digest` accepts any name and password: it only proves that the client
-        knows them."""
         request, caller = AuthPacket.decode(frame, BODY), connection.caller
-        if request.scheme == "digest":
-            digest = digest_of(request.auth or b"")
-            identities = [("digest", digest)]
-            if self._super_digest and digest == self._super_digest:
-                identities.insert(0, SUPER)
-                caller.is_operator = True
-        elif request.scheme == "ip":
-            identities = [("ip", caller.address)]
-        elif request.scheme == "x509" and caller.subject:
-            identities = [("x509", caller.subject)]
+        scheme, data = request.scheme, request.auth or b""
+        if scheme == "digest":
+            self._add(connection, xid, self._identities_of_password(connection, data))
+        elif scheme == "ip":
+            self._add(connection, xid, [("ip", caller.address)])
+        elif scheme == "x509" and caller.subject:
+            self._add(connection, xid, [("x509", caller.subject)])
+        elif scheme == "ensemble":
+            self._check_ensemble(connection, xid, data.decode(errors="replace"))
         else:
-            self._replies.end(connection, xid, lambda xid, zxid: reply_encoding.error(xid, 0, Code.AUTH_FAILED))
+            reason = "it has no certificate" if scheme == "x509" else "`auth` accepts digest, ip, x509 and ensemble"
+            # A user who confuses the arguments puts `USER:PASSWORD` here.
+            self._report(connection, scheme.partition(":")[0][:_LOGGED_CHARACTERS], reason)
+            self._end(connection, xid, Code.AUTH_FAILED)
+
+    def _identities_of_password(self, connection: Connection, credentials: bytes) -> list[Identity]:
+        """Return the identities of `USER:PASSWORD`. The scheme `digest` accepts any name and password: it only proves
+        that the client knows them."""
+        digest, super_digest = digest_of(credentials), self._config.super_digest
+        if digest == super_digest:
+            return [SUPER, ("digest", digest)]
+        if super_digest and digest.partition(":")[0] == super_digest.partition(":")[0]:
+            self._report(connection, "digest", "wrong password for the superuser")
+        return [("digest", digest)]
+
+    def _check_ensemble(self, connection: Connection, xid: int, name: str) -> None:
+        """Disconnect a client that expects another cluster. As in ZooKeeper, the client gets no error, so that it tries
+        its next server."""
+        names = self._config.ensemble_names
+        if not name or not names or name in names:
+            self._replies.answer_in_order(connection, xid, lambda xid, zxid: reply_encoding.ok(xid, 0))
             return
-        self._add(connection, xid, identities)
+        reason = f"it expects the cluster {name[:_LOGGED_CHARACTERS]!r}, and ensemble_names is {', '.join(names)}"
+        self._report(connection, "ensemble", reason)
+        self._connections.close(connection)
+
+    # SASL
 
     def _sasl(self, connection: Connection, xid: int, frame: bytes) -> None:
-        """Serve one token of a SASL exchange. An empty token starts a new exchange."""
-        token = GetSASLRequest.decode(frame, BODY).token or b""
-        if not self._users:
-            self._send_token(connection, xid, None)  # as in ZooKeeper: the client then continues without SASL
-            return
-        if not token:
-            connection.nonce = base64.b64encode(self._entropy(_NONCE_BYTES)).decode()
-            self._send_token(connection, xid, digest_md5.challenge(connection.nonce))
-            return
-        nonce, connection.nonce = connection.nonce, ""
+        """Serve one token of a SASL exchange. ZooKeeper's protocol does not name the mechanism: DIGEST-MD5 begins with
+        an empty token, and Kerberos with a ticket."""
+        token, login, users = GetSASLRequest.decode(frame, BODY).token or b"", connection.login, self._config.sasl_users
+        if not users and self._kerberos is None:
+            self._report(
+                connection, "sasl", "neither sasl_users nor kerberos.keytab is set; the client stays anonymous"
+            )
+            self._send_token(connection, xid, None)  # as in ZooKeeper
+        elif login.kerberos is not None or (token and not login.nonce):
+            self._check_token(connection, xid, token)
+        elif token:
+            self._check_password(connection, xid, token)
+        elif users:
+            login.nonce = base64.b64encode(self._entropy(_NONCE_BYTES)).decode()
+            self._send_token(connection, xid, digest_md5.challenge(login.nonce))
+        else:
+            self._refuse_sasl(connection, xid, "DIGEST-MD5", "sasl_users is not set; the server accepts only Kerberos")
+
+    def _check_password(self, connection: Connection, xid: int, token: bytes) -> None:
+        nonce, connection.login.nonce = connection.login.nonce, ""
         try:
-            if not nonce:
-                raise digest_md5.InvalidProof
-            user, proof = digest_md5.check(token, nonce, self._users)
-        except digest_md5.InvalidProof:
-            self._replies.end(connection, xid, lambda xid, zxid: reply_encoding.sasl_failed(xid))
+            user, proof = digest_md5.check(token, nonce, self._config.sasl_users)
+        except digest_md5.InvalidProof as error:
+            self._refuse_sasl(connection, xid, "DIGEST-MD5", str(error))
+        else:
+            self._accept_sasl(connection, xid, "DIGEST-MD5", user, proof)
+
+    def _check_token(self, connection: Connection, xid: int, token: bytes) -> None:
+        """Pass a token to Kerberos. The connection is paused until `on_token_checked` answers the request."""
+        login = connection.login
+        if self._kerberos is None:
+            self._refuse_sasl(
+                connection, xid, "GSSAPI", "kerberos.keytab is not set; the server accepts only DIGEST-MD5"
+            )
             return
-        self._add(connection, xid, [("sasl", user)], SetSASLResponse(proof).encode())
+        if len(token) > MAX_TOKEN_BYTES:
+            self._refuse_sasl(connection, xid, "GSSAPI", f"the token has more than {MAX_TOKEN_BYTES} bytes")
+            return
+        login.kerberos, login.xid = login.kerberos or self._kerberos(connection.id), xid
+        if login.kerberos(token):
+            connection.pause(Pause.CHECKING_TOKEN)
+        else:  # not an error reply, after which the client would not try again
+            self._report(connection, "sasl GSSAPI", "too many logins wait; check that the keytab's disk responds")
+            self._connections.close(connection)
+
+    def on_token_checked(self, result: TokenChecked) -> None:
+        """Answer the request with a Kerberos token, unless its client has disconnected."""
+        connection = self._connections.table.get(result.connection)
+        if connection is None:
+            return
+        xid = connection.login.xid
+        if result.problem:
+            self._refuse_sasl(connection, xid, "GSSAPI", result.problem)
+        elif result.user:
+            self._accept_sasl(connection, xid, "GSSAPI", result.user, None)
+        else:
+            self._send_token(connection, xid, result.token)
+        self._backlog.resume(connection, Pause.CHECKING_TOKEN)
+
+    def _accept_sasl(self, connection: Connection, xid: int, mechanism: str, user: str, token: bytes | None) -> None:
+        connection.login.kerberos = None
+        if len(user) > MAX_ID_LENGTH:
+            self._refuse_sasl(connection, xid, mechanism, f"the user name has more than {MAX_ID_LENGTH} characters")
+            return
+        rights = [SUPER] if user in self._config.sasl_superusers else []
+        self._add(connection, xid, [*rights, ("sasl", user)], SetSASLResponse(token).encode())
+
+    def _refuse_sasl(self, connection: Connection, xid: int, mechanism: str, reason: str) -> None:
+        """End a failed exchange, with the replies of ZooKeeper's `processSasl`."""
+        connection.login.kerberos = None
+        self._report(connection, f"sasl {mechanism}", reason)
+        is_required = "sasl" in self._config.required_auth
+        if self._config.sasl_allow_failed and not is_required:
+            self._send_token(connection, xid, None)
+            return
+        code = Code.SESSION_CLOSED_REQUIRE_SASL_AUTH if is_required else Code.AUTH_FAILED
+        self._replies.end(connection, xid, lambda xid, zxid: reply_encoding.sasl_failed(xid, code))
 
     def _send_token(self, connection: Connection, xid: int, token: bytes | None) -> None:
         self._replies.answer_in_order(connection, xid, partial(reply_encoding.ok, body=SetSASLResponse(token).encode()))
+
+    # Outcomes
+
+    def _end(self, connection: Connection, xid: int, code: Code) -> None:
+        self._replies.end(connection, xid, lambda xid, zxid: reply_encoding.error(xid, 0, code))
 
     def _add(self, connection: Connection, xid: int, identities: list[Identity], body: bytes = b"") -> None:
         """Add identities, and reply with `body` when the log has applied them. Raises `MarshallingError` if an identity
         is too long."""
         caller, reply = connection.caller, reply_encoding.ok(xid, 0, body)
         *earlier, last = [commands.add_auth(caller.session, caller.epoch, *identity) for identity in identities]
+        caller.is_operator |= SUPER in identities
+        connection.login.is_admitted |= any(scheme in self._config.required_auth for scheme, _ in identities)
         if connection.phase is Phase.READ_ONLY:  # there is no log, and no other member checks this client's requests
             caller.identities = tuple(dict.fromkeys((*caller.identities, *identities)))
             if len(caller.identities) > MAX_IDENTITIES:

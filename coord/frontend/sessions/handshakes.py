@@ -150,6 +150,7 @@ class Handshakes:
         elif self.needs_new_session(request):
             self._create_session(connection)
         elif not self._knows_password(request):
+            self._connections.report_failed_login(connection, "session", f"wrong password for {request.session_id:#x}")
             self._refuse(connection)
         else:
             timeout_ms, address = connection.liveness.timeout_ms, connection.caller.address

@@ -3,7 +3,7 @@
 import logging
 import traceback
 
-from coord.frontend.events import FrameTooLong, LimitReached, ReplyTooLong, RequestFailed
+from coord.frontend.events import FrameTooLong, LimitReached, LoginFailed, ReplyTooLong, RequestFailed
 from coord.raft.ready import (
     DiskStalled,
     ElectionStarted,
@@ -39,6 +39,8 @@ def log_event(event: Event) -> None:
             )
         case LimitReached(address, what, limit):
             log.warning("the client at %s reached the limit %s: %s", address, limit, what)
+        case LoginFailed(address, scheme, reason):
+            log.warning("login failed for the client at %s (%s): %s", address, scheme, reason)
         case RequestFailed(address, error):
             text = "disconnected the client at %s, whose request failed; please report this: %s"
             log.warning(text, address, "".join(traceback.format_exception(error)[-4:]))

@@ -25,6 +25,7 @@ from coord.server.configuration.settings import Settings
 from coord.server.logs.log_lines import log_to_stderr
 from coord.server.readers.channel import End
 from coord.server.readers.reader_process import MainProcessLost
+from coord.server.security.kerberos import no_token_checks
 
 log = logging.getLogger("coord.server")
 
@@ -38,7 +39,8 @@ def fork(settings: Settings, number: int, end: End, main: Callable[[], Awaitable
     parent = os.getpid()
     blocked = signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)  # the child must not run its parent's handlers
     try:
-        pid = os.fork()
+        with no_token_checks():
+            pid = os.fork()
         if not pid:
             _run_child(settings, number, parent, end, main)
     finally:

@@ -17,13 +17,14 @@ from coord.frontend.inputs import ConnectionId
 from coord.platform.clock import monotonic
 from coord.readers.reader import Start
 from coord.replica.inputs import Input
-from coord.server.configuration.settings import Limits
+from coord.server.configuration.settings import Limits, Settings
 from coord.server.network.acceptor import MAX_ACCEPTED
 from coord.server.network.hub import SocketHub
 from coord.server.network.sockets import ClientSocket
 from coord.server.readers.channel import MAX_PACKET_BYTES, Drop, End, FirstRequest, MessageSocket, Passed, Reload, Word
 from coord.server.readers.reporter import Reporter, ToReporter
 from coord.server.security.certificates import Certificates
+from coord.server.security.kerberos import kerberos_logins
 from coord.tree.machine import Machine
 
 log = logging.getLogger("coord.server")
@@ -39,7 +40,7 @@ class MainProcessLost(Exception):
 
 
 async def serve_clients(
-    limits: Limits,
+    settings: Settings,
     certificates: Certificates | None,
     start: Start,
     machine: Machine,
@@ -50,10 +51,12 @@ async def serve_clients(
 
     `published` returns the index that the main process has written to the shared memory.
     """
-    reporter = Reporter(start, machine, published)
+    kerberos = kerberos_logins(settings.kerberos, lambda result: hub.post(result))  # noqa: PLW0108 - set below
+    reporter = Reporter(start, machine, published, kerberos)
     reader, outbox = reporter.reader, reporter.reader.uplink.outbox
-    process = ReaderProcess(limits, certificates, end, reporter.receive)
-    hub, messages = process.hub, process.messages
+    process = ReaderProcess(settings.limits, certificates, end, reporter.receive)
+    hub: SocketHub = process.hub
+    messages = process.messages
     async with trio.open_nursery() as nursery:
         if certificates is not None:
             nursery.start_soon(certificates.watch_files)

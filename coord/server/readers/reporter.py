@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 
 from coord.admin.statistics import MAX_LISTED, MAX_LISTED_CHARACTERS, ConnectionStatistics
 from coord.assembly import build_reader
+from coord.frontend.inputs import NewKerberosExchange
 from coord.platform.clock import monotonic
 from coord.readers.messages import Message, Probe, ToReader
 from coord.readers.reader import Start
@@ -82,13 +83,15 @@ ToReporter = ToReader | AskFigures | ResetConnections
 class Reporter:
     """Collects a reader's statistics when the main process needs them."""
 
-    def __init__(self, start: Start, machine: Machine, published: Callable[[], int]) -> None:
+    def __init__(
+        self, start: Start, machine: Machine, published: Callable[[], int], kerberos: NewKerberosExchange | None
+    ) -> None:
         """Build the reader, with the functions through which it reports to this object. See `build_reader`."""
         self._latencies: list[float] = []
         self._asked: AskFigures | None = None
         self.is_due = False
         """Whether the result of `take_figures` must be sent after this turn, before its other messages."""
-        surroundings = Surroundings(random.random, secrets.token_bytes, time.perf_counter, log_event)
+        surroundings = Surroundings(random.random, secrets.token_bytes, time.perf_counter, log_event, kerberos=kerberos)
         self.reader = build_reader(
             start,
             machine,

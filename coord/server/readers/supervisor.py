@@ -120,7 +120,7 @@ class Supervisor:
             with closing(theirs):
                 start = self._feed.attach(link)
                 main = partial(
-                    serve_clients, settings.limits, self._certificates, start, replica.machine, theirs, self._published
+                    serve_clients, settings, self._certificates, start, replica.machine, theirs, self._published
                 )
                 pid = record.pid = fork(settings, number, theirs, main)
             log.info("reader %d runs as process %d, from index %d", number, pid, replica.machine.applied_index)

@@ -1,0 +1,120 @@
+"""SASL logins, which precede all other requests on each connection.
+
+A login is an item of `auth` with one of these schemes:
+
+    ("sasl", "USER:PASSWORD")   DIGEST-MD5 (RFC 2831), which does not send the password
+    ("kerberos", "SERVICE")     GSSAPI (RFC 4752), with the tickets of the process and the optional package `gssapi`
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from functools import partial
+from importlib.util import find_spec
+from random import SystemRandom
+from typing import Any, Final, TypeVar
+
+from coord_client.dialing import in_daemon_thread
+from coord_protocol.errors import AuthFailed, LocalProtocolError
+
+SASL_SCHEMES: Final = ("sasl", "kerberos")
+DEFAULT_SERVICE: Final = "zookeeper"
+
+_NO_SECURITY_LAYER: Final = 1
+
+Exchange = Callable[[bytes], Awaitable[bytes | None]]
+"""Sends a token to the server, and returns the server's next token."""
+
+T = TypeVar("T")
+
+
+class NoTicket(Exception):
+    """Kerberos has no ticket for the server. This can change, because a KDC may return, and `kinit` may run."""
+
+
+def check_login(scheme: str, data: bytes) -> None:
+    """Raise `LocalProtocolError` if a login cannot succeed at any server."""
+    try:
+        name, colon, _ = data.decode().partition(":")
+    except UnicodeDecodeError:
+        raise LocalProtocolError(f"the credentials of the scheme {scheme} must be text in UTF-8") from None
+    if scheme == "sasl" and not (name and colon):
+        raise LocalProtocolError("the credentials of the scheme sasl have the form USER:PASSWORD")
+    if scheme == "kerberos" and find_spec("gssapi") is None:
+        raise LocalProtocolError("the scheme kerberos needs the package gssapi; install the extra `kerberos`")
+
+
+async def log_in(scheme: str, data: bytes, host: str, exchange: Exchange) -> None:
+    """Log in at the server `host`. Raises `AuthFailed`, `NoTicket`, and the errors of `exchange`."""
+
+    async def next_token(token: bytes) -> bytes:
+        answer = await exchange(token)
+        if answer is None:
+            raise AuthFailed(detail=f"{host} does not offer SASL, or has refused the {scheme} credentials")
+        return answer
+
+    if scheme == "sasl":
+        await _prove_password(data.decode(), host, next_token)
+    else:
+        await exchange(await _present_ticket(data.decode() or DEFAULT_SERVICE, host, next_token))
+
+
+async def _prove_password(credentials: str, host: str, exchange: Callable[[bytes], Awaitable[bytes]]) -> None:
+    from coord_protocol import digest_md5  # noqa: PLC0415  (it loads `hashlib`)
+
+    name, _, password = credentials.partition(":")
+    try:
+        answer, expected = digest_md5.respond(await exchange(b""), name, password, SystemRandom().randbytes(16).hex())
+    except digest_md5.InvalidProof as error:
+        raise AuthFailed(detail=f"{host} sent an invalid challenge: {error}") from None
+    if await exchange(answer) != expected:
+        raise AuthFailed(detail=f"{host} has not proved that it knows the password")
+
+
+async def _present_ticket(service: str, host: str, exchange: Callable[[bytes], Awaitable[bytes]]) -> bytes:
+    """Carry out a Kerberos login except for its last step, and return the client's last token.
+
+    `service` is the first part of the server's principal, or the whole principal.
+    """
+    context = await _in_kerberos(partial(_context_for, service, host))
+    token = await _in_kerberos(partial(_step, context, None))
+    while True:
+        answer = await exchange(token)
+        if context.complete:
+            break
+        token = await _in_kerberos(partial(_step, context, answer))
+    offer = await _in_kerberos(lambda: context.unwrap(answer).message)
+    if len(offer) != 4 or not offer[0] & _NO_SECURITY_LAYER:
+        raise AuthFailed(detail=f"{host} demands a security layer of SASL, which ZooKeeper's protocol does not have")
+    return await _in_kerberos(lambda: bytes(context.wrap(bytes([_NO_SECURITY_LAYER, 0, 0, 0]), False).message))
+
+
+async def _in_kerberos(function: Callable[[], T]) -> T:
+    """Call a function of `gssapi` in a thread, because Kerberos reads files, and asks name servers and the KDC."""
+
+    def call() -> T:
+        from gssapi.exceptions import GeneralError, GSSError  # noqa: PLC0415  (an optional package)
+
+        try:
+            return function()
+        except (GSSError, GeneralError) as error:
+            raise NoTicket(f"Kerberos: {error}; check `klist`, and the server's principal") from None
+
+    return await in_daemon_thread(call)
+
+
+def _context_for(service: str, host: str) -> Any:
+    import gssapi  # noqa: PLC0415  (an optional package)
+
+    if "/" in service or "@" in service:
+        name = gssapi.Name(service, gssapi.NameType.kerberos_principal)
+    else:
+        name = gssapi.Name(f"{service}@{host}", gssapi.NameType.hostbased_service)
+    flags = [gssapi.RequirementFlag.mutual_authentication, gssapi.RequirementFlag.integrity]
+    return gssapi.SecurityContext(name=name, mech=gssapi.MechType.kerberos, flags=flags, usage="initiate")
+
+
+def _step(context: Any, token: bytes | None) -> bytes:
+    answer = context.step(token)
+    _ = context.complete  # raises the error of a step that has failed with a token
+    return bytes(answer or b"")

@@ -1,0 +1,166 @@
+"""The server's side of a Kerberos login: the SASL mechanism GSSAPI (RFC 4752), with the optional package `gssapi`.
+
+    client   its ticket for the server's principal
+    server   the proof that it has read the ticket, if the client has asked for one; the client answers with no bytes
+    server   the security layers that it offers, signed: only "none", as in ZooKeeper
+    client   the layer that it has chosen, signed
+    server   no token; the client now has its identity
+
+The server never contacts the KDC. But Kerberos reads the keytab and writes its replay cache, and these files may be on
+a slow disk. So each process that serves clients checks tokens in a thread, one at a time.
+"""
+
+import threading
+from collections import deque
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+from typing import Any, Final
+
+from coord.frontend.inputs import ConnectionId, KerberosExchange, NewKerberosExchange, TokenChecked
+from coord.server.configuration.settings import ConfigError, KerberosSettings
+from coord.server.security.principals import UserNames, parse_rules
+
+MAX_WAITING_TOKENS: Final = 1000
+"""Limit for the tokens that wait for the thread. They take at most 64 MiB."""
+
+FORK_TIMEOUT: Final = 0.02  # seconds that a fork waits for the check of a token; less than a heartbeat
+
+_NO_SECURITY_LAYER: Final = 1
+
+_in_library: Final = threading.Lock()
+"""Held while a thread of this process checks a token."""
+
+
+def check_keytab(settings: KerberosSettings) -> None:
+    """Raise `ConfigError` if a keytab is set, and no client could log in with it."""
+    if settings.keytab is None:
+        return
+    try:
+        from gssapi.exceptions import GSSError  # noqa: PLC0415 - an optional package
+    except ImportError as error:
+        raise ConfigError(
+            f"kerberos.keytab = {str(settings.keytab)!r}: {error}; install coord with the extra `kerberos`"
+        ) from None
+    try:
+        _credentials_of(settings)
+    except GSSError as error:
+        raise ConfigError(
+            f"kerberos.keytab = {str(settings.keytab)!r}: {error}; give a readable keytab with the keys of"
+            f" {settings.principal or 'the server'}, which `klist -k` lists"
+        ) from None
+
+
+def kerberos_logins(settings: KerberosSettings, post: Callable[[TokenChecked], None]) -> NewKerberosExchange | None:
+    """Return the function that begins a login; None without a keytab. Another thread calls `post` with each result."""
+    if settings.keytab is None:
+        return None
+    worker = _Worker(post)
+
+    def begin(connection: ConnectionId) -> KerberosExchange:
+        return partial(worker.submit, _Exchange(settings, connection))
+
+    return begin
+
+
+@contextmanager
+def no_token_checks() -> Iterator[None]:
+    """Check no token during the `with` block, which forks. Otherwise the child could inherit a lock of the Kerberos
+    library that no thread releases. Raises `TimeoutError`."""
+    if not _in_library.acquire(timeout=FORK_TIMEOUT):
+        raise TimeoutError("a Kerberos login waits for the keytab or the replay cache")
+    try:
+        yield
+    finally:
+        _in_library.release()
+
+
+def _credentials_of(settings: KerberosSettings) -> Any:
+    import gssapi  # noqa: PLC0415 - an optional package
+
+    name = gssapi.Name(settings.principal, gssapi.NameType.kerberos_principal) if settings.principal else None
+    store = {"keytab": f"FILE:{settings.keytab}"}
+    return gssapi.Credentials(name=name, usage="accept", mechs=[gssapi.MechType.kerberos], store=store)
+
+
+def _default_realm() -> str:
+    """Return the default realm of krb5.conf; "" if that file names none."""
+    import gssapi  # noqa: PLC0415 - an optional package
+
+    try:
+        name = gssapi.Name("any", gssapi.NameType.kerberos_principal).canonicalize(gssapi.MechType.kerberos)
+    except gssapi.exceptions.GSSError:
+        return ""
+    return str(name).partition("@")[2]
+
+
+class _Exchange:
+    """The login of one client."""
+
+    def __init__(self, settings: KerberosSettings, connection: ConnectionId) -> None:
+        self.connection = connection
+        self._settings = settings
+        self._context: Any = None
+        self._has_offered = False
+        """Whether the server has sent its offer of security layers."""
+
+    def step(self, token: bytes) -> TokenChecked:
+        """Check the client's next token. This may block, and raises the errors of `gssapi`."""
+        import gssapi  # noqa: PLC0415 - an optional package
+
+        if self._context is None:
+            self._context = gssapi.SecurityContext(creds=_credentials_of(self._settings), usage="accept")
+        context = self._context
+        if not context.complete:
+            answer = context.step(token)
+            if not context.complete or answer:  # `complete` raises the error of a step that has failed with a token
+                return TokenChecked(self.connection, answer or b"")
+        if not self._has_offered:
+            self._has_offered = True
+            return TokenChecked(self.connection, context.wrap(bytes([_NO_SECURITY_LAYER, 0, 0, 0]), False).message)
+        # The choice ends with an authorization id. As in ZooKeeper, only the ticket decides the client's identity.
+        choice, principal = context.unwrap(token).message, str(context.initiator_name)
+        if len(choice) < 4 or not choice[0] & _NO_SECURITY_LAYER:
+            return TokenChecked(self.connection, problem=f"{principal} demands a security layer; use TLS instead")
+        if gssapi.RequirementFlag.anonymity in context.actual_flags:
+            return TokenChecked(self.connection, problem="the ticket is anonymous")
+        settings = self._settings
+        rules = parse_rules(settings.auth_to_local)
+        names = UserNames(rules, _default_realm(), settings.remove_host, settings.remove_realm)
+        return TokenChecked(self.connection, user=names.user_of(principal))
+
+
+class _Worker:
+    """Checks tokens in the order of their arrival. Its thread runs only while tokens wait."""
+
+    def __init__(self, post: Callable[[TokenChecked], None]) -> None:
+        self._post = post
+        self._waiting: deque[tuple[_Exchange, bytes]] = deque()
+        self._is_running = False
+        self._lock = threading.Lock()
+
+    def submit(self, exchange: _Exchange, token: bytes) -> bool:
+        """Queue a token: see `KerberosExchange`."""
+        with self._lock:
+            if len(self._waiting) >= MAX_WAITING_TOKENS:
+                return False
+            if not self._is_running:
+                # A daemon, so that a disk that hangs does not keep the process from ending.
+                threading.Thread(target=self._run, name="kerberos", daemon=True).start()
+                self._is_running = True
+            self._waiting.append((exchange, token))
+        return True
+
+    def _run(self) -> None:
+        while True:
+            with self._lock:
+                if not self._waiting:
+                    self._is_running = False
+                    return
+                exchange, token = self._waiting.popleft()
+            with _in_library:
+                try:
+                    result = exchange.step(token)
+                except Exception as error:  # a stranger has chosen the token, so no error may end the thread
+                    result = TokenChecked(exchange.connection, problem=str(error) or type(error).__name__)
+            self._post(result)
