@@ -11,6 +11,7 @@ import pytest
 import trio
 
 from coord.cli.common.cluster import ClusterOptions
+from coord.cli.servers.doctor.servers import check_servers, probe_cluster
 from coord.local.cluster import running
 from coord_client import ACL, AuthFailed, LocalProtocolError, NoAuth, OperationTimeout, SessionRequiresSasl, connect
 from coord_protocol.address import Address
@@ -161,3 +162,9 @@ async def test_command_does_not_use_its_login_at_another_cluster(coord: Server, 
             with pytest.raises(AuthFailed, match="belongs to another cluster"):
                 async with cluster.at(Address.parse(other.address)).connect():
                     pass
+
+
+async def test_doctor_names_the_missing_login(coord: Server) -> None:
+    findings = check_servers(await probe_cluster(ClusterOptions(coord.address)))
+
+    assert "set COORD_AUTH" in repr(next(findings))

@@ -20,7 +20,7 @@ from coord_client import Client
 from coord_client.concurrency import for_each
 from coord_client.members import members_to_ask
 from coord_protocol.address import Address
-from coord_protocol.errors import CoordError, ExtensionUnavailable, NoAuth
+from coord_protocol.errors import AuthFailed, CoordError, ExtensionUnavailable, NoAuth, SessionRequiresSasl
 from coord_protocol.status import Part, Role, ServerStatus
 
 PROBE_TIMEOUT: Final = 2.0  # seconds; timeout of each step in probing one server
@@ -43,6 +43,9 @@ class Probe:
 
     tls_problem: Finding | None = None
     """Finding that names the TLS setting that prevents a connection, or None."""
+
+    refuses_login: bool = False
+    """Whether the server has refused the credentials, or requires a login."""
 
     is_listening: bool = False
     mntr: dict[str, str] = field(default_factory=dict)
@@ -106,6 +109,7 @@ async def _probe(cluster: ClusterOptions, probe: Probe) -> None:
         probe.problem = f"no answer in {PROBE_TIMEOUT:g} s"
     except CoordError as error:
         probe.problem = str(error)
+        probe.refuses_login = isinstance(error, AuthFailed | SessionRequiresSasl)
 
 
 async def _round_trip(client: Client) -> float:
@@ -151,6 +155,8 @@ def _check_reachability(probes: Sequence[Probe]) -> Iterator[Finding]:
             yield probe.tls_problem
         elif not probe.is_listening:
             yield bad(check, probe.problem, "start the server, or check whether a firewall blocks it")
+        elif probe.refuses_login:
+            yield bad(check, probe.problem, "set COORD_AUTH to valid credentials, such as sasl:USER:PASSWORD")
         elif probe.problem:
             yield bad(
                 check,
