@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Final
 
 JARS: Final = Path("/usr/share/java")
+GO_PATH: Final = Path("/usr/share/gocode")
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,6 +35,11 @@ REQUIREMENTS: Final = {
     "ecj": Requirement("apt-get install ecj", ("ecj",)),
     "fish": Requirement("apt-get install fish", ("fish",)),
     "git": Requirement("apt-get install git", ("git",)),
+    "go": Requirement(  # only `.ci/long` installs it
+        "apt-get install golang-go golang-github-samuel-go-zookeeper-dev",
+        ("go",),
+        (GO_PATH / "src/github.com/samuel/go-zookeeper",),
+    ),
     "helm": Requirement("micromamba install -c conda-forge kubernetes-helm", ("helm",)),
     "java": Requirement("apt-get install default-jre-headless", ("java",)),
     # Tests with this requirement form a tier of their own, because installing it takes minutes.

@@ -32,7 +32,7 @@ class _Failure(NamedTuple):
 
     text: str
     may_lack_quorum: bool = False
-    """True if the server has not answered. A server without a quorum accepts a connection, but not its handshake."""
+    """True if the handshake got no answer. A server without a quorum keeps it waiting, or closes the connection."""
 
     def __str__(self) -> str:
         return f"{self.text}; it may have no quorum" if self.may_lack_quorum else self.text
@@ -109,7 +109,7 @@ class Connector:
             with anyio.fail_after(timeout):
                 yield
         except anyio.EndOfStream:
-            self._failures[address] = _Failure("it closed the connection during the handshake")
+            self._failures[address] = _Failure("it closed the connection during the handshake", may_lack_quorum=True)
         except TimeoutError:
             self._failures[address] = _Failure(f"no answer in {timeout:g} s", may_lack_quorum=True)
         except (OSError, ValueError, anyio.BrokenResourceError, ConnectionLost) as error:

@@ -259,6 +259,9 @@ class Liveness:
     touched_at: float = 0.0
     """Arrival time of the newest request."""
 
+    unconfirmed_since: float = 0.0
+    """Time since which `touched_at` has been later than `covered_at`. It has no meaning at other times."""
+
     is_touched: bool = False
     """Whether the connection is on the list for the next keep-alive command."""
 

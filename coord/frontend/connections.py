@@ -59,6 +59,8 @@ class Connections:
         self.by_session: dict[int, Connection] = {}
         self.without_handshake: OrderedDict[ConnectionId, Connection] = OrderedDict()
         """Connections whose clients have not sent a handshake yet, the oldest first."""
+        self.attaching: dict[ConnectionId, float] = {}
+        """Deadline of each handshake that is not answered yet (`coord.frontend.sessions.patience`)."""
         self.without_leader: dict[ConnectionId, Arrival] = {}
         """Handshakes that wait until a leader is known. They leave no state behind if their clients disconnect."""
         self.accepting_read_only: dict[ConnectionId, Arrival] = {}
@@ -123,6 +125,7 @@ class Connections:
             received, sent = self._past_traffic
             self._past_traffic = Traffic(received + connection.inbox.received, sent + connection.outbox.sent)
         self.without_handshake.pop(connection_id, None)
+        self.attaching.pop(connection_id, None)
         self.without_leader.pop(connection_id, None)
         self.accepting_read_only.pop(connection_id, None)
         if self.by_session.get(connection.caller.session) is connection:

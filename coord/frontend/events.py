@@ -48,4 +48,12 @@ class LoginFailed(msgspec.Struct, frozen=True, gc=False):
     """The reason may contain names that the client has chosen, but no password."""
 
 
-ClientEvent = LoginFailed | FrameTooLong | LimitReached | RequestFailed | ReplyTooLong
+class ClientsSentAway(msgspec.Struct, frozen=True, gc=False):
+    """Connections were closed because this server cannot serve them in time."""
+
+    count: int
+    has_leader: bool
+    """Whether the server knows a leader."""
+
+
+ClientEvent = ClientsSentAway | LoginFailed | FrameTooLong | LimitReached | RequestFailed | ReplyTooLong

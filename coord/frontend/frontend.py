@@ -51,6 +51,7 @@ from coord.frontend.reply import Handler, ReplyContext, RequestListener
 from coord.frontend.router import Mounts, Router
 from coord.frontend.sessions.handshakes import Handshakes
 from coord.frontend.sessions.keep_alives import KeepAlives
+from coord.frontend.sessions.patience import Patience
 from coord.frontend.sessions.read_only import ReadOnlyMode
 from coord.frontend.view import TreeView, View
 from coord.tree.machine import Machine
@@ -112,11 +113,12 @@ class Frontend:
         machine.use_watches(self.watches)
         self._backlog = backlog = Backlog(connections, output, config.max_waiting_bytes)
         self._keep_alives = keep_alives = KeepAlives(config.tick, clock, machine, queue, connections, output)
+        self._patience = patience = Patience(config, clock, connections, output.gates, host.on_event)
         self._handshakes = Handshakes(
-            config, clock, machine, queue, host.read_index, connections, output, backlog, keep_alives
+            config, clock, machine, queue, host.read_index, connections, output, backlog, patience
         )
         self._router = router = Router(machine, features.mounts)
-        self.read_only = ReadOnlyMode(config, clock, machine, router, connections, self._handshakes)
+        self.read_only = ReadOnlyMode(config, clock, machine, router, connections, self._handshakes, patience)
         self.proxies = Proxies(clock, connections, backlog)
         self._replies = replies = ReplyQueue(clock, machine, queue, connections, output, backlog, host.on_event)
         self.on_outcome = replies.on_outcome
@@ -163,6 +165,7 @@ class Frontend:
     def _on_handshake(self, connection: Connection, frame: bytes) -> None:
         request = self._handshakes.decode(connection, frame)
         if request is not None and not self.read_only.try_handshake(connection, request):
+            self._patience.on_handshake(connection, awaits_read_only=self.read_only.would_accept(request))
             self._handshakes.attach(connection, request)
 
     @property
@@ -203,13 +206,11 @@ class Frontend:
         """Handle timeouts, serve the requests that have waited if `may_serve`, and add the keep-alive command."""
         if not self.connections.has_leader:
             self.read_only.tick()
-        keep_alives = self._keep_alives
-        if self._host.clock.now >= keep_alives.unconfirmed_at:
-            keep_alives.close_unconfirmed()
+        self._patience.close_overdue(may_serve=may_serve)
         if may_serve and self._backlog.scheduled:
             self._intake.serve_scheduled()
-        if keep_alives.touched:
-            keep_alives.propose()
+        if self._keep_alives.touched:
+            self._keep_alives.propose()
 
     def take_replies(self) -> Replies:
         """End the turn, and return the output for the hub."""
@@ -224,7 +225,7 @@ class Frontend:
         connections = self.connections
         if self._output.has_more() or self.watches.dropped or (may_serve and self._backlog.scheduled):
             return self._host.clock.now
-        deadline = self._keep_alives.next_deadline()
+        deadline = min(self._keep_alives.next_deadline(), self._patience.next_deadline())
         if connections.without_handshake:
             deadline = min(deadline, self._handshakes.next_deadline())
         return deadline if connections.has_leader else min(deadline, self.read_only.next_deadline())
@@ -234,11 +235,10 @@ class Frontend:
     def on_leader(self, *, is_known: bool) -> None:
         """Handle a change of the leader. Call this when another leader is known, or no leader any more."""
         self.connections.has_leader = is_known
+        self._patience.on_leader(is_known=is_known)
         if is_known:
             self.read_only.on_leader_known()
             self._handshakes.on_leader_known()
-        else:
-            self.read_only.on_leader_lost()
 
     def on_applied(self) -> None:
         """React to a completely applied entry batch: disconnect departed clients, and update the routes."""

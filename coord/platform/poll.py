@@ -181,3 +181,12 @@ class PortablePoller:
         if self._is_interrupted:
             self._is_interrupted = False
             self._interruption.clear()
+
+
+def is_readable(what: HasFileno) -> bool:
+    """Return whether a socket has data or a connection to take; False if the socket is closed."""
+    descriptor, poll = what.fileno(), select.poll()  # `select.select` refuses descriptors from 1024 on
+    if descriptor < 0:
+        return False
+    poll.register(descriptor, select.POLLIN)
+    return bool(poll.poll(0))

@@ -46,6 +46,7 @@ from coord.server.logs.event_lines import DATA_LOSS_WARNING, log_event
 from coord.server.logs.membership_log import MembershipLog
 from coord.server.monitor import Monitor
 from coord.server.network.clients import SingleProcess
+from coord.server.network.doorkeeper import Doorkeeper
 from coord.server.network.hub import SocketHub
 from coord.server.network.listeners import Listeners, SparingListener, address_of, listen
 from coord.server.security.certificates import Certificates, Reloadable, load_certificates
@@ -112,6 +113,8 @@ async def serve(
     credentials = credentials_of(settings)
     with contextlib.ExitStack() as resources:
         listeners = listen(settings, resources)
+        ports = [port for port in (listeners.clients, listeners.tls_clients) if port is not None]
+        doorkeeper = resources.enter_context(Doorkeeper(ports))
         settings = replace(
             settings,
             client=settings.client._replace(port=address_of(listeners.clients).port),
@@ -125,7 +128,7 @@ async def serve(
             store = Store.open(disk, member, repairs=listeners.members is not None)
             server = _Server(settings, listeners, store, users, certificates, credentials, directory, audit)
             try:
-                await server.run(until, hangups)
+                await server.run(until, hangups, doorkeeper)
                 is_over = True
             except* RestartNeeded as reasons:
                 log.error("%s", reasons.exceptions[0])
@@ -200,9 +203,10 @@ class _Server:
         """Term in which this member is the leader, according to the events so far; None if it is not the leader."""
         _log_damage(store)
 
-    async def run(self, until: Until, hangups: AsyncIterable[int] | None) -> None:
+    async def run(self, until: Until, hangups: AsyncIterable[int] | None, doorkeeper: Doorkeeper) -> None:
         settings, listeners = self._settings, self._listeners
-        self._hub.acceptor.listen(listeners.clients, "tls.required" if settings.tls.required else "")
+        tls_setting = "tls.required" if settings.tls.required else ""
+        self._hub.acceptor.listen(listeners.clients, tls_setting, doorkeeper.on_accepting)
         log.info(
             "coord %s: member %d serves clients on %s, data in %s",
             __version__,
@@ -211,7 +215,7 @@ class _Server:
             self._store.directory,
         )
         if listeners.tls_clients is not None:
-            self._hub.acceptor.listen(listeners.tls_clients, "tls.client")
+            self._hub.acceptor.listen(listeners.tls_clients, "tls.client", doorkeeper.on_accepting)
             log.info("serves clients under TLS on %s", address_of(listeners.tls_clients))
         if listeners.operators is not None:
             self._hub.acceptor.listen(listeners.operators.listener)

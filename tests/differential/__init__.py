@@ -6,4 +6,6 @@
 server over its own sockets (`wire`), so that malformed frames are possible. It records what each client receives, and
 replaces values that always differ (`masks`). `compare` compares the two records; `known` lists the known differences
 with reasons. `shrink` reduces a failing seed.
+
+`test_connections` compares what happens around the requests: handshakes, and the ends of connections and sessions.
 """

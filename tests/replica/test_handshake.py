@@ -2,9 +2,8 @@
 
 import pytest
 
-from coord.raft.types import MemberId
 from coord_protocol.frames import frame
-from coord_protocol.requests import ConnectRequest, ConnectResponse, ExistsRequest, OpCode, SetDataRequest
+from coord_protocol.requests import ConnectRequest, ConnectResponse
 from tests.replica.world import World
 
 pytestmark = pytest.mark.also_at_readers
@@ -43,37 +42,3 @@ def test_password_is_ignored_without_a_session(password: bytes | None) -> None:
     assert response.session_id > 0
     assert response.password is not None
     assert len(response.password) == 16
-
-
-@pytest.mark.parametrize("role", ["leader", "follower"])
-def test_isolated_server_disconnects_a_client_shortly_before_its_session_can_expire(role: str) -> None:
-    world = World(3)
-    member = world.leader.member if role == "leader" else world.leader.member % 3 + 1
-    client = world.client(member)
-    timeout = client.connect().timeout_ms / 1000
-    world.cut_off = {MemberId(member)}
-
-    world.pass_time(timeout - 0.2)
-    assert not client.is_closed
-    world.pass_time(0.2)
-
-    assert client.is_closed
-
-
-@pytest.mark.parametrize("opcode", [OpCode.EXISTS, OpCode.SET_DATA])
-def test_busy_client_is_disconnected_in_time_while_its_server_still_knows_a_leader(opcode: OpCode) -> None:
-    world = World(3)
-    follower = next(one for one in world.replicas.values() if one is not world.leader)
-    client = world.client(follower.member)
-    client.send(frame(ConnectRequest(0, 0, 2000, 0, bytes(16), False).encode()))
-    world.settle()
-    session = client.welcome().session_id
-    world.unheard = {follower.member}
-
-    for _ in range(40):
-        client.request(opcode, ExistsRequest("/", False) if opcode is OpCode.EXISTS else SetDataRequest("/", b"", -1))
-        world.pass_time(0.05)
-
-    assert follower.raft.leader is not None
-    assert world.leader.machine.leases.session(session) is not None
-    assert client.is_closed

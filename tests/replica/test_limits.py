@@ -244,10 +244,10 @@ def test_command_refused_by_the_leader_is_answered_with_an_error(monkeypatch: py
 
 
 def test_replies_without_a_quorum_are_limited() -> None:
-    """Replies are held back while the session may have expired, and without a quorum it never expires."""
+    """Replies are held back while the session may have expired, until the server disconnects the client."""
     world = World(3, max_waiting_bytes=1_000_000)
     follower, clients = alone(world, 3)
-    world.pass_time(4.0)
+    world.pass_time(2.55)
     for xid in range(20_000):
         clients[xid % 3].request(OpCode.EXISTS, ExistsRequest("/", False), xid)
         if xid % 100 == 0:

@@ -6,7 +6,7 @@ from collections.abc import Callable
 import pytest
 
 from coord.frontend.connection import MAX_LARGE_BYTES
-from coord.frontend.sessions.read_only import ELECTION_TIMEOUTS
+from coord.frontend.sessions.patience import OUTAGE_ELECTION_TIMEOUTS
 from coord.raft.types import MemberId
 from coord.tree.acl import OPEN
 from coord.tree.leases import MAX_IDENTITIES
@@ -60,7 +60,7 @@ def alone(world: World, has_led: bool = False) -> MemberId:
     """Cut off a member until it is in read-only mode. Return its id."""
     member = leaderless(world, has_led)
     assert not world.replicas[member].frontend.read_only.is_on
-    world.pass_time(ELECTION_TIMEOUTS * ELECTION)
+    world.pass_time(OUTAGE_ELECTION_TIMEOUTS * ELECTION)
     return member
 
 
@@ -120,17 +120,15 @@ def test_requests_that_need_a_quorum_are_refused(opcode: OpCode, request_: bytes
 
 
 @pytest.mark.parametrize(("read_only_mode", "accepts"), [(False, True), (True, False), (True, None)])
-def test_others_wait_for_a_leader(read_only_mode: bool, accepts: bool | None) -> None:
+def test_others_are_disconnected_at_once(read_only_mode: bool, accepts: bool | None) -> None:
     world = World(3, read_only_mode=read_only_mode)
     client = world.client(alone(world))
 
     client.greet(read_only=accepts)
-    world.pass_time(1.0)
-    assert not client.frames
+    world.pass_time(world.replicas[client.member].config.tick)
 
-    world.cut_off.clear()
-    world.pass_time(1.0)
-    assert client.welcome().session_id > 0
+    assert client.is_closed
+    assert not client.frames
 
 
 def test_read_only_mode_does_not_begin_during_an_election() -> None:
@@ -161,7 +159,7 @@ def test_waiting_client_is_served_when_the_mode_begins() -> None:
 
     client.greet(read_only=True)
     client.request(OpCode.EXISTS, ExistsRequest("/a", False), xid=1)
-    world.pass_time(ELECTION_TIMEOUTS * ELECTION)
+    world.pass_time(OUTAGE_ELECTION_TIMEOUTS * ELECTION)
 
     assert client.welcome().read_only
     assert client.take()[::2] == (1, Code.OK)
@@ -188,10 +186,12 @@ def test_client_with_an_expired_session_gets_no_answer() -> None:
     assert world.replicas[member].frontend.read_only.is_on
     assert not holder.frames
     assert not again.frames
+    assert again.is_closed
 
     world.cut_off.clear()
     world.pass_time(1.0)
-    assert again.welcome().timeout_ms == 0, "now it is known to have expired"
+    response = world.client(member).connect(session.session_id, session.password, read_only=True)
+    assert response.timeout_ms == 0, "now it is known to have expired"
 
 
 def test_read_only_session_becomes_a_real_one() -> None:
@@ -346,7 +346,7 @@ def test_policy_lets_a_server_answer_alone() -> None:
     write(world, policy_path("/a"), b"reads=any")
     world.pass_time(0.1)
     member = leaderless(world)
-    world.pass_time(ELECTION_TIMEOUTS * ELECTION)
+    world.pass_time(OUTAGE_ELECTION_TIMEOUTS * ELECTION)
     reader = world.client(member)
     assert reader.connect(read_only=True).read_only
     assert reader.call(OpCode.GET_DATA, GetDataRequest("/a", False), GetDataResponse).data == b"data"
@@ -362,7 +362,7 @@ def test_client_that_connects_before_the_server_notices_the_partition_is_served(
     client = world.client(member)
 
     client.greet(read_only=True)
-    world.pass_time(SILENCE + ELECTION_TIMEOUTS * ELECTION)
+    world.pass_time(SILENCE + OUTAGE_ELECTION_TIMEOUTS * ELECTION)
 
     assert client.welcome().read_only
     assert client.ask(OpCode.EXISTS, ExistsRequest("/a", False))[0] == Code.OK

@@ -346,13 +346,13 @@ def test_partitioned_member_delays_its_replies() -> None:
     world = World(3)
     member = next(number for number in (1, 2, 3) if not world.replicas[number].raft.is_leader)  # type: ignore[index]
     client = connected(world, member)
-    world.cut_off.add(client.member)
-    world.pass_time(1.0)
-    assert client.ask(OpCode.EXISTS, ExistsRequest("/", False), 2)[0] == 0  # a third of the 6 s timeout is not over
     world.pass_time(2.0)
+    world.cut_off.add(client.member)
+    assert client.ask(OpCode.EXISTS, ExistsRequest("/", False), 2)[0] == 0  # a third of the 6 s timeout, plus the grace
+    world.pass_time(0.6)
     client.request(OpCode.EXISTS, ExistsRequest("/", False), 3)
     client.request(OpCode.PING, b"", -2)
-    world.pass_time(1.0)
+    world.pass_time(0.6)
     assert client.frames == [], "any reply would prove that the session is alive"
     world.cut_off.clear()
     world.pass_time(1.5)

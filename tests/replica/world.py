@@ -179,6 +179,8 @@ class World:
         """Members that reach no other one."""
         self.unheard: set[MemberId] = set()
         """Members that receive messages, but whose own are lost."""
+        self.stalled: set[MemberId] = set()
+        """Members whose disks confirm no write."""
         self.separated: set[MemberId] = set()
         """Members that reach only each other."""
         self.replicas: dict[MemberId, Replica] = {}
@@ -350,7 +352,7 @@ class World:
         turn = replica.take_ready()
         for to, messages in (*turn.messages, *turn.notices):
             self._deliver(member, to, list(messages))
-        if turn.persist is not None:
+        if turn.persist is not None and member not in self.stalled:
             self.give(member, Persisted(turn.persist.token))
         self._reply(member, None, replica.apply(turn))
         for work in replica.take_snapshot_work():

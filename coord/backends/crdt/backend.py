@@ -11,6 +11,7 @@ of other members.
 
 from collections import deque
 from functools import partial
+from math import inf
 from typing import Final, NamedTuple
 
 import msgspec
@@ -23,6 +24,7 @@ from coord.frontend.pages import Page
 from coord.frontend.reply import Encode, Reply
 from coord.frontend.reply_encoding import EncodeOutcome
 from coord.frontend.request import BODY, Caller, Request, RequestRefused, explained
+from coord.frontend.sessions.patience import OUTAGE_ELECTION_TIMEOUTS
 from coord.frontend.view import View
 from coord.replica.core import Core
 from coord.replica.integrity.disk_space import DiskSpace
@@ -75,6 +77,8 @@ class _Waiting(NamedTuple):
     """Token of the write to the disk that the reply waits for (`Raft.is_saved`)."""
     reply: Reply
     encode: Encode
+    deadline: float
+    """Time at which the client is sent to another server."""
 
 
 class _StoreView(View):
@@ -112,6 +116,8 @@ class CrdtBackend(Backend, Subsystem):
 
     def __init__(self, core: Core, store: DeltaStore, disk_space: DiskSpace) -> None:
         self._config = core.config
+        self._clock = core.clock
+        self._schedule = core.schedule
         self._raft = core.raft
         self._machine = core.machine
         self._store = store
@@ -151,15 +157,27 @@ class CrdtBackend(Backend, Subsystem):
             raise explained(request.caller, str(error)) from None
         token = self._unsaved_token()
         assert not self._waiting or self._waiting[-1].token <= token, "the disk confirms the replies in their order"
-        self._waiting.append(_Waiting(token, reply, encode))
+        deadline = self._clock.now + OUTAGE_ELECTION_TIMEOUTS * self._config.raft.election_timeout
+        self._waiting.append(_Waiting(token, reply, encode, deadline))
+        self._schedule.wake(deadline)
         self.on_progress()  # a request that has written nothing may be answered at once
 
     def on_progress(self) -> None:
         """Send the replies whose writes are on the disk."""
         waiting = self._waiting
         while waiting and self._raft.is_saved(waiting[0].token):
-            _, reply, encode = waiting.popleft()
+            _, reply, encode, _ = waiting.popleft()
             reply.answer(encode)
+
+    def next_deadline(self) -> float:
+        return self._waiting[0].deadline if self._waiting else inf
+
+    def tick(self, now: float) -> None:
+        """Disconnect the clients whose writes the disk does not confirm. The frontend would keep these clients, because
+        a majority without this member can still confirm their pings. The writes may take effect nevertheless."""
+        self.on_progress()  # the disk may have answered while a batch was partly applied
+        while self.next_deadline() <= now:
+            self._waiting.popleft().reply.send_away()
 
     def _unsaved_token(self) -> int:
         """Return the token of the last write to the disk that contains a delta. Other writes do not delay a reply."""

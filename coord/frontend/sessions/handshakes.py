@@ -1,7 +1,7 @@
 """Attaches a new connection to its session, or to a new session, and answers the client's handshake.
 
 The log creates and attaches sessions, so a handshake waits until the server knows a leader. The exception is a client
-that accepts read-only mode (`coord.frontend.sessions.read_only`).
+that accepts read-only mode (`coord.frontend.sessions.read_only`). `coord.frontend.sessions.patience` limits the wait.
 """
 
 from functools import partial
@@ -17,8 +17,8 @@ from coord.frontend.flow.output import Output
 from coord.frontend.inputs import Opened
 from coord.frontend.read_index import ReadIndexWaiters
 from coord.frontend.request import Caller
-from coord.frontend.sessions.keep_alives import KeepAlives
 from coord.frontend.sessions.passwords import PASSWORD_BYTES, is_password_of, password_of
+from coord.frontend.sessions.patience import Patience
 from coord.tree import commands
 from coord.tree.acl import MAX_ID_LENGTH, SUPER, Identity
 from coord.tree.leases import MAX_SESSIONS_BYTES, Lease, grace_ms
@@ -49,7 +49,7 @@ class Handshakes:
         connections: Connections,
         output: Output,
         backlog: Backlog,
-        keep_alives: KeepAlives,
+        patience: Patience,
     ) -> None:
         self._config = config
         self._clock = clock
@@ -59,7 +59,7 @@ class Handshakes:
         self._connections = connections
         self._output = output
         self._backlog = backlog
-        self._keep_alives = keep_alives
+        self._patience = patience
 
     def open(self, opened: Opened) -> None:
         """Add a new connection, and wait for its handshake."""
@@ -205,12 +205,13 @@ class Handshakes:
             assert former.caller.epoch <= session.epoch, "the newest connection keeps the session"
             self._connections.close(former)
         by_session[session.id] = connection
-        self._keep_alives.on_attached(connection)
+        self._patience.on_attached(connection)
         self._accept(connection)
 
     def _accept(self, connection: Connection) -> None:
         cluster, session = self._machine.cluster, connection.caller.session
         assert cluster is not None, "the first leader puts the cluster's secret into the log before anything else"
+        self._connections.attaching.pop(connection.id, None)
         self._connections.accepting_read_only.pop(connection.id, None)
         self._backlog.resume(connection, Pause.ATTACHING)
         self._answer(connection, connection.liveness.timeout_ms, session, password_of(cluster.secret, session))

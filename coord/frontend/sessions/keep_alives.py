@@ -1,10 +1,10 @@
-"""Tells the log which clients are alive, and disconnects the clients whose sessions could end unnoticed.
+"""Tells the log which clients are alive.
 
 ZooKeeper's clients take any reply as proof that their session is alive, and give up by themselves only two thirds of
 the timeout later. So the server sends a reply only if the log has recorded a message that the client sent within the
 last third of the timeout, plus the grace period of every deadline: see `Connection.is_covered`.
 
-kazoo does not give up while it sends requests. So the server also closes a connection before its session can expire.
+`coord.frontend.sessions.patience` disconnects the clients whose messages the log does not record in time.
 """
 
 from functools import partial
@@ -14,7 +14,7 @@ from typing import NamedTuple
 from coord.frontend import reply_encoding
 from coord.frontend.clock import TurnClock
 from coord.frontend.command_queue import CommandQueue
-from coord.frontend.connection import OPEN, Connection, Pause
+from coord.frontend.connection import OPEN, Connection
 from coord.frontend.connections import Connections
 from coord.frontend.flow.output import Output
 from coord.tree import commands
@@ -58,20 +58,18 @@ class KeepAlives:
         """Connections whose clients have sent a message since the last keep-alive command."""
         self._propose_at = 0.0
         """Time of the next keep-alive command, unless a reply waits for it."""
-        self.unconfirmed_at = inf
-        """Time from which `close_unconfirmed` may find a connection to close."""
 
     def next_deadline(self) -> float:
-        """Return the time at which `propose` or `close_unconfirmed` needs a turn."""
-        if not self._connections.has_leader:
-            return self.unconfirmed_at  # with a leader, heartbeats cause enough turns for `close_unconfirmed`
-        if not self.touched:
+        """Return the time at which `propose` needs a turn."""
+        if not self.touched or not self._connections.has_leader:
             return inf
         return self._clock.now if self._output.needs_keep_alive else self._propose_at
 
     def touch(self, connection: Connection) -> None:
         """Record that a message of the client has arrived in this turn."""
         liveness, now = connection.liveness, self._clock.now
+        if liveness.touched_at <= liveness.covered_at:
+            liveness.unconfirmed_since = now
         liveness.touched_at = now
         if not liveness.is_touched and connection.phase is OPEN:  # the log does not know a read-only session
             liveness.is_touched = True
@@ -122,35 +120,3 @@ class KeepAlives:
         output.enqueue(connection, reply_encoding.ok(PING_XID, 0) * count)
         output.gates.pass_last_output(connection)
         output.release(connection)
-
-    def on_attached(self, connection: Connection) -> None:
-        """Begin to check the session of a connection whose handshake has succeeded."""
-        self.unconfirmed_at = min(self.unconfirmed_at, self._deadline_of(connection))
-
-    def close_unconfirmed(self) -> None:
-        """Close the connections whose sessions the leader could soon end. Call this from `unconfirmed_at` on.
-
-        A known leader may be unreachable too. But while a leader is known, only clients with unconfirmed messages are
-        disconnected: a silent client keeps its connection until its session expires.
-        """
-        now, connections = self._clock.now, self._connections
-        earliest = inf
-        # The reply to a closeSession may still wait behind a gate when the session is gone.
-        ending = [connection for connection in self._output.gates.closed if Pause.ENDING in connection.pauses]
-        for connection in dict.fromkeys([*connections.by_session.values(), *ending]):
-            deadline = self._deadline_of(connection)
-            if deadline <= now and (not connections.has_leader or _is_waiting(connection)):
-                connections.close(connection)
-            else:
-                earliest = min(earliest, deadline)
-        self.unconfirmed_at = max(earliest, now + self._tick)  # at most one scan of all connections per tick
-
-    def _deadline_of(self, connection: Connection) -> float:
-        """Return the time one tick before the session can expire, as far as this server knows."""
-        return connection.liveness.covered_at + connection.liveness.timeout_ms / 1000 - self._tick
-
-
-def _is_waiting(connection: Connection) -> bool:
-    """Return whether the client has sent a message that the log has not confirmed, or waits for a reply."""
-    is_unconfirmed = connection.liveness.touched_at > connection.liveness.covered_at
-    return is_unconfirmed or bool(connection.queue.pending) or Pause.ENDING in connection.pauses

@@ -1,12 +1,14 @@
 """Read-only mode: a server that knows no leader serves possibly stale data to clients that accept it.
 
-A client accepts this in its handshake. ZooKeeper clients take any answer to the handshake as proof that their session
+The mode begins with an outage (`coord.frontend.sessions.patience`), by default after 2 s, as in ZooKeeper.
+
+A client accepts it in its handshake. ZooKeeper clients take any answer to the handshake as proof that their session
 is alive, and with it their locks: kazoo changes from SUSPENDED to CONNECTED, and Curator reports a connection, too. But
 only a quorum knows whether a session is alive, and it may already have given the session's locks to another client. The
 answer therefore depends on the session:
 
   no session            The client holds nothing. The server answers it with a session id that no other server knows.
-  a session             The client waits without an answer, as at any server without a leader. It must not be told that
+  a session             The client gets no answer, and is disconnected, as in any outage. It must not be told that
                         its session has expired either: without a quorum, sessions do not expire. ZooKeeper refuses such
                         clients, too (ZOOKEEPER-3863). A client that prefers to read can start a new session.
   a session of a        The client never held anything. It gets another such session here, and a real session from a
@@ -25,12 +27,9 @@ from coord.frontend.connection import Connection, Phase
 from coord.frontend.connections import Connections
 from coord.frontend.router import Router
 from coord.frontend.sessions.handshakes import Handshakes
+from coord.frontend.sessions.patience import Patience
 from coord.tree.machine import Machine
 from coord_protocol.requests import ConnectRequest
-
-ELECTION_TIMEOUTS = 4
-"""Number of election timeouts without a leader after which the mode begins. An election takes a round trip, plus one or
-two timeouts for each split vote. By default, four timeouts are 2 s, the same time as in ZooKeeper."""
 
 
 class ReadOnlyMode:
@@ -44,16 +43,15 @@ class ReadOnlyMode:
         router: Router,
         connections: Connections,
         handshakes: Handshakes,
+        patience: Patience,
     ) -> None:
         self._is_configured = config.read_only_mode
-        self._delay = ELECTION_TIMEOUTS * config.raft.election_timeout
         self._clock = clock
         self._machine = machine
         self._router = router
         self._connections = connections
         self._handshakes = handshakes
-        self._leaderless_since = clock.now
-        """Time since which no leader is known; infinity while there is a leader."""
+        self._patience = patience
         self._has_begun = False
         """Whether `tick` has accepted the clients that were waiting when the mode began."""
         self._accepted: list[Connection] = []
@@ -70,16 +68,17 @@ class ReadOnlyMode:
         return self._clock.now >= self._begins_at() and self._machine.cluster is not None
 
     def _begins_at(self) -> float:
-        is_wanted = self._is_configured or self._router.needs_read_only_mode()
-        return self._leaderless_since + self._delay if is_wanted else inf
+        return self._patience.outage_at if self._is_wanted() else inf
 
-    def on_leader_lost(self) -> None:
-        """Record the time since which no leader is known."""
-        self._leaderless_since = min(self._leaderless_since, self._clock.now)
+    def _is_wanted(self) -> bool:
+        return self._is_configured or self._router.needs_read_only_mode()
+
+    def would_accept(self, request: ConnectRequest) -> bool:
+        """Return whether the mode applies to this client, now or when it begins."""
+        return bool(request.read_only) and self._is_wanted() and self._handshakes.needs_new_session(request)
 
     def on_leader_known(self) -> None:
         """End the mode, and disconnect its clients."""
-        self._leaderless_since = inf
         self._has_begun = False
         for connection in self._accepted:
             self._connections.close(connection)
@@ -94,7 +93,7 @@ class ReadOnlyMode:
 
     def try_handshake(self, connection: Connection, request: ConnectRequest) -> bool:
         """Answer a handshake if the mode is on and applies to this client. Return whether it has done so."""
-        if not self.is_on or not request.read_only or not self._handshakes.needs_new_session(request):
+        if not self.is_on or not self.would_accept(request):
             return False
         if request.last_zxid_seen > self._machine.applied_index:
             self._connections.close(connection)  # as ZooKeeper does: another server may have newer data

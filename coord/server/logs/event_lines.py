@@ -3,7 +3,7 @@
 import logging
 import traceback
 
-from coord.frontend.events import FrameTooLong, LimitReached, LoginFailed, ReplyTooLong, RequestFailed
+from coord.frontend.events import ClientsSentAway, FrameTooLong, LimitReached, LoginFailed, ReplyTooLong, RequestFailed
 from coord.raft.ready import (
     DiskStalled,
     ElectionStarted,
@@ -37,6 +37,9 @@ def log_event(event: Event) -> None:
                 length,
                 limit,
             )
+        case ClientsSentAway(count, has_leader):
+            reason = "it lags, or the leader does not commit its commands" if has_leader else "it knows no leader"
+            log.warning("disconnected %d clients that this member cannot serve: %s; see `coord status`", count, reason)
         case LimitReached(address, what, limit):
             log.warning("the client at %s reached the limit %s: %s", address, limit, what)
         case LoginFailed(address, scheme, reason):

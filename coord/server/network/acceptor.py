@@ -3,6 +3,7 @@
 import logging
 import math
 import socket
+from collections.abc import Callable
 
 from coord.frontend.inputs import ConnectionId
 from coord.platform.clock import monotonic
@@ -38,12 +39,15 @@ class Acceptor:
         self.refused_connections = 0
         """Number of connections that were closed at once because a limit was reached."""
 
-    def listen(self, listener: socket.socket, tls_setting: str = "") -> None:
+    def listen(
+        self, listener: socket.socket, tls_setting: str = "", on_accepting: Callable[[], None] = lambda: None
+    ) -> None:
         """Accept clients from a listening, non-blocking socket.
 
         `tls_setting` is the name of the setting that forbids plain text on this port, or "" if plain text is allowed.
+        `on_accepting` is called whenever the hub takes the waiting connections.
         """
-        self._clients.poll.add(listener, _Listener(listener, self, tls_setting))
+        self._clients.poll.add(listener, _Listener(listener, self, tls_setting, on_accepting))
 
     def stop_listening(self, listener: socket.socket) -> None:
         """Close a listening socket. The connections that were accepted from it stay open."""
@@ -88,13 +92,17 @@ class Acceptor:
 class _Listener:
     """One listening socket, as a source of the hub's poll."""
 
-    def __init__(self, sock: socket.socket, acceptor: Acceptor, tls_setting: str) -> None:
+    def __init__(
+        self, sock: socket.socket, acceptor: Acceptor, tls_setting: str, on_accepting: Callable[[], None]
+    ) -> None:
         self.socket = sock
         self._acceptor = acceptor
         self._tls_setting = tls_setting
+        self._on_accepting = on_accepting
 
     def on_readable(self, batch: list[Input]) -> int:
         begin = monotonic()
+        self._on_accepting()
         for _ in range(MAX_ACCEPTED):
             try:
                 sock, address = accept(self.socket)

@@ -78,7 +78,7 @@ def addition_is_answered_before_the_disk_has_it(patch: pytest.MonkeyPatch) -> No
 
     def at_once(self: CrdtBackend) -> None:
         while self._waiting:
-            _, reply, encode = self._waiting.popleft()
+            _, reply, encode, _ = self._waiting.popleft()
             reply.answer(encode)
 
     patch.setattr(CrdtBackend, "on_progress", at_once)

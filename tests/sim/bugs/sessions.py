@@ -16,6 +16,7 @@ from coord.frontend.operations import Operation
 from coord.frontend.request import Caller
 from coord.frontend.sessions.handshakes import Handshakes
 from coord.frontend.sessions.keep_alives import KeepAlives
+from coord.frontend.sessions.patience import Patience
 from coord.frontend.sessions.read_only import ReadOnlyMode
 from coord.replica.command_sender import CommandSender
 from coord.replica.leadership.proposer import Proposer
@@ -117,6 +118,22 @@ def read_only_server_takes_up_sessions(patch: pytest.MonkeyPatch) -> None:
             return try_handshake(self, connection, request)
 
     patch.setattr(ReadOnlyMode, "try_handshake", accept_any_session)
+
+
+@bug(scenarios.NO_QUORUM, "a server that cannot serve lets its clients go", is_slow=True)
+def handshakes_wait_for_ever(patch: pytest.MonkeyPatch) -> None:
+    """A client that has no timeout of its own for the handshake never tries another server."""
+    patch.setattr(Patience, "on_handshake", lambda self, connection, awaits_read_only: None)
+
+
+@bug(scenarios.NO_QUORUM, "a server that cannot serve lets its clients go", is_slow=True)
+def clients_stay_until_their_sessions_expire(patch: pytest.MonkeyPatch) -> None:
+    """A client has no time left to reach another server."""
+
+    def deadline_of(self: Patience, connection: Connection, waiting_since: float) -> float:
+        return connection.liveness.covered_at + connection.liveness.timeout_ms / 1000 - self._tick
+
+    patch.setattr(Patience, "_deadline_of", deadline_of)
 
 
 # -- the lease clock

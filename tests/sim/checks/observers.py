@@ -15,6 +15,7 @@ from coord.storage.store import Store
 from coord.tree.machine import Machine
 from tests.sim.checks.bounds import TurnMeter, check_message
 from tests.sim.checks.invariants import Invariants
+from tests.sim.checks.patience import Waits
 from tests.sim.checks.readers import check_sessions
 from tests.sim.checks.views import ProcessView
 
@@ -24,7 +25,8 @@ class MainObserver:
 
     _process: ProcessView
     _meter: TurnMeter
-    """These two are set by `on_replica`."""
+    _waits: Waits
+    """These three are set by `on_replica`."""
 
     def __init__(self, invariants: Invariants, server: Server, store: Store) -> None:
         self._invariants = invariants
@@ -34,6 +36,7 @@ class MainObserver:
     def on_replica(self, parts: MainProcessParts, stopwatch: RandomStopwatch) -> None:
         self._process = ProcessView.of_replica(self._server, parts.replica)
         self._meter = TurnMeter(parts.replica.config, stopwatch)
+        self._waits = Waits(parts.replica.config, parts.replica.frontend)
         self._invariants.on_replica(self._server, parts, self._meter)
 
     def on_turn_begin(self) -> None:
@@ -42,6 +45,7 @@ class MainObserver:
     def on_turn_end(self) -> None:
         self._invariants.chain.on_turn(self._process)
         self._invariants.on_turn(self._server)
+        self._waits.on_turn_end()
 
     def on_link(self, peer: MemberId) -> None:
         self._invariants.on_link(self._server, peer)
@@ -82,10 +86,12 @@ class ReaderObserver:
         self._invariants = invariants
         self._reader = reader
         self._process = ProcessView.of_reader(server, reader)
+        self._waits = Waits(reader.host.config, reader.frontend)
         invariants.on_reader(server, original, reader.machine)
 
     def on_turn_end(self) -> None:
         check_sessions(self._process.member, self._reader)
+        self._waits.on_turn_end()
         self._invariants.chain.on_turn(self._process)
 
     def on_received(self, connection: ConnectionId, data: bytes) -> None:

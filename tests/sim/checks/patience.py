@@ -1,0 +1,55 @@
+"""Checks that a process does not keep a client that it cannot serve (`coord.frontend.sessions.patience`)."""
+
+from math import inf
+from typing import Final
+
+from coord.config import ReplicaConfig
+from coord.frontend.connection import Connection, Phase
+from coord.frontend.frontend import Frontend
+from coord.frontend.inputs import ConnectionId
+from coord.sim.violation import Violation
+
+RULE: Final = "a server that cannot serve lets its clients go"
+
+
+class Waits:
+    """Measures how long the clients of one process wait for the log, by the clock of that process."""
+
+    def __init__(self, config: ReplicaConfig, frontend: Frontend) -> None:
+        self._config = config
+        self._frontend = frontend
+        self._leaderless_since = inf
+        self._since: dict[tuple[ConnectionId, float], float] = {}
+        """Time since which a connection waits, by its id and the time of its last confirmed message."""
+
+    def on_turn_end(self) -> None:
+        now, connections = self._frontend.now, self._frontend.connections
+        self._leaderless_since = inf if connections.has_leader else min(self._leaderless_since, now)
+        before, self._since = self._since, {}
+        for connection in filter(_is_waiting, connections.table.values()):
+            key = connection.id, connection.liveness.covered_at
+            since = self._since[key] = before.get(key, now)
+            if now > self._limit(connection, since) + 1.01 * self._config.tick:  # 0.01 for rounding
+                raise Violation(
+                    RULE,
+                    f"member {self._config.raft.member} keeps connection {connection.id} ({connection.phase.name})"
+                    f" after {now - since:.2f} s, with a session timeout of {connection.liveness.timeout_ms} ms",
+                )
+
+    def _limit(self, connection: Connection, since: float) -> float:
+        """Return the time at which the connection must be closed."""
+        liveness, election = connection.liveness, self._config.raft.election_timeout
+        timeout, outage = liveness.timeout_ms / 1000, max(since, self._leaderless_since + 4 * election)
+        if connection.phase is Phase.OPEN:
+            usual = max(liveness.covered_at + timeout * 2 / 3, since + 3 * election)
+            before_expiry = max(since, liveness.covered_at + timeout)
+            return min(usual, before_expiry, max(outage, liveness.covered_at + liveness.reply_window))
+        awaits_read_only = connection.id in self._frontend.connections.accepting_read_only
+        return min(outage, since + max(timeout / 3, 7 * election if awaits_read_only else 0))
+
+
+def _is_waiting(connection: Connection) -> bool:
+    """Return whether the log must confirm the handshake or a message. A proxy's reader is responsible for it."""
+    if connection.phase is not Phase.OPEN or connection.outbox.sink is not None:
+        return connection.phase is Phase.ATTACHING
+    return connection.liveness.touched_at > connection.liveness.covered_at
